@@ -87,6 +87,8 @@ interface Addon {
   peerCredentials(fd: number): { pid: number; uid: number; gid: number }
   /** Removes a volume's device while no daemon is running, and returns the device's path. */
   forceDetach(deviceDir: string, volume: string): string
+  /** Removes all devices of a stopped peer but keeps their attachments, and returns their paths. */
+  removeDevices(deviceDir: string): string[]
   /** Applies a cluster command to a copy of the state: `DryRun` in, `DryRunResult` out, as JSON. */
   dryRun(json: string): string
 }

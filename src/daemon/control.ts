@@ -23,7 +23,7 @@ import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import { Grower } from '../mount/grower.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
-import { unmountAll } from '../ublk/unmount.ts'
+import { flushAll, unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
 import { buildServices, readSpaces, readStoreStates } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
@@ -32,6 +32,7 @@ import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
 import { lockDirectory } from './directory/lock.ts'
 import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
+import { removeDevices } from './directory/remove-devices.ts'
 import { type DockerPlugin, startDockerPlugin } from './docker-plugin.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import type { Gossip } from './gossip/port.ts'
@@ -148,17 +149,30 @@ export class Control {
   }
 
   /** Unmounts the file systems on this peer's devices at system shutdown, while I/O still works. */
-  async unmountDevices(): Promise<void> {
+  async #unmountDevices(): Promise<void> {
     const { log } = this.#init
     const served = (await this.#devices?.list().catch(() => [])) ?? []
     const paths = served.map(one => one.path).filter(path => path !== '')
     const left = await unmountAll(paths, unmountMs)
     if (left.length > 0)
-      log.error({ left }, 'failed to unmount file systems; their unwritten data will be lost')
+      log.error({ left }, 'failed to unmount file systems; later writes to them will fail')
+    await flushAll(paths, left)
   }
 
-  /** Stops accepting requests, then lets the data process finish its in-flight I/O and exit. */
-  async stop(): Promise<void> {
+  async #removeDevices(): Promise<void> {
+    const { config, paths, log } = this.#init
+    await removeDevices(paths, config['device.link_dir']).then(
+      devices => log.info({ devices }, 'removed the devices; they return at the next start'),
+      err => log.error({ err }, 'failed to remove the devices; the shutdown may hang'),
+    )
+  }
+
+  /**
+   * Stops accepting requests, then lets the data process finish its in-flight I/O and exit. The
+   * devices wait for the next start, unless `isSystemShutdown` is set.
+   */
+  async stop(isSystemShutdown = false): Promise<void> {
+    if (isSystemShutdown) await this.#unmountDevices()
     this.#loop?.stop()
     this.#scheduler?.stop()
     this.#feed?.stop()
@@ -170,6 +184,7 @@ export class Control {
     await this.#app?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)
+    if (isSystemShutdown) await this.#removeDevices()
     await rm(this.#init.paths.controlPid, { force: true })
     await rm(this.#init.paths.dataPid, { force: true })
     if (this.#lock !== undefined) closeSync(this.#lock)

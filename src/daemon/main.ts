@@ -74,8 +74,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   const signal = await ended
   log.info({ signal }, 'stopping')
   notify('STOPPING=1', log)
-  if (process.env.NOTIFY_SOCKET && (await isSystemStopping())) await control.unmountDevices()
-  await control.stop()
+  await control.stop(Boolean(process.env.NOTIFY_SOCKET) && (await isSystemStopping()))
   log.info('stopped')
 }
 

@@ -32,6 +32,16 @@ export async function unmountAll(devices: readonly string[], limitMs: number): P
   return left
 }
 
+/** Writes back the cached data of devices and of remaining mounts, within a time limit. */
+export async function flushAll(
+  devices: readonly string[],
+  mounts: readonly string[],
+): Promise<void> {
+  const commands = [...devices.map(path => [path]), ...mounts.map(path => ['-f', path])]
+  const flushed = Promise.allSettled(commands.map(args => run('sync', args)))
+  await Promise.race([flushed, sleep(umountTimeoutMs)])
+}
+
 async function unmount(path: string): Promise<void> {
   await run('umount', [path]).catch(() => undefined)
 }

@@ -43,6 +43,7 @@ const allowedImports: Record<string, readonly string[]> = {
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
   'src/cli/transfer.ts': ['native'],
+  'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['doctor'],

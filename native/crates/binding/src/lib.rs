@@ -102,6 +102,17 @@ pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
     shoal_runtime::force_detach(dir, &volume).map_err(|error| failure(&error))
 }
 
+/// Removes all devices of a stopped peer by force but keeps their attachments, and returns the
+/// devices' paths. `device_dir` is the peer's device directory.
+///
+/// # Errors
+/// If a removal fails.
+#[napi]
+pub fn remove_devices(device_dir: String) -> Result<Vec<String>> {
+    let dir = std::path::Path::new(&device_dir);
+    shoal_runtime::remove_devices(dir).map_err(|error| failure(&error))
+}
+
 /// Applies a cluster command to a copy of the state; see [`shoal_control::dry_run`].
 ///
 /// # Errors

@@ -21,5 +21,5 @@ mod run;
 mod supervisor;
 pub mod threads;
 
-pub use devices::{DeviceError, force_detach};
+pub use devices::{DeviceError, force_detach, remove_devices};
 pub use run::run;

@@ -1,5 +1,5 @@
 //! Removes a device by force while no daemon is running. The CLI calls it through the binding, as
-//! the way out when I/O hangs on a device whose daemon cannot be started.
+//! the way out when I/O hangs on a device whose daemon cannot be started, and at system shutdown.
 
 use std::ffi::OsString;
 use std::fs;
@@ -10,7 +10,7 @@ use shoal_ublk::DeviceDir;
 
 use super::nbd::{self, NbdDevice};
 use super::owner::Owner;
-use super::{DeviceError, TakeDownError, detached, ublk, ublk_path};
+use super::{DeviceError, TakeDownError, detached, size_of_device, ublk, ublk_path};
 
 /// The directory of the volume links. A rename updates the link but not an nbd device's backend
 /// identifier, so the name in the identifier may now belong to another volume.
@@ -40,6 +40,17 @@ impl Candidate {
         }
     }
 
+    fn remove(&self, dir: &Path) -> Result<(), DeviceError> {
+        let taken = match &self.at {
+            At::Ublk(number) => ublk::take_down(dir, *number, true),
+            At::Nbd(device) => nbd::take_down(dir, device, true),
+        };
+        taken.map_err(|error| match error {
+            TakeDownError::InUse(_) => unreachable!("a forced removal ignores users"),
+            TakeDownError::Failed(why) | TakeDownError::Incomplete(why) => why,
+        })
+    }
+
     fn is_force_detached(&self) -> bool {
         matches!(&self.at, At::Nbd(device) if device.is_force_detached)
     }
@@ -56,17 +67,22 @@ impl Candidate {
 pub fn force_detach(dir: &Path, name: &str) -> Result<String, DeviceError> {
     let found = candidates(dir)?;
     let device = choose(found, name, &links(Path::new(LINK_DIR)))?;
-    let taken = match &device.at {
-        At::Ublk(number) => ublk::take_down(dir, *number, true),
-        At::Nbd(device) => nbd::take_down(dir, device, true),
-    };
-    match taken {
-        Ok(()) => {}
-        Err(TakeDownError::InUse(_)) => unreachable!("a forced removal ignores users"),
-        Err(TakeDownError::Failed(why) | TakeDownError::Incomplete(why)) => return Err(why),
-    }
+    device.remove(dir)?;
     detached::record(dir, device.volume, device.generation)?;
     Ok(device.path.display().to_string())
+}
+
+/// Removes all devices of the peer whose device directory is `dir`, even those in use, and returns
+/// their paths. The attachments remain, so the next data process creates the devices again.
+///
+/// # Errors
+/// The error of the first removal that failed. The other devices are still removed.
+pub fn remove_devices(dir: &Path) -> Result<Vec<String>, DeviceError> {
+    // A record may be left over from an earlier boot.
+    let present = candidates(dir)?.into_iter().filter(|one| size_of_device(&one.path).is_some());
+    let remove = |one: Candidate| one.remove(dir).map(|()| one.path.display().to_string());
+    let results: Vec<_> = present.map(remove).collect();
+    results.into_iter().collect()
 }
 
 /// Lists this peer's devices, skipping damaged records.

@@ -16,7 +16,7 @@ pub mod ublk;
 mod users;
 
 pub use error::{DeviceError, TakeDownError};
-pub use force_detach::force_detach;
+pub use force_detach::{force_detach, remove_devices};
 
 use std::path::{Path, PathBuf};
 
