@@ -182,6 +182,14 @@ export const configKeys = {
     default: '/dev/shoal',
     doc: 'Directory for the symbolic links to the devices of attached volumes.',
   },
+  'device.no_probe': {
+    kind: 'text',
+    default: '',
+    doc:
+      'Volumes whose contents udev must not probe on this host, as patterns separated by spaces, ' +
+      'such as `vm-* backup`. Use it for the disks of virtual machines, so that the host does ' +
+      'not activate their LVM volume groups or RAID arrays.',
+  },
   'docker.enabled': {
     kind: 'flag',
     default: true,

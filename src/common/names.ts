@@ -39,6 +39,18 @@ export function parseSnapshotName(text: string): { volume: string; snapshot: str
   return { volume: checkName('volume', volume), snapshot: checkName('snapshot', snapshot) }
 }
 
+/**
+ * Returns `text` if a volume may be given this name.
+ * @throws ShoalError `usage` if it is invalid, or could be the link to a partition of another volume.
+ */
+export function checkNewVolumeName(text: string): string {
+  if (!/-part\d+$/.test(checkName('volume', text))) return text
+  throw new ShoalError('usage', `invalid volume name "${text}"`, {
+    why: 'names that end in -part and a number are reserved for the partitions of volumes',
+    next: `try ${text.replace(/-part(\d+)$/, '_part$1')}`,
+  })
+}
+
 function suggestName(text: string): string | null {
   const repaired = text
     .toLowerCase()

@@ -1,15 +1,22 @@
 // Manages the symbolic links that give attached volumes stable names, such as /dev/shoal/NAME ->
 // /dev/ublkbN. Several daemons on one machine may share the directory. `Devices` and the forced
 // detach use it.
-import { mkdir, readdir, readlink, rename, symlink, unlink, writeFile } from 'node:fs/promises'
-import { basename, join } from 'node:path'
+import { existsSync } from 'node:fs'
+import { mkdir, readdir, readlink, rename, rm, symlink, unlink, writeFile } from 'node:fs/promises'
+import { basename, join, matchesGlob } from 'node:path'
+
+/** Holds an empty file for each volume that udev must not probe (systemd/59-shoal.rules). */
+const noProbeDir = '.no-probe'
 
 /** A directory of links, each named after a volume. */
 export class DeviceLinks {
   readonly #dir: string
+  readonly #noProbe: string[]
 
-  constructor(dir: string) {
+  /** `noProbe` is the setting `device.no_probe`: patterns of volume names, separated by spaces. */
+  constructor(dir: string, noProbe = '') {
     this.#dir = dir
+    this.#noProbe = noProbe.split(/[\s,]+/).filter(pattern => pattern !== '')
   }
 
   path(volume: string): string {
@@ -29,7 +36,9 @@ export class DeviceLinks {
   async set(volume: string, device: string): Promise<string> {
     await mkdir(this.#dir, { recursive: true })
     const path = this.path(volume)
-    if ((await this.read(volume)) === device) return path
+    const isExcluded = this.#noProbe.some(pattern => matchesGlob(volume, pattern))
+    const isMarkChanged = await this.#markNoProbe(volume, isExcluded)
+    if ((await this.read(volume)) === device && !isMarkChanged) return path
     const temporary = join(this.#dir, `.${volume}.new`)
     await unlink(temporary).catch(() => undefined)
     await symlink(device, temporary)
@@ -38,10 +47,20 @@ export class DeviceLinks {
     return path
   }
 
+  /** Creates or deletes the volume's marker, and returns whether that changed anything. */
+  async #markNoProbe(volume: string, isExcluded: boolean): Promise<boolean> {
+    const marker = join(this.#dir, noProbeDir, volume)
+    if (existsSync(marker) === isExcluded) return false
+    if (isExcluded) await mkdir(join(this.#dir, noProbeDir), { recursive: true })
+    await (isExcluded ? writeFile(marker, '') : rm(marker, { force: true }))
+    return true
+  }
+
   /** Removes the link only if it still points to `device`; another daemon may have replaced it. */
   async remove(volume: string, device: string): Promise<void> {
     if ((await this.read(volume)) !== device) return
     await unlink(this.path(volume)).catch(() => undefined)
+    await this.#markNoProbe(volume, false).catch(() => undefined)
   }
 
   /** Removes all links to a deleted device, so that none points to the next user of its number. */
@@ -60,7 +79,14 @@ export class DeviceLinks {
   }
 }
 
-/** Triggers our udev rule (systemd/60-shoal.rules), which announces the link to waiting mounts. */
+/**
+ * Triggers our udev rule for the device and its partitions. The event is `add`, because LVM
+ * activates volume groups on no other.
+ */
 async function notifyUdev(device: string): Promise<void> {
-  await writeFile(`/sys/class/block/${basename(device)}/uevent`, 'change').catch(() => undefined)
+  const disk = `/sys/class/block/${basename(device)}`
+  const entries = await readdir(disk).catch(() => [])
+  const partitions = entries.filter(name => name.startsWith(`${basename(device)}p`))
+  for (const dir of [disk, ...partitions.map(name => join(disk, name))])
+    await writeFile(join(dir, 'uevent'), 'add').catch(() => undefined)
 }

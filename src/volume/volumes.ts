@@ -6,7 +6,7 @@ import type { PresenceOf } from '../cluster/views.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkLabels, type Labels } from '../common/labels.ts'
-import { checkName } from '../common/names.ts'
+import { checkNewVolumeName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
@@ -139,7 +139,7 @@ export class Volumes {
    *   `not_found` for an unknown policy.
    */
   async create(wanted: NewVolume): Promise<VolumeView> {
-    const name = checkName('volume', wanted.name)
+    const name = checkNewVolumeName(wanted.name)
     const size_bytes = checkSize(wanted.size)
     const state = await this.#cluster.state()
     refuseTaken(state, name)
@@ -164,7 +164,7 @@ export class Volumes {
     refuseRepeated(names)
     const state = await this.#cluster.state()
     const { volume, snapshot } = findSnapshot(state, source)
-    for (const name of names) refuseTaken(state, checkName('volume', name))
+    for (const name of names) refuseTaken(state, checkNewVolumeName(name))
     const policy = wanted.policy === null ? volume.policy : choosePolicy(state, wanted.policy).id
     const labels = checkLabels(wanted.labels ?? {})
     refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
@@ -220,7 +220,7 @@ export class Volumes {
   async rename(name: string, wanted: string, force: boolean): Promise<VolumeView> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
-    const to = checkName('volume', wanted)
+    const to = checkNewVolumeName(wanted)
     refuseTaken(state, to)
     if (!force) refuseInUse(state, volume, to)
     await this.#cluster.propose({ type: 'rename_volume', volume: volume.id, name: to })

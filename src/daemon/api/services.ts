@@ -75,7 +75,7 @@ export function buildServices(init: ServicesInit): Services {
   const selfId = () => peer.peerId
   const devices = new Devices({
     cluster,
-    links: new DeviceLinks(config['device.link_dir']),
+    links: new DeviceLinks(config['device.link_dir'], config['device.no_probe']),
     selfId,
     loadDriver,
   })

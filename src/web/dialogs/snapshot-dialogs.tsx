@@ -1,7 +1,7 @@
 // The dialogs that take, clone and delete a snapshot, with the checks of the matching commands.
 import { useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
-import { checkName } from '../../common/names.ts'
+import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import { Callout } from '../components/ui.tsx'
 import { useSession } from '../data/hooks.ts'
 import { Dialog, verbatimInput } from './dialog.tsx'
@@ -44,7 +44,7 @@ export function CreateSnapshotDialog({ volume, onClose }: VolumeDialogProps) {
 export function CloneSnapshotDialog({ snapshot: { name }, onClose }: SnapshotDialogProps) {
   const { client } = useSession()
   const clone = async (field: (name: string) => string) => {
-    const body = { names: [checkName('volume', field('name'))], policy: null }
+    const body = { names: [checkNewVolumeName(field('name'))], policy: null }
     await client.call('volume.clone', { params: { name }, body })
     return `Created volume ${body.names[0]} from ${name}`
   }

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import { defaults } from '../../common/defaults.ts'
-import { checkName } from '../../common/names.ts'
+import { checkNewVolumeName } from '../../common/names.ts'
 import { parseSize } from '../../common/units.ts'
 import { Callout, Message } from '../components/ui.tsx'
 import { useSession, useStatus } from '../data/hooks.ts'
@@ -21,7 +21,7 @@ export function CreateVolumeDialog({ onClose }: { onClose: () => void }) {
   const policies = useStatus().capacity.policies.map(policy => policy.name)
   const create = async (field: (name: string) => string) => {
     const body = {
-      name: checkName('volume', field('name')),
+      name: checkNewVolumeName(field('name')),
       size: parseSize(field('amount') + field('unit')),
       policy: field('policy'),
       block_size: defaults.blockSize,

@@ -1,10 +1,11 @@
 // All daemons of a machine share /dev/shoal. Each must maintain its own links and leave those of
 // the others alone.
-import { mkdtempSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { checkNewVolumeName } from '../../../src/common/names.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ServedDevice } from '../../../src/data/protocol.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
@@ -93,6 +94,21 @@ links('a fenced device yields its link to a new volume of the same name', async 
     await sync(served)
     assert.is(target('db'), newer)
   }
+})
+
+links('the volumes in device.no_probe are marked for udev while they are linked', async () => {
+  const marked = () => readdirSync(join(dir, '.no-probe'))
+  const selective = new DeviceLinks(dir, 'vm-* backup')
+  for (const name of ['vm-1', 'backup', 'backup2']) await selective.set(name, `/dev/${name}`)
+  assert.equal(marked(), ['backup', 'vm-1'])
+  await selective.removeAll('/dev/backup')
+  await new DeviceLinks(dir).set('vm-1', '/dev/vm-1')
+  assert.equal(marked(), [])
+})
+
+links('a volume cannot take the name of the link to a partition', () => {
+  assert.throws(() => checkNewVolumeName('db-part1'), /invalid volume name/)
+  assert.is(checkNewVolumeName('db-parts'), 'db-parts')
 })
 
 links.run()
