@@ -1,32 +1,27 @@
-// Reboots a systemd machine that has file systems mounted on volumes (scripts/shoal-boot.sh).
-import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+// Reboots a systemd machine that has file systems and LVM on volumes (scripts/shoal-boot.sh).
 import { suite } from 'uvu'
-import { before } from '../helpers/before.ts'
-import { requireGuest, runInGuest } from './guest.ts'
-import { type GuestProgram, makeProgram } from './program.ts'
+import { requireGuest } from './guest.ts'
+import { Machine } from './machine.ts'
+import { makeProgram } from './program.ts'
 
 requireGuest()
 const test = suite('boot')
-const packages = mkdtempSync(join(tmpdir(), 'shoal-packages-'))
-let program: GuestProgram
-before(test, () => {
-  program = makeProgram()
-  // The package is unpacked only in the guest, so the host does not need udev.
-  const download = ['download', '-o', 'APT::Sandbox::User=root', 'udev']
-  execFileSync('apt-get', download, { cwd: packages, stdio: 'pipe' })
-})
-test.after(() => {
-  program.remove()
-  rmSync(packages, { recursive: true })
-})
+const packages = [
+  ...['lvm2', 'dmsetup', 'dmeventd', 'libdevmapper1.02.1', 'libdevmapper-event1.02.1'],
+  ...['libaio1', 'libedit2', 'fdisk', 'libfdisk1'],
+]
 
-test('file systems are unmounted in time and remounted after a reboot, without data loss', () => {
-  const udev = join(packages, readdirSync(packages)[0]!)
-  const env = { SHOAL_VM_PROGRAM: program.dir, SHOAL_VM_UDEV: udev }
-  runInGuest('shoal-boot', env, { limitSeconds: 3_000, memoryMib: 3072 })
+test('a shutdown does not hang, and file systems, partitions and LVM return after it', () => {
+  const program = makeProgram()
+  const machine = new Machine()
+  try {
+    machine.prepare(packages)
+    for (const trial of ['first_boot', 'after_shutdown', 'after_power_failure'])
+      machine.boot('shoal-boot', trial, { SHOAL_VM_PROGRAM: program.dir })
+  } finally {
+    machine.remove()
+    program.remove()
+  }
 })
 
 test.run()

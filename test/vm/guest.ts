@@ -67,6 +67,8 @@ export interface GuestOptions {
   countsInstructions?: boolean
   /** Options for QEMU that add devices. */
   devices?: string[]
+  /** An ext4 image that keeps the guest's writes for the next guest. */
+  keptImage?: string
   /** Arguments for the script. */
   args?: string[]
 }
@@ -89,7 +91,8 @@ export function runInGuest(
   ]
   const clock = options.countsInstructions ? ['--icount'] : []
   const devices = (options.devices ?? []).flatMap(device => ['--qemu', device])
-  const command = [script, ...sizes, ...clock, ...devices, ...pairs, '--', ...args]
+  const kept = options.keptImage ? ['--keep', options.keptImage] : []
+  const command = [script, ...sizes, ...clock, ...kept, ...devices, ...pairs, '--', ...args]
   const stdio = options.isVerbose ? 'inherit' : 'pipe'
   const result = spawnSync(join(root, 'test', 'vm', 'run'), command, { encoding: 'utf8', stdio })
   const output = `${result.stdout ?? ''}${result.stderr ?? ''}`

@@ -1,113 +1,96 @@
-# Reboots a machine with file systems on volumes, using the unit and the udev rule in systemd/. No
-# write may be lost, shutdown must not hit a timeout, and the entries of /etc/fstab must be mounted
-# again. systemd runs as init of a PID namespace, so the kernel keeps running; the script removes
-# the devices between the boots, as a real reboot would.
-# SHOAL_VM_PROGRAM is a directory with the packaged bin/shoal. SHOAL_VM_UDEV is Debian's udev
-# package.
-. "$SHOAL_ROOT/test/vm/scripts/common.sh"
-
-show_failure() {
-  tail -n 40 /var/lib/shoal/log/* /run/boot.log
-  cat /run/trial.log
-}
+# Reboots a machine with file systems, partitions and LVM on volumes, using the units and the udev
+# rule in systemd/. No write may be lost, no shutdown may hit a timeout, and the entries of /etc/fstab
+# must be mounted again. SHOAL_VM_PROGRAM is a directory with the packaged bin/shoal.
+. "$SHOAL_ROOT/test/vm/scripts/systemd-lib.sh"
 
 install_all() {
-  dpkg-deb --fsys-tarfile "$SHOAL_VM_UDEV" | tar -x -C / --keep-directory-symlink
-  cp -a "$SHOAL_VM_PROGRAM" /opt/shoal
-  # Booting cleans /tmp, which would otherwise delete the host's files one by one in the overlay.
-  mount -t tmpfs tmpfs /tmp
-  ln -s /opt/shoal/bin/shoal /usr/local/bin/shoal
-  cp "$SHOAL_ROOT/systemd/shoal.service" /etc/systemd/system/
-  cp "$SHOAL_ROOT/systemd/60-shoal.rules" /etc/udev/rules.d/
-  # Under emulation, the daemon takes about a minute to start.
-  mkdir /etc/systemd/system/shoal.service.d
-  printf '[Service]\nTimeoutStartSec=900\n' >/etc/systemd/system/shoal.service.d/slow.conf
-  : >/etc/fstab
-  # binfmt_misc does not work in a PID namespace.
-  ln -s /dev/null /etc/systemd/system/proc-sys-fs-binfmt_misc.automount
-  ln -s /dev/null /etc/systemd/system/systemd-binfmt.service
-  cat >/etc/systemd/system/trial.service <<'END'
-[Unit]
-After=shoal.service remote-fs.target
-[Service]
-Type=oneshot
-ExecStart=/bin/sh -ex /run/trial
-ExecStopPost=/usr/bin/systemctl reboot
-TimeoutStartSec=infinity
-StandardOutput=append:/run/trial.log
-StandardError=inherit
-END
-  cat >/etc/systemd/system/trial.target <<'END'
-[Unit]
-Requires=basic.target
-Wants=shoal.service remote-fs.target trial.service
-After=basic.target
-END
+  ln -sf "$SHOAL_VM_PROGRAM/bin/shoal" /usr/local/bin/shoal
+  cp "$SHOAL_ROOT/systemd/"*.service $units
+  cp "$SHOAL_ROOT/systemd/"*.rules /etc/udev/rules.d/
+  printf '[device]\nno_probe = "vm-*"\n' >>/var/lib/shoal/shoal.toml
+  systemctl --root=/ -q enable shoal remote-fs.target lvm2-monitor blk-availability
 }
 
-# Runs systemd from boot until shutdown.
-boot() {
-  : >/run/trial.log
-  tail -f /run/trial.log &
-  shown_by=$!
-  unshare --pid --fork --mount-proc /lib/systemd/systemd --unit=trial.target \
-    --log-target=console >/run/boot.log 2>&1 </dev/null || true
-  kill $shown_by
-  grep -q 'trial passed' /run/trial.log || die "the trial did not finish"
+is_same_device() { [ "$(realpath -e "$1")" = "$(realpath "$2")" ]; }
+has_numbers() { seq 100000 | cmp - "$1"; }
+
+first_boot() {
+  step "volumes for /etc/fstab, for mounting by hand, for LVM, and of a virtual machine"
+  shoal cluster init --name boot --disk /dev/nvme1n1
+  for name in db lvm vm-1; do new_volume $name 64 ublk; done
+  new_volume hand 64 nbd
+
+  step "partitions follow the table"
+  printf ',8M\n,\n' | sfdisk -q /dev/shoal/lvm
+  eventually test -e /dev/shoal/lvm-part2
+  echo , | sfdisk -q /dev/shoal/lvm
+  eventually test ! -e /dev/shoal/lvm-part2
+  echo , | sfdisk -q /dev/shoal/hand
+  udevadm settle
+  check has_mib /dev/shoal/lvm-part1 63
+
+  step "LVM and file systems"
+  vgcreate -q data /dev/shoal/lvm-part1
+  lvcreate -q -n lv -L 16M data
+  refused_as_disk /dev/data/lv
+  vgcreate -q guest /dev/shoal/vm-1
+  lvcreate -q -n lv -L 16M -an -Zn guest
+  mkdir -p /srv/db /srv/hand /srv/lv
+  mkfs.ext4 -q -L db /dev/shoal/db
+  mkfs.ext4 -q /dev/shoal/hand-part1
+  mkfs.ext4 -q -L lv /dev/data/lv
+  eventually is_same_device /dev/disk/by-label/db /dev/shoal/db
+
+  step "a snapshot does not take over the links of its volume"
+  post snapshots '{"snapshots":["db@s"]}'
+  attach db@s ublk
+  udevadm settle
+  check is_same_device /dev/disk/by-label/db /dev/shoal/db
+
+  step "mounts with unwritten data"
+  post volumes/db/resize "{\"size\":$((68 << 20))}"
+  printf '%s ext4 _netdev 0 0\n' '/dev/shoal/db /srv/db' '/dev/data/lv /srv/lv' >/etc/fstab
+  systemctl daemon-reload
+  systemctl start srv-db.mount srv-lv.mount
+  mount /dev/shoal/hand-part1 /srv/hand
+  check systemctl is-active -q lvm2-monitor
+  for name in db hand lv; do seq 100000 >/srv/$name/numbers; done
 }
 
-modprobe ublk_drv
-mount -t cgroup2 cgroup2 /sys/fs/cgroup
-mount -t tmpfs tmpfs /var/lib/shoal 2>/dev/null || { mkdir /var/lib/shoal; mount -t tmpfs tmpfs /var/lib/shoal; }
-install_all
+check_return() {
+  step "the devices, links and mounts return"
+  for name in db lv; do eventually mountpoint /srv/$name; done
+  for name in hand-part1 vm-1 db@s; do eventually test -e /dev/shoal/$name; done
+  udevadm settle
+  mount /dev/shoal/hand-part1 /srv/hand
+  for name in db hand lv; do check has_numbers /srv/$name/numbers; done
+  check has_mib /dev/shoal/db 68
+  check is_same_device "/dev/disk/by-uuid/$(blkid -p -o value -s UUID /dev/shoal/db)" /dev/shoal/db
+  for name in vm-1 db@s; do
+    udevadm info /dev/shoal/$name >/run/info
+    check grep -q SHOAL_PROBE=0 /run/info
+    refused grep ID_FS_TYPE /run/info
+  done
+  check test ! -e /dev/guest/lv
+}
 
-step "the first boot: two volumes, one in /etc/fstab and one mounted by hand"
-cat >/run/trial <<'END'
-shoal cluster init --name boot
-shoal disk add /var/lib/shoal/d0 --size 1GiB
-shoal policy create default --copies 1
-for name in db hand; do
-  shoal volume create $name --size 128MiB
-  shoal attach $name
-  mkfs.ext4 -q /dev/shoal/$name
-  mkdir -p /srv/$name
-done
-# An emulated peer needs longer than the 90 s for which systemd waits.
-echo '/dev/shoal/db /srv/db ext4 _netdev,x-systemd.device-timeout=900 0 0' >/etc/fstab
-systemctl daemon-reload
-systemctl start srv-db.mount
-mount /dev/shoal/hand /srv/hand
-# The data is deliberately not synced.
-for name in db hand; do seq 1000000 >/srv/$name/numbers; done
-cat /proc/uptime >/run/down
-echo trial passed
-END
-boot
-read -r down rest </run/down
-read -r now rest </proc/uptime
-took=$((${now%.*} - ${down%.*}))
-echo "down in $took s"
-grep -E 'Failed|timed out|Timed out' /run/boot.log && die "something failed"
-# A shutdown that waits for an unserved device ends only after systemd's timeout of 90 s.
-[ $took -lt 90 ] || die "the shutdown took $took s"
+after_shutdown() {
+  check_return
+  step "a power failure"
+  for name in db hand lv; do seq 100000 >/srv/$name/synced; done
+  sync
+  no_io_errors
+  cut_power
+}
 
-step "remove the devices, as a reboot would"
-# The device records remain, as if nothing had been detached.
-devices=/var/lib/shoal/run/devices
-cp -a $devices /run/devices
-for device in /dev/ublkb*; do shoal detach "$device" --force; done
-rm -rf $devices /dev/shoal
-cp -a /run/devices $devices
+after_power_failure() {
+  check_return
+  for name in db hand lv; do check has_numbers /srv/$name/synced; done
+  step "the daemon is stopped before the shutdown"
+  umount /srv/db /srv/hand /srv/lv
+  udevadm settle
+  systemctl stop shoal
+  check ls /dev/ublkb*
+}
 
-step "the second boot: the file system is mounted automatically and has all data"
-cat >/run/trial <<'END'
-mountpoint /srv/db
-seq 1000000 | cmp - /srv/db/numbers
-until [ -e /dev/shoal/hand ]; do sleep 1; done
-mount /dev/shoal/hand /srv/hand
-seq 1000000 | cmp - /srv/hand/numbers
-echo trial passed
-END
-boot
-no_io_errors
-step "done"
+run_machine "$@"
