@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { mountFlags, mountRequest } from '../cli/parse/mount-flags.ts'
-import { Fstab } from '../mount/fstab.ts'
+import { Fstab, networkOption } from '../mount/fstab.ts'
 import { canonicalDir, Mounter } from '../mount/mounter.ts'
 
 export default class Mount extends ShoalCommand {
@@ -35,7 +35,9 @@ export default class Mount extends ShoalCommand {
     const mounter = new Mounter(this.localClient(flags), message =>
       this.note(`warning: ${message}`),
     )
-    const mounted = await mounter.mount(request)
+    // systemd orders the unmount by the options of the mount itself, not by those in /etc/fstab.
+    const options = flags.persist ? [...request.options, networkOption] : request.options
+    const mounted = await mounter.mount({ ...request, options })
     if (flags.persist)
       await fstab.set({ ...mounted, options: await mounter.optionsFor(request, mounted.type) })
     const { volume, dir, type, formatted } = mounted

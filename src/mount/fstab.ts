@@ -14,6 +14,9 @@ import { unescapeField } from './mount-table.ts'
 
 const systemPath = '/etc/fstab'
 
+/** The option that makes systemd mount after the daemon starts, and unmount before it stops. */
+export const networkOption = '_netdev'
+
 /** A mount to restore at boot. `device` is the volume's link in /dev/shoal. */
 export interface FstabEntry {
   device: string
@@ -55,7 +58,14 @@ export class Fstab {
         next: 'make device.link_dir writable for the daemon, then mount it again',
       })
     }
-    const fields = [device, dir, type, [...options, '_netdev', markerOption].join(','), '0', '0']
+    const fields = [
+      device,
+      dir,
+      type,
+      [...options, networkOption, markerOption].join(','),
+      '0',
+      '0',
+    ]
     await this.#replace(dir, [fields.map(escapeField).join(' ')])
   }
 

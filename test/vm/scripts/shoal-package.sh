@@ -24,6 +24,7 @@ installation() {
   step "a mounted volume"
   shoal volume create db0 --size 64MiB
   shoal mount db0 /srv/db0 --mkfs ext4 --persist
+  systemctl show -p After srv-db0.mount | check grep -q remote-fs-pre.target
 
   step "the udev rule is active, and logs no failure"
   new_volume parts 16 ublk
