@@ -63,6 +63,7 @@ export class Devices {
   readonly #links: DeviceLinks
   readonly #selfId: () => number | null
   readonly #loadDriver: DriverLoader
+  #lastLinkChange: Promise<unknown> = Promise.resolve()
 
   constructor(init: DevicesInit) {
     this.#cluster = init.cluster
@@ -94,7 +95,7 @@ export class Devices {
       .catch(thrown => this.#explain(thrown, request))
     this.#cluster.invalidate()
     const served = await this.#served(attached.device)
-    await this.#setLink(request.volume, attached.device)
+    await this.#changeLinks(() => this.#setLink(request.volume, attached.device))
     return this.#view(
       served ?? {
         volume_id: volume.id,
@@ -140,7 +141,8 @@ export class Devices {
       .request('volume.detach', { volume: name, force })
       .catch(thrown => rethrowWithHolders(thrown, served?.path))
     this.#cluster.invalidate()
-    if (served?.path && !hasLostPath(served)) await this.#links.removeAll(served.path)
+    const path = served && !hasLostPath(served) ? served.path : null
+    if (path) await this.#changeLinks(() => this.#links.removeAll(path))
   }
 
   /** A fenced device may be detached here, whichever peer holds the volume now. */
@@ -161,7 +163,21 @@ export class Devices {
    * Updates the links to match the served devices, after a restart or a rename. A link to a live
    * device of another daemon is left alone.
    */
-  async syncLinks(): Promise<void> {
+  syncLinks(): Promise<void> {
+    return this.#changeLinks(() => this.#matchLinks())
+  }
+
+  /**
+   * Runs `change` after all earlier ones. Every attach and detach also triggers `syncLinks`, which
+   * would otherwise race with it for the same link.
+   */
+  #changeLinks(change: () => Promise<void>): Promise<void> {
+    const changed = this.#lastLinkChange.then(change)
+    this.#lastLinkChange = changed.catch(() => undefined)
+    return changed
+  }
+
+  async #matchLinks(): Promise<void> {
     const served = (await this.#cluster.data.request('device.list', {})).filter(isDevice)
     for (const one of served) if (one.path === null) await this.#loadDriver(one.kind)
     const linked = served.filter(one => !hasLostPath(one) && !isSuperseded(one, served))

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { sleep } from '../../../src/common/clock.ts'
 import { checkNewVolumeName } from '../../../src/common/names.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ServedDevice } from '../../../src/data/protocol.ts'
@@ -26,14 +27,14 @@ function device(name: string): string {
 
 type Served = Pick<ServedDevice, 'volume' | 'path' | 'state'> & Partial<ServedDevice>
 
-function devicesThatServe(served: Served[]): Devices {
+function devicesThatServe(served: Served[], loadDriver = () => Promise.resolve()): Devices {
   const answer = served.map(one => ({ kind: 'ublk', reason: null, ...one }))
   const data = { request: () => Promise.resolve(answer) }
   return new Devices({
     cluster: { data, invalidate: () => undefined } as unknown as ClusterPort,
     links: new DeviceLinks(dir),
     selfId: () => 1,
-    loadDriver: () => Promise.resolve(),
+    loadDriver,
   })
 }
 
@@ -68,6 +69,16 @@ links('a device that is detached just after its volume was renamed leaves no lin
   symlinkSync(path, join(dir, 'old'))
   await devicesThatServe([{ volume: 'new', path, state: 'active' }]).detach('new', false)
   assert.throws(() => target('old'), /ENOENT/)
+})
+
+links('an update that overlaps a detach does not restore the link', async () => {
+  const path = device('ublkb0')
+  symlinkSync(path, join(dir, 'db'))
+  const starting: Served = { volume: 'logs', path: null, state: 'active' }
+  const served: Served[] = [{ volume: 'db', path, state: 'active' }, starting]
+  const devices = devicesThatServe(served, () => sleep(30))
+  await Promise.all([devices.syncLinks(), devices.detach('db', false)])
+  assert.throws(() => target('db'), /ENOENT/)
 })
 
 links('a fenced nbd device has no link, because its number may have been reused', async () => {
