@@ -8,7 +8,7 @@ use shoal_sim::report::Report;
 use shoal_sim::{FIRST_SNAPSHOT_SEED, run, run_with_block_status};
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself.
-const REGRESSION_SEEDS: [u64; 74] = [
+const REGRESSION_SEEDS: [u64; 75] = [
     0,
     2,
     10,
@@ -159,6 +159,9 @@ const REGRESSION_SEEDS: [u64; 74] = [
     // A learner with an empty log did not persist the state it followed, and knew only a removed
     // peer after a restart.
     90095222,
+    // A restored peer still held a deleted volume, so a good replica concluded that it had lost
+    // writes.
+    400001580,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

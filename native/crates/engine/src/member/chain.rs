@@ -23,7 +23,7 @@ use crate::common::{FastMap, Key};
 use crate::cover::cover;
 
 /// What a member must know about all volumes of one cluster state, before it drops any layer that
-/// this state has dropped.
+/// this state has dropped, and before its first view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeChains {
     /// The highest volume ID that was assigned. A lower ID that is not listed was deleted.
@@ -59,6 +59,11 @@ impl ChainEpochs {
     /// Returns the root layer of a volume that is not deleted.
     pub(super) fn root(&self, volume: VolumeId) -> Option<LayerId> {
         self.from_cluster.as_ref()?.volumes.get(&volume).map(|(_, root)| *root)
+    }
+
+    /// Returns whether the cluster state shows that the volume was deleted.
+    pub(super) fn is_deleted(&self, volume: VolumeId) -> bool {
+        self.from_cluster.is_some() && self.committed(volume).is_none()
     }
 
     /// Returns `None` if the volume was deleted, or if no cluster state has arrived.

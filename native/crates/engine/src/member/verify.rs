@@ -222,7 +222,9 @@ impl Member {
         let latest = |marks: Option<&Marks>| marks.map_or(Version::ZERO, Marks::latest);
         let own = |volume: &VolumeId| latest(self.marks.get(&(pg, *volume)));
         let (lacks_complete, is_older) = {
-            let is_deleted = self.is_deleted();
+            // A restored store may hold a volume that the other one has purged and forgotten.
+            let is_purged = self.is_deleted();
+            let is_deleted = |volume| is_purged(volume) || self.chain_epochs.is_deleted(volume);
             theirs.retain(|volume, _| !is_deleted(*volume));
             mutant!(VersionsNotCompared => theirs.clear());
             let is_newer = |v: &VolumeId| !is_deleted(*v) && own(v) > latest(theirs.get(v));

@@ -81,6 +81,29 @@ fn a_verified_replica_refuses_the_epochs_that_it_may_have_forgotten() {
 }
 
 #[test]
+fn a_deleted_volume_that_only_one_replica_holds_is_ignored() {
+    let (gone, version) = (VolumeId(V.0 + 1), Version::new(1, 5));
+    let volumes = [(V, (ChainEpoch::ZERO, LAYER))].into();
+    let chains = MemberEvent::Chains(VolumeChains { newest: gone, volumes }.into());
+
+    let mut good = start(&[]);
+    good.event(chains.clone());
+    view(&mut good, 5, &[ME, S]);
+    let marks = vec![(V, Version::new(3, 2), Version::new(3, 4)), (gone, version, version)];
+    good.answer(Reply::Compared { is_current: false, heads: vec![], marks, more: false });
+    assert_eq!(resync_needed(&mut good), None);
+
+    // The volume does not count as a newer write, which would excuse the missing one.
+    let mut restored = start(&[(gone, PG, version, version)]);
+    let (layer, head_epoch) = (LayerId(LAYER.0 + 1), HeadEpoch(1));
+    restored.request(Request::OpenLayer { volume: gone, layer, head_epoch });
+    restored.event(chains);
+    view(&mut restored, 5, &[ME, S]);
+    restored.answer(compared(false, 7, 10));
+    assert_eq!(resync_needed(&mut restored), Some(false));
+}
+
+#[test]
 fn all_pages_are_compared() {
     let mut harness = start(&[]);
     view(&mut harness, 5, &[ME, S]);

@@ -118,6 +118,7 @@ impl SimCluster {
         member.set_free_blocks(disk.store.free_blocks());
         disk.member = Some(member);
         self.counts.recoveries += u64::from(self.now_us > 0);
+        self.send_volume_list(id);
         for view in self.committed.views_of(id) {
             self.member_view(id, &view);
         }

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::HeadEvent;
-use shoal_engine::member::MemberEvent;
-use shoal_types::{DiskId, HeadEpoch, LayerId, VolumeId};
+use shoal_engine::member::{MemberEvent, VolumeChains};
+use shoal_types::{ChainEpoch, DiskId, HeadEpoch, LayerId, VolumeId};
 
 use super::SimCluster;
 use super::event::{Event, ToCluster, ToPeer};
@@ -145,11 +145,22 @@ impl SimCluster {
         if self.has_services() {
             return self.propose_volume();
         }
-        let known = self.committed.volumes.keys().map(|v| v.0);
-        let purged = self.committed.deleted.heads().map(|(v, _)| v.0);
-        let volume = VolumeId(known.chain(purged).max().unwrap_or(0) + 1);
+        let volume = VolumeId(self.newest_volume().0 + 1);
         self.committed.volumes.insert(volume, VolumeRecord::new(self.plan.blocks));
         self.start_clients(volume);
+    }
+
+    fn newest_volume(&self) -> VolumeId {
+        let deleted = self.committed.deleted.heads().map(|(volume, _)| volume);
+        self.committed.volumes.keys().copied().chain(deleted).max().unwrap_or_default()
+    }
+
+    /// Notifies a member of the volumes that exist, in a run without metadata services.
+    pub fn send_volume_list(&mut self, disk: DiskId) {
+        let row = |volume: &VolumeId| (*volume, (ChainEpoch::ZERO, self.plan.layer_of(*volume)));
+        let volumes = self.committed.volumes.keys().map(row).collect();
+        let chains = VolumeChains { newest: self.newest_volume(), volumes };
+        self.member_event(disk, MemberEvent::Chains(chains.into()));
     }
 
     /// Resends resizes and deletions, which some peers may have missed.
@@ -184,6 +195,7 @@ impl SimCluster {
             }
         }
         for disk in self.plan.disks_of(peer) {
+            self.send_volume_list(disk);
             for volume in volumes.iter().copied() {
                 let layer = self.plan.layer_of(volume);
                 self.member_event(disk, MemberEvent::DeleteLayer { volume, layer });

@@ -234,6 +234,7 @@ impl Disks {
         self.backup.on_store_opened(disk);
         let views = self.context.meta.read(|state| local::views_to_publish(state, None)).flatten();
         if startup.poll() {
+            self.purges.send_chains(&self.stores);
             self.stores.send_views(disk, &views.unwrap_or_default());
             self.purges.reconcile(&self.stores);
             observer.on_store_ready(&self.stores);
@@ -303,6 +304,7 @@ impl Disks {
 
     /// Sends each store the views that concern it.
     pub fn send_views(&mut self, views: &[PgView]) {
+        self.purges.send_chains(&self.stores);
         self.stores.ids().into_iter().for_each(|disk| self.stores.send_views(disk, views));
     }
 

@@ -71,7 +71,9 @@ impl Purges {
         orders.into_iter().for_each(|(disk, order)| stores.send(disk, order));
     }
 
-    fn send_chains(&mut self, stores: &Stores) {
+    /// Sends the current chains to the stores that lack them. A store needs them before its first
+    /// view, so that it does not compare deleted volumes (`docs/internals/protocol.md`, rule 34).
+    pub fn send_chains(&mut self, stores: &Stores) {
         let Some(chains) = self.context.meta.read(local::volume_chains).map(Arc::new) else {
             return;
         };

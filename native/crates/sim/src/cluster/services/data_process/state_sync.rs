@@ -205,11 +205,7 @@ impl SimCluster {
     }
 
     pub fn sync_deletions(&mut self, peer: u64) {
-        let chains = self
-            .plan
-            .snapshots
-            .and_then(|_| self.read(peer, local::volume_chains))
-            .map(std::sync::Arc::new);
+        let chains = self.read(peer, local::volume_chains).map(std::sync::Arc::new);
         for disk in self.plan.disks_of(peer) {
             if self.disks[&disk].member.is_none() {
                 continue;
