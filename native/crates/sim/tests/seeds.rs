@@ -8,7 +8,7 @@ use shoal_sim::report::Report;
 use shoal_sim::{FIRST_SNAPSHOT_SEED, run, run_with_block_status};
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself.
-const REGRESSION_SEEDS: [u64; 75] = [
+const REGRESSION_SEEDS: [u64; 76] = [
     0,
     2,
     10,
@@ -162,6 +162,8 @@ const REGRESSION_SEEDS: [u64; 75] = [
     // A restored peer still held a deleted volume, so a good replica concluded that it had lost
     // writes.
     400001580,
+    // A recovery did not adopt a missed layer, because an uncommitted command had used up its ID.
+    1000300224,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -488,7 +488,9 @@ impl<S: LogStore> RaftNode<S> {
                 return None;
             }
         }
+        let newest_layer = state.newest_known_layer();
         self.replay_until(&mut state, u64::MAX)?;
+        state.distrust_layers_after(newest_layer);
         Some(state)
     }
 

@@ -115,6 +115,11 @@ impl LayerTree {
         self.live().chain(self.dropped.iter().map(|layer| layer.id))
     }
 
+    /// Returns whether the layer is in use or dropped.
+    pub fn stores(&self, id: LayerId) -> bool {
+        self.layer(id).is_some() || self.dropped.iter().any(|layer| layer.id == id)
+    }
+
     /// Returns the layer with this ID if it is in use.
     pub fn layer(&self, id: LayerId) -> Option<&Layer> {
         self.layers.binary_search_by_key(&id, |layer| layer.id).ok().map(|at| &self.layers[at])
@@ -181,6 +186,15 @@ impl LayerTree {
         };
         let at = self.layers.partition_point(|layer| layer.id < id);
         self.layers.insert(at, Layer { id, base });
+    }
+
+    /// Removes the root of a tree without snapshots. Its child becomes the root, or else `spare`.
+    pub(in crate::state) fn remove_root(&mut self, spare: LayerId) {
+        if self.layers.len() == 1 {
+            self.push_top(spare, self.top);
+        }
+        self.layers.remove(0);
+        self.layers[0].base = None;
     }
 
     /// Returns whether a snapshot or another layer depends on the top, so that it must not be written.

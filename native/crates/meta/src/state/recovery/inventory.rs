@@ -25,7 +25,8 @@ pub struct RecoveryInventory {
     pub reports: BTreeMap<DiskId, DiskReport>,
     /// PGs whose data can only be on disks that have not reported.
     pub waiting: BTreeSet<PgId>,
-    /// The highest layer ID that the survivor knew. The lost voters may have assigned higher ones.
+    /// The highest layer ID that the survivor knew to be committed. The lost voters may have
+    /// assigned higher ones.
     pub newest_layer: LayerId,
 }
 

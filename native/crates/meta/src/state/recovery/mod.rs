@@ -80,9 +80,20 @@ impl ClusterState {
 
     /// Returns the highest layer ID up to which this state is complete. An unfinished recovery has
     /// already skipped IDs.
-    fn newest_known_layer(&self) -> LayerId {
-        let unfinished = self.history.inventory.newest_layer;
-        if unfinished == LayerId::default() { LayerId(self.counters.layer) } else { unfinished }
+    pub(crate) fn newest_known_layer(&self) -> LayerId {
+        match self.history.inventory.newest_layer {
+            // Zero means unset. Layer 1 cannot be missed, because it is the first volume's root.
+            LayerId(0) => LayerId(self.counters.layer.max(1)),
+            unfinished => unfinished,
+        }
+    }
+
+    /// Prepares a recovery from a state that includes uncommitted commands. The lost voters may
+    /// have assigned the layer IDs above `committed` differently (rule S15).
+    pub(crate) fn distrust_layers_after(&mut self, committed: LayerId) {
+        if self.newest_known_layer() != committed {
+            self.history.inventory.newest_layer = committed;
+        }
     }
 
     fn jump_ids(&mut self) {

@@ -1,7 +1,7 @@
 //! Tests of the inventory of replicas after a cluster recovery.
 
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
 
 use crate::hex::Hex;
 use crate::local::views_to_publish;
@@ -129,4 +129,34 @@ fn a_late_disk_reports_before_it_serves() {
     assert_eq!(in_sync(&cluster), [1]);
     cluster.ok(report(2, 101, 6));
     assert_eq!(in_sync(&cluster), [1], "too late: others may have read and written since");
+}
+
+/// The lost voters gave layer 2 to volume 1. Each case uses up that ID without committing.
+#[test]
+fn a_missed_layer_is_adopted_although_an_uncommitted_command_took_its_id() {
+    let tails: [fn(&mut Cluster, VolumeId); 3] = [
+        |_, _| {},
+        |cluster, other| {
+            cluster.ok(fixture::attach(other, 1, None));
+            cluster.begin_snapshot(&[other], "pending");
+        },
+        |cluster, volume| _ = cluster.ok(Command::DeleteVolume { volume }),
+    ];
+    for (case, tail) in tails.into_iter().enumerate() {
+        let mut cluster = Cluster::new(3);
+        let committed = cluster.state.newest_known_layer();
+        let other = cluster.create_volume("other");
+        tail(&mut cluster, other);
+        cluster.state.distrust_layers_after(committed);
+        cluster.state = cluster.state.recover_from(PeerId(1), fixture::key(77), 0);
+
+        let (volume, missed) = (VolumeId(1), LayerId(2));
+        let mut command = report(1, 100, 1);
+        let Command::ReportReplicas { layers, .. } = &mut command else { unreachable!() };
+        layers.live = vec![(volume, LayerId(1)), (volume, missed)];
+        cluster.ok(command);
+        let state = ClusterState::decode(&cluster.state.encode()).expect("the trees are valid");
+        assert_eq!(state.volumes()[&volume].tree.top, missed, "case {case}");
+        assert!(!state.volumes()[&other].tree.stores(missed), "case {case}");
+    }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use shoal_types::{DiskId, LayerId, VolumeId, mutant};
 
-use crate::state::{ClusterState, HeldLayers, Rejection, Severity, Volume};
+use crate::state::{ClusterState, HeldLayers, Rejection, Severity};
 
 impl ClusterState {
     /// Rejects a change of a tree while disks may still report layers that it lacks.
@@ -31,25 +31,43 @@ impl ClusterState {
 
     fn adopt_layer(&mut self, id: VolumeId, layer: LayerId) {
         // A store that is forgetting a volume uses a placeholder ID above all others.
-        let is_newer = layer > self.inventory().newest_layer && layer.0 <= self.counters.layer;
-        let is_missed = is_newer || self.take_from_other_volume(id, layer);
-        let volume = self.writable(id).ok().filter(|_| is_missed);
-        if volume.is_some_and(|volume| volume.tree.stored().all(|known| known != layer)) {
+        let is_missed = layer > self.inventory().newest_layer && layer.0 <= self.counters.layer;
+        if !is_missed || !self.take_from_other_volume(id, layer) {
+            return;
+        }
+        if self.writable(id).is_ok_and(|volume| !volume.tree.stores(layer)) {
             self.volume_mut(id).tree.adopt(layer);
             self.on_tree_corrected(id);
         }
     }
 
-    /// Removes the layer from any volume but `id`, and returns whether one had it. The survivor's log
-    /// may have ended with snapshots that were never committed, whose IDs the lost voters assigned again.
+    /// Removes the layer from any volume but `id`, and returns `false` if one has to keep it. The
+    /// survivor's log may have ended with commands that were never committed, whose IDs the lost
+    /// voters assigned again. No head has written to such a layer while the inventory is open.
     fn take_from_other_volume(&mut self, id: VolumeId, layer: LayerId) -> bool {
-        let base_in = |volume: &Volume| Some((volume.id, volume.tree.layer(layer)?.base?));
-        let is_known = self.volumes.get(&id).is_none_or(|own| own.tree.layer(layer).is_some());
-        let other = if is_known { None } else { self.volumes.values().find_map(base_in) };
-        if let Some((other, base)) = other {
-            self.remove_layer(other, (layer, base), &BTreeSet::new());
+        if self.volumes.get(&id).is_some_and(|own| own.tree.stores(layer)) {
+            return true;
         }
-        other.is_some()
+        let Some(other) = self.volumes.values().find(|volume| volume.tree.stores(layer)) else {
+            return true;
+        };
+        let (base, is_unused) =
+            (other.tree.layer(layer).map(|layer| layer.base), self.inventory().is_open);
+        let (other, has_snapshots) = (other.id, !other.tree.snapshots.is_empty());
+        match base {
+            None => self.volume_mut(other).tree.dropped.retain(|dropped| dropped.id != layer),
+            Some(Some(base)) if is_unused || self.writable(id).is_ok() => {
+                self.remove_layer(other, (layer, base), &BTreeSet::new());
+            }
+            Some(None) if is_unused && !has_snapshots => {
+                self.counters.layer += 1;
+                let spare = LayerId(self.counters.layer);
+                self.volume_mut(other).tree.remove_root(spare);
+                self.update_job(other);
+            }
+            Some(_) => return false,
+        }
+        true
     }
 
     /// Removes a layer that the lost voters have merged into its base, or discarded in a rollback.
