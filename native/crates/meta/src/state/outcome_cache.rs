@@ -2,6 +2,7 @@
 //! applied again.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -11,9 +12,12 @@ use crate::state::Outcome;
 use crate::state::limits::{CACHED_OUTCOME_BYTES_MAX, CACHED_OUTCOMES_MAX};
 
 /// A FIFO cache, bounded by count and by bytes. A retry is deduplicated only while its entry
-/// remains.
+/// remains. Clones share the entries until one changes, because they are most of a small state.
 #[derive(Clone, Debug, Default)]
-pub struct OutcomeCache {
+pub struct OutcomeCache(Arc<Entries>);
+
+#[derive(Clone, Debug, Default)]
+struct Entries {
     order: VecDeque<(ProposalId, Bytes)>,
     by_id: BTreeMap<ProposalId, Bytes>,
     bytes: usize,
@@ -21,10 +25,16 @@ pub struct OutcomeCache {
 
 impl OutcomeCache {
     pub fn get(&self, id: ProposalId) -> Option<Outcome> {
-        self.by_id.get(&id).map(|bytes| decode(bytes).expect("encoded by remember"))
+        self.0.by_id.get(&id).map(|bytes| decode(bytes).expect("encoded by remember"))
     }
 
     pub fn remember(&mut self, id: ProposalId, outcome: &Outcome) {
+        Arc::make_mut(&mut self.0).remember(id, outcome);
+    }
+}
+
+impl Entries {
+    fn remember(&mut self, id: ProposalId, outcome: &Outcome) {
         self.push(id, encode(outcome).into());
         while self.order.len() > CACHED_OUTCOMES_MAX || self.bytes > CACHED_OUTCOME_BYTES_MAX {
             if self.order.len() == 1 {
@@ -45,11 +55,11 @@ impl OutcomeCache {
 
 impl Codec for OutcomeCache {
     fn put(&self, out: &mut Vec<u8>) {
-        self.order.put(out);
+        self.0.order.put(out);
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut cache = Self::default();
+        let mut cache = Entries::default();
         let order: VecDeque<(ProposalId, Bytes)> = Codec::get(reader)?;
         for (id, bytes) in order {
             let _: Outcome = decode(&bytes)?;
@@ -58,6 +68,6 @@ impl Codec for OutcomeCache {
             }
             cache.push(id, bytes);
         }
-        Ok(cache)
+        Ok(Self(Arc::new(cache)))
     }
 }
