@@ -39,6 +39,10 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     long_messages_are_split_into_frames: 'long',
     no_hole_zeros_are_written_in_pieces: 'long',
   },
+  sim: {
+    each_mutant_is_detected_within_a_thousand_seeds: 'long',
+    the_same_seeds_pass_without_mutants: 'long',
+  },
   store: { random_crashes: 'standard', near_full: 'standard', random_ops: 'standard' },
 }
 

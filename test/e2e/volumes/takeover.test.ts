@@ -12,7 +12,7 @@ const test = suite('takeover')
 const demo = new DemoCluster()
 before(test, async () => {
   await demo.up()
-  await untilVoters()
+  await demo.waitForCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
 })
 test.after(() => demo.down())
 
@@ -97,15 +97,6 @@ async function untilStopped(pid: number): Promise<void> {
     / [Tt] /.test(readFileSync(`/proc/${pid}/task/${task}/stat`, 'utf8').replace(/\(.*\)/, ''))
   while (!readdirSync(`/proc/${pid}/task`).every(isStopped))
     await new Promise(resolve => setTimeout(resolve, 10))
-}
-
-async function untilVoters(): Promise<void> {
-  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
-    const cluster = await demo.json<{ may_fail: number }>('p1', 'cluster', 'show')
-    if (cluster.may_fail === 1) return
-    await new Promise(resolve => setTimeout(resolve, 200))
-  }
-  throw new Error('timed out waiting for three voters')
 }
 
 test.run()

@@ -52,6 +52,14 @@ export interface StatusResult {
   tasks: { kind: string }[]
 }
 
+/** The fields of `shoal cluster show --json` that tests use. */
+export interface ClusterInfo {
+  leader: string | null
+  voters: string[]
+  incarnation: number
+  may_fail: number
+}
+
 /** Disks are written in full before their first use, so small ones keep the setup short. */
 const diskSize = '512MiB'
 const pollMs = 200
@@ -137,6 +145,21 @@ export class DemoCluster {
 
   waitHealthy(limitMs = hangGuardMs): Promise<StatusResult> {
     return this.waitFor('health ok', isHealthy, limitMs)
+  }
+
+  /** Like `waitFor`, for the output of `shoal cluster show` at `peer`. */
+  async waitForCluster(
+    what: string,
+    peer: string,
+    isTrue: (cluster: ClusterInfo) => boolean,
+  ): Promise<ClusterInfo> {
+    let last: ClusterInfo | string = ''
+    const found = await poll(hangGuardMs, pollMs, async () => {
+      last = await apiOf(this.peer(peer).server).call('cluster.show').catch(String)
+      return typeof last !== 'string' && isTrue(last) ? last : undefined
+    })
+    if (!found) throw new Error(`timed out waiting for ${what}; last: ${JSON.stringify(last)}`)
+    return found
   }
 
   /** Waits for an event with this code. Events are recorded shortly after what they describe. */

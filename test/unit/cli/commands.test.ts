@@ -20,10 +20,8 @@ import {
   makeVolume,
   threePeers,
 } from '../../helpers/fixtures/cluster-fixture.ts'
+import { expectErrors } from '../../helpers/fixtures/expect-errors.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
-
-/** The number of commands to run in parallel. Most of their time is Node's start-up. */
-const concurrency = 3
 
 const cli = suite<{ fixture: ApiFixture }>('commands')
 
@@ -188,87 +186,17 @@ cli('unwritable output is a one-line error, and a closed pipe is not an error', 
 })
 
 cli('errors have a message, a hint and an exit code, and no stack trace', async ({ fixture }) => {
-  const cases: [string[], number, RegExp][] = [
+  // `errors.long.test.ts` has many more cases of each exit code.
+  await expectErrors(fixture, [
     [['volume', 'show', 'none'], 3, /next: {2}list the volumes: shoal volume list/],
     [['volume', 'create', 'x', '--size', '10GB'], 2, /10GiB/],
-    [['volume', 'create', 'x'], 2, /missing flag: --size/],
-    [['volume', 'create', 'x', '--size', '1GiB', '--block-size', '1024'], 2, /512/],
-    [['volume', 'delete', 'none'], 3, /volume none does not exist/],
-    [['attach', 'none'], 3, /volume none does not exist/],
-    [['bench', 'db'], 5, /no peer serves db\nwhy: .*\nnext: {2}shoal export create db/],
-    [['bench', 'db', '--rw', 'randwrite'], 2, /--confirm db/],
-    [['bench', 'db', '--block-size', '3KiB'], 2, /multiple of 4KiB, at most 4MiB/],
     [['policy', 'delete', 'default'], 5, /in use|volume/],
-    [['peer', 'remove', 'p1', '--confirm', 'p1'], 6, /--allow-degraded/],
-    [['disk', 'remove', '3', '--confirm', '3'], 6, /--allow-degraded/],
-    // A request that will be refused fails before it asks for confirmation.
-    [['disk', 'remove', '3'], 6, /--allow-degraded/],
     [['peer', 'remove', 'p3'], 6, /--allow-degraded/],
-    [
-      ['disk', 'remove', '3', '--allow-degraded'],
-      2,
-      /replicas of 4 placement groups, all of which have another in-sync[\s\S]*--yes --confirm 3/,
-    ],
-    [['disk', 'drain', '9'], 3, /disk 9 does not exist/],
-    [['disk', 'set', '1'], 2, /--weight/],
-    [['peer', 'set', 'p1', '--domain', 'row=1'], 2, /rack=VALUE/],
-    [['policy', 'set', 'default', '--copies', '2'], 2, /from 3 to 2 replicas/],
-    [['policy', 'set', 'default', '--max-per', 'rack=x'], 2, /rack=2/],
     [['task', 'pause', 'drain-disk-1'], 1, /shoal task pause rebalance/],
-    [['task', 'show', 'drain-disk-1'], 3, /shoal task list/],
-    [['disk', 'drain', '1', '--rate', '0'], 2, /--rate must be greater than 0/],
-    [['policy', 'set', 'default', '--localize', 'zone:wset'], 3, /no peer is in zone wset/],
-    [['task', 'set', 'rebalance'], 2, /--per-disk/],
-    [['disk', 'add', '/x', '--wipe'], 2, /--confirm \/x/],
-    [
-      ['--server', 'unix:/none', 'status'],
-      2,
-      /--server must follow the command\nnext: .*status --s/,
-    ],
-    [['status', 'extra'], 2, /unexpected argument: extra\nwhy: {3}shoal status takes no arguments/],
-    [['volume', 'create'], 2, /missing argument: name/],
-    [['volume', 'resize', 'db', '--size', '2GiB'], 2, /argument.*: shoal volume resize db 2GiB/],
-    [['volume', 'resize', '--size=2GiB', 'db'], 2, /argument.*: shoal volume resize db 2GiB/],
-    [['volume', 'resize', '--size'], 2, /argument.*: shoal volume resize NAME SIZE/],
     [['status', '--jsn'], 2, /next: {2}did you mean: --json/],
-    [['status', '--colour'], 2, /next: {2}add --help/],
-    [
-      ['disk', 'show', 'abc'],
-      2,
-      /invalid disk ID "abc": expected a number\nnext: {2}shoal disk list/,
-    ],
-    [['export', 'delete', 'db'], 3, /volume db is not exported/],
-    [['disk', 'add', '/x', '--wip'], 2, /next: {2}add --help/],
-    [
-      ['disk', 'set', '1', '--labels', 'A'],
-      2,
-      /^error: invalid change.labels.0.*\nnext: {2}add --help/,
-    ],
-    [['policy', 'create', 'p', '--copies', '0'], 2, /error: --copies: Expected an integer/],
-    [['cluster', 'token', '--ttl', '100d'], 2, /choose a duration from 1s to 24h/],
-    [['disk', 'add', '/tmp'], 2, /tmp is a directory/],
-    [['disk', 'add', '/dev/null'], 2, /null is neither a block device nor a file/],
-    [['disk', 'add', '/x', '--size', '4KiB'], 2, /at least 8MiB/],
-    [['volume', 'create', 'v', '--size', '7PiB'], 2, /next: {2}for example 64TiB/],
-    [['demo', 'up', '--dir', '/none', '--disk-size', '4KiB'], 2, /at least 8MiB/],
-    [['demo', 'up', '--dir', '/dev/null'], 2, /cannot use \/dev\/null as the demo directory/],
     [['status', '--server', 'unix:/none'], 7, /nothing is listening on \/none/],
-    [['status', '--server', 'http://x'], 2, /unix:/],
-    [['status', '--server', 'unix:'], 2, /invalid daemon address/],
     [['volme', 'list'], 2, /did you mean: shoal volume list/],
-    [['demo', 'kill', 'p1', '--dir', '/none'], 3, /no demo/],
-  ]
-  const check = async ([args, code, pattern]: (typeof cases)[number]) => {
-    const ran = await shoal(fixture, ...args)
-    assert.is(ran.code, code, `${args.join(' ')}: ${ran.stderr}`)
-    assert.match(ran.stderr, pattern)
-    assert.match(ran.stderr, /^error: /)
-    assert.match(ran.stderr, /^next: {2}\S/m)
-    assert.not.match(ran.stderr, /\n\s+at /)
-    assert.is(ran.stdout, '')
-  }
-  for (let at = 0; at < cases.length; at += concurrency)
-    await Promise.all(cases.slice(at, at + concurrency).map(check))
+  ])
 })
 
 cli('a destructive command requires confirmation with the exact name', async ({ fixture }) => {

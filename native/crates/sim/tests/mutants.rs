@@ -136,9 +136,19 @@ fn every_mutant_has_a_test() {
     assert!(untested.is_empty(), "mutants without a test: {untested:?}");
 }
 
+/// The mutants are divided between two tests, so that they run in parallel.
 #[test]
-fn each_mutant_is_detected() {
-    let undetected: Vec<String> = recorded_seeds()
+fn each_mutant_in_an_even_row_is_detected() {
+    assert_detected(recorded_seeds().step_by(2));
+}
+
+#[test]
+fn each_mutant_in_an_odd_row_is_detected() {
+    assert_detected(recorded_seeds().skip(1).step_by(2));
+}
+
+fn assert_detected(recorded: impl Iterator<Item = (Mutant, u64, Run)>) {
+    let undetected: Vec<String> = recorded
         .filter(|(mutant, seed, run)| {
             enable(Some(*mutant));
             let mutated = run(*seed, false);

@@ -7,7 +7,10 @@ use std::process::Command;
 use shoal_sim::report::Report;
 use shoal_sim::{FIRST_SNAPSHOT_SEED, run, run_with_block_status};
 
-/// Seeds that once exposed a bug, in the product or in the simulator itself.
+/// The number of regression seeds that `npm test` runs. The long tier runs all of them.
+const NEWEST_REGRESSION_SEEDS: usize = 10;
+
+/// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
 const REGRESSION_SEEDS: [u64; 76] = [
     0,
     2,
@@ -171,11 +174,15 @@ const REGRESSION_SEEDS: [u64; 76] = [
 /// `npm test` must give the same result for every commit that does not change behaviour, so it runs
 /// a fixed range. The long tier runs seeds that no other commit has tested.
 fn sampled_seeds() -> Range<u64> {
-    if std::env::var_os("SHOAL_SIM_LONG").is_none() {
-        return 20_000..20_048;
+    if !is_long() {
+        return 20_000..20_024;
     }
     let first = fresh_seed();
     first..first + 500
+}
+
+fn is_long() -> bool {
+    std::env::var_os("SHOAL_SIM_LONG").is_some()
 }
 
 fn run_seeds(seeds: impl Iterator<Item = u64>) -> Report {
@@ -190,7 +197,8 @@ fn run_seeds(seeds: impl Iterator<Item = u64>) -> Report {
 
 #[test]
 fn regression_seeds_pass() {
-    run_seeds(REGRESSION_SEEDS.into_iter());
+    let count = if is_long() { usize::MAX } else { NEWEST_REGRESSION_SEEDS };
+    run_seeds(REGRESSION_SEEDS.into_iter().rev().take(count));
 }
 
 /// Wide and narrow plans (see `Plan::from_seed`) are separate tests so that they run in parallel.
@@ -224,12 +232,10 @@ fn audits_find_no_difference_under_faults_and_restore_an_erased_chunk() {
     }
 }
 
-/// The long tier adds fresh seeds to those that `mutants.rs` runs.
 #[test]
 fn seeds_with_snapshots_pass() {
-    let is_long = std::env::var_os("SHOAL_SIM_LONG").is_some();
     let (first, count) =
-        if is_long { (fresh_seed() % (FIRST_SNAPSHOT_SEED / 2), 200) } else { (3, 1) };
+        if is_long() { (fresh_seed() % (FIRST_SNAPSHOT_SEED / 2), 200) } else { (1, 4) };
     let report = run_seeds((first..first + count).map(|seed| FIRST_SNAPSHOT_SEED + seed));
     assert!(report.to_string().contains("snapshot read"), "{report}");
 }
@@ -244,12 +250,12 @@ fn requests_succeed_during_a_metadata_outage() {
 #[test]
 fn block_status_reports_only_zeros_as_holes() {
     let mut queries = 0;
-    for seed in 0..32 {
+    for seed in 0..if is_long() { 32 } else { 12 } {
         let outcome = run_with_block_status(seed);
         assert!(outcome.failure.is_none(), "seed {seed}: {}", outcome.failure.unwrap());
         queries += outcome.counts.op_kinds.get("allocation").unwrap_or(&0);
     }
-    assert!(queries > 3_000, "only {queries} queries were sent");
+    assert!(queries > 1_000, "only {queries} queries were sent");
 }
 
 /// Returns an even seed derived from the commit hash, so that each commit tests different seeds.

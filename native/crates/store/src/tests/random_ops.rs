@@ -118,7 +118,7 @@ fn compare(mut rig: Rig, rng: &mut SeededRng, restart: bool) -> Rig {
 
 #[test]
 fn random_runs_agree_with_the_model() {
-    for seed in 0..12 * effort() {
+    for seed in 0..6 * effort() {
         run(seed, 600);
     }
 }
