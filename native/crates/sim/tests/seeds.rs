@@ -11,7 +11,7 @@ use shoal_sim::{FIRST_SNAPSHOT_SEED, run, run_with_block_status};
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 76] = [
+const REGRESSION_SEEDS: [u64; 77] = [
     0,
     2,
     10,
@@ -167,6 +167,9 @@ const REGRESSION_SEEDS: [u64; 76] = [
     400001580,
     // A recovery did not adopt a missed layer, because an uncommitted command had used up its ID.
     1000300224,
+    // A volume grew between the begin and the cut of a snapshot, whose layer then held blocks beyond
+    // its size. A diff omitted them.
+    1000405504,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

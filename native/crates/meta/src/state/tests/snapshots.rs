@@ -59,6 +59,17 @@ fn a_group_is_sealed_only_after_every_head_has_held_its_writes() {
 }
 
 #[test]
+fn a_snapshot_covers_what_was_written_after_a_resize_that_preceded_the_cut() {
+    let mut cluster = Cluster::new(3);
+    serve(&mut cluster, VOLUME);
+    let group = cluster.begin_snapshot(&[VOLUME], "a");
+    let expected = record(&cluster, VOLUME).size_bytes;
+    cluster.ok(Command::ResizeVolume { volume: VOLUME, size_bytes: 2 * expected, expected });
+    report(&mut cluster, VOLUME, LayerReport::Cut { group });
+    assert_eq!(record(&cluster, VOLUME).tree.snapshot(group).unwrap().size_bytes, 2 * expected);
+}
+
+#[test]
 fn a_new_head_aborts_the_snapshot_and_its_layer_is_merged() {
     let mut cluster = Cluster::new(3);
     serve(&mut cluster, VOLUME);

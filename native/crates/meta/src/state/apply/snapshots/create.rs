@@ -114,9 +114,13 @@ impl ClusterState {
             return;
         }
         for member in self.snapshot_groups.remove(&id).expect("checked above").members {
-            let snapshots = self.volume_mut(member.volume).tree.snapshots.iter_mut().rev();
-            let own = snapshots.take_while(|snapshot| snapshot.group == id);
-            own.for_each(|snapshot| snapshot.state = SnapshotState::Sealed);
+            let volume = self.volume_mut(member.volume);
+            let snapshots = volume.tree.snapshots.iter_mut().rev();
+            for snapshot in snapshots.take_while(|snapshot| snapshot.group == id) {
+                // The volume may have grown, and been written beyond its old end, before the cut.
+                snapshot.size_bytes = volume.size_bytes;
+                snapshot.state = SnapshotState::Sealed;
+            }
         }
     }
 
