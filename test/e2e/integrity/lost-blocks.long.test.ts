@@ -62,6 +62,12 @@ test('lost blocks are reported until they are overwritten', async () => {
   await fio({ uri: demo.uri, rw: 'read', more: data })
   const isOver = async () => (await damage()) === 0 || undefined
   assert.ok(await poll(limitMs, 500, isOver), 'the report clears without a scrub')
+  // The rebuild may have postponed a repair, which is reported until the disk is checked again.
+  for (const { code, next } of (await demo.status()).reasons) {
+    if (code !== 'blocks_unrepaired') continue
+    const [, peer, command] = /(?: on (\w+))?: shoal (.*)$/.exec(next!)!
+    await demo.json(peer ?? 'p1', ...command!.split(' '))
+  }
   await demo.waitHealthy()
 })
 

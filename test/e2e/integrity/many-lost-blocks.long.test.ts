@@ -32,7 +32,7 @@ test('repeated scrubs list every lost block, and status warns until then', async
     listed += ranges.reduce((sum, range) => sum + range.length, 0)
     await io(...ranges.map(({ offset, length }) => `write -q -P ${byte} ${offset} ${length}`))
     if (listed === lostBytes) break
-    const suggestsScrub = ({ next }: { next: string }) => next.startsWith('shoal volume scrub')
+    const suggestsScrub = ({ next }: { next: string }) => next.includes('shoal volume scrub')
     await demo.waitFor(
       'a hint to scrub again',
       ({ reasons }) => reasons.some(suggestsScrub),
