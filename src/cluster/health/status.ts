@@ -137,8 +137,8 @@ export function clusterStatus(input: StatusInput): StatusView {
   })
   const away = downDisks(state)
   const availabilities = state.policies.map(policy => availabilityOf(policy, away))
-  const findings = [
-    ...voterFindings(state, input.self, input.presenceOf, input.addresses),
+  const consensus = voterFindings(state, input.self, input.presenceOf, input.addresses)
+  const others = [
     ...(input.ownFindings ?? []),
     ...peerFindings(state, input.self),
     ...blockedIoFindings(state, input.presenceOf),
@@ -154,6 +154,8 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
   ]
+  // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
+  const findings = state.duplicate ? consensus : [...consensus, ...others]
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(({ health, code, message, next }) => ({

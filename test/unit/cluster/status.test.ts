@@ -75,6 +75,14 @@ status('a removed peer reports its removal, and does not suggest a recovery', ()
   assert.not(codes(9, () => undefined).includes('not_a_member'), 'it is still joining')
 })
 
+status('a refused clone reports only that, and does not suggest adding its disks', () => {
+  const refused = (state: ClusterState) => {
+    state.duplicate = { running: '10.0.0.3:7440', refused: '10.0.0.9' }
+  }
+  const codes = of(refused, { self: 3 }).reasons.map(reason => reason.code)
+  assert.equal(codes, ['peer_cloned'])
+})
+
 status('reports a disk that is much slower than its class, and suggests a lower weight', () => {
   const times = (...us: number[]) => ({
     writeUs: new Map(us.map((one, at) => [at + 1, one] as [number, number])),
