@@ -179,10 +179,17 @@ function lostLogFindings(state: ClusterState): Finding[] {
       health: 'warn' as const,
       code: 'voter_lost_log',
       message: `${peerName(state, id)} lost its consensus log: it still serves I/O but can no longer vote`,
-      next:
-        `to restore its vote: shoal peer remove ${peerName(state, id)}, then on that peer: ` +
-        'shoal cluster leave, and shoal cluster join',
+      next: restoreVoteAdvice(peerName(state, id)),
     }))
+}
+
+/** A plain removal is refused while the peer holds data, and a drain needs a spare peer. */
+function restoreVoteAdvice(name: string): string {
+  return (
+    `to restore its vote: shoal peer drain ${name}, then shoal peer remove ${name}; if no other ` +
+    `peer can take its replicas: shoal peer remove ${name} --allow-degraded; then on ${name}: ` +
+    'shoal cluster leave, shoal cluster join, and add its disks again'
+  )
 }
 
 /** Points out a single voter. With two peers this is unavoidable, so the health stays `ok`. */
@@ -208,7 +215,7 @@ function singleVoterFindings(state: ClusterState): Finding[] {
       health: 'ok',
       code: 'single_voter',
       message: describeFaultTolerance(state),
-      next: 'add a third peer, with disks or as a witness: shoal cluster join --witness',
+      next: 'add another peer, with disks or as a witness: shoal cluster join --witness',
     },
   ]
 }

@@ -65,7 +65,7 @@ function describeSingleVoter(state: ClusterState): string {
     'a replica on it are blocked'
   if (state.peers.filter(peer => canVote(state, peer)).length >= 3)
     return `${risk}; two more peers become voters automatically once they are up`
-  return `${risk}; a third peer or a witness (shoal cluster join --witness) removes this risk`
+  return `${risk}; another peer or a witness (shoal cluster join --witness) removes this risk`
 }
 
 /**

@@ -37,6 +37,15 @@ voters('a single voter is a warning while further voters are about to be added',
   assert.not.ok(withoutThird.some(one => one.code === 'single_voter'))
 })
 
+voters('the advice for a lost log also works in a cluster of three', () => {
+  const [lost, single] = of(state => {
+    state.never_vote = [3]
+    state.voters = [1]
+  })
+  assert.match(lost!.next, /peer drain p3.*peer remove p3 --allow-degraded.*add its disks/)
+  assert.not.match(`${single!.message} ${single!.next}`, 'third peer')
+})
+
 voters('two independent recoveries are an error, with advice', () => {
   const [found] = of(state => {
     state.rival = { peer: 2, gives_way: false }
