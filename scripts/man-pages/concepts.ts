@@ -19,7 +19,7 @@ const sections: Record<string, Block[]> = {
       volume: `A virtual disk with a size and a policy. It uses space only for the data that has
         been written to it and not discarded.`,
       attachment: `The use of a volume by one peer, as the block device /dev/shoal/NAME or as an NBD
-        export. A volume has at most one attachment.`,
+        export. A volume has at most one attachment, unless it is shared.`,
     },
   ],
   PLACEMENT: [
@@ -42,7 +42,7 @@ const sections: Record<string, Block[]> = {
     `The list of peers, disks, policies and volumes is the cluster state, which the voters replicate
     with Raft. One voter is the leader. Shoal selects one voter in a cluster of one or two peers,
     three with three or four peers, and five with five or more. A witness is a peer that votes but
-    stores no data.`,
+    stores no data. A client is a peer that only uses volumes: it stores no data and never votes.`,
     `Every change of the cluster state needs a majority of the voters, and so does continuing without
     a failed replica. A cluster therefore needs three peers to survive the loss of any one.`,
   ],

@@ -1,4 +1,4 @@
-// Generates all manual pages: one per command, shoal(1), shoal.toml(5) and shoal-concepts(7).
+// Generates all manual pages: one per command, and those of sections 5, 7 and 8.
 // scripts/man.ts writes them, and test/tidy.test.ts checks that the committed pages are current.
 import type { Command } from '@oclif/core'
 import { loadCommands } from '../../src/cli/main.ts'
@@ -6,6 +6,7 @@ import { type ConfigKey, configKeys } from '../../src/common/config-keys.ts'
 import { exitCodeMeanings } from '../../src/common/exit-code.ts'
 import { commandPage, nameLine, pageName } from './command-page.ts'
 import { conceptsPage } from './concepts.ts'
+import { fenceAgentPage } from './fence-agent.ts'
 import { argument, display, list, renderPage, section, sentences } from './mdoc.ts'
 
 /** Returns the mdoc source of every page of the checkout at `root`, by file name. */
@@ -16,6 +17,7 @@ export async function manPages(root: string): Promise<Map<string, string>> {
   pages.set('shoal.1', overview(visible, config.version))
   pages.set('shoal.toml.5', settings(config.version))
   pages.set('shoal-concepts.7', conceptsPage(config.version))
+  pages.set('fence_shoal.8', fenceAgentPage(config.version))
   for (const command of visible)
     pages.set(`${pageName(command.id)}.1`, commandPage(command, config.version))
   return pages

@@ -34,6 +34,7 @@ export interface PeerView {
   /** Number of replicas on its disks. `only_copies` counts those that are the last one in sync. */
   groups: number
   only_copies: number
+  is_client: boolean
   is_voter: boolean
   is_leader: boolean
   public_key: string
@@ -109,6 +110,7 @@ export function peerView(
     disks: own.length,
     groups: own.reduce((sum, disk) => sum + held(disk.id).pgs, 0),
     only_copies: own.reduce((sum, disk) => sum + held(disk.id).soleReplicas, 0),
+    is_client: peer.client,
     is_voter: state.voters.includes(peer.id),
     is_leader: state.leader === peer.id,
     public_key: peer.public_key,

@@ -7,7 +7,8 @@ export default class Attach extends ShoalCommand {
   static override description =
     'The device appears as /dev/shoal/NAME. It is restored automatically after a restart of ' +
     'the daemon or the machine, until the volume is detached. A snapshot is attached ' +
-    'read-only, on any number of peers at once.'
+    'read-only, on any number of peers at once. A shared volume can be attached on several peers ' +
+    'at once, and --takeover has no effect on it.'
   static override examples = ['<%= config.bin %> attach db0', '<%= config.bin %> attach db0@monday']
   static override args = {
     volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),

@@ -1,8 +1,8 @@
-// Errors for operations that conflict with a volume's attachment. Only one peer at a time may
-// attach or export a volume; these functions name that peer and tell the operator how to release
-// the volume.
+// Errors for operations that conflict with a volume's attachment. Unless a volume is shared, only
+// one peer at a time may attach or export it; these functions name that peer and tell the operator
+// how to release the volume.
 import { ShoalError } from '../common/errors.ts'
-import { type ClusterState, peerName, type VolumeRecord } from './state.ts'
+import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from './state.ts'
 import { parseExport, transferAdvice } from './transfer-exports.ts'
 
 /**
@@ -29,11 +29,11 @@ export function attachedElsewhereError(
   const { holder, how, release } = held
   return new ShoalError('busy', `${volume.name} is ${how} on ${holder}`, {
     why:
-      `only one peer at a time can use a volume, and the lease of ${holder} is valid; if ${holder} ` +
-      `is unreachable, ${command} --takeover fences it (its clients get I/O errors); after its ` +
-      'lease has expired, the flag is not needed',
+      `only one peer at a time can use a volume without --shared, and the lease of ${holder} is ` +
+      `valid; if ${holder} is unreachable, ${command} --takeover fences it (its clients get I/O errors); ` +
+      'after its lease has expired, the flag is not needed',
     next: `on ${holder}: ${release}`,
-    data: { holder, generation: volume.attachment!.generation },
+    data: { holder, generation: volume.attachments[0]!.generation },
   })
 }
 
@@ -53,14 +53,17 @@ export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): voi
 
 /**
  * Returns the operator's next step to release an attached volume. A holder that is down cannot
- * release it, so another peer has to take the volume over first.
+ * release it, so another peer has to take the volume over or fence the holder.
+ *
+ * @param peer Selects one attachment of a shared volume; by default the oldest.
  */
-export function releaseAdvice(state: ClusterState, volume: VolumeRecord): string {
-  return formatAdvice(volume, findHolder(state, volume)!)
+export function releaseAdvice(state: ClusterState, volume: VolumeRecord, peer?: number): string {
+  return formatAdvice(volume, findHolder(state, volume, peer)!)
 }
 
 function formatAdvice(volume: VolumeRecord, { holder, isDown, release }: Holder): string {
   if (!isDown) return `on ${holder}: ${release}`
+  if (volume.shared) return `${holder} is down: shoal volume fence ${volume.name} --peer ${holder}`
   if (volume.reader !== null)
     return `${holder} is down; wait for it, or end the attachment and delete the snapshot: shoal snapshot delete ${volume.name} --force`
   return (
@@ -77,7 +80,9 @@ interface Holder {
   release: string
 }
 
-function findHolder(state: ClusterState, { id, name, attachment }: VolumeRecord): Holder | null {
+function findHolder(state: ClusterState, volume: VolumeRecord, peer?: number): Holder | null {
+  const { id, name } = volume
+  const attachment = peer === undefined ? volume.attachments[0] : attachmentOn(volume, peer)
   if (!attachment) return null
   const holder = peerName(state, attachment.peer)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')

@@ -5,11 +5,11 @@ import { isSnapshotName } from '../common/names.ts'
 import type { ClusterPort } from './cluster-port.ts'
 import { releaseAdvice } from './held-elsewhere.ts'
 import { findSnapshot, findVolume } from './lookups.ts'
-import type { ClusterState, SnapshotRecord, VolumeRecord } from './state.ts'
+import { type ClusterState, isAttached, type SnapshotRecord, type VolumeRecord } from './state.ts'
 
 /** Returns the readers through which peers have attached or exported a snapshot. */
 export function readersOf(state: ClusterState, snapshot: SnapshotRecord): VolumeRecord[] {
-  return state.readers.filter(one => one.attachment && one.parent?.snapshot === snapshot.id)
+  return state.readers.filter(one => isAttached(one) && one.parent?.snapshot === snapshot.id)
 }
 
 /**
@@ -58,8 +58,9 @@ export async function releaseReader(cluster: ClusterPort, reader: VolumeRecord):
   const { exports } = await cluster.state()
   for (const { id } of exports.filter(one => one.volume === reader.id))
     await cluster.propose({ type: 'delete_export', export: id })
-  if (!reader.attachment || reader.attachment.via === 'export') return
-  const { peer, generation } = reader.attachment
+  const [attachment] = reader.attachments
+  if (!attachment || attachment.via === 'export') return
+  const { peer, generation } = attachment
   await cluster.propose({ type: 'detach', volume: reader.id, peer, generation })
 }
 

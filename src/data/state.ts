@@ -1,6 +1,7 @@
 // The cluster state as the data process reports it (docs/internals/formats/meta.md, section 6). The
 // types are generated from Rust; this module re-exports them and adds lookups.
 import type {
+  AttachmentRecord,
   ClusterState,
   PgRecord,
   PolicyRecord,
@@ -30,7 +31,26 @@ export function isActive(volume: VolumeRecord): boolean {
 
 /** Returns the volumes and the snapshot readers that are attached or exported on a peer. */
 export function attachedOn(state: ClusterState, peer: number | null): VolumeRecord[] {
-  return [...state.volumes, ...state.readers].filter(one => one.attachment?.peer === peer)
+  return [...state.volumes, ...state.readers].filter(one => attachmentOn(one, peer))
+}
+
+/** Returns the attachment of a volume on one peer, if there is one. */
+export function attachmentOn(
+  volume: VolumeRecord,
+  peer: number | null,
+): AttachmentRecord | undefined {
+  return volume.attachments.find(one => one.peer === peer)
+}
+
+/** Whether any peer has attached or exported the volume. */
+export function isAttached(volume: VolumeRecord): boolean {
+  return volume.attachments.length > 0
+}
+
+/** Returns the peer that runs the head of a volume or is expected to take it, if there is one. */
+export function headPeer(volume: VolumeRecord): number | null {
+  const owner = attachmentOn(volume, volume.head.owner?.peer ?? null)
+  return (owner ?? volume.attachments[0])?.peer ?? volume.job
 }
 
 /** Returns the snapshots of a volume that can be used, oldest first. */

@@ -113,7 +113,7 @@ export function dockerVolumes(state: ClusterState): DockerVolume[] {
       size: record.size_bytes,
       fs: isFileSystemType(fs) ? fs : defaultFs,
       policy: policyName(state, record.policy),
-      peer: record.attachment && peerName(state, record.attachment.peer),
+      peer: record.attachments[0] ? peerName(state, record.attachments[0].peer) : null,
       created_ms: record.created_ms,
     })
   }

@@ -77,6 +77,7 @@ export class Mounter {
       if (before?.state === 'fenced') throw fencedError(volume.name, dir)
       if (mounted) return describeExisting(request, mounted, before)
       refuseUnusable(volume)
+      refuseShared(volume)
       try {
         return await this.#attachAndMount(request, volume)
       } catch (thrown) {
@@ -341,4 +342,13 @@ async function retry<T>(
   })
   if (!done) throw last
   return done.result
+}
+
+/** Nothing would keep a second peer from mounting the same file system. */
+function refuseShared({ name, shared }: Volume): void {
+  if (!shared || isSnapshotName(name)) return
+  throw new ShoalError('refused', `${name} is shared`, {
+    why: 'ext4 and XFS are destroyed if they are mounted on two peers at once',
+    next: `shoal volume set ${name} --no-shared; or, for a cluster file system: shoal attach ${name}`,
+  })
 }

@@ -12,7 +12,7 @@ import {
 } from '../data/held-elsewhere.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
-import type { ClusterState, VolumeRecord } from '../data/state.ts'
+import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { findHolders } from './holders.ts'
 import type { DeviceLinks } from './links.ts'
@@ -125,8 +125,8 @@ export class Devices {
     throw attachedElsewhereError(state, volume, `shoal attach ${name}`) ?? thrown
   }
 
-  #isServedElsewhere(state: ClusterState, { attachment }: VolumeRecord): boolean {
-    const holder = state.peers.find(peer => peer.id === attachment?.peer)
+  #isServedElsewhere(state: ClusterState, { shared, attachments }: VolumeRecord): boolean {
+    const holder = state.peers.find(peer => !shared && peer.id === attachments[0]?.peer)
     return holder !== undefined && holder.id !== this.#selfId() && holder.state !== 'down'
   }
 
@@ -151,9 +151,10 @@ export class Devices {
     const self = this.#selfId()
     const volume = findAttachable(state, name, self)
     if (volume.fenced.some(one => one.peer === self)) return
-    if (volume.attachment?.peer !== self) refuseIfAttached(state, volume)
-    refuseExported(state, volume)
-    if (volume.attachment) return
+    const own = attachmentOn(volume, self)
+    if (!own && !volume.shared) refuseIfAttached(state, volume)
+    if (own?.via === 'export') refuseExported(state, volume, own.peer)
+    if (own) return
     throw new ShoalError('conflict', `${name} is not attached here`, {
       next: 'list the attached volumes: shoal device list',
     })
@@ -283,9 +284,8 @@ async function deviceExists(path: string): Promise<boolean> {
 }
 
 /** A volume that is held only by exports has no device to detach. */
-function refuseExported(state: ClusterState, volume: VolumeRecord): void {
-  const found = state.exports.find(one => one.volume === volume.id)
-  if (volume.attachment?.via !== 'export' || !found) return
+function refuseExported(state: ClusterState, volume: VolumeRecord, peer: number): void {
+  if (!state.exports.some(one => one.volume === volume.id && one.peer === peer)) return
   throw new ShoalError('conflict', `${volume.name} is exported, not attached`, {
     next: `shoal export delete ${volume.name}`,
   })

@@ -91,7 +91,8 @@ function refuseUnserved(
   self: number | null,
   writes: boolean,
 ): void {
-  const { name, attachment } = volume
+  const { name, attachments } = volume
+  const attachment = attachments.find(one => one.peer === self) ?? attachments[0]
   if (!attachment) {
     throw new ShoalError('conflict', `no peer serves ${name}`, {
       why: 'the benchmark measures the path from the serving peer to the replicas',
@@ -103,6 +104,11 @@ function refuseUnserved(
     throw new ShoalError('conflict', `${name} is served by ${holder}`, {
       next: `on ${holder}: shoal bench ${name}`,
       data: { holder },
+    })
+  }
+  if (writes && attachments.length > 1) {
+    throw new ShoalError('busy', `${name} is in use on other peers too`, {
+      next: `list them, and release the volume there: shoal volume show ${name}`,
     })
   }
   if (writes && attachment.via !== 'export') {

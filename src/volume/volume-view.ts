@@ -35,8 +35,16 @@ export interface VolumeView {
   policy: string
   /** A `retained` volume was deleted, and keeps only the snapshots that clones depend on. */
   state: PolicyState | 'deleting' | 'retained'
-  attached: { peer: string; via: string; read_only: boolean; generation: number } | null
-  /** Peers whose device fails with EIO because another peer took the volume over. */
+  /** Whether several peers may attach the volume at once. */
+  shared: boolean
+  /** The oldest attachment, which is the only one unless the volume is shared. */
+  attached: AttachmentView | null
+  attachments: AttachmentView[]
+  /** The peer that runs the head, through which all I/O passes. */
+  head: string | null
+  /** Peers that are being fenced, and whose writes may still take effect. */
+  fencing: string[]
+  /** Peers whose device fails with EIO because it was fenced or taken over. */
   fenced: string[]
   exports: ExportView[]
   /** The snapshot that a clone depends on, as `VOLUME@SNAPSHOT`. */
@@ -46,6 +54,14 @@ export interface VolumeView {
   schedules: ScheduleView[]
   labels: Labels
   created_at: string
+}
+
+/** The use of a volume by one peer. */
+export interface AttachmentView {
+  peer: string
+  via: string
+  read_only: boolean
+  generation: number
 }
 
 /** The space that one replica of a volume uses. */
@@ -106,7 +122,13 @@ function viewOf(
   used: Used | null,
   stateOf: StateOf,
 ): VolumeView {
-  const { attachment } = volume
+  const attachments = volume.attachments.map(({ peer, via, read_only, generation }) => ({
+    peer: peerName(state, peer),
+    via,
+    // The read-only flag belongs to a device, and does not apply once only an export remains.
+    read_only: via !== 'export' && read_only,
+    generation,
+  }))
   const parent = parentOf(state, volume)
   return {
     name: volume.name,
@@ -121,13 +143,11 @@ function viewOf(
       : volume.state === 'retained'
         ? 'retained'
         : 'deleting',
-    attached: attachment && {
-      peer: peerName(state, attachment.peer),
-      via: attachment.via,
-      // The read-only flag belongs to a device, and does not apply once only an export remains.
-      read_only: attachment.via !== 'export' && attachment.read_only,
-      generation: attachment.generation,
-    },
+    shared: volume.shared,
+    attached: attachments[0] ?? null,
+    attachments,
+    head: volume.head.owner && peerName(state, volume.head.owner.peer),
+    fencing: volume.fencing.map(one => peerName(state, one.peer)),
     fenced: volume.fenced.map(one => peerName(state, one.peer)),
     exports: state.exports
       .filter(one => one.volume === volume.id)

@@ -16,6 +16,7 @@ import { absentDisks, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
   isActive,
+  isAttached,
   peerName,
   pgsOf,
   snapshotsOf,
@@ -24,6 +25,7 @@ import {
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
+import { type FenceRequest, fence, setShared } from './sharing.ts'
 import { refuseRepeated, refuseUndeletable } from './snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
 import type { MeasureVolumes } from './usage.ts'
@@ -39,6 +41,7 @@ export interface NewVolume {
   size: number
   policy: string | null
   block_size: 512 | 4096
+  shared?: boolean
   labels?: Labels
 }
 
@@ -153,6 +156,18 @@ export class Volumes {
       policy: policy.id,
       labels: checkLabels(wanted.labels ?? {}),
     })
+    return wanted.shared ? this.setShared(name, true) : this.#find(name)
+  }
+
+  /** See `setShared` in ./sharing.ts. */
+  async setShared(name: string, shared: boolean): Promise<VolumeView> {
+    await setShared(this.#cluster, name, shared)
+    return this.#find(name)
+  }
+
+  /** See `fence` in ./sharing.ts. */
+  async fence(name: string, request: FenceRequest): Promise<VolumeView> {
+    await fence(this.#cluster, name, request)
     return this.#find(name)
   }
 
@@ -260,10 +275,11 @@ function refuseTaken(state: ClusterState, name: string): void {
  * name by then. A mount of /dev/shoal/NAME would find that volume at the next boot.
  */
 function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): void {
-  const { id, name, attachment } = volume
+  const { id, name, attachments } = volume
+  const attachment = attachments.find(one => one.via !== 'export') ?? attachments[0]
   const forceCommand = `shoal volume rename ${name} ${to} --force`
   refuseIfReceiving(state, volume)
-  const reader = state.readers.find(one => one.attachment && one.parent?.volume === id)
+  const reader = state.readers.find(one => isAttached(one) && one.parent?.volume === id)
   if (reader && !attachment) {
     throw new ShoalError('busy', `${reader.name} is in use on ${peerName(state, reader.reader)}`, {
       why: 'its clients refer to it by name, and would fail or get the snapshot of a new volume',

@@ -143,11 +143,11 @@ data('forgets a fenced attachment without a device and keeps the current one', a
       const settled = await poll(30_000, 20, async () => {
         const state = await client.request('state.get', {})
         if ('unchanged' in state) return undefined
-        const { attachment, fenced } = state.volumes[0]!
-        return fenced.length === 1 ? { attachment, fenced } : undefined
+        const { attachments, fenced } = state.volumes[0]!
+        return fenced.length === 1 ? { attachments, fenced } : undefined
       })
       assert.equal(settled?.fenced, [{ peer: 2, generation: 2 }])
-      assert.is(settled?.attachment?.generation, 3)
+      assert.is(settled?.attachments[0]?.generation, 3)
     } finally {
       await end()
     }

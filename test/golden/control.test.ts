@@ -37,7 +37,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'volume.detach': { volume: 'w', force: false },
   'cluster.init': { name: 'c', ...place },
   'cluster.token': { ttl_ms: 3_600_000, addresses: [address] },
-  'cluster.join': { token: 'shoal1-AAAA', witness: false, ...place },
+  'cluster.join': { token: 'shoal1-AAAA', witness: false, client: false, ...place },
   'cluster.recover': { name: 'c' },
   'cluster.recover_from_disks': { disks: ['/dev/sdb'], name: null, dry_run: true, ...place },
   'cluster.leave': {},

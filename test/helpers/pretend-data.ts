@@ -17,6 +17,7 @@ import type {
 } from '../../src/data/protocol.ts'
 import {
   attachedOn,
+  attachmentOn,
   type ClusterState,
   isActive,
   type Via,
@@ -217,8 +218,8 @@ export class PretendData {
         volume_id: volume.id,
         volume: volume.name,
         path: `/dev/ublkb${volume.id}`,
-        kind: volume.attachment!.via,
-        exported: volume.attachment!.via === 'export',
+        kind: attachmentOn(volume, this.selfId)!.via,
+        exported: attachmentOn(volume, this.selfId)!.via === 'export',
         state: 'active',
         reason: null,
         head_epoch: 1,
@@ -254,7 +255,7 @@ export class PretendData {
     throw new PretendError('conflict', outcome.rejected.message, outcome.rejected)
   }
 
-  #attach({ id, attachment }: VolumeRecord, via: Via, takeover: boolean): void {
+  #attach({ id, attachments: [attachment] }: VolumeRecord, via: Via, takeover: boolean): void {
     const fenced = takeover && attachment ? attachment.generation : null
     const how = { via, read_only: false, queues: 0, takeover: fenced }
     this.#commit({ type: 'attach', volume: id, peer: this.selfId!, ...how })
@@ -262,7 +263,8 @@ export class PretendData {
 
   #attachDevice({ volume: name, takeover }: AttachParams): AttachedDevice {
     const volume = this.#findVolume(name)
-    const isHeldElsewhere = volume.attachment !== null && volume.attachment.peer !== this.selfId
+    const isHeldElsewhere =
+      !volume.shared && volume.attachments.some(one => one.peer !== this.selfId)
     // A conflicting attachment is reported first, so that tests of it need no kernel driver.
     if (!this.hasKernel && (takeover || !isHeldElsewhere))
       throw new PretendError('unsupported', 'this kernel has neither ublk nor nbd')
@@ -273,7 +275,7 @@ export class PretendData {
 
   #createExport({ volume: name, kind, socket, takeover }: CreateExportParams): CreatedExport {
     const [volume, peer, path] = [this.#findVolume(name), this.selfId!, socket!]
-    if (takeover && volume.attachment?.peer !== peer) this.#attach(volume, 'export', true)
+    if (takeover && !attachmentOn(volume, peer)) this.#attach(volume, 'export', true)
     const applied = this.#commit({ type: 'create_export', volume: volume.id, peer, kind, path })
     if (applied.type !== 'export') throw new Error(`unexpected outcome ${applied.type}`)
     return { export_id: applied.export, socket: path }

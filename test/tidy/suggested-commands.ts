@@ -32,7 +32,11 @@ function findFault(words: string[], isComplete: boolean, commands: Command.Loada
   }
   const rest = words.slice(command.id.split(':').length)
   const flags = rest.flatMap(one => /^--([a-z-]+)/.exec(one)?.[1] ?? [])
-  const unknown = flags.find(flag => flag !== 'help' && !(flag in command.flags))
+  const isKnown = (flag: string) => {
+    const negated = command.flags[flag.replace(/^no-/, '')]
+    return flag in command.flags || (negated?.type === 'boolean' && negated.allowNo)
+  }
+  const unknown = flags.find(flag => flag !== 'help' && !isKnown(flag))
   if (unknown) return `unknown flag --${unknown}`
   if (!isComplete || flags.includes('help')) return undefined
   const given = rest.slice(0, rest.findIndex(one => one.startsWith('--')) >>> 0).length

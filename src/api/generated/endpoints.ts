@@ -45,6 +45,8 @@ export const endpoints = {
   'volume.layout': 'GET /v1/volumes/:name/layout',
   'volume.blank': 'GET /v1/volumes/:name/blank',
   'volume.create': 'POST /v1/volumes',
+  'volume.set': 'POST /v1/volumes/:name/settings',
+  'volume.fence': 'POST /v1/volumes/:name/fence',
   'volume.resize': 'POST /v1/volumes/:name/resize',
   'volume.rename': 'POST /v1/volumes/:name/rename',
   'volume.recover': 'POST /v1/volumes/:name/recover',

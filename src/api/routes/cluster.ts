@@ -26,6 +26,7 @@ const LeavingSchema = Type.Object({
 const ClusterSchema = Type.Object({
   name: Type.String(),
   id: Type.String(),
+  peer: Type.String({ description: 'the peer that replies' }),
   incarnation: Type.Integer(),
   level: Type.Integer(),
   map_epoch: Type.Integer(),
@@ -71,6 +72,7 @@ const PeerSchema = Type.Object({
   disks: Type.Integer(),
   groups: Type.Integer(),
   only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
+  is_client: Type.Boolean(),
   is_voter: Type.Boolean(),
   is_leader: Type.Boolean(),
   public_key: Type.String(),
@@ -109,12 +111,17 @@ export const clusterRoutes = {
       summary: 'Join a cluster with a token',
       body: Type.Object({
         token: Type.String({ maxLength: 16384 }),
-        witness: Type.Optional(Type.Boolean()),
+        witness: Type.Optional(Type.Boolean({ description: 'vote, but store no data' })),
+        client: Type.Optional(Type.Boolean({ description: 'store no data and never vote' })),
       }),
       reply: JoinedSchema,
       worksWithoutCluster: true,
     },
-    ({ services, body }) => services.membership.join(body.token, body.witness === true),
+    ({ services, body }) =>
+      services.membership.join(body.token, {
+        witness: body.witness === true,
+        client: body.client === true,
+      }),
   ),
   'cluster.leave': define(
     {

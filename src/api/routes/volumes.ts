@@ -25,6 +25,13 @@ export const ScheduleSchema = Type.Object({
 /** The labels of a volume. */
 export const LabelsSchema = Type.Record(Type.String(), Type.String())
 
+const AttachmentSchema = Type.Object({
+  peer: Type.String(),
+  via: Type.String(),
+  read_only: Type.Boolean(),
+  generation: Type.Integer(),
+})
+
 /** A volume. */
 export const VolumeSchema = Type.Object({
   name: Type.String(),
@@ -45,14 +52,15 @@ export const VolumeSchema = Type.Object({
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleting', 'retained'], {
     description: 'a retained volume was deleted, but clones depend on its snapshots',
   }),
-  attached: Nullable(
-    Type.Object({
-      peer: Type.String(),
-      via: Type.String(),
-      read_only: Type.Boolean(),
-      generation: Type.Integer(),
-    }),
-  ),
+  shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
+  attached: Nullable(AttachmentSchema),
+  attachments: Type.Array(AttachmentSchema, {
+    description: 'oldest first; `attached` is the first',
+  }),
+  head: Nullable(Type.String({ description: 'the peer through which all I/O passes' })),
+  fencing: Type.Array(Type.String(), {
+    description: 'peers that are being fenced, and whose writes may still take effect',
+  }),
   fenced: Type.Array(Type.String()),
   exports: Type.Array(ExportSchema),
   parent: Nullable(
@@ -152,6 +160,7 @@ export const volumeRoutes = {
         size: Type.Integer({ description: 'bytes' }),
         policy: OrNull(Type.String()),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
+        shared: Type.Optional(Type.Boolean()),
         labels: Type.Optional(LabelsSchema),
       }),
       reply: VolumeSchema,
@@ -161,6 +170,35 @@ export const volumeRoutes = {
         await services.policies.createDefault()
       return services.volumes.create(body)
     },
+  ),
+  'volume.set': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/settings',
+      role: 'operator',
+      summary: 'Allow or forbid several peers to use a volume at once',
+      params: ByName,
+      body: Type.Object({ shared: Type.Boolean() }),
+      reply: VolumeSchema,
+    },
+    ({ services, params, body }) => services.volumes.setShared(params.name, body.shared),
+  ),
+  'volume.fence': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/fence',
+      role: 'operator',
+      summary: 'End the attachment of one peer, and wait until none of its writes can take effect',
+      params: ByName,
+      body: Type.Object({
+        peer: Type.String(),
+        if_attached: Default(
+          Type.Boolean({ description: 'succeed if the peer has no attachment' }),
+          false,
+        ),
+        timeout_ms: Default(Type.Integer({ minimum: 0, maximum: 3_600_000 }), 30_000),
+      }),
+      reply: VolumeSchema,
+    },
+    ({ services, params, body }) => services.volumes.fence(params.name, body),
   ),
   'volume.resize': define(
     {

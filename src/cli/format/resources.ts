@@ -23,7 +23,7 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
     { header: 'used', value: row => formatSizeCell(row.used, isExact), align: 'right' },
     { header: 'policy', value: row => row.policy },
     { header: 'state', value: row => row.state },
-    { header: 'attached', value: row => row.attached?.peer ?? '-' },
+    { header: 'attached', value: row => row.attachments.map(one => one.peer).join(',') || '-' },
     { header: 'exports', value: row => String(row.exports.length), align: 'right' },
     { header: 'block', value: row => String(row.block_size), align: 'right', isWide: true },
     { header: 'created', value: row => row.created_at, isWide: true },
@@ -34,7 +34,6 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
 
 /** Formats the output of `volume show`. */
 export function formatVolume(volume: Volume): string {
-  const { attached } = volume
   return renderFields([
     ['name', volume.name],
     ['size', formatSizeCell(volume.size, false)],
@@ -42,16 +41,29 @@ export function formatVolume(volume: Volume): string {
     ['policy', volume.policy],
     ['state', volume.state],
     ['block size', String(volume.block_size)],
-    [
-      'attached',
-      attached && `${attached.peer} (${attached.via}${attached.read_only ? ', read-only' : ''})`,
-    ],
+    ...attachmentFields(volume),
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
     ...snapshotFields(volume),
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
+}
+
+function attachmentFields({
+  shared,
+  attachments,
+  head,
+  fencing,
+}: Volume): [string, string | null][] {
+  const all = attachments.map(
+    one => `${one.peer} (${one.via}${one.read_only ? ', read-only' : ''})`,
+  )
+  const fields: [string, string | null][] = [['attached', all.join(', ') || null]]
+  if (shared) fields.unshift(['shared', 'yes'])
+  if (shared) fields.push(['head', head])
+  if (fencing.length > 0) fields.push(['fencing', `${fencing.join(', ')} (writes may still land)`])
+  return fields
 }
 
 function snapshotFields({ parent, snapshots, schedules }: Volume): [string, string][] {
@@ -74,9 +86,8 @@ function formatUsed({ used, used_is_estimate }: Volume): string {
  * the volume again, the volume name may refer to the working device, so the fenced one must be
  * detached by path.
  */
-function formatFenced({ name, fenced, attached }: Volume): string {
-  const isReattached =
-    attached !== null && attached.via !== 'export' && fenced.includes(attached.peer)
+function formatFenced({ name, fenced, attachments }: Volume): string {
+  const isReattached = attachments.some(one => one.via !== 'export' && fenced.includes(one.peer))
   const next = isReattached
     ? 'shoal device list, then detach the fenced device by its path'
     : `shoal detach ${name}`
@@ -182,6 +193,7 @@ export const peerColumns: Column<Peer>[] = [
 
 function peerRole(peer: Peer): string {
   if (peer.is_leader) return 'leader'
+  if (peer.is_client) return 'client'
   return peer.is_voter ? 'voter' : '-'
 }
 

@@ -1,6 +1,13 @@
 // Finds peers that cannot reach a disk that other peers can reach (docs/decisions/0011). The leader
 // records this in the event log, which this module replays for the status and volume views.
-import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../data/state.ts'
+import {
+  type ClusterState,
+  headPeer,
+  isActive,
+  isAttached,
+  peerName,
+  type VolumeRecord,
+} from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
 const namesShownMax = 3
@@ -21,7 +28,7 @@ export function cutOffPeers(state: ClusterState): CutOff[] {
       pgs.some(pg => pg.members.some(disk => disks.has(disk))),
     )
     const volumes = state.volumes
-      .filter(volume => isActive(volume) && volume.attachment?.peer === peer)
+      .filter(volume => isActive(volume) && isAttached(volume) && headPeer(volume) === peer)
       .filter(volume => policies.some(policy => policy.id === volume.policy))
     const owners = state.disks.filter(disk => disks.has(disk.id)).map(disk => disk.peer)
     return { peer, from: [...new Set(owners)], volumes }

@@ -32,6 +32,8 @@ export interface LocalMembership {
 export interface ClusterView {
   name: string
   id: string
+  /** The name of this peer. */
+  peer: string
   incarnation: number
   level: number
   map_epoch: number
@@ -105,10 +107,12 @@ export class Membership {
     }
   }
 
-  /** Joins the cluster that issued `token`. A witness votes but stores no data. */
-  async join(token: string, witness: boolean): Promise<JoinedView> {
+  /** Joins the cluster that issued `token`. Witnesses and clients store no data; witnesses vote. */
+  async join(token: string, role: { witness: boolean; client: boolean }): Promise<JoinedView> {
+    if (role.witness && role.client)
+      throw new ShoalError('bad_request', 'a peer cannot be both a witness and a client')
     const { peerName: peer_name, addresses, domains } = this.#self
-    const request = { token: token.trim(), witness, peer_name, addresses, domains }
+    const request = { token: token.trim(), ...role, peer_name, addresses, domains }
     const joined = await this.#cluster.data.request('cluster.join', request).catch(explainJoinError)
     return this.#joined(joined)
   }
@@ -140,6 +144,7 @@ export class Membership {
     return {
       name: state.name,
       id: state.cluster_id,
+      peer: this.#self.peerName,
       incarnation: state.incarnation,
       level: state.level,
       map_epoch: state.map_epoch,

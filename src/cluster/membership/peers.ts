@@ -192,7 +192,7 @@ function refuseAttachedVolumes(state: ClusterState, peer: PeerRecord): void {
   if (held.length === 0) return
   throw new ShoalError('busy', `${peer.name} has volumes attached`, {
     why: held.map(volume => volume.name).join(', '),
-    next: releaseAdvice(state, held[0]!),
+    next: releaseAdvice(state, held[0]!, peer.id),
     data: { volumes: held.map(volume => volume.name) },
   })
 }

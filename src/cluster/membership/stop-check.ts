@@ -66,7 +66,7 @@ function replicaReasons(
   })
 }
 
-/** A volume that is attached on the peer is not served by any other peer. */
+/** The clients of a volume on the peer lose it, even if other peers share it. */
 function headReasons(state: ClusterState, peer: PeerRecord): string[] {
   const held = attachedOn(state, peer.id)
   if (held.length === 0) return []

@@ -73,7 +73,7 @@ function describeSingleVoter(state: ClusterState): string {
  * but does not become a voter.
  */
 export function canVote(state: ClusterState, peer: PeerRecord): boolean {
-  if (peer.state === 'out' || state.never_vote.includes(peer.id)) return false
+  if (peer.client || peer.state === 'out' || state.never_vote.includes(peer.id)) return false
   return peer.state !== 'draining' || state.voters.includes(peer.id)
 }
 

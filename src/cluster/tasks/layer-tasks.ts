@@ -3,6 +3,7 @@
 import { fullName, parentOf } from '../../data/lookups.ts'
 import {
   type ClusterState,
+  headPeer,
   isActive,
   type LayerTree,
   peerName,
@@ -52,8 +53,9 @@ function taskOf(state: ClusterState, volume: VolumeRecord, kind: string, what: s
   }
 }
 
-function describeStall(state: ClusterState, { name, attachment, job, sweep }: VolumeRecord) {
-  const holder = attachment?.peer ?? job
+function describeStall(state: ClusterState, volume: VolumeRecord) {
+  const { name, sweep } = volume
+  const holder = headPeer(volume)
   if (holder === null) return 'no peer is available to do the work'
   if (state.peers.some(peer => peer.id === holder && peer.state === 'down'))
     return `the volume is attached on ${peerName(state, holder)}, which is down`

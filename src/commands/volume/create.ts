@@ -13,6 +13,7 @@ export default class VolumeCreate extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> volume create db0 --size 100GiB',
     '<%= config.bin %> volume create logs --size 1TiB --policy fast --block-size 4096',
+    '<%= config.bin %> volume create gfs --size 1TiB --shared',
   ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
@@ -30,6 +31,10 @@ export default class VolumeCreate extends ShoalCommand {
       options: ['512', '4096'],
       default: String(defaults.blockSize),
     }),
+    shared: Flags.boolean({
+      description: 'allow several peers to use the volume at once, for a cluster file system',
+      default: false,
+    }),
     label: Flags.string({
       description: 'metadata to store with the volume; may be repeated',
       helpValue: 'KEY=VALUE',
@@ -46,6 +51,7 @@ export default class VolumeCreate extends ShoalCommand {
         size: parseSize(flags.size),
         policy: flags.policy ?? null,
         block_size: flags['block-size'] === '4096' ? 4096 : 512,
+        shared: flags.shared,
         labels: parseLabels(flags.label ?? []),
       },
     })

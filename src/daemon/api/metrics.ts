@@ -45,7 +45,9 @@ export async function controlMetrics(
 /** Covers only the volumes that are attached here, like the data process's volume metrics. */
 function volumeLines(state: ClusterState, peer: PeerState): string[] {
   const here = new Set(
-    state.volumes.filter(one => one.attachment?.peer === peer.peerId).map(one => one.id),
+    state.volumes
+      .filter(one => one.attachments.some(held => held.peer === peer.peerId))
+      .map(one => one.id),
   )
   const views = volumeViews(state, id => peer.presenceOf(id)).filter(one => here.has(one.id))
   return [

@@ -354,7 +354,7 @@ export type Command =
       peer: PeerId
       /** The data process that will run the head. */
       process: string
-      /** The current attachment generation. */
+      /** The generation of that peer's attachment. */
       generation: number
       /** The current head epoch, for compare-and-set. */
       expected: HeadEpoch
@@ -375,8 +375,8 @@ export type Command =
     }
   | {
       /**
-       * Attaches a volume to a peer. Rejected if another peer has it attached, unless `takeover`
-       * matches.
+       * Attaches a volume to a peer. Rejected if another peer has it attached, unless the volume is
+       * shared or `takeover` matches.
        */
       type: 'attach'
       /** The volume to attach. */
@@ -851,6 +851,54 @@ export type Command =
       /** At most 8 schedules, by ascending interval. */
       schedules: Array<ScheduleRecord>
     }
+  | {
+      /**
+       * Allows or forbids several attachments at once (`docs/internals/shared-volumes.md`). Forbidding
+       * them is rejected while there are several.
+       */
+      type: 'set_shared'
+      /** The volume to change. */
+      volume: VolumeId
+      /** Whether several peers may attach it. */
+      shared: boolean
+    }
+  | {
+      /** Records that the forwarder of an attachment starts or has stopped, and increments its epoch. */
+      type: 'set_forwarder'
+      /** The attached volume. */
+      volume: VolumeId
+      /** The generation of the attachment. */
+      generation: number
+      /** The current forwarder epoch, for compare-and-set; 0 before the first start. */
+      expected: number
+      /** Whether the forwarder starts. */
+      is_running: boolean
+    }
+  | {
+      /**
+       * Ends an attachment by force and deletes its exports. The volume lists it in `fencing` until
+       * none of its writes can land any more.
+       */
+      type: 'fence_attachment'
+      /** The attached volume. */
+      volume: VolumeId
+      /** The generation of the attachment. */
+      generation: number
+      /** The leader rejects `lease_over` while the peer's lease may be valid. */
+      reason: FenceReason
+      /** The head that asks, which must be the current one. It is absent for the operator. */
+      head_epoch: HeadEpoch | null
+    }
+  | {
+      /** Records that no write of some fenced attachments can land any more. */
+      type: 'confirm_fences'
+      /** The volume of the head. */
+      volume: VolumeId
+      /** The current head, which is active in all PGs and has no such write left. */
+      head_epoch: HeadEpoch
+      /** The generations of the attachments. */
+      generations: Array<number>
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -883,11 +931,16 @@ export type Fault =
   | 'state'
   | 'unsupported'
   | 'witness'
+  | 'client'
+  | 'shared'
   | 'lease'
   | 'ranges'
   | 'read_only'
   | 'no_parent'
   | 'schedule'
+
+/** The reason why an attachment is fenced. */
+export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
 
 /** The layers on one disk, each with its volume, as it reports them after a cluster recovery. */
 export type HeldLayers = {
@@ -998,6 +1051,8 @@ export type NewPeer = {
   domains: Domains
   /** Whether the peer is a witness, which may vote but has no disks. */
   witness: boolean
+  /** Whether the peer is a client, which attaches volumes but has no disks and never votes. */
+  client: boolean
 }
 
 /** A policy that is about to be created. */

@@ -460,6 +460,8 @@ export type JoinClusterParams = {
   token: string
   /** Whether this peer joins as a diskless voter. */
   witness: boolean
+  /** Whether this peer joins as a client, which has no disks and never votes. */
+  client: boolean
   /** The name of this peer. */
   peer_name: string
   /** The addresses at which other peers reach this one. */

@@ -36,7 +36,7 @@ export type ApiTokenRecord = {
   expires_ms: number
 }
 
-/** A peer's exclusive use of a volume. */
+/** A peer's use of a volume. */
 export type AttachmentRecord = {
   /** The peer that exposes the volume. */
   peer: PeerId
@@ -325,6 +325,16 @@ export type FencedAttachment = {
   generation: number
 }
 
+/** The forwarder of an attachment, which sends its requests to the volume's head (rule B1). */
+export type ForwarderRecord = {
+  /** The generation of the attachment. */
+  generation: number
+  /** Incremented at each start and stop, so that it identifies one run. */
+  epoch: number
+  /** Whether it may still resend writes, so that a new head has to wait for it (rule B5). */
+  is_running: boolean
+}
+
 /** One volume of a [`SnapshotGroup`]. */
 export type GroupMember = {
   /** The volume. */
@@ -481,6 +491,8 @@ export type PeerRecord = {
   state: MemberState
   /** Whether the peer is a witness, which may vote but has no disks. */
   witness: boolean
+  /** Whether the peer is a client, which attaches volumes but has no disks and never votes. */
+  client: boolean
   /** When the peer was admitted, in ms of cluster time. */
   joined_ms: number
   /**
@@ -756,13 +768,16 @@ export type VolumeRecord = {
   created_ms: number
   /** The epoch and owner of the volume's head. */
   head: HeadRecord
-  /**
-   * The attachment generation, which grows with each attach and detach. A head can be taken only
-   * under the current value.
-   */
+  /** The newest attachment generation, which grows with each attach and detach. */
   generation: number
-  /** The current attachment, if any. */
-  attachment: AttachmentRecord | null
+  /** Whether several peers may attach the volume at once. */
+  shared: boolean
+  /** The current attachments, oldest first: at most one per peer, and one in all unless `shared`. */
+  attachments: Array<AttachmentRecord>
+  /** The forwarders of those attachments that have ever had one. */
+  forwarders: Array<ForwarderRecord>
+  /** Fenced attachments whose writes may still land, until a head confirms that none can. */
+  fencing: Array<FencedAttachment>
   /** Attachments that were taken over. Their devices return EIO until their peers detach them. */
   fenced: Array<FencedAttachment>
   /** Metadata by key, set at creation by the operator or a volume driver. */

@@ -5,7 +5,7 @@ import { formatDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CommandOf } from '../../data/command.ts'
-import { type ClusterState, peerName } from '../../data/state.ts'
+import { type ClusterState, headPeer, peerName } from '../../data/state.ts'
 
 /** Reading the state is free until an event has invalidated the cached one. */
 const pollMs = 5
@@ -80,6 +80,6 @@ export function describeDelay(state: ClusterState, group: number): string {
   const late = writing.find(one => one.is_detached) ?? writing[0]
   const volume = state.volumes.find(one => one.id === late?.volume)
   if (!volume) return 'a head restarted, or the volumes did not all pause their writes within 1 s'
-  const peer = peerName(state, volume.attachment?.peer ?? volume.job)
+  const peer = peerName(state, headPeer(volume))
   return `the head of ${volume.name} on ${peer} is not running, or cannot reach enough replicas`
 }

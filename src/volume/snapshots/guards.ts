@@ -33,7 +33,7 @@ export function refuseUndeletable(
   const reader = readers.find(one => !(force && isStrandedReader(state, one)))
   if (!reader) return
   const holder = peerName(state, reader.reader)
-  const how = reader.attachment?.via === 'export' ? 'exported' : 'attached'
+  const how = reader.attachments[0]?.via === 'export' ? 'exported' : 'attached'
   throw new ShoalError('busy', `${name} is ${how} on ${holder}`, {
     next: releaseAdvice(state, reader),
     data: { snapshot: name, holder },

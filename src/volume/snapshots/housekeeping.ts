@@ -38,7 +38,9 @@ export interface Housekeeping {
 /** Returns the work that is due at the wall-clock time `nowMs`. */
 export function planHousekeeping(state: ClusterState, nowMs: number): Housekeeping {
   const plan: Housekeeping = { take: [], expire: [], abort: [], overdue: [], nextMs: Infinity }
-  const attached = new Set(state.readers.filter(one => one.attachment).map(r => r.parent?.snapshot))
+  const attached = new Set(
+    state.readers.filter(one => one.attachments.length > 0).map(r => r.parent?.snapshot),
+  )
   const receiving = new Set(state.exports.filter(one => parseExport(one).mark).map(e => e.volume))
   for (const volume of state.volumes.filter(isActive)) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')

@@ -66,7 +66,7 @@ export function snapshotViews(
         locked_until: isoTime(snapshot.locked_until_ms),
         schedule_ms: snapshot.schedule_ms,
         clones: (clones.get(snapshot.id) ?? []).map(cloneName),
-        attached: readersOf(state, snapshot).map(({ attachment }) => ({
+        attached: readersOf(state, snapshot).map(({ attachments: [attachment] }) => ({
           peer: peerName(state, attachment!.peer),
           via: attachment!.via,
         })),

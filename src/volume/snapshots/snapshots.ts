@@ -154,11 +154,12 @@ export class Snapshots {
   /** Returns the local devices of the volumes. A detached volume has nothing to freeze. */
   async #devicesToFreeze(state: ClusterState, volumes: VolumeRecord[]): Promise<string[]> {
     const served = await this.#cluster.data.request('device.list', {})
-    const attached = volumes.filter(one => one.attachment !== null)
+    const attached = volumes.filter(one => one.attachments.length > 0)
     return attached.map(volume => {
       const device = served.find(one => one.volume_id === volume.id && one.state !== 'fenced')
-      const { peer, via } = volume.attachment!
-      if (peer === this.#init.selfId() && via !== 'export' && device?.path) return device.path
+      const { peer, via } = volume.attachments[0]!
+      const isLocal = volume.attachments.length === 1 && peer === this.#init.selfId()
+      if (isLocal && via !== 'export' && device?.path) return device.path
       throw cannotFreeze(state, volume, attached, this.#init.selfId())
     })
   }
@@ -176,7 +177,7 @@ function checkNewSnapshot(state: ClusterState, fullName: string) {
 
 function cannotFreeze(
   state: ClusterState,
-  { name, attachment }: VolumeRecord,
+  { name, attachments: [attachment] }: VolumeRecord,
   group: readonly VolumeRecord[],
   self: number | null,
 ): ShoalError {
@@ -189,7 +190,7 @@ function cannotFreeze(
       'freeze it in the client, for example with the QEMU guest agent, and omit --freeze',
     )
   }
-  if (group.some(one => one.attachment!.peer !== attachment!.peer)) {
+  if (group.some(one => one.attachments.some(other => other.peer !== attachment!.peer))) {
     return refusal(
       'the volumes are attached on several peers, and only those of one peer can be frozen together',
       'omit --freeze: the snapshots are still of one instant, as after a power failure',

@@ -165,7 +165,7 @@ export class Sessions {
 
   async #undo(id: number, { base, to }: Undo): Promise<void> {
     const volume = (await this.#cluster.state()).volumes.find(one => one.id === id)
-    if (!volume || !isActive(volume) || volume.attachment) return
+    if (!volume || !isActive(volume) || volume.attachments.length > 0) return
     if (snapshotsOf(volume).some(one => one.name === to)) return
     await this.#cluster.propose(
       base === null

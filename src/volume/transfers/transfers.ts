@@ -191,7 +191,7 @@ export class Transfers {
     if (!volume) throw endedError()
     const all = state.exports.filter(one => one.volume === volume.id)
     const isAlone = all.every(one => parseExport(one).mark?.transfer === id)
-    if (isAlone && volume.attachment?.via === 'export') return volume
+    if (isAlone && volume.attachments.every(one => one.via === 'export')) return volume
     throw new ShoalError('busy', `${volume.name} was attached or exported during the receive`, {
       next: 'release the volume, and run the command again',
     })

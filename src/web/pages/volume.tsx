@@ -65,16 +65,18 @@ function Sections({ volume }: { volume: Volume }) {
 }
 
 function Properties({ volume }: { volume: Volume }) {
-  const { used, attached } = volume
+  const { used, attachments } = volume
   const labels = Object.entries(volume.labels)
-  const mode = attached?.read_only ? ', read-only' : ''
+  const uses = attachments.map(
+    one => `${one.peer} (${one.via}${one.read_only ? ', read-only' : ''})`,
+  )
   const facts = {
     Size: show.size(volume.size),
     Used: used === null ? '–' : `${volume.used_is_estimate ? 'About ' : ''}${show.size(used)}`,
     Policy: volume.policy,
     ...(volume.parent && { 'Clone of': volume.parent.snapshot }),
     'Block size': show.size(volume.block_size),
-    'In use on': attached ? `${attached.peer} (${attached.via}${mode})` : '–',
+    'In use on': uses.join(', ') || '–',
     Created: new Date(volume.created_at).toLocaleDateString('en', { dateStyle: 'medium' }),
   }
   return (

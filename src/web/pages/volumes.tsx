@@ -43,9 +43,11 @@ export function VolumesPage() {
   )
 }
 
-function searchText({ name, policy, state, attached, labels }: Volume): string {
+function searchText({ name, policy, state, attachments, labels }: Volume): string {
   const pairs = Object.entries(labels).map(pair => pair.join('='))
-  return [name, policy, state, attached?.peer, ...pairs].join(' ').toLowerCase()
+  return [name, policy, state, ...attachments.map(one => one.peer), ...pairs]
+    .join(' ')
+    .toLowerCase()
 }
 
 function VolumeTable({ volumes }: { volumes: Volume[] }) {
@@ -78,7 +80,7 @@ function VolumeTable({ volumes }: { volumes: Volume[] }) {
 }
 
 function VolumeRow({ volume, io }: { volume: Volume; io: Io | undefined }) {
-  const { name, state, attached } = volume
+  const { name, state, attached, attachments } = volume
   const isDeleted = state === 'deleting' || state === 'retained'
   const none = <span class="muted">–</span>
   return (
@@ -90,7 +92,8 @@ function VolumeRow({ volume, io }: { volume: Volume; io: Io | undefined }) {
       <td class="number">{show.size(volume.size)}</td>
       <td class="wide">{volume.policy}</td>
       <td class="wide">
-        {attached?.peer ?? none} <span class="muted">{attached?.via}</span>
+        {attachments.map(one => one.peer).join(', ') || none}{' '}
+        <span class="muted">{attached?.via}</span>
       </td>
       <td class="number">{io ? show.count(io.read.iops + io.write.iops) : none}</td>
       <td class="number wide">

@@ -162,7 +162,7 @@ api('without a driver, attach suggests an export if the volume is available', as
     (await failure(attach(takeover), 'unsupported')).next?.replace(/.*: /, '')
   assert.is(await next(), 'shoal export create db')
   await mutate(state => {
-    state.volumes[0]!.attachment = attachedElsewhere().attachment
+    state.volumes[0]!.attachments = attachedElsewhere().attachments
   })
   assert.is((await failure(attach(false), 'busy')).next, 'on p2: shoal detach db')
   assert.is(await next(true), 'shoal export create db --takeover')
@@ -346,8 +346,8 @@ api('the last voter and a peer with an attached volume cannot be removed', async
   await fixture.mutate(state => state.volumes.push(attachedElsewhere()))
   assert.is((await failure(remove('p2'), 'busy')).next, 'on p2: shoal detach db')
   await fixture.mutate(state => {
-    const volume = state.volumes.find(one => one.attachment?.peer === 2)!
-    volume.attachment!.via = 'export'
+    const volume = state.volumes.find(one => one.attachments[0]?.peer === 2)!
+    volume.attachments[0]!.via = 'export'
     state.exports.push({ id: 7, volume: volume.id, peer: 2, kind: 'nbd', path: '/run/nbd.sock' })
   })
   assert.is((await failure(remove('p2'), 'busy')).next, 'on p2: shoal export delete db')
@@ -399,7 +399,7 @@ api('serves metrics, health probes and OpenAPI, and rejects unknown paths', asyn
 
 api('metrics report the health of locally attached volumes', async () => {
   const here = makeVolume(2, 'here')
-  here.attachment = { peer: 1, generation: 1, via: 'export', read_only: false, queues: 0 }
+  here.attachments = [{ peer: 1, generation: 1, via: 'export', read_only: false, queues: 0 }]
   for (const peersDown of [0, 1, 2]) {
     const fixture = await startApi(data => {
       data.state = threePeers()
@@ -415,7 +415,7 @@ api('metrics report the health of locally attached volumes', async () => {
 
 function attachedElsewhere() {
   const volume = makeVolume(1, 'db')
-  volume.attachment = { peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 }
+  volume.attachments = [{ peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 }]
   return volume
 }
 

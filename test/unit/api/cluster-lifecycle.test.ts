@@ -145,7 +145,7 @@ lifecycle('a peer cannot leave while it is a member or has a device attached', a
   await mutate(state => {
     const attachment = { peer: 3, generation: 1, via: 'ublk' as const, read_only: false, queues: 0 }
     state.removed = true
-    state.volumes = [{ ...makeVolume(1, 'db'), attachment }]
+    state.volumes = [{ ...makeVolume(1, 'db'), attachments: [attachment] }]
   })
   assert.is((await refused('busy')).next, 'shoal detach db --force')
   assert.not(data.calls.some(call => call.method === 'cluster.leave'))

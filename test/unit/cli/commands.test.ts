@@ -100,12 +100,12 @@ cli('a volume attached on another peer can be attached only with --takeover', as
   })
   await shoal(fixture, 'volume', 'create', 'db', '--size', '1GiB')
   await fixture.mutate(({ volumes }) => {
-    volumes[0]!.attachment = { peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 }
+    volumes[0]!.attachments = [{ peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 }]
   })
   assert.match((await shoal(fixture, 'attach', 'db')).stderr, /p2/)
   const taken = await shoal(fixture, 'attach', 'db', '--takeover')
   assert.is(taken.code, 0, taken.stderr)
-  assert.is(fixture.data.state!.volumes[0]!.attachment?.peer, 1)
+  assert.is(fixture.data.state!.volumes[0]!.attachments[0]?.peer, 1)
   await fixture.close()
 })
 

@@ -29,7 +29,7 @@ format('the hint for a fenced device never refers to the working device', () => 
   const held = { peer: 1, generation: 7, via: 'ublk' as const, read_only: false, queues: 1 }
   const fencedAt = (peer: number) => {
     const fenced = [{ peer, generation: 5 }]
-    const volume = { ...makeVolume(9, 'db'), attachment: held, fenced }
+    const volume = { ...makeVolume(9, 'db'), attachments: [held], fenced }
     return /fenced +(.*)/.exec(formatVolume(volumeView(state, volume, null, () => 'up')))![1]
   }
   assert.is(fencedAt(2), 'p2 (run there: shoal detach db)')

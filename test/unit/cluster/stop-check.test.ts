@@ -96,7 +96,7 @@ stop('treats a silent draining peer as down, although its state is still drainin
 stop('lists the volumes that are attached on the peer', () => {
   const check = of(2, state => {
     const attachment = { peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 } as const
-    state.volumes.push({ ...makeVolume(1, 'db'), attachment })
+    state.volumes.push({ ...makeVolume(1, 'db'), attachments: [attachment] })
   })
   assert.equal(check.reasons, ['volumes attached on it would become unavailable: db'])
 })

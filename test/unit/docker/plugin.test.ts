@@ -79,7 +79,7 @@ async function refused(method: string, body: unknown): Promise<string> {
 const create = (Name = 'db') => ok('Create', { Name, Opts: null })
 const mount = async (ID: string) => (await ok('Mount', { Name: 'db', ID })).Mountpoint as string
 const unmount = (ID: string) => ok('Unmount', { Name: 'db', ID })
-const holder = () => volumes.record('db').attachment?.peer ?? null
+const holder = () => volumes.record('db').attachments[0]?.peer ?? null
 
 /** Starts a process that binds `path` privately, and returns a function that ends it. */
 async function startContainer(path: string): Promise<() => Promise<unknown>> {

@@ -57,7 +57,7 @@ mounting('a volume is formatted once, even by concurrent calls, and keeps its fi
   writeFileSync(file, 'kept')
   await mounter.unmount('once', request.dir)
   assert.not(existsSync(file))
-  assert.is(volumes.record('once').attachment, null)
+  assert.equal(volumes.record('once').attachments, [])
   assert.is((await mounter.mount({ ...request, mkfs: 'xfs' })).type, 'ext4')
   assert.is(readFileSync(file, 'utf8'), 'kept')
   await failure(mounter.mount({ ...request, options: ['ro'] }), 'conflict')
@@ -70,7 +70,7 @@ mounting('data without a signature is never formatted', async () => {
   await file.write('precious', 2 ** 24)
   await file.close()
   assert.match((await failure(mounter.mount(request), 'refused')).message, 'raw holds data')
-  assert.is(volumes.record('raw').attachment, null)
+  assert.equal(volumes.record('raw').attachments, [])
 })
 
 mounting('a volume is blank only if a member of every PG reports so', async () => {
@@ -100,7 +100,7 @@ mounting('a refused or failed mkfs leaves the volume detached and blank', async 
   data.localDisk = { stats: { used_bytes: 2 ** 30, writable_bytes: 0 } as LocalDisk['stats'] }
   await withPath(`${tools}:${process.env.PATH}`, () => failure(mounter.mount(request), 'no_space'))
   data.localDisk = {}
-  assert.is(volumes.record('failing').attachment, null)
+  assert.equal(volumes.record('failing').attachments, [])
   assert.ok((await mounter.mount(request)).formatted)
 })
 
@@ -108,7 +108,7 @@ mounting('a volume that another peer holds is refused with the name of that peer
   const request = await create('held')
   await volumes.attachElsewhere('held')
   assert.is((await failure(mounter.mount(request), 'busy')).message, 'held is attached on p2')
-  assert.is(volumes.record('held').attachment?.peer, 2)
+  assert.is(volumes.record('held').attachments[0]?.peer, 2)
 })
 
 mounting('a file system that an NBD client may be using is only mounted read-only', async () => {
@@ -129,7 +129,7 @@ mounting('shoal mount and shoal umount attach and detach the volume', async () =
   const mounted = await shoal('mount', 'cli', dir, '--mkfs=ext4')
   assert.is(mounted.stdout, `mounted cli at ${dir} (new ext4)\n`, mounted.stderr)
   assert.is((await shoal('umount', dir)).stdout, `unmounted cli from ${dir}\n`)
-  assert.is(volumes.record('cli').attachment, null)
+  assert.equal(volumes.record('cli').attachments, [])
 })
 
 mounting('the LXC hook mounts before the start and releases after the stop', async () => {
@@ -143,7 +143,7 @@ mounting('the LXC hook mounts before the start and releases after the stop', asy
   assert.is(await hook(['web', 'lxc', 'pre-start'], {}), 'root')
   const env = { LXC_NAME: 'web', LXC_HOOK_TYPE: 'post-stop', LXC_TARGET: 'stop' }
   assert.is(await hook([], env), null)
-  assert.is(volumes.record('root').attachment, null)
+  assert.equal(volumes.record('root').attachments, [])
 })
 
 mounting('the last living LXC container releases a mount that several share', async () => {
@@ -158,7 +158,7 @@ mounting('the last living LXC container releases a mount that several share', as
   await releaseMount(mounter, request, first!)
   assert.is(await mounter.volumeAt(request.dir), 'shared')
   await releaseMount(mounter, request, second!)
-  assert.is(volumes.record('shared').attachment, null)
+  assert.equal(volumes.record('shared').attachments, [])
 })
 
 mounting('a file system that Shoal mounted grows with its device, and no other does', async () => {

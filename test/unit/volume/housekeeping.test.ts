@@ -79,7 +79,7 @@ test('an expired snapshot stays while it is locked or attached', () => {
   state.readers.push({
     ...makeVolume(2, 'a@attached'),
     parent: { volume: 1, snapshot: 1, is_flattening: false },
-    attachment: { peer: 1, generation: 1, via: 'export', read_only: false, queues: 0 },
+    attachments: [{ peer: 1, generation: 1, via: 'export', read_only: false, queues: 0 }],
   })
   const after = (ms: number) => [settle(startMs + ms), names()][1]
   assert.equal(after(0), ['attached', 'plain', 'locked'])

@@ -109,7 +109,7 @@ ended_by_error "$device"
 umount -l /mnt/v
 gone "$device"
 start p2
-free() { ! call p2 state.get '{}' | grep -q '"attachment":{'; }
+free() { ! call p2 state.get '{}' | grep -q '"attachments":\[{'; }
 until_true 60 free || die "still attached: $(call p2 state.get '{}')"
 ! ls /dev/ublkc* 2>/dev/null || die "a device came back"
 

@@ -53,6 +53,8 @@ pub struct JoinClusterParams {
     pub token: String,
     /// Whether this peer joins as a diskless voter.
     pub witness: bool,
+    /// Whether this peer joins as a client, which has no disks and never votes.
+    pub client: bool,
     /// The name of this peer.
     pub peer_name: String,
     /// The addresses at which other peers reach this one.

@@ -18,6 +18,8 @@ pub const POINTS: &[&str] = &[
     "entry replaced before it was read",
     "extents in several pages",
     "fenced by a newer head",
+    "forwarded request is a duplicate",
+    "forwarded request resent",
     "full join",
     "group snapshot missed",
     "join failed: restarted",

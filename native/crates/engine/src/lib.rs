@@ -8,6 +8,7 @@
 //!
 //! - [`head`] orders the I/O of one volume and replicates it.
 //! - [`member`] guards one store against stale requests, and runs resyncs and repairs.
+//! - [`shared`] lets several peers use the head of one volume.
 //! - [`insync`] holds the cluster's record of a placement group (PG) and decides on evictions.
 //! - [`lease`] implements both sides of a peer's session lease.
 //! - [`mutants`] and [`cover`] support testing in the simulator.
@@ -21,3 +22,4 @@ pub mod insync;
 pub mod lease;
 pub mod member;
 pub mod mutants;
+pub mod shared;

@@ -38,6 +38,18 @@ pub enum Mutant {
     RowsGoWithLayer,
     /// A cluster recovery ignores the layers that the survivor does not know.
     RecoveryForgetsLayer,
+    /// A forwarded write gives up its lock when it is answered, not when it is confirmed.
+    UnlockBeforeConfirm,
+    /// The head of a shared volume serves before all forwarders have resent their writes.
+    ServeBeforeResend,
+    /// A forwarder that has turned to a newer head accepts the answers of an older one.
+    OldHeadTrusted,
+    /// A write that is resent to the same head is applied again.
+    DuplicateApplied,
+    /// A fence is confirmed while writes of its attachment are still in the head.
+    FenceBeforeDrain,
+    /// A snapshot is sealed although a write in it may still be resent.
+    SealBeforeConfirm,
     /// A write is acknowledged without the joiner.
     H1AckWithoutJoiner,
     /// A write is acknowledged although one of its targets has not replied.
@@ -179,7 +191,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 83] = [
+    pub const ALL: [Self; 89] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -195,6 +207,12 @@ impl Mutant {
         Self::MergeWithoutRedirect,
         Self::RowsGoWithLayer,
         Self::RecoveryForgetsLayer,
+        Self::UnlockBeforeConfirm,
+        Self::ServeBeforeResend,
+        Self::OldHeadTrusted,
+        Self::DuplicateApplied,
+        Self::FenceBeforeDrain,
+        Self::SealBeforeConfirm,
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,

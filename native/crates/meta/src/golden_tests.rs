@@ -22,7 +22,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 72;
+const LAST_OF_LEVEL_1: u16 = 76;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -49,7 +49,7 @@ fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
 }
 
 fn every_command() -> Vec<Command> {
-    [commands_1_to_33(), commands_from_34(), snapshot_commands()].concat()
+    [commands_1_to_33(), commands_from_34(), snapshot_commands(), sharing_commands()].concat()
 }
 
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
@@ -162,6 +162,17 @@ fn snapshot_commands() -> Vec<Command> {
     ]
 }
 
+#[rustfmt::skip] // One line per command, so that the list reads as a table.
+fn sharing_commands() -> Vec<Command> {
+    let (volume, generation, head_epoch) = (VolumeId(5), 6, HeadEpoch(7));
+    vec![
+        Command::SetShared { volume, shared: true },
+        Command::SetForwarder { volume, generation, expected: 8, is_running: true },
+        Command::FenceAttachment { volume, generation, reason: FenceReason::LeaseOver, head_epoch: Some(head_epoch) },
+        Command::ConfirmFences { volume, head_epoch, generations: vec![generation] },
+    ]
+}
+
 fn report_replicas(disk: DiskId, copy: HeldReplica) -> Command {
     let (store, log_position, lost_writes) = (Hex([32; 16]), 33, false);
     let layers = HeldLayers { live: vec![(VolumeId(5), LayerId(6))], deleted: vec![] };
@@ -199,6 +210,11 @@ fn populated_cluster() -> Cluster {
     let (peer, process, generation) = (PeerId(2), Hex([5; 16]), 2);
     let (expected, basis) = (HeadEpoch(0), TakeBasis::Free);
     cluster.ok(Command::TakeHead { volume, peer, process, generation, expected, basis });
+    cluster.ok(Command::SetShared { volume, shared: true });
+    cluster.ok(Command::SetForwarder { volume, generation, expected: 0, is_running: true });
+    cluster.ok(fixture::attach(volume, 3, None));
+    let (reason, head_epoch) = (FenceReason::Ordered, None);
+    cluster.ok(Command::FenceAttachment { volume, generation: 3, reason, head_epoch });
     let path = "/run/vol.sock".into();
     cluster.ok(Command::CreateExport { volume, peer, kind: ExportKind::Nbd, path });
     let expires_ms = 1_000_000;

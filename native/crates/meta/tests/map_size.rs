@@ -51,6 +51,7 @@ fn peer(n: u64) -> NewPeer {
         addresses: vec![address(AddressRole::Data, 7440), address(AddressRole::Control, 7441)],
         domains: Domains { rack: format!("rack-{}", n / 20), zone: format!("zone-{}", n / 200) },
         witness: false,
+        client: false,
     }
 }
 

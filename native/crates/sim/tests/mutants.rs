@@ -4,7 +4,7 @@
 //! finds others. Mutants that full cluster runs rarely expose are covered by walks in `search.rs`.
 
 use shoal_engine::mutants::{Mutant, enable};
-use shoal_sim::{FIRST_SNAPSHOT_SEED, Outcome, run, run_without_verification};
+use shoal_sim::{FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, Outcome, run, run_without_verification};
 
 /// Each mutant with a seed that detects it.
 const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
@@ -75,6 +75,12 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 2),
     (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED + 18),
+    (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 9),
+    (Mutant::ServeBeforeResend, FIRST_SHARED_SEED + 8),
+    (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 15),
+    (Mutant::DuplicateApplied, FIRST_SHARED_SEED + 4),
+    (Mutant::FenceBeforeDrain, FIRST_SHARED_SEED + 7),
+    (Mutant::SealBeforeConfirm, FIRST_SHARED_SEED + 38),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
-use shoal_sim::{FIRST_SNAPSHOT_SEED, run, run_with_block_status};
+use shoal_sim::{FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, run, run_with_block_status};
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 10;
@@ -241,6 +241,16 @@ fn seeds_with_snapshots_pass() {
         if is_long() { (fresh_seed() % (FIRST_SNAPSHOT_SEED / 2), 200) } else { (1, 4) };
     let report = run_seeds((first..first + count).map(|seed| FIRST_SNAPSHOT_SEED + seed));
     assert!(report.to_string().contains("snapshot read"), "{report}");
+}
+
+/// The long tier adds fresh seeds to those that `mutants.rs` runs.
+#[test]
+fn seeds_with_shared_volumes_pass() {
+    if std::env::var_os("SHOAL_SIM_LONG").is_some() {
+        let first = FIRST_SHARED_SEED + fresh_seed() % 500_000_000;
+        let report = run_seeds(first..first + 200);
+        assert!(report.to_string().contains("lost answers"), "{report}");
+    }
 }
 
 /// With the production metadata service, I/O continues while consensus is unavailable.

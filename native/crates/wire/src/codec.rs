@@ -25,7 +25,7 @@ pub enum CodecError {
     /// The message type is not defined.
     #[error("unknown {kind:?} type {number}")]
     UnknownMessage {
-        /// [`Kind::Request`] or [`Kind::Reply`].
+        /// The kind of the frame.
         kind: Kind,
         /// The first byte of the meta section.
         number: u8,
@@ -119,12 +119,12 @@ pub(crate) struct Blocks<'a> {
 }
 
 impl<'a> Blocks<'a> {
-    fn new(payload: &'a Bytes) -> Self {
+    pub(crate) fn new(payload: &'a Bytes) -> Self {
         Self { payload, at: 0 }
     }
 
     /// Returns the next `bytes` bytes without copying them.
-    fn take(&mut self, bytes: usize) -> Result<Bytes, CodecError> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<Bytes, CodecError> {
         let end = self.at + bytes;
         if end > self.payload.len() {
             return Err(CodecError::PayloadBytes { expected: end as u64, got: self.payload.len() });
@@ -134,7 +134,7 @@ impl<'a> Blocks<'a> {
         Ok(data)
     }
 
-    fn finish(self) -> Result<(), CodecError> {
+    pub(crate) fn finish(self) -> Result<(), CodecError> {
         if self.at == self.payload.len() {
             return Ok(());
         }

@@ -18,7 +18,7 @@
 //!     42    8  cluster incarnation             20    8  peer id of the accepting side
 //!     50    8  peer id (0: none yet)           28    8  process nonce of the accepting side
 //!     58    1  purpose                         36    2  bytes of credential
-//!     59    8  store (disk id; else 0)         38       credential, then extension as left
+//!     59    8  disk or volume id; else 0       38       credential, then extension as left
 //!     67    8  process nonce
 //!     75    2  bytes of extension
 //!     77       extension: 8 branch, if any
@@ -29,7 +29,7 @@ mod reply;
 #[cfg(test)]
 mod tests;
 
-use shoal_types::{DiskId, PeerId};
+use shoal_types::{DiskId, PeerId, VolumeId};
 
 pub use negotiate::{Greeter, Greeting, check_reply, negotiate};
 pub use reply::{Duplicate, HelloRefusal, HelloReply};
@@ -72,6 +72,8 @@ pub enum Purpose {
     Probe,
     /// Finds out which process of a peer runs at an address. It ends after the hello.
     Identify,
+    /// Requests from a forwarder to the head of this shared volume.
+    Forwarding(VolumeId),
 }
 
 impl Purpose {
@@ -85,6 +87,7 @@ impl Purpose {
             Self::Join => Gate::JOIN,
             Self::Probe => Gate::PROBE,
             Self::Identify => Gate::GOODBYE,
+            Self::Forwarding(_) => Gate::FORWARDS,
         }
     }
 
@@ -93,35 +96,39 @@ impl Purpose {
         match self {
             Self::Replication(_) => Gate::REPLIES,
             Self::Join => Gate::JOIN_REPLY,
+            Self::Forwarding(_) => Gate::FORWARD_REPLIES,
             _ => self.gate(),
         }
     }
 
-    fn number(self) -> (u8, DiskId) {
+    /// Returns the number of the purpose, and the ID of its disk or volume.
+    fn number(self) -> (u8, u64) {
         match self {
-            Self::Replication(disk) => (1, disk),
-            Self::Raft => (2, DiskId(0)),
-            Self::Meta => (3, DiskId(0)),
-            Self::Api => (4, DiskId(0)),
-            Self::Join => (5, DiskId(0)),
-            Self::Probe => (6, DiskId(0)),
-            Self::Identify => (7, DiskId(0)),
+            Self::Replication(disk) => (1, disk.0),
+            Self::Raft => (2, 0),
+            Self::Meta => (3, 0),
+            Self::Api => (4, 0),
+            Self::Join => (5, 0),
+            Self::Probe => (6, 0),
+            Self::Identify => (7, 0),
+            Self::Forwarding(volume) => (8, volume.0),
         }
     }
 
-    fn from_number(number: u8, disk: DiskId) -> Result<Self, Malformed> {
+    fn from_number(number: u8, object: u64) -> Result<Self, Malformed> {
         let purpose = match number {
-            1 => return Ok(Self::Replication(disk)),
+            1 => return Ok(Self::Replication(DiskId(object))),
             2 => Self::Raft,
             3 => Self::Meta,
             4 => Self::Api,
             5 => Self::Join,
             6 => Self::Probe,
             7 => Self::Identify,
+            8 => return Ok(Self::Forwarding(VolumeId(object))),
             value => return Err(Malformed::Value { field: "purpose", value: value.into() }),
         };
-        if disk != DiskId(0) {
-            return Err(Malformed::Value { field: "store", value: disk.0 });
+        if object != 0 {
+            return Err(Malformed::Value { field: "store", value: object });
         }
         Ok(purpose)
     }
@@ -167,9 +174,9 @@ impl Hello {
         out.put(&self.cluster);
         out.put_u64(self.incarnation);
         out.put_u64(self.peer.0);
-        let (purpose, store) = self.purpose.number();
+        let (purpose, object) = self.purpose.number();
         out.put_u8(purpose);
-        out.put_u64(store.0);
+        out.put_u64(object);
         out.put_u64(self.nonce);
         if self.branch == 0 {
             out.put_u16(0);
@@ -195,7 +202,7 @@ impl Hello {
             cluster: reader.array()?,
             incarnation: reader.u64()?,
             peer: PeerId(reader.u64()?),
-            purpose: Purpose::from_number(reader.u8()?, DiskId(reader.u64()?))?,
+            purpose: Purpose::from_number(reader.u8()?, reader.u64()?)?,
             nonce: reader.u64()?,
             branch: 0,
         };

@@ -8,6 +8,7 @@
 
 pub mod codec;
 mod cursor;
+pub mod forward;
 pub mod frame;
 pub mod hello;
 pub mod identity;

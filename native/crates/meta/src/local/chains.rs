@@ -71,11 +71,11 @@ pub struct ChainTracker {
 }
 
 impl ChainTracker {
-    /// Tracks a head that was created with `chain`, for the volume's current generation.
-    pub fn new(volume: &Volume, chain: Chain) -> Self {
+    /// Tracks a head that was created with `chain`, under the attachment `generation`.
+    pub fn new(volume: &Volume, generation: u64, chain: Chain) -> Self {
         let inherited = chain.ancestors.iter().map(|ancestor| ancestor.placement.policy);
         let policies = inherited.chain([volume.policy]).collect();
-        Self { volume: volume.id, generation: volume.generation, policies, sent: chain }
+        Self { volume: volume.id, generation, policies, sent: chain }
     }
 
     /// Returns whether the head needs the views of this policy.
@@ -100,7 +100,8 @@ impl ChainTracker {
     ) -> Option<HeadEvent> {
         let volume = state.volumes().get(&self.volume)?;
         let chain = chain_of(state, volume).filter(|chain| *chain != self.sent)?;
-        let is_current = volume.generation == self.generation
+        let is_attached = volume.attachments.iter().any(|a| a.generation == self.generation);
+        let is_current = (is_attached || volume.generation == self.generation)
             && granted.is_none_or(|epoch| epoch == volume.head.epoch);
         let old = std::mem::replace(&mut self.sent, chain.clone());
         if !is_current {

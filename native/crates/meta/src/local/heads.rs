@@ -10,13 +10,12 @@ use crate::state::{self, ClusterState, Command, Volume};
 /// attachment generation.
 pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
     let active = state.volumes().values().filter(|volume| volume.is_active());
-    let mine = active.filter(|volume| volume.holder() == Some(me));
-    mine.map(|volume| (volume.id, volume.generation)).collect()
+    active.filter_map(|volume| Some((volume.id, volume.generation_of(me)?))).collect()
 }
 
 /// Returns whether another attachment has superseded the one that `me` had under `generation`.
 pub fn is_taken_over(volume: &Volume, me: Option<PeerId>, generation: u64) -> bool {
-    let elsewhere = volume.attachment.is_some_and(|a| Some(a.peer) != me);
+    let elsewhere = volume.attachments.iter().any(|a| Some(a.peer) != me);
     // A clean detach raises the generation by one, and the next attachment raises it again.
     elsewhere || volume.generation > generation + 1
 }
@@ -41,7 +40,7 @@ pub fn orphaned_heads(
 ) -> Vec<Command> {
     let orphaned = state.volumes().values().filter_map(|volume| {
         let owner = volume.head.owner?;
-        let elsewhere = volume.holder() != Some(me);
+        let elsewhere = volume.generation_of(me).is_none();
         let had = owner.process == process && has(volume.id, volume.head.epoch);
         let is_orphan = elsewhere && owner.peer == me && !had;
         is_orphan.then_some(Command::ReleaseHead {

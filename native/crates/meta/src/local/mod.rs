@@ -8,6 +8,7 @@ mod heads;
 mod integrity;
 mod process_gate;
 mod resync_backoff;
+mod shared;
 mod store_views;
 mod stores;
 mod tokens;
@@ -22,6 +23,7 @@ pub use heads::{
 pub use integrity::{lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses};
 pub use process_gate::{Admission, ProcessGate};
 pub use resync_backoff::ResyncBackoff;
+pub use shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences};
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{
     DeletedVolumes, admitted_pgs, alternative_sources, blocked_by, cancel_join, drain_failing_disk,

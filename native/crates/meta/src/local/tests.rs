@@ -73,7 +73,7 @@ fn a_missing_fenced_device_is_detached_and_the_current_one_stays() {
     cluster.attach(V, 1).unwrap();
     cluster.ok(attach(V, 2, Some(1)));
     cluster.ok(attach(V, 1, Some(2)));
-    let held = cluster.state.volumes()[&V].attachment;
+    let held = cluster.state.volumes()[&V].attachments.clone();
     let first = |volume, generation| (volume, generation) == (V, 1);
     assert_eq!(
         detach_missing_devices(&cluster.state, PeerId(1), first),
@@ -91,7 +91,7 @@ fn a_missing_fenced_device_is_detached_and_the_current_one_stays() {
     );
     cluster.refused(found[0].clone());
     let volume = &cluster.state.volumes()[&V];
-    assert_eq!(volume.attachment, held);
+    assert_eq!(volume.attachments, held);
     assert_eq!(volume.fenced, [Fenced { peer: PeerId(2), generation: 2 }], "another peer's");
 }
 

@@ -76,7 +76,7 @@ pub enum DeltaError {
     Inconsistent,
 }
 
-const DELTA: Envelope = Envelope { magic: *b"SHMD", version: 1, body_max: 64 << 20 };
+const DELTA: Envelope = Envelope { magic: *b"SHMD", version: 2, body_max: 64 << 20 };
 
 /// Returns the update for a peer whose map is at epoch `since`. The result is the full map if the
 /// change log does not reach back that far, or if more than a quarter of the PGs changed.

@@ -34,7 +34,7 @@ pub struct TopologyMap {
 
 /// A map with 10,000 disks and 262,144 PGs fits in 4 MiB. Any map within the limits of the state
 /// fits in 64 MiB.
-pub(super) const MAP: Envelope = Envelope { magic: *b"SHMP", version: 1, body_max: 64 << 20 };
+pub(super) const MAP: Envelope = Envelope { magic: *b"SHMP", version: 2, body_max: 64 << 20 };
 
 impl TopologyMap {
     /// Extracts the map from the cluster state.

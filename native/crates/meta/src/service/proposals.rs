@@ -10,7 +10,7 @@ use crate::log_store::LogStore;
 use crate::raft::{Fatal, NotProposed};
 use crate::service::{MetaService, Output, ProposeRefused, ServiceMessage, Unavailable};
 use crate::state::{
-    ClusterState, Command, Kind, Outcome, Proposal, ReadMode, Rejection, TakeBasis,
+    ClusterState, Command, Fault, FenceReason, Kind, Outcome, Proposal, Rejection, TakeBasis,
 };
 
 /// The number of proposals that may wait at one peer.
@@ -143,7 +143,9 @@ impl<S: LogStore> MetaService<S> {
         if proposal.command.is_leader_only() {
             return self.refuse(from, id, ProposeRefused::LeaderOnly);
         }
-        if let Some(rejection) = self.check_promotion(&proposal) {
+        if let Some(rejection) =
+            self.check_promotion(&proposal).or_else(|| self.check_fence(&proposal))
+        {
             let why = ProposeRefused::Rejected { outcome: Err(rejection) };
             return self.refuse(from, id, why);
         }
@@ -303,7 +305,7 @@ impl<S: LogStore> MetaService<S> {
             return;
         };
         let Some(volume) = self.state().and_then(|s| s.volumes().get(volume)) else { return };
-        let held = volume.attachment.filter(|a| a.peer != *peer && self.is_leader());
+        let held = volume.rival_of(*peer).filter(|_| self.is_leader());
         let is_lost = |holder| {
             self.sessions.is_expired(holder, self.now.boot_ms)
                 || self.is_cut_off(holder, volume.policy)
@@ -332,6 +334,19 @@ impl<S: LogStore> MetaService<S> {
         Some(Rejection::Served { pg, disk, peer })
     }
 
+    /// Rejects a fence that presumes an expired lease while that lease may be valid (rule B6).
+    fn check_fence(&self, proposal: &Proposal) -> Option<Rejection> {
+        let Command::FenceAttachment { volume, generation, reason: FenceReason::LeaseOver, .. } =
+            proposal.command
+        else {
+            return None;
+        };
+        let volume = self.state().filter(|_| self.is_leader())?.volumes().get(&volume)?;
+        let held = volume.attachments.iter().find(|held| held.generation == generation)?;
+        let is_alive = !self.sessions.is_expired(held.peer, self.now.boot_ms);
+        is_alive.then_some(Rejection::Invalid { what: Kind::Attachment, fault: Fault::State })
+    }
+
     /// Returns whether `peer` has a session, or may have one from an earlier leader, and has not
     /// failed a probe.
     pub(super) fn may_be_alive(&self, peer: PeerId) -> bool {
@@ -348,7 +363,7 @@ impl<S: LogStore> MetaService<S> {
         let Some(owner) = volume.head.owner else { return Ok(TakeBasis::Free) };
         if owner.peer == from {
             Ok(TakeBasis::Own)
-        } else if state.head_reads(volume.id) == ReadMode::Confirmed {
+        } else if state.can_depose_at_once(volume) {
             Ok(TakeBasis::Confirmed)
         } else if self.sessions.is_expired(owner.peer, self.now.boot_ms) {
             Ok(TakeBasis::LeaseOver)

@@ -19,9 +19,9 @@ use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
     Address, BlockRange, CertificateRequest, ClassRule, Domains, ExportKind, FailureDomain,
-    HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer, NewPolicy,
-    NewSnapshot, ReadMode, Redundancy, RemovalReason, Role, Rules, Schedule, ScrubResult, Settings,
-    Severity, TableDelta, TakeBasis, Target, Via,
+    FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer,
+    NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, Role, Rules, Schedule,
+    ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
 };
 
 commands! {
@@ -248,7 +248,7 @@ commands! {
         peer: PeerId,
         /// The data process that will run the head.
         process: ProcessNonce,
-        /// The current attachment generation.
+        /// The generation of that peer's attachment.
         generation: u64,
         /// The current head epoch, for compare-and-set.
         expected: HeadEpoch,
@@ -268,8 +268,8 @@ commands! {
         head_epoch: HeadEpoch,
     } => cluster.release_head(*volume, *peer, *process, *head_epoch);
 
-    /// Attaches a volume to a peer. Rejected if another peer has it attached, unless `takeover`
-    /// matches.
+    /// Attaches a volume to a peer. Rejected if another peer has it attached, unless the volume is
+    /// shared or `takeover` matches.
     26 => Attach {
         /// The volume to attach.
         volume: VolumeId,
@@ -712,6 +712,50 @@ commands! {
         /// At most 8 schedules, by ascending interval.
         schedules: Vec<Schedule>,
     } => cluster.set_schedules(*volume, schedules);
+
+    /// Allows or forbids several attachments at once (`docs/internals/shared-volumes.md`). Forbidding
+    /// them is rejected while there are several.
+    73 => SetShared {
+        /// The volume to change.
+        volume: VolumeId,
+        /// Whether several peers may attach it.
+        shared: bool,
+    } => cluster.set_shared(*volume, *shared);
+
+    /// Records that the forwarder of an attachment starts or has stopped, and increments its epoch.
+    74 => SetForwarder {
+        /// The attached volume.
+        volume: VolumeId,
+        /// The generation of the attachment.
+        generation: u64,
+        /// The current forwarder epoch, for compare-and-set; 0 before the first start.
+        expected: u64,
+        /// Whether the forwarder starts.
+        is_running: bool,
+    } => cluster.set_forwarder(*volume, *generation, *expected, *is_running);
+
+    /// Ends an attachment by force and deletes its exports. The volume lists it in `fencing` until
+    /// none of its writes can land any more.
+    75 => FenceAttachment {
+        /// The attached volume.
+        volume: VolumeId,
+        /// The generation of the attachment.
+        generation: u64,
+        /// The leader rejects `lease_over` while the peer's lease may be valid.
+        reason: FenceReason,
+        /// The head that asks, which must be the current one. It is absent for the operator.
+        head_epoch: Option<HeadEpoch>,
+    } => cluster.fence_attachment(command);
+
+    /// Records that no write of some fenced attachments can land any more.
+    76 => ConfirmFences {
+        /// The volume of the head.
+        volume: VolumeId,
+        /// The current head, which is active in all PGs and has no such write left.
+        head_epoch: HeadEpoch,
+        /// The generations of the attachments.
+        generations: Vec<u64>,
+    } => cluster.confirm_fences(*volume, *head_epoch, generations);
 }
 
 impl Command {

@@ -29,6 +29,7 @@ pub fn new_peer(n: u64) -> NewPeer {
         addresses: vec![address],
         domains,
         witness: false,
+        client: false,
     }
 }
 

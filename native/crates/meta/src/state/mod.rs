@@ -44,6 +44,7 @@ pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Pee
 pub use records::pg::PgTable;
 pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
+pub use records::sharing::{FenceReason, Forwarder};
 pub use records::snapshot_work::{
     CutStep, GroupMember, HeldLayers, LayerReport, NewSnapshot, Schedule, SnapshotGroup,
     SweepProgress, SweepStall,

@@ -411,6 +411,10 @@ pub enum Fault {
     Unsupported,
     /// The command would give a disk to a witness.
     Witness,
+    /// The command would give a disk to a client.
+    Client,
+    /// The volume is attached on several peers.
+    Shared,
     /// The lease length is out of range.
     Lease,
     /// Block ranges are empty, unsorted, overlapping or beyond the end of the volume.
@@ -453,6 +457,8 @@ impl Fault {
             Self::State => "not allowed in the current state",
             Self::Unsupported => "not supported by this version",
             Self::Witness => "a witness cannot have disks",
+            Self::Client => "a client cannot have disks",
+            Self::Shared => "it is attached on several peers",
             Self::Ranges => "block ranges must be ascending, disjoint and within the volume",
             Self::ReadOnly => "a snapshot is read-only",
             Self::NoParent => "the volume is not a clone",
@@ -574,6 +580,8 @@ codec_enum!(Fault: u8 {
     29 => ReadOnly,
     30 => NoParent,
     31 => Schedule,
+    32 => Shared,
+    33 => Client,
 });
 
 impl Codec for Outcome {

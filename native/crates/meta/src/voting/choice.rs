@@ -60,7 +60,8 @@ fn candidate<'a>(
     peer: &'a Peer,
     liveness_of: &impl Fn(PeerId) -> Liveness,
 ) -> Option<Candidate<'a>> {
-    if peer.state == MemberState::Out || state.maintenance().never_vote.contains(&peer.id) {
+    let is_barred = peer.client || state.maintenance().never_vote.contains(&peer.id);
+    if peer.state == MemberState::Out || is_barred {
         return None;
     }
     let is_draining = peer.state == MemberState::Draining;

@@ -11,11 +11,11 @@ use shoal_wire::codec::{self, CodecError, Malformed};
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
 use shoal_wire::hello::{Greeting, HelloRefusal};
 use shoal_wire::link::{Link, LinkHandler, LinkStatus};
-use shoal_wire::service;
 use shoal_wire::stream::SendBuf;
+use shoal_wire::{forward, service};
 use slab::Slab;
 
-use super::conns::ConnEvent;
+use super::conns::{ConnEvent, Forwarded};
 use super::established::{EarlyFrame, Established};
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
@@ -254,6 +254,14 @@ impl FrameDecoder<'_> {
                 let Outstanding { owner, request_id, .. } = self.take_outstanding(wire_id)?;
                 let reply = codec::decode_reply(frame)?;
                 ConnEvent::Reply { conn, owner, request_id, reply }
+            }
+            Kind::Forward => {
+                let message = Forwarded::ToHead(forward::decode_to_head(frame)?);
+                ConnEvent::Forwarded { conn, message }
+            }
+            Kind::ForwardReply => {
+                let message = Forwarded::FromHead(forward::decode_from_head(frame)?);
+                ConnEvent::Forwarded { conn, message }
             }
             Kind::Ping => {
                 service::pong(self.outgoing, wire_id, frame.meta);

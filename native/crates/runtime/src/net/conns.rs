@@ -1,6 +1,7 @@
 //! The set of encrypted connections that one thread drives on its ring. The thread feeds in
 //! completions, and receives decoded frames as [`ConnEvent`]s.
 
+use shoal_engine::shared::{FromHead, ToHead};
 use shoal_types::{DiskId, Reply, Request};
 use shoal_wire::frame::{Kind, Outgoing};
 use slab::Slab;
@@ -19,8 +20,17 @@ pub enum ConnEvent {
     Reply { conn: usize, owner: u64, request_id: u64, reply: Reply },
     /// A consensus, cluster state or API frame, or a pong.
     Service { conn: usize, kind: Kind, wire_id: u64, flags: u16, bytes: Vec<u8> },
+    /// A message about a shared volume.
+    Forwarded { conn: usize, message: Forwarded },
     /// The connection has closed. Its key will be reused.
     Closed { conn: usize },
+}
+
+/// A message on a connection whose purpose is forwarding.
+#[derive(Debug)]
+pub enum Forwarded {
+    ToHead(ToHead),
+    FromHead(FromHead),
 }
 
 /// The connections of one thread, addressed by key.

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use shoal_types::{DiskId, Reply, Request};
+use shoal_types::{DiskId, PeerId, Reply, Request};
 
 use super::conns::{ConnEvent, PeerConns};
 use super::dialer::{DialError, DialTarget, Dialer};
@@ -169,6 +169,19 @@ impl Links {
                 self.dialer.dial(DialTarget { address, purpose }, done);
             }
             None => done(Err(DialError::other(format!("the owner of {disk} is unknown")))),
+        }
+    }
+
+    /// Dials a peer for a connection that is not a link. `done` is called once, on any thread.
+    pub fn dial_peer(
+        &self,
+        peer: PeerId,
+        purpose: Purpose,
+        done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
+    ) {
+        match self.book.peer(peer) {
+            Some(address) => self.dialer.dial(DialTarget { address, purpose }, done),
+            None => done(Err(DialError::other(format!("the address of {peer} is unknown")))),
         }
     }
 

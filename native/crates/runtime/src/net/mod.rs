@@ -17,7 +17,7 @@ mod socket_options;
 mod trust_root;
 
 pub use address_book::{AddressBook, PeerAddress};
-pub use conns::{ConnEvent, PeerConns};
+pub use conns::{ConnEvent, Forwarded, PeerConns};
 pub use dialer::{DialError, DialTarget, Dialer, connect};
 pub use established::Established;
 pub use handshake::{Handshake, HandshakeError};

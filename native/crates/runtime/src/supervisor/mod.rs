@@ -154,7 +154,10 @@ impl Supervisor {
             Event::StartupBarrier { succeeded } => self.on_startup_barrier(succeeded),
             Event::Disk(event) => self.disks.handle(event, &mut self.startup, &mut self.integrity),
             Event::Resync(event) => self.resyncs.handle(event),
-            Event::Volume(event) => self.heads.handle(event, &mut self.devices),
+            Event::Volume(event) => {
+                let followup = self.heads.handle(event, &mut self.devices);
+                self.follow_up(followup);
+            }
             Event::Export(event) => volumes::exports::handle(&self.context, event),
             Event::Integrity(event) => self.integrity.handle(event, self.disks.stores()),
             Event::Shutdown(event) => self.shutdown.handle(event, &self.heads, &mut self.disks),
@@ -197,7 +200,7 @@ impl Supervisor {
     }
 
     fn tick(&mut self) {
-        self.heads.retry_refused();
+        self.heads.tick();
         self.disks.tick_stores(&mut self.startup);
         self.devices.tick(&mut self.heads);
         if !self.shutdown.has_begun() {
@@ -324,6 +327,8 @@ impl Supervisor {
         if !self.heads.has_key(volume, key) {
             return;
         }
+        let command = self.heads.on_shared_head_command(volume, command, &mut self.devices);
+        let Some(command) = command else { return };
         match command {
             // A full disk is not a failed one. In-sync members refuse writes at admission, and a
             // joining member has to wait for space.

@@ -64,6 +64,18 @@ impl Register {
         register
     }
 
+    /// Requires each write with an unknown outcome to take effect before `deadline_of(value)` or
+    /// never, if there is such a deadline. The values of these writes must be unique.
+    pub fn limit(&mut self, deadline_of: impl Fn(u64) -> Option<u64>) {
+        let all = self.ops.clone();
+        self.ops.retain_mut(|op| {
+            let (Action::Write(value), u64::MAX) = (op.action, op.end) else { return true };
+            let Some(deadline) = deadline_of(value) else { return true };
+            op.end = deadline;
+            op.start < deadline && all.iter().any(|other| other.action == Action::Read(value))
+        });
+    }
+
     /// Returns whether every value that was read is 0 or was submitted by some write, in any order.
     pub fn has_only_written(&self) -> bool {
         let is_write = |value: u64| self.ops.iter().any(|op| op.action == Action::Write(value));

@@ -210,16 +210,14 @@ impl SimCluster {
         if self.clients.stopped || !self.committed.volumes.contains_key(&volume) {
             return;
         }
-        let heads: Vec<u64> = self
-            .heads
-            .iter()
-            .filter(|(_, h)| h.volume == volume && !h.is_job)
-            .map(|(id, _)| *id)
-            .collect();
+        let heads = self.targets_of(volume);
         // Clients usually pick the newest head, and sometimes one that may already be deposed.
-        let newest = self.rng.percent(70);
+        let newest = self.plan.shared.is_none() && self.rng.percent(70);
         let chosen = if newest { heads.last().copied() } else { self.rng.pick(&heads).copied() };
-        let is_running = |id: &u64| self.remaining_pause_us(self.heads[id].peer).is_none();
+        let is_running = |id: &u64| {
+            self.describe_target(*id)
+                .is_some_and(|(peer, _)| self.remaining_pause_us(peer).is_none())
+        };
         let Some(head) = chosen.filter(is_running) else {
             return self.schedule(20_000, Event::Client { volume, client });
         };
@@ -282,7 +280,8 @@ impl SimCluster {
             self.clients.write_starts.insert(value, start);
         }
         let abandoned = false;
-        let head_epoch = self.heads[&head].head_epoch;
+        // The endpoint of a shared volume outlives every head.
+        let head_epoch = self.heads.get(&head).map_or(HeadEpoch(u32::MAX), |head| head.head_epoch);
         let pending =
             PendingOp { volume, client, head, head_epoch, start, kind, from, count, abandoned };
         self.note(|| format!("op {op_id}: {pending:?}"));
@@ -293,7 +292,10 @@ impl SimCluster {
             let timeout_us = self.rng.range(50_000, 1_500_000);
             self.schedule(timeout_us, Event::ClientTimeout { op_id });
         }
-        self.head_event(head, HeadEvent::Request { op_id, op });
+        match self.heads.contains_key(&head) {
+            true => self.head_event(head, HeadEvent::Request { op_id, op }),
+            false => self.submit_shared(head, op_id, op),
+        }
     }
 
     /// Lets the client issue its next request while this one stays in flight.
@@ -416,7 +418,7 @@ impl SimCluster {
 
     /// Returns whether the request is beyond the volume size that the head knows.
     fn is_beyond_known_size(&self, head: u64, pending: &PendingOp) -> bool {
-        let used = self.heads.get(&head).map_or(0, |h| h.used);
+        let used = self.describe_target(head).map_or(0, |(_, used)| used);
         pending.from + pending.count > self.plan.blocks_spanned(used) * SECTORS
     }
 
@@ -484,10 +486,7 @@ impl SimCluster {
 
     /// Issues the final read of the whole volume to its newest head.
     pub fn read_all(&mut self, volume: VolumeId) {
-        let heads = self.heads.iter().rev();
-        let newest =
-            heads.filter(|(_, h)| h.volume == volume && !h.is_job).map(|(id, _)| *id).next();
-        if let Some(head) = newest {
+        if let Some(&head) = self.targets_of(volume).last() {
             self.clients.final_reads.insert(volume, false);
             let sectors = self.volume_blocks(volume) * SECTORS;
             self.submit(volume, None, head, OpKind::Read, 0, sectors);

@@ -143,6 +143,7 @@ impl SimCluster {
     }
 
     fn execute_head_command(&mut self, id: u64, peer: u64, command: HeadCommand) {
+        let Some(command) = self.on_shared_head_command(id, command) else { return };
         match command {
             HeadCommand::Send { disk, request_id, request } => {
                 self.send_request(Requester::Head(id), disk, request_id, request);

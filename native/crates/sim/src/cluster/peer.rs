@@ -161,6 +161,7 @@ impl SimCluster {
         for head in self.heads_on(peer) {
             self.drop_head(head);
         }
+        self.endpoints_on(peer).into_iter().for_each(|id| self.drop_endpoint(id));
         self.plan.disks_of(peer).into_iter().for_each(|disk| self.crash_member(disk));
         if self.has_services() {
             self.crash_service(peer);

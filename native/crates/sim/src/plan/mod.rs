@@ -3,12 +3,15 @@
 //! calls [`Plan::from_seed`].
 
 mod scenario;
+mod shared;
 mod snapshots;
 
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, VolumeId};
 
 use scenario::Scenario;
+use shared::SHARED_SEEDS_END;
+pub use shared::{FIRST_SHARED_SEED, SharedPlan};
 pub use snapshots::{FIRST_SNAPSHOT_SEED, SnapshotPlan};
 
 /// The parameters of one run.
@@ -68,6 +71,8 @@ pub struct Plan {
     pub scenario: Scenario,
     /// Set if the operator takes snapshots.
     pub snapshots: Option<SnapshotPlan>,
+    /// Set if the operator shares the volumes.
+    pub shared: Option<SharedPlan>,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -102,6 +107,9 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Self {
         if (FIRST_SNAPSHOT_SEED..2 * FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_snapshots(seed);
+        }
+        if (FIRST_SHARED_SEED..SHARED_SEEDS_END).contains(&seed) {
+            return Self::with_shared_volumes(seed);
         }
         Self::without_snapshots(seed)
     }
@@ -222,6 +230,7 @@ impl Plan {
             weights: Weights::wide(rng),
             scenario: Scenario::default(),
             snapshots: None,
+            shared: None,
         }
     }
 }

@@ -28,6 +28,10 @@ impl Gate {
     pub const REQUESTS: Self = Self::service(&[Kind::Request]);
     /// A head or a joining member, which receives replies from a store.
     pub const REPLIES: Self = Self::service(&[Kind::Reply]);
+    /// The peer of a shared volume's head, which receives the messages of a forwarder.
+    pub const FORWARDS: Self = Self::service(&[Kind::Forward]);
+    /// A forwarder, which receives the messages of the head's peer.
+    pub const FORWARD_REPLIES: Self = Self::service(&[Kind::ForwardReply]);
     /// Either side of a consensus connection.
     pub const RAFT: Self = Self::service(&[Kind::Raft]);
     /// Either side of a cluster state connection.

@@ -25,6 +25,10 @@ pub enum Kind {
     Request = 16,
     /// A `shoal_types::Reply`.
     Reply = 17,
+    /// A message from the forwarder of a shared volume: `shared::ToHead`.
+    Forward = 18,
+    /// A message to that forwarder: `shared::FromHead`.
+    ForwardReply = 19,
     /// A consensus message between voters, opaque to this crate.
     Raft = 32,
     /// A request or reply about the cluster state, opaque to this crate.
@@ -35,7 +39,7 @@ pub enum Kind {
 
 impl Kind {
     /// Every defined kind.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Hello,
         Self::HelloReply,
         Self::Join,
@@ -45,6 +49,8 @@ impl Kind {
         Self::Goaway,
         Self::Request,
         Self::Reply,
+        Self::Forward,
+        Self::ForwardReply,
         Self::Raft,
         Self::Meta,
         Self::Api,
@@ -65,8 +71,8 @@ impl Kind {
                 GREETING_BYTES_MAX
             }
             Self::Ping | Self::Pong => PADDING_BYTES_MAX,
-            Self::Request => REQUEST_META_BYTES_MAX,
-            Self::Reply => REPLY_META_BYTES_MAX,
+            Self::Request | Self::Forward => REQUEST_META_BYTES_MAX,
+            Self::Reply | Self::ForwardReply => REPLY_META_BYTES_MAX,
             Self::Raft | Self::Meta | Self::Api => SERVICE_BYTES_MAX,
         }
     }
@@ -74,7 +80,9 @@ impl Kind {
     /// Returns the maximum size of the payload, in bytes.
     pub fn payload_bytes_max(self) -> u32 {
         match self {
-            Self::Request | Self::Reply => super::PAYLOAD_BYTES_MAX,
+            Self::Request | Self::Reply | Self::Forward | Self::ForwardReply => {
+                super::PAYLOAD_BYTES_MAX
+            }
             _ => 0,
         }
     }

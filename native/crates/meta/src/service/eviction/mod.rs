@@ -29,7 +29,6 @@ use crate::raft::Fatal;
 use crate::service::{MetaService, Now, Output, ReportKind, ServiceMessage};
 use crate::state::{ClusterState, Command, Proposal, RemovalReason, Target};
 
-#[cfg(test)]
 pub use self::cut_off::recorded_cut_offs;
 
 /// The leader's state for deciding evictions.
@@ -303,6 +302,10 @@ fn policies_on(state: &ClusterState, disk: DiskId) -> impl Iterator<Item = Polic
 fn users_of(state: &ClusterState, disk: DiskId) -> impl Iterator<Item = PeerId> {
     policies_on(state, disk).flat_map(|policy| {
         let volumes = state.volumes().values().filter(move |volume| volume.policy == policy);
-        volumes.filter_map(|volume| Some(volume.attachment?.peer))
+        // Of a shared volume's peers, only the one with the head talks to the disks.
+        volumes.filter_map(|volume| match volume.shared {
+            true => volume.head.owner.map(|owner| owner.peer),
+            false => volume.attachments.first().map(|attachment| attachment.peer),
+        })
     })
 }

@@ -228,7 +228,7 @@ fn chaos_step(cluster: &mut TestCluster) {
             let Some(service) = cluster.services.get_mut(&peer) else { return };
             let Some(volume) = service.state().and_then(|s| s.volumes().get(&V)) else { return };
             let (expected, generation) = (volume.head.epoch, volume.generation);
-            let mine = volume.attachment.is_some_and(|a| a.peer.0 == peer);
+            let mine = volume.attachments.iter().any(|a| a.peer.0 == peer);
             if mine {
                 service.take_head(id, V, generation, expected, now).unwrap();
             } else {

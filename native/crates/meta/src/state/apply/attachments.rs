@@ -1,9 +1,9 @@
-//! Applies the commands for attachments and exports. A volume is attached to at most one peer at a
-//! time, and each attachment has its own generation.
+//! Applies the commands for attachments and exports. Unless it is shared, a volume is attached to
+//! at most one peer at a time. Each attachment has its own generation.
 
 use shoal_types::{PeerId, VolumeId};
 
-use crate::state::limits::{EXPORTS_MAX, FENCED_MAX};
+use crate::state::limits::{ATTACHMENTS_MAX, EXPORTS_MAX, FENCED_MAX};
 use crate::state::{
     Applied, Attachment, ClusterState, Command, Export, ExportKind, Fault, Fenced, Kind, Outcome,
     Rejection, Severity, Via, Volume, check_text,
@@ -17,40 +17,55 @@ impl ClusterState {
             unreachable!("dispatched by variant");
         };
         let volume = self.attachable(*id, *peer)?;
-        let generation = match volume.attachment {
-            Some(held) if held.peer == *peer => held.generation,
-            Some(held) => {
-                check_takeover(volume, held, *takeover)?;
-                self.fence(*id, held)
-            }
-            None => volume.generation + 1,
-        };
-        let (via, read_only, queues) = (*via, *read_only, *queues);
-        let volume = self.volume_mut(*id);
-        (volume.generation, volume.job) = (generation, None);
-        let read_only = read_only || volume.reader.is_some();
-        volume.attachment = Some(Attachment { peer: *peer, generation, via, read_only, queues });
-        Ok(Applied::Attached { generation })
+        if let Some(held) = volume.rival_of(*peer) {
+            check_takeover(volume, held, *takeover)?;
+            let message = format!("attachment of peer {} was taken over", held.peer.0);
+            let subject = format!("volume {}", id.0);
+            self.push_event(Severity::Warn, "attachment_fenced", message, subject);
+            self.cut_attachment(*id, held);
+        }
+        let read_only = *read_only || self.volumes[id].reader.is_some();
+        let attachment = self.ensure_attachment(*id, *peer);
+        (attachment.via, attachment.read_only, attachment.queues) = (*via, read_only, *queues);
+        Ok(Applied::Attached { generation: attachment.generation })
     }
 
     fn attachable(&self, id: VolumeId, peer: PeerId) -> Result<&Volume, Rejection> {
         let volume = self.active(id)?;
         self.peer(peer)?;
+        if volume.attachments.len() >= ATTACHMENTS_MAX && volume.attachment_of(peer).is_none() {
+            return Err(Rejection::Limit { what: Kind::Attachment, max: ATTACHMENTS_MAX as u64 });
+        }
         let foreign = Rejection::Invalid { what: Kind::Attachment, fault: Fault::State };
         if volume.reader.is_none_or(|reader| reader == peer) { Ok(volume) } else { Err(foreign) }
     }
 
-    /// Fences the attachment `held` and returns the next generation. Its exports are deleted. Its
-    /// device is recorded as fenced until its peer detaches it.
-    fn fence(&mut self, id: VolumeId, held: Attachment) -> u64 {
-        self.exports.retain(|_, export| export.volume != id);
-        let message = format!("attachment of peer {} was taken over", held.peer.0);
-        self.push_event(Severity::Warn, "attachment_fenced", message, format!("volume {}", id.0));
+    /// Returns the attachment of `peer`. If it has none, it gets one without a device.
+    fn ensure_attachment(&mut self, id: VolumeId, peer: PeerId) -> &mut Attachment {
         let volume = self.volume_mut(id);
+        if volume.attachment_of(peer).is_none() {
+            volume.job = None;
+            volume.generation += 1;
+            let generation = volume.generation;
+            let (via, read_only, queues) = (Via::Export, false, 0);
+            volume.attachments.push(Attachment { peer, generation, via, read_only, queues });
+        }
+        volume.attachments.iter_mut().find(|held| held.peer == peer).expect("added above")
+    }
+
+    /// Removes the attachment `held` by force. Its exports are deleted. Its device is recorded as
+    /// fenced until its peer detaches it.
+    pub(super) fn cut_attachment(&mut self, id: VolumeId, held: Attachment) {
+        self.exports.retain(|_, export| (export.volume, export.peer) != (id, held.peer));
+        let volume = self.volume_mut(id);
+        remove_attachment(volume, held.peer);
         if held.via != Via::Export {
             volume.fenced.push(Fenced { peer: held.peer, generation: held.generation });
         }
-        volume.generation + 1
+    }
+
+    fn has_exports(&self, id: VolumeId, peer: PeerId) -> bool {
+        self.exports.values().any(|export| export.volume == id && export.peer == peer)
     }
 
     pub(in crate::state) fn detach(
@@ -65,23 +80,21 @@ impl ClusterState {
             self.volume_mut(id).fenced.retain(|f| *f != fenced);
             return Ok(Applied::Done);
         }
-        let held = |a: Attachment| a.peer == peer && a.generation == generation;
-        if !volume.attachment.is_some_and(held) {
+        if volume.attachment_of(peer).is_none_or(|held| held.generation != generation) {
             return Err(Rejection::NotAttached { volume: id, generation: volume.generation });
         }
-        if self.exports.values().any(|export| export.volume == id) {
-            let attachment = self.volume_mut(id).attachment.as_mut();
-            attachment.expect("held").via = Via::Export;
+        if self.has_exports(id, peer) {
+            self.ensure_attachment(id, peer).via = Via::Export;
         } else {
-            self.end_attachment(id);
+            self.end_attachment(id, peer);
         }
         Ok(Applied::Done)
     }
 
     /// Also raises the generation, so that a holder of the old one can never take the head again.
-    fn end_attachment(&mut self, id: VolumeId) {
+    pub(super) fn end_attachment(&mut self, id: VolumeId, peer: PeerId) {
         let volume = self.volume_mut(id);
-        volume.attachment = None;
+        remove_attachment(volume, peer);
         volume.generation += 1;
         if volume.reader.is_some() {
             self.volumes.remove(&id);
@@ -104,19 +117,19 @@ impl ClusterState {
         if path.is_empty() {
             return Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Text });
         }
-        if let Some(held) = volume.attachment.filter(|a| a.peer != peer) {
+        if let Some(held) = volume.rival_of(peer) {
             let (peer, generation) = (held.peer, held.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }
-        let same = |e: &&Export| e.volume == id && e.kind == kind && e.path == path;
-        if let Some(export) = self.exports.values().find(same) {
-            let (export, generation) = (export.id, volume.generation);
+        let same = |e: &&Export| (e.volume, e.peer, e.kind) == (id, peer, kind) && e.path == path;
+        if let Some(export) = self.exports.values().find(same).map(|export| export.id) {
+            let generation = self.ensure_attachment(id, peer).generation;
             return Ok(Applied::Export { export, generation });
         }
         if self.exports.len() >= EXPORTS_MAX {
             return Err(Rejection::Limit { what: Kind::Export, max: EXPORTS_MAX as u64 });
         }
-        let generation = self.attach_for_export(id, peer);
+        let generation = self.ensure_attachment(id, peer).generation;
         self.counters.export += 1;
         let export = self.counters.export;
         let record = Export { id: export, volume: id, peer, kind, path: path.to_owned() };
@@ -124,28 +137,21 @@ impl ClusterState {
         Ok(Applied::Export { export, generation })
     }
 
-    fn attach_for_export(&mut self, id: VolumeId, peer: PeerId) -> u64 {
-        let volume = self.volume_mut(id);
-        if volume.attachment.is_none() {
-            volume.job = None;
-            volume.generation += 1;
-            let generation = volume.generation;
-            let (via, read_only, queues) = (Via::Export, false, 0);
-            volume.attachment = Some(Attachment { peer, generation, via, read_only, queues });
-        }
-        volume.generation
-    }
-
     pub(in crate::state) fn delete_export(&mut self, export: u64) -> Outcome {
         let missing = Rejection::NotFound { what: Kind::Export, id: export };
-        let id = self.exports.remove(&export).ok_or(missing)?.volume;
-        let others = self.exports.values().any(|e| e.volume == id);
-        let alone = |a: Attachment| a.via == Via::Export;
-        if !others && self.volumes.get(&id).is_some_and(|v| v.attachment.is_some_and(alone)) {
-            self.end_attachment(id);
+        let Export { volume: id, peer, .. } = self.exports.remove(&export).ok_or(missing)?;
+        let held = self.volumes.get(&id).and_then(|volume| volume.attachment_of(peer));
+        if !self.has_exports(id, peer) && held.is_some_and(|held| held.via == Via::Export) {
+            self.end_attachment(id, peer);
         }
         Ok(Applied::Done)
     }
+}
+
+fn remove_attachment(volume: &mut Volume, peer: PeerId) {
+    let Some(held) = volume.attachment_of(peer) else { return };
+    volume.attachments.retain(|other| other.peer != peer);
+    volume.forwarders.retain(|forwarder| forwarder.generation != held.generation);
 }
 
 /// The takeover is a compare-and-set on the generation, so that a caller cannot fence an attachment

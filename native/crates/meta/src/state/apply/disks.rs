@@ -24,9 +24,7 @@ impl ClusterState {
 
     pub(in crate::state) fn add_disk(&mut self, disk: &NewDisk) -> Outcome {
         disk.check()?;
-        if self.peer(disk.peer)?.witness {
-            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Witness });
-        }
+        self.peer(disk.peer)?.check_may_have_disks()?;
         if let Some(other) = self.disks.values().find(|d| d.store == disk.store) {
             return Err(Rejection::Exists { what: Kind::Disk, id: other.id.0 });
         }

@@ -20,7 +20,7 @@ impl ClusterState {
         };
         self.check_inventory_closed()?;
         let volume = self.active(*id)?;
-        let held = volume.holder() == Some(*peer) && volume.generation == *generation;
+        let held = volume.generation_of(*peer) == Some(*generation);
         mutant!(GenerationUnchecked => let held = true);
         if !held {
             return Err(Rejection::NotAttached { volume: *id, generation: volume.generation });
@@ -59,7 +59,7 @@ impl ClusterState {
             (None, _) | (Some(_), TakeBasis::LeaseOver) => true,
             (Some(_), TakeBasis::Free) => false,
             (Some(owner), TakeBasis::Own) => owner.peer == peer,
-            (Some(_), TakeBasis::Confirmed) => self.head_reads(volume.id) == ReadMode::Confirmed,
+            (Some(_), TakeBasis::Confirmed) => self.can_depose_at_once(volume),
         };
         match volume.head.owner {
             Some(owner) if !fits => {
@@ -68,6 +68,13 @@ impl ClusterState {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether another peer may take the head without waiting for its owner's lease. The
+    /// attachments of a shared volume would otherwise take it from each other for ever (rule B2).
+    pub fn can_depose_at_once(&self, volume: &Volume) -> bool {
+        self.head_reads(volume.id) == ReadMode::Confirmed
+            && !(volume.shared && volume.is_head_entitled())
     }
 
     /// Releases the head. Repeating a release succeeds.

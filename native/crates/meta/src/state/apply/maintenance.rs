@@ -19,7 +19,8 @@ impl ClusterState {
 
     /// A removed peer must not vote, and neither may a peer that lost the record of its votes.
     pub(super) fn may_vote(&self, peer: PeerId) -> bool {
-        self.peers.contains_key(&peer) && !self.maintenance.never_vote.contains(&peer)
+        self.peers.get(&peer).is_some_and(|peer| !peer.client)
+            && !self.maintenance.never_vote.contains(&peer)
     }
 
     pub(super) fn record_voter_change(&mut self, change: ConfChange) {

@@ -13,6 +13,7 @@ mod peers;
 mod placement;
 mod policies;
 mod recovery;
+mod sharing;
 mod snapshots;
 mod table;
 mod tokens;

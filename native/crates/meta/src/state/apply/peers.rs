@@ -96,7 +96,7 @@ impl ClusterState {
         if let Some(disk) = self.disks_of(id).next() {
             return Some((Kind::Disk, disk.id.0));
         }
-        let holds = |v: &&Volume| v.attachment.is_some_and(|a| a.peer == id);
+        let holds = |v: &&Volume| v.attachment_of(id).is_some();
         self.volumes.values().find(holds).map(|volume| (Kind::Volume, volume.id.0))
     }
 }

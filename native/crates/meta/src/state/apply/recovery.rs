@@ -121,9 +121,7 @@ impl ClusterState {
         if !self.restored.missing.contains(&id) || self.restored.lost_peers.contains(&peer) {
             return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
         }
-        if self.peer(peer)?.witness {
-            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Witness });
-        }
+        self.peer(peer)?.check_may_have_disks()?;
         check_text(Kind::Disk, path)?;
         let mut changed = self.record_installed_epochs(id, epochs);
         self.restored.missing.remove(&id);

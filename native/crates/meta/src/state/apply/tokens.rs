@@ -88,7 +88,7 @@ impl ClusterState {
                 && peer.name == wanted.name
                 && peer.addresses == wanted.addresses
                 && peer.domains == wanted.domains
-                && peer.witness == wanted.witness
+                && (peer.witness, peer.client) == (wanted.witness, wanted.client)
                 && peer.state != MemberState::Out
         };
         let id = self.peers.values().find(same)?.id;

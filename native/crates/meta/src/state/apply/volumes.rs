@@ -94,7 +94,10 @@ impl ClusterState {
             created_ms: self.time_ms,
             head: Head::default(),
             generation: 0,
-            attachment: None,
+            shared: false,
+            attachments: Vec::new(),
+            forwarders: Vec::new(),
+            fencing: Vec::new(),
             fenced: Vec::new(),
             labels: BTreeMap::new(),
         };
@@ -130,7 +133,7 @@ impl ClusterState {
 
     pub(in crate::state) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
         let volume = self.active(id)?;
-        if let Some(attachment) = volume.attachment {
+        if let Some(attachment) = volume.attachments.first() {
             let (peer, generation) = (attachment.peer, attachment.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }

@@ -27,6 +27,8 @@ pub struct Peer {
     pub state: MemberState,
     /// Whether the peer is a witness, which may vote but has no disks.
     pub witness: bool,
+    /// Whether the peer is a client, which attaches volumes but has no disks and never votes.
+    pub client: bool,
     /// When the peer was admitted, in ms of cluster time.
     pub joined_ms: u64,
     /// The end of a planned absence, in ms of cluster time, or 0 if there is none. No rebuild
@@ -50,6 +52,9 @@ pub struct NewPeer {
     /// Whether the peer is a witness, which may vote but has no disks.
     #[serde(default)]
     pub witness: bool,
+    /// Whether the peer is a client, which attaches volumes but has no disks and never votes.
+    #[serde(default)]
+    pub client: bool,
 }
 
 /// A network address of a peer.
@@ -99,10 +104,23 @@ pub enum MemberState {
     Down,
 }
 
+impl Peer {
+    pub(in crate::state) fn check_may_have_disks(&self) -> Result<(), Rejection> {
+        match (self.witness, self.client) {
+            (true, _) => Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Witness }),
+            (_, true) => Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Client }),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl NewPeer {
     pub(in crate::state) fn check(&self) -> Result<(), Rejection> {
         check_name(Kind::Peer, &self.name)?;
         check_addresses(&self.addresses)?;
+        if self.witness && self.client {
+            return Err(Rejection::Invalid { what: Kind::Peer, fault: Fault::State });
+        }
         self.domains.check()
     }
 
@@ -115,6 +133,7 @@ impl NewPeer {
             domains: self.domains,
             state: MemberState::In,
             witness: self.witness,
+            client: self.client,
             joined_ms,
             maintenance_until_ms: 0,
         }
@@ -145,10 +164,11 @@ codec_struct!(Peer {
     domains,
     state,
     witness,
+    client,
     joined_ms,
     maintenance_until_ms,
 });
-codec_struct!(NewPeer { name, public_key, addresses, domains, witness });
+codec_struct!(NewPeer { name, public_key, addresses, domains, witness, client });
 codec_struct!(Address { role, address });
 codec_enum!(AddressRole: u8 { 1 => Data, 2 => Control, 3 => Gossip });
 codec_struct!(Domains { rack, zone });

@@ -1,4 +1,4 @@
-//! The record of a volume, with its attachment, head and exports.
+//! The record of a volume, with its attachments, head and exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::ProcessNonce;
-use crate::state::{LayerTree, Parent, Schedule, SweepProgress};
+use crate::state::{Forwarder, LayerTree, Parent, Schedule, SweepProgress};
 
 /// A volume, the tombstone of a deleted one, or the reader of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -45,11 +45,16 @@ pub struct Volume {
     pub created_ms: u64,
     /// The epoch and owner of the volume's head.
     pub head: Head,
-    /// The attachment generation, which grows with each attach and detach. A head can be taken only
-    /// under the current value.
+    /// The newest attachment generation, which grows with each attach and detach.
     pub generation: u64,
-    /// The current attachment, if any.
-    pub attachment: Option<Attachment>,
+    /// Whether several peers may attach the volume at once.
+    pub shared: bool,
+    /// The current attachments, oldest first: at most one per peer, and one in all unless `shared`.
+    pub attachments: Vec<Attachment>,
+    /// The forwarders of those attachments that have ever had one.
+    pub forwarders: Vec<Forwarder>,
+    /// Fenced attachments whose writes may still land, until a head confirms that none can.
+    pub fencing: Vec<Fenced>,
     /// Attachments that were taken over. Their devices return EIO until their peers detach them.
     pub fenced: Vec<Fenced>,
     /// Metadata by key, set at creation by the operator or a volume driver.
@@ -93,7 +98,7 @@ pub struct HeadOwner {
     pub generation: u64,
 }
 
-/// A peer's exclusive use of a volume.
+/// A peer's use of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "AttachmentRecord")]
 pub struct Attachment {
@@ -187,9 +192,30 @@ impl Volume {
         }
     }
 
-    /// Returns the peer that may take the head under the current generation.
-    pub fn holder(&self) -> Option<PeerId> {
-        self.attachment.map(|attachment| attachment.peer).or(self.job)
+    /// Returns the attachment of `peer`, if it has one.
+    pub fn attachment_of(&self, peer: PeerId) -> Option<Attachment> {
+        self.attachments.iter().find(|attachment| attachment.peer == peer).copied()
+    }
+
+    /// Returns the attachment of another peer that keeps `peer` from attaching the volume.
+    pub fn rival_of(&self, peer: PeerId) -> Option<Attachment> {
+        self.attachments.iter().find(|attachment| attachment.peer != peer && !self.shared).copied()
+    }
+
+    /// Returns the generation under which `peer` may take the head, for an attachment or a job.
+    pub fn generation_of(&self, peer: PeerId) -> Option<u64> {
+        let job = || (self.job == Some(peer)).then_some(self.generation);
+        self.attachment_of(peer).map(|attachment| attachment.generation).or_else(job)
+    }
+
+    /// Returns whether the head has an owner whose attachment or job still exists.
+    pub fn is_head_entitled(&self) -> bool {
+        self.head.owner.is_some_and(|o| self.generation_of(o.peer) == Some(o.generation))
+    }
+
+    /// Returns the forwarder epoch of an attachment; 0 if it has never had a forwarder.
+    pub fn forwarder_epoch(&self, generation: u64) -> u64 {
+        self.forwarders.iter().find(|one| one.generation == generation).map_or(0, |one| one.epoch)
     }
 
     /// Returns the background task that the volume's head has to run next.
@@ -218,7 +244,10 @@ codec_struct!(Volume {
     created_ms,
     head,
     generation,
-    attachment,
+    shared,
+    attachments,
+    forwarders,
+    fencing,
     fenced,
     labels,
 });

@@ -57,6 +57,8 @@ impl ClusterState {
         let Maintenance { voted, never_vote, .. } = &mut self.maintenance;
         voted.insert(survivor);
         never_vote.remove(&survivor);
+        // A client that is the last peer with a state has to vote, so it becomes an ordinary peer.
+        self.peers.entry(survivor).and_modify(|peer| peer.client = false);
         let skip_ids = true;
         mutant!(IdsNotSkipped => let skip_ids = false);
         if skip_ids {
@@ -116,7 +118,9 @@ impl ClusterState {
                 volume.tree.epoch.0.checked_add(EPOCH_JUMP).expect("epochs exhausted");
             let jumped = volume.head.epoch.0.checked_add(EPOCH_JUMP);
             volume.head.epoch = HeadEpoch(jumped.expect("epochs exhausted"));
-            if let Some(attachment) = &mut volume.attachment {
+            volume.forwarders.clear();
+            for (at, attachment) in volume.attachments.iter_mut().enumerate() {
+                volume.generation += u64::from(at > 0);
                 attachment.generation = volume.generation;
             }
         }

@@ -139,7 +139,8 @@ impl ClusterState {
         self.volumes.retain(|_, volume| volume.reader.is_none());
         self.leases.confirmed.clear();
         for volume in self.volumes.values_mut() {
-            volume.attachment = None;
+            volume.attachments.clear();
+            volume.forwarders.clear();
             volume.fenced.clear();
             volume.head.owner = None;
         }

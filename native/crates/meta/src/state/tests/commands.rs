@@ -129,7 +129,7 @@ fn a_takeover_fences_until_the_old_peer_detaches() {
     assert_eq!(taken, Applied::Head { head_epoch: HeadEpoch(2) });
     cluster.ok(Command::Detach { volume: V, peer: PeerId(1), generation: 1 });
     assert!(cluster.state.volumes()[&V].fenced.is_empty());
-    assert_eq!(cluster.state.volumes()[&V].attachment.unwrap().peer, PeerId(2));
+    assert_eq!(cluster.state.volumes()[&V].attachments[0].peer, PeerId(2));
 }
 
 #[test]
@@ -172,9 +172,9 @@ fn exports_keep_a_volume_attached() {
     cluster.refused(attach(V, 2, None));
     assert_eq!(cluster.attach(V, 1), Ok(Applied::Attached { generation: 1 }));
     cluster.ok(Command::Detach { volume: V, peer: PeerId(1), generation: 1 });
-    assert_eq!(cluster.state.volumes()[&V].attachment.unwrap().via, Via::Export);
+    assert_eq!(cluster.state.volumes()[&V].attachments[0].via, Via::Export);
     cluster.ok(Command::DeleteExport { export: 1 });
-    assert_eq!(cluster.state.volumes()[&V].attachment, None);
+    assert_eq!(cluster.state.volumes()[&V].attachments, []);
     cluster.ok(export(2));
 }
 
@@ -185,9 +185,9 @@ fn exports_that_outlive_a_read_only_device_take_writes() {
     cluster.ok(Command::CreateExport { volume: V, peer, kind: ExportKind::Nbd, path });
     let (via, read_only, queues, takeover) = (Via::Ublk, true, 0, None);
     cluster.ok(Command::Attach { volume: V, peer, via, read_only, queues, takeover });
-    assert!(cluster.state.volumes()[&V].attachment.unwrap().is_read_only());
+    assert!(cluster.state.volumes()[&V].attachments[0].is_read_only());
     cluster.ok(Command::Detach { volume: V, peer, generation: 1 });
-    assert!(!cluster.state.volumes()[&V].attachment.unwrap().is_read_only());
+    assert!(!cluster.state.volumes()[&V].attachments[0].is_read_only());
 }
 
 #[test]

@@ -8,4 +8,5 @@ mod inventory;
 mod placement;
 mod properties;
 mod restore;
+mod sharing;
 mod snapshots;

@@ -199,7 +199,11 @@ fn check_invariants(state: &ClusterState) {
             volume.is_tombstone() || crate::local::chain_of(state, volume).is_some(),
             "{volume:?}"
         );
-        assert!(volume.job.is_none_or(|peer| state.peers().contains_key(&peer) && volume.attachment.is_none()));
+        assert!(
+            volume.job.is_none_or(
+                |peer| state.peers().contains_key(&peer) && volume.attachments.is_empty()
+            )
+        );
         assert!(
             volume
                 .tree
@@ -207,8 +211,10 @@ fn check_invariants(state: &ClusterState) {
                 .is_none_or(|one| state.snapshot_groups().contains_key(&one.group))
         );
         assert!(state.policies().contains_key(&volume.policy));
-        if let Some(attachment) = volume.attachment {
-            assert_eq!(attachment.generation, volume.generation);
+        assert!(volume.shared || volume.attachments.len() <= 1);
+        for attachment in &volume.attachments {
+            assert!(attachment.generation <= volume.generation);
+            assert_eq!(volume.attachment_of(attachment.peer), Some(*attachment));
             assert!(state.peers().contains_key(&attachment.peer) && volume.is_active());
         }
         if let Some(owner) = volume.head.owner {
@@ -216,8 +222,8 @@ fn check_invariants(state: &ClusterState) {
         }
     }
     for export in state.exports().values() {
-        let held = state.volumes()[&export.volume].attachment.expect("an export holds its volume");
-        assert_eq!(held.peer, export.peer);
+        let held = state.volumes()[&export.volume].attachment_of(export.peer);
+        assert!(held.is_some(), "an export holds its volume");
     }
     let keys: BTreeSet<_> = state.peers().values().map(|p| p.public_key).collect();
     assert_eq!(keys.len(), state.peers().len());

@@ -66,7 +66,7 @@ fn the_new_peer_is_the_only_voter_and_lost_peers_keep_their_missing_disks() {
     assert!(dead.clone().all(|peer| peer.state == MemberState::Down));
     assert!(dead.clone().all(|peer| peer.public_key != fixture::key(peer.id.0)));
     assert!(dead.clone().all(|peer| state.maintenance().never_vote.contains(&peer.id)));
-    assert_eq!(state.volumes()[&VolumeId(1)].attachment, None);
+    assert_eq!(state.volumes()[&VolumeId(1)].attachments, []);
     assert_eq!(in_sync(&after, 0).len(), 3, "in-sync sets are unchanged");
     after.ok(Command::AddPeer { peer: NewPeer { name: "p2".into(), ..fixture::new_peer(72) } });
     for disk in 1..=4 {

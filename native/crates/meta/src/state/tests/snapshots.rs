@@ -20,8 +20,11 @@ fn names(cluster: &Cluster, volume: VolumeId) -> Vec<&str> {
 /// Grants the head to the peer that has the attachment or the job.
 fn take_head(cluster: &mut Cluster, volume: VolumeId) {
     let record = record(cluster, volume);
-    let (peer, generation, expected) =
-        (record.holder().unwrap(), record.generation, record.head.epoch);
+    let (peer, generation, expected) = (
+        record.job.unwrap_or_else(|| record.attachments[0].peer),
+        record.generation,
+        record.head.epoch,
+    );
     let (process, basis) = (Hex([1; 16]), TakeBasis::LeaseOver);
     cluster.ok(Command::TakeHead { volume, peer, process, generation, expected, basis });
 }

@@ -60,8 +60,9 @@ impl Devices {
     /// Returns this peer's attachment of the volume, unless it is only for exports.
     pub(super) fn device_attachment(&self, volume: VolumeId) -> Option<Attachment> {
         let me = self.context.peer_id()?;
-        let attachment = self.context.meta.read(|state| state.volumes().get(&volume)?.attachment);
-        attachment.flatten().filter(|a| a.peer == me && a.via != Via::Export)
+        let attachment =
+            self.context.meta.read(|state| state.volumes().get(&volume)?.attachment_of(me));
+        attachment.flatten().filter(|a| a.via != Via::Export)
     }
 
     pub(super) fn propose_attach(

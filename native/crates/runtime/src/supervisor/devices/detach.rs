@@ -167,10 +167,14 @@ impl Devices {
             Err(error) => return detach.fail(error),
         };
         let is_current = |state: &ClusterState| {
-            let attachment = state.volumes().get(&volume).and_then(|v| v.attachment);
-            attachment.is_some_and(|attachment| attachment.generation == generation)
+            let mut attachments =
+                state.volumes().get(&volume).into_iter().flat_map(|v| &v.attachments);
+            attachments.any(|attachment| attachment.generation == generation)
         };
-        let is_exported = |s: &ClusterState| s.exports().values().any(|e| e.volume == volume);
+        let me = self.context.peer_id();
+        let is_exported = |s: &ClusterState| {
+            s.exports().values().any(|e| e.volume == volume && Some(e.peer) == me)
+        };
         let keeps_head = self.context.meta.read(|s| is_exported(s) || !is_current(s));
         if keeps_head == Some(true) {
             return self.propose_detach(detach, generation);
@@ -188,7 +192,7 @@ impl Devices {
         let peer = self.context.peer_id().ok_or_else(no_cluster)?;
         let found = self.context.meta.read(|state| {
             let record = state.volumes().get(&volume)?;
-            let current = record.attachment.filter(|a| a.peer == peer).map(|a| a.generation);
+            let current = record.attachment_of(peer).map(|a| a.generation);
             current.or_else(|| record.fenced.iter().find(|f| f.peer == peer).map(|f| f.generation))
         });
         let missing = || ControlError::not_found("the volume is not attached on this peer");

@@ -384,7 +384,7 @@ fn attached_devices(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (Devi
 /// The generation alone does not show that a device is attached, because the volume's exports keep
 /// the generation after the device has been detached.
 fn device_of(volume: &Volume, me: PeerId, incarnation: u64) -> Option<(DeviceRequest, Via)> {
-    let attachment = volume.attachment.filter(|a| a.peer == me && a.via != Via::Export)?;
+    let attachment = volume.attachment_of(me).filter(|a| a.via != Via::Export)?;
     let spec = DeviceRequest {
         volume: volume.id,
         name: volume.name.clone(),
@@ -445,7 +445,10 @@ mod tests {
             created_ms: 1,
             head: Head::default(),
             generation,
-            attachment: Some(Attachment { peer, generation, via, read_only, queues }),
+            shared: false,
+            attachments: vec![Attachment { peer, generation, via, read_only, queues }],
+            forwarders: vec![],
+            fencing: vec![],
             fenced: vec![],
             labels: [].into(),
         }

@@ -1,5 +1,5 @@
 //! Routes the connections that the listener accepts: replication goes to a store, consensus and
-//! queries go to the metadata thread, and join requests go to the supervisor. It runs on the
+//! queries go to the metadata thread, and forwarders and join requests go to the supervisor. It runs on the
 //! listener's threads.
 
 use std::collections::HashSet;
@@ -16,6 +16,7 @@ use tracing::warn;
 
 use super::MembershipEvent;
 use crate::net::{AcceptHandler, Established, HandshakeError, KnownProcesses};
+use crate::supervisor::volumes::VolumeEvent;
 use crate::supervisor::{EventSender, StoreDirectory};
 use crate::threads::meta::{MetaHandle, MetaMessage};
 use crate::threads::store::StoreMessage;
@@ -60,6 +61,7 @@ impl AcceptHandler for ConnectionRouter {
             Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe | Purpose::Identify => {
                 true
             }
+            Purpose::Forwarding(_) => true,
             Purpose::Join => false,
         };
         if !is_served || self.meta.shared().duplicate().is_some() {
@@ -88,6 +90,9 @@ impl AcceptHandler for ConnectionRouter {
             }
             Purpose::Raft | Purpose::Meta | Purpose::Api => {
                 self.meta.send(MetaMessage::Accepted(established));
+            }
+            Purpose::Forwarding(volume) => {
+                self.events.post(VolumeEvent::ForwarderConnected { volume, established });
             }
             Purpose::Join | Purpose::Probe | Purpose::Identify => {}
         }

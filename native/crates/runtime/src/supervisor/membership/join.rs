@@ -130,6 +130,7 @@ impl Joiner {
             addresses: self.request.addresses.clone(),
             domains: self.request.domains.clone(),
             witness: self.request.witness,
+            client: self.request.client,
         };
         let details = serde_json::to_vec(&peer).map_err(unavailable)?;
         let request = JoinRequest::new(&token.cluster, &token.secret, &key, details);

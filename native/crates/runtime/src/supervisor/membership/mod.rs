@@ -177,6 +177,7 @@ impl Membership {
                 addresses: request.addresses,
                 domains: request.domains,
                 witness: false,
+                client: false,
             },
         };
         let state = ClusterState::genesis(genesis).map_err(|rejection| rejected(&rejection))?;

@@ -152,6 +152,7 @@ fn join_details() {
         addresses: vec![Address { role: AddressRole::Data, address: "192.0.2.4:7400".into() }],
         domains: Domains { rack: "r1".into(), zone: "z1".into() },
         witness: false,
+        client: false,
     };
     let welcome = Welcome { authority_key: Hex([3; 32]), contacts: vec![contact()] };
     let json = [serde_json::to_string(&peer).unwrap(), serde_json::to_string(&welcome).unwrap()];

@@ -146,6 +146,7 @@ mod tests {
             addresses: vec![address],
             domains: Domains::default(),
             witness: false,
+            client: false,
         }
     }
 

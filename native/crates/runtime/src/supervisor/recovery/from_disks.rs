@@ -107,6 +107,7 @@ fn restore(
         addresses: request.addresses.clone(),
         domains: request.domains.clone(),
         witness: false,
+        client: false,
     };
     let restored =
         backup.clone().restore_from_disks(peer, Hex(authority.public().0), clock::wall_ms());

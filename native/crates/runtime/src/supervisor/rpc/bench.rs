@@ -51,7 +51,10 @@ fn prepare<'a>(
         return Err(ControlError::unavailable(message));
     }
     // The I/O thread checks for users, but it cannot see a device that is still being created.
-    let via = |state: &ClusterState| Some(state.volumes().get(&volume)?.attachment?.via);
+    let via = |state: &ClusterState| match state.volumes().get(&volume)?.attachments[..] {
+        [only] => Some(only.via),
+        _ => None,
+    };
     if request.writes && context.meta.read(via).flatten() != Some(Via::Export) {
         return Err(load_error(name, LoadError::InUse));
     }

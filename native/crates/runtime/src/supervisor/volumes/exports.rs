@@ -28,7 +28,7 @@ pub struct NewExport {
 
 /// Handles `export.create`.
 ///
-/// If another peer has the volume attached, this peer attaches it first. With `takeover`, that
+/// If another peer has the volume attached exclusively, this peer attaches it first. With `takeover`, that
 /// fences the other attachment. Without it, the leader accepts only once that peer's lease ends.
 pub fn create(
     context: &Context,
@@ -48,7 +48,7 @@ pub fn create(
     let command = Command::CreateExport { volume, peer, kind: request.kind, path: socket.clone() };
     let export = NewExport { command, socket, responder };
 
-    let is_elsewhere = |v: &Volume| v.attachment.is_some_and(|a| a.peer != peer);
+    let is_elsewhere = |v: &Volume| v.rival_of(peer).is_some();
     if context.meta.read(|s| s.volumes().get(&volume).is_some_and(is_elsewhere)) != Some(true) {
         return propose_export(context, export);
     }
@@ -111,6 +111,7 @@ pub fn delete(
 pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
     let export = |state: &ClusterState| {
         let volume = state.volumes().get(&id)?;
+        let own = volume.attachment_of(context.peer_id()?);
         let blocks = match volume.block_size {
             512 => shoal_nbd::BlockSizes::BYTES,
             _ => shoal_nbd::BlockSizes::BLOCKS,
@@ -121,7 +122,7 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
             size: volume.size_bytes,
             blocks,
             read_only: volume.reader.is_some()
-                || volume.attachment.is_some_and(|attachment| attachment.is_read_only()),
+                || own.is_some_and(|attachment| attachment.is_read_only()),
             bitmaps: bitmaps(state, volume).unwrap_or_default().into(),
         })
     };

@@ -1,6 +1,9 @@
 //! The life cycle of this peer's heads: each attached volume gets a head on an I/O thread, the
 //! cluster grants it a head epoch, and the epoch is released after the head has stopped.
-//! [`Heads`] owns the table of heads and reports changes to a [`HeadObserver`].
+//! [`Heads`] owns the table of heads and reports changes to a [`HeadObserver`]. The entry of a
+//! shared volume stands for its forwarder, and has a head only while this peer runs it (`shared`).
+
+mod shared;
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -12,12 +15,14 @@ use shoal_control::Event as ControlEvent;
 use shoal_control::reply::ServeState;
 use shoal_engine::head::{HeadEvent, HeadTiming, ReadMode};
 use shoal_meta::hex::Hex;
-use shoal_meta::local::{self, ChainTracker};
+use shoal_meta::local::{self, ChainTracker, SharedInput};
 use shoal_meta::state::{Applied, ClusterState, Command, Rejection, Volume};
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgId, PgView, PolicyId, VolumeId};
 
+use self::shared::SharedEntry;
 use super::exports;
 use crate::metrics::VolumeMetrics;
+use crate::net::Established;
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::supervisor::context::ProposalResult;
@@ -39,6 +44,12 @@ pub enum VolumeEvent {
     ViewBarrier { volume: VolumeId, key: HeadKey, pg: PgId, refresh_id: u64, succeeded: bool },
     /// The release of an orphaned head epoch has completed.
     OrphanReleased,
+    /// An input for the attachment of a shared volume.
+    Shared { volume: VolumeId, key: HeadKey, input: SharedInput },
+    /// The forwarder and the head of a shared volume have stopped.
+    SharedEnded { volume: VolumeId, key: HeadKey },
+    /// Another peer's forwarder has connected.
+    ForwarderConnected { volume: VolumeId, established: Box<Established> },
 }
 
 /// Receives changes of heads synchronously, before [`Heads`] takes its next step.
@@ -111,17 +122,31 @@ pub struct HeadEntry {
     min_in_sync: u8,
     /// The epoch that the cluster granted, until its release is proposed.
     granted: Option<HeadEpoch>,
+    shared: Option<SharedEntry>,
 }
 
 impl HeadEntry {
     /// Returns whether the head is fenced and has no epoch left to release.
     pub fn has_ended(&self) -> bool {
-        matches!(self.state, HeadState::Fenced) && self.granted.is_none()
+        let has_stopped = self.shared.as_ref().is_none_or(|shared| shared.attachment.has_ended());
+        matches!(self.state, HeadState::Fenced) && self.granted.is_none() && has_stopped
+    }
+
+    /// Returns the key of the running head. A shared volume's head may be on another peer.
+    fn head_key(&self) -> Option<HeadKey> {
+        self.shared.as_ref().map_or(Some(self.key), |shared| shared.head)
+    }
+
+    fn uses(&self, policy: PolicyId) -> bool {
+        self.shared.as_ref().map_or(self.chain.uses(policy), |s| s.attachment.uses(policy))
     }
 
     /// Returns whether the head holds `head_epoch`, or may be about to learn that it does.
     fn may_hold(&self, head_epoch: HeadEpoch) -> bool {
-        matches!(self.state, HeadState::Acquiring) || self.granted == Some(head_epoch)
+        match &self.shared {
+            Some(shared) => shared.attachment.may_hold(head_epoch),
+            None => matches!(self.state, HeadState::Acquiring) || self.granted == Some(head_epoch),
+        }
     }
 }
 
@@ -149,6 +174,8 @@ pub struct Heads {
     context: Rc<Context>,
     entries: HashMap<VolumeId, HeadEntry>,
     next_key: HeadKey,
+    /// The disks of this peer, which new heads prefer for reads.
+    local_disks: Vec<DiskId>,
     /// The number of releases of orphaned head epochs that are in flight.
     orphan_releases: u32,
     is_shutting_down: bool,
@@ -156,8 +183,15 @@ pub struct Heads {
 
 impl Heads {
     pub fn new(context: Rc<Context>) -> Self {
-        let entries = HashMap::new();
-        Self { context, entries, next_key: 1, orphan_releases: 0, is_shutting_down: false }
+        let (entries, local_disks) = (HashMap::new(), Vec::new());
+        Self {
+            context,
+            entries,
+            next_key: 1,
+            local_disks,
+            orphan_releases: 0,
+            is_shutting_down: false,
+        }
     }
 
     pub fn get(&self, volume: VolumeId) -> Option<&HeadEntry> {
@@ -179,7 +213,7 @@ impl Heads {
 
     /// Returns whether `key` identifies the volume's current head.
     pub fn has_key(&self, volume: VolumeId, key: HeadKey) -> bool {
-        self.get(volume).is_some_and(|entry| entry.key == key)
+        self.get(volume).is_some_and(|entry| entry.head_key() == Some(key))
     }
 
     /// Stops creating heads.
@@ -187,7 +221,7 @@ impl Heads {
         self.is_shutting_down = true;
     }
 
-    pub fn handle(&mut self, event: VolumeEvent, observer: &mut impl HeadObserver) {
+    pub fn handle(&mut self, event: VolumeEvent, observer: &mut impl HeadObserver) -> Followup {
         match event {
             VolumeEvent::Acquired { volume, key, result } => {
                 self.on_acquired(volume, key, result, observer);
@@ -206,7 +240,17 @@ impl Heads {
                 self.orphan_releases -= 1;
                 self.release_orphans();
             }
+            VolumeEvent::Shared { volume, key, input } => {
+                self.on_shared_input((volume, key), input, observer);
+            }
+            VolumeEvent::SharedEnded { volume, key } => {
+                return self.on_shared_ended((volume, key), observer);
+            }
+            VolumeEvent::ForwarderConnected { volume, established } => {
+                self.on_forwarder_connected(volume, established);
+            }
         }
+        Followup::None
     }
 
     /// Creates, updates and closes heads and exports to match the cluster state. New heads prefer
@@ -214,13 +258,21 @@ impl Heads {
     pub fn reconcile(&mut self, local_disks: &[DiskId], observer: &mut impl HeadObserver) {
         let Some(me) = self.context.peer_id() else { return };
         let Some(desired) = self.context.meta.read(|s| Desired::read(s, me)) else { return };
+        local_disks.clone_into(&mut self.local_disks);
         for &(volume, generation) in &desired.attached {
-            self.retire_stale(volume, generation, observer);
-            self.create(volume, local_disks);
             let record = self.context.meta.read(|state| state.volumes().get(&volume).cloned());
-            if let Some(Some(record)) = record {
-                self.update_name_and_size(&record);
+            let Some(Some(record)) = record else { continue };
+            self.retire_stale(volume, generation, observer);
+            // Another attachment can depose a head as soon as the volume is shared.
+            if self.get(volume).and_then(|e| e.granted).is_some_and(|e| e < record.head.epoch) {
+                self.fence(volume, observer);
             }
+            if record.shared {
+                self.convert_to_shared(volume);
+            }
+            self.update_name_and_size(&record);
+            self.create(volume);
+            self.drive_shared(volume, SharedInput::Reconcile);
             self.update_min_in_sync(volume);
         }
         // Exports end before their heads. Otherwise their clients would retry.
@@ -229,7 +281,8 @@ impl Heads {
             if desired.attached.iter().any(|(attached, _)| *attached == volume) {
                 continue;
             }
-            if self.is_taken_over(volume) {
+            self.drive_shared(volume, SharedInput::Reconcile);
+            if self.is_taken_over(volume) || self.is_shared(volume) {
                 self.on_taken_over(volume, observer);
             } else {
                 self.close(volume, DRAIN_MS);
@@ -244,40 +297,41 @@ impl Heads {
     // Acquiring a head.
 
     /// Creates a head for the volume unless it has one, and requests a head epoch.
-    fn create(&mut self, volume: VolumeId, local_disks: &[DiskId]) {
+    fn create(&mut self, volume: VolumeId) {
         if self.entries.contains_key(&volume) || self.is_shutting_down {
             return;
         }
-        let entry = self.context.meta.read(|state| self.start_head(state, volume, local_disks));
-        let Some(Some(entry)) = entry else { return };
+        let entry = self.context.meta.read(|state| self.new_entry(state, volume));
+        let Some(Some((entry, head))) = entry else { return };
+        let thread = entry.thread;
         self.next_key += 1;
         self.entries.insert(volume, entry);
+        let Some(head) = head else { return self.share(volume) };
+        self.context.io_threads[thread].send(IoMessage::AddHead(Box::new(head)));
         self.acquire(volume);
     }
 
-    /// Starts the head on its I/O thread, where it waits for its grant.
-    fn start_head(
+    /// Returns the volume's entry and, unless it needs a forwarder instead, the head to start.
+    fn new_entry(
         &self,
         state: &ClusterState,
         id: VolumeId,
-        local_disks: &[DiskId],
-    ) -> Option<HeadEntry> {
+    ) -> Option<(HeadEntry, Option<NewHead>)> {
         let volume = state.volumes().get(&id).filter(|volume| volume.is_active())?;
         let policy = state.policies().get(&volume.policy)?;
-        volume.holder().filter(|holder| Some(*holder) == self.context.peer_id())?;
+        let generation = volume.generation_of(self.context.peer_id()?)?;
         let config =
-            local::head_config(state, volume, local_disks.to_vec(), HeadTiming::default())?;
+            local::head_config(state, volume, self.local_disks.clone(), HeadTiming::default())?;
         let (key, metrics) = (self.next_key, Arc::new(VolumeMetrics::default()));
         let thread = self.context.io_thread_of(id);
         let name = volume.name.clone();
-        let chain = ChainTracker::new(volume, config.chain.clone());
+        let chain = ChainTracker::new(volume, generation, config.chain.clone());
         let head = NewHead { key, volume: id, name, config, metrics: metrics.clone() };
-        self.context.io_threads[thread].send(IoMessage::AddHead(Box::new(head)));
-        Some(HeadEntry {
+        let entry = HeadEntry {
             key,
             thread,
             name: volume.name.clone(),
-            generation: volume.generation,
+            generation,
             is_job: volume.job.is_some(),
             chain,
             size_bytes: volume.size_bytes,
@@ -286,7 +340,9 @@ impl Heads {
             policy: policy.id,
             min_in_sync: policy.min_in_sync,
             granted: None,
-        })
+            shared: None,
+        };
+        Some((entry, (!volume.shared || volume.job.is_some()).then_some(head)))
     }
 
     fn acquire(&mut self, volume: VolumeId) {
@@ -374,8 +430,29 @@ impl Heads {
         }
     }
 
-    /// Repeats the refused requests whose delay has passed.
-    pub fn retry_refused(&mut self) {
+    /// Repeats the requests to the cluster that are due.
+    pub fn tick(&mut self) {
+        self.retry_refused();
+        self.confirm_fences();
+        for volume in self.select(|entry| entry.shared.is_some()) {
+            self.drive_shared(volume, SharedInput::Reconcile);
+        }
+    }
+
+    /// Confirms the pending fences of the volumes whose head is active and serves no forwarders.
+    fn confirm_fences(&self) {
+        let confirm = |state: &ClusterState, (volume, entry): (VolumeId, &HeadEntry)| {
+            let is_active = matches!(entry.state, HeadState::Granted { is_active: true, .. });
+            let epoch = entry.granted.filter(|_| is_active)?;
+            local::confirm_fences(state.volumes().get(&volume)?, epoch)
+        };
+        let due =
+            |state: &ClusterState| self.iter().filter_map(|one| confirm(state, one)).collect();
+        let commands: Vec<Command> = self.context.meta.read(due).unwrap_or_default();
+        commands.into_iter().for_each(|command| self.context.propose_best_effort(command));
+    }
+
+    fn retry_refused(&mut self) {
         let now_ms = clock::now_ms();
         let is_due = |entry: &HeadEntry| match entry.state {
             HeadState::Refused { retry_at_ms, .. } => retry_at_ms <= now_ms,
@@ -413,7 +490,10 @@ impl Heads {
             entry.state = HeadState::Fenced;
         }
         let generation = entry.generation;
-        self.send(volume, HeadEvent::Revoked);
+        match self.is_shared(volume) {
+            true => self.drive_shared(volume, SharedInput::Fence),
+            false => self.send(volume, HeadEvent::Revoked),
+        }
         self.broadcast_state(volume);
         observer.on_head_fenced(volume, generation);
     }
@@ -487,6 +567,7 @@ impl Heads {
         let Some(entry) = self.entries.get_mut(&volume) else { return Close::Done };
         let deadline_us = clock::now_us() + drain_ms * 1_000;
         match entry.state {
+            _ if entry.shared.is_some() => self.close_shared(volume, deadline_us),
             HeadState::Closing { .. } => Close::Pending,
             HeadState::Granted { epoch, .. } => {
                 entry.state = HeadState::Closing { epoch, waiters: Vec::new() };
@@ -566,6 +647,9 @@ impl Heads {
     }
 
     fn send_chain(&mut self, volume: VolumeId) {
+        if self.is_shared(volume) {
+            return self.drive_shared(volume, SharedInput::Reconcile);
+        }
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         if let Some(Some(event)) =
             self.context.meta.read(|state| entry.chain.update(state, entry.granted))
@@ -577,7 +661,7 @@ impl Heads {
     /// Sends each view to the heads that use its policy.
     pub fn send_views(&self, views: &[PgView]) {
         for (volume, entry) in self.iter() {
-            for view in views.iter().filter(|view| entry.chain.uses(view.pg.policy)) {
+            for view in views.iter().filter(|view| entry.uses(view.pg.policy)) {
                 self.send(volume, HeadEvent::View(view.clone()));
             }
         }
@@ -603,7 +687,9 @@ impl Heads {
         }
         if entry.size_bytes != volume.size_bytes {
             entry.size_bytes = volume.size_bytes;
-            self.send(volume.id, HeadEvent::Resize { size_bytes: volume.size_bytes });
+            if entry.shared.is_none() {
+                self.send(volume.id, HeadEvent::Resize { size_bytes: volume.size_bytes });
+            }
         }
     }
 
@@ -611,7 +697,7 @@ impl Heads {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         let read = |state: &ClusterState| Some(state.policies().get(&entry.policy)?.min_in_sync);
         let Some(Some(min_in_sync)) = self.context.meta.read(read) else { return };
-        if entry.min_in_sync != min_in_sync {
+        if entry.min_in_sync != min_in_sync && entry.shared.is_none() {
             entry.min_in_sync = min_in_sync;
             self.send(volume, HeadEvent::MinInSync { count: u32::from(min_in_sync) });
         }
@@ -660,8 +746,10 @@ impl Heads {
     }
 
     fn send(&self, volume: VolumeId, event: HeadEvent) {
-        if let Some(entry) = self.get(volume) {
-            self.context.io_threads[entry.thread].send(IoMessage::Head { key: entry.key, event });
+        if let Some(entry) = self.get(volume)
+            && let Some(key) = entry.head_key()
+        {
+            self.context.io_threads[entry.thread].send(IoMessage::Head { key, event });
         }
     }
 

@@ -44,7 +44,7 @@ impl HeadTable {
 
     pub fn rename(&mut self, key: HeadKey, name: String) {
         if let Some(hosted) = self.heads.get_mut(&key) {
-            hosted.name = name;
+            hosted.meter.name = name;
         }
     }
 

@@ -12,14 +12,13 @@ use crate::metrics::{SlowLog, VolumeMetrics, slow_operation};
 use crate::os::clock;
 
 /// A head is not responsive while one of its requests is older than this.
-const RESPONSIVE_US_MAX: u64 = 1_000_000;
+pub const RESPONSIVE_US_MAX: u64 = 1_000_000;
 
 /// One entry of the [`HeadTable`](super::head_table::HeadTable).
 pub struct HostedHead {
     pub volume: VolumeId,
-    pub name: String,
     pub head: Head,
-    metrics: Arc<VolumeMetrics>,
+    pub meter: Meter,
     /// The time of the head's earliest pending timer.
     pub timer_us: Option<u64>,
 }
@@ -28,9 +27,8 @@ impl HostedHead {
     pub fn new(new: NewHead) -> Self {
         Self {
             volume: new.volume,
-            name: new.name,
             head: Head::new(new.config),
-            metrics: new.metrics,
+            meter: Meter { name: new.name, metrics: new.metrics },
             timer_us: None,
         }
     }
@@ -53,7 +51,15 @@ impl HostedHead {
         let is_slow = status.ops_in_flight > 0 && waited_us > RESPONSIVE_US_MAX;
         status.pgs_active == status.pgs && status.pgs_below_min == 0 && !is_slow
     }
+}
 
+/// The name and the metrics under which a volume's requests are recorded.
+pub struct Meter {
+    pub name: String,
+    pub metrics: Arc<VolumeMetrics>,
+}
+
+impl Meter {
     /// Records a completed operation in the metrics and, if it was slow, in the slow log.
     pub fn measure(
         &self,

@@ -13,6 +13,7 @@ use shoal_types::VolumeId;
 use super::HeadKey;
 use super::load_front::LoadRequest;
 use super::nbd_front::ClientToken;
+use super::shared::SharedMessage;
 use super::ublk_front::NewDevice;
 use crate::metrics::VolumeMetrics;
 use crate::net::LinkMessage;
@@ -23,6 +24,8 @@ pub enum IoMessage {
     AddHead(Box<NewHead>),
     /// Passes an event to one head.
     Head { key: HeadKey, event: HeadEvent },
+    /// Passes a message to the shared volume `key`. Other messages treat that key like a head's.
+    Shared { key: HeadKey, message: SharedMessage },
     /// Updates the session lease of every head on this thread.
     Lease { valid_until_us: u64 },
     /// Updates the name of a head's volume.

@@ -10,6 +10,7 @@ mod load_front;
 mod message;
 mod nbd_client;
 mod nbd_front;
+mod shared;
 mod translate;
 mod ublk_front;
 
@@ -17,8 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_engine::head::{ClientError, ClientReply, HeadCommand, HeadEvent, ReportReason};
-use shoal_types::PgView;
+use shoal_engine::shared::SharedEvent;
 use shoal_types::buffer::BufferPool;
+use shoal_types::{PgView, VolumeId};
 
 use action::{Completed, FrontAction};
 pub use exports::{ExportDirectory, ExportTarget};
@@ -28,6 +30,8 @@ use load_front::LoadFront;
 pub use load_front::{Load, LoadError, LoadReport, LoadRequest};
 pub use message::{HeadNotice, HeadReport, IoMessage, MovedClient, NewHead};
 use nbd_front::NbdFront;
+use shared::{LocalWork, SharedVolumes};
+pub use shared::{NewShared, SharedMessage};
 pub use translate::OpKind;
 pub use ublk_front::NewDevice;
 use ublk_front::UblkFront;
@@ -54,6 +58,7 @@ pub struct IoThread {
     /// The senders of all I/O threads, including this one, by index.
     threads: Vec<Sender<IoMessage>>,
     heads: HeadTable,
+    shared: SharedVolumes,
     nbd: NbdFront,
     ublk: UblkFront,
     load: LoadFront,
@@ -89,6 +94,7 @@ impl IoThread {
         Self {
             reactor: parts.reactor,
             inbox: parts.inbox,
+            shared: SharedVolumes::new(parts.threads[parts.index].clone()),
             threads: parts.threads,
             heads: HeadTable::default(),
             nbd: NbdFront::new(parts.index, parts.directory, parts.pool.clone()),
@@ -131,7 +137,8 @@ impl IoThread {
 
     fn timeout(&self) -> Option<Duration> {
         let (links, nbd) = (self.links.next_deadline_us(), self.nbd.next_deadline_us());
-        let all = [self.heads.next_deadline_us(), links, nbd, self.load.next_deadline_us()];
+        let (heads, shared) = (self.heads.next_deadline_us(), self.shared.next_deadline_us());
+        let all = [heads, shared, links, nbd, self.load.next_deadline_us()];
         let due_us = all.into_iter().flatten().min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
     }
@@ -141,6 +148,7 @@ impl IoThread {
         self.nbd.tick(self.now_us, &mut self.reactor);
         self.load.tick(self.now_us);
         self.heads.tick(self.now_us);
+        self.shared.tick(self.now_us);
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
@@ -171,27 +179,21 @@ impl IoThread {
         match message {
             IoMessage::AddHead(new) => self.add_head(*new),
             IoMessage::Head { key, event } => self.dispatch_to_head(key, event),
+            IoMessage::Shared { key, message } => self.on_shared_message(key, message),
             IoMessage::Lease { valid_until_us } => {
                 self.lease_until_us = valid_until_us;
                 self.broadcast(&HeadEvent::Lease { valid_until_us });
             }
-            IoMessage::Rename { key, name } => self.heads.rename(key, name),
-            IoMessage::RemoveHead { key } => {
-                // Deliver the requests that are already queued for the head.
-                self.take_actions();
-                // Closing fails the queued requests of a head that was never granted.
-                self.dispatch_to_head(key, HeadEvent::Close { deadline_us: 0 });
-                self.run_heads();
-                self.heads.remove(key);
-                self.nbd.head_removed(key);
-                self.ublk.head_removed(key);
-                self.load.head_removed(key, self.now_us);
+            IoMessage::Rename { key, name } => {
+                self.shared.rename(key, &name);
+                self.heads.rename(key, name);
             }
+            IoMessage::RemoveHead { key } => self.remove_head(key),
             IoMessage::CloseClients { key } => self.nbd.close_clients(key),
             IoMessage::EndExport { key } => self.nbd.end_export(key),
             IoMessage::Listen(listener) => self.nbd.listen(listener, &mut self.reactor),
             IoMessage::AdoptNbd(client) => {
-                let has_head = self.heads.has(client.head);
+                let has_head = self.volume_of(client.head).is_some();
                 self.nbd.adopt(*client, has_head, &mut self.actions);
             }
             IoMessage::Link(message) => self.links.on_message(
@@ -209,14 +211,10 @@ impl IoThread {
             IoMessage::GrowDevice { key, size_bytes, done } => {
                 self.ublk.grow(key, size_bytes);
                 self.nbd.grow_kernel_client(key, size_bytes);
-                done(self.heads.get(key).is_some_and(|head| head.is_responsive(self.now_us)));
+                done(self.is_responsive(key));
             }
             IoMessage::Load(request) => self.start_load(*request),
-            IoMessage::Status(answer) => {
-                let report =
-                    |(key, hosted): (HeadKey, &HostedHead)| hosted.report(key, self.nbd.count(key));
-                let _ = answer.send(self.heads.iter().map(report).collect());
-            }
+            IoMessage::Status(answer) => drop(answer.send(self.reports())),
             IoMessage::Stop => {
                 self.stopping = true;
                 self.nbd.stop(&mut self.reactor);
@@ -226,23 +224,100 @@ impl IoThread {
         }
     }
 
+    fn remove_head(&mut self, key: HeadKey) {
+        // Deliver the requests that are already queued for the head.
+        self.take_actions();
+        // Closing fails the queued requests of a head that was never granted.
+        self.dispatch_to_head(key, HeadEvent::Close { deadline_us: 0 });
+        self.run_heads();
+        self.heads.remove(key);
+        self.shared.remove(key, &mut self.conns);
+        self.nbd.head_removed(key);
+        self.ublk.head_removed(key);
+        self.load.head_removed(key, self.now_us);
+    }
+
+    fn on_shared_message(&mut self, key: HeadKey, message: SharedMessage) {
+        let net = (&mut self.conns, &mut self.reactor);
+        match message {
+            SharedMessage::Add(new) => {
+                self.ublk.head_added(new.volume, key, &mut self.reactor, &mut self.actions);
+                self.shared.add(key, *new);
+            }
+            SharedMessage::Event(event) => self.shared.dispatch(self.now_us, key, event),
+            SharedMessage::AddHead(new) => {
+                // No command that was meant for the previous head may reach this one.
+                self.run_heads();
+                self.shared.set_head(key, Some(new.key));
+                self.insert_head(*new);
+            }
+            SharedMessage::DropHead(head) => {
+                self.run_heads();
+                self.shared.set_head(key, None);
+                self.heads.remove(head);
+            }
+            SharedMessage::Accepted(_) | SharedMessage::Dialled { .. } if self.stopping => {}
+            SharedMessage::Accepted(established) => {
+                self.shared.on_accepted(key, *established, net, &mut self.conn_events);
+            }
+            SharedMessage::Dialled { attempt, result } => {
+                let established = result.ok().map(|established| *established);
+                if let Some(event) = self.shared.on_dialled((key, attempt), established, net) {
+                    self.shared.dispatch(self.now_us, key, event);
+                }
+            }
+        }
+    }
+
+    /// Returns the volume whose clients use `key`.
+    fn volume_of(&self, key: HeadKey) -> Option<VolumeId> {
+        let shared = self.shared.get(key).map(|hosted| hosted.volume);
+        shared.or_else(|| self.heads.get(key).map(|hosted| hosted.volume))
+    }
+
+    fn is_responsive(&self, key: HeadKey) -> bool {
+        match self.shared.get(key) {
+            Some(hosted) => hosted.is_responsive(self.now_us),
+            None => self.heads.get(key).is_some_and(|head| head.is_responsive(self.now_us)),
+        }
+    }
+
+    /// Returns one report per volume. That of a shared volume includes its head.
+    fn reports(&self) -> Vec<HeadReport> {
+        let is_direct =
+            |key| self.shared.get(key).is_none() && self.shared.served_by(key).is_none();
+        let direct = self.heads.iter().filter(|(key, _)| is_direct(*key));
+        let direct = direct.map(|(key, hosted)| hosted.report(key, self.nbd.count(key)));
+        let shared = self.shared.iter().map(|(key, hosted)| HeadReport {
+            key,
+            volume: hosted.volume,
+            status: hosted.status(&self.heads),
+            nbd_clients: self.nbd.count(key),
+        });
+        direct.chain(shared).collect()
+    }
+
     fn start_load(&mut self, mut request: LoadRequest) {
         if request.load.writes && self.is_used(request.head) {
             return request.answer(Err(LoadError::InUse));
         }
-        let has_head = self.heads.has(request.head);
+        let has_head = self.volume_of(request.head).is_some();
         self.load.start(request, has_head, self.now_us, &mut self.actions);
     }
 
     /// Returns whether the head has an NBD client or a device, even an idle one.
     fn is_used(&self, head: HeadKey) -> bool {
-        let volume = self.heads.get(head).map(|hosted| hosted.volume);
+        let volume = self.volume_of(head);
         self.nbd.has_clients(head) || volume.is_some_and(|volume| self.ublk.has_device(volume))
     }
 
     fn add_head(&mut self, new: NewHead) {
+        self.ublk.head_added(new.volume, new.key, &mut self.reactor, &mut self.actions);
+        self.insert_head(new);
+    }
+
+    fn insert_head(&mut self, new: NewHead) {
         let (key, valid_until_us) = (new.key, self.lease_until_us);
-        self.ublk.head_added(new.volume, key, &mut self.reactor, &mut self.actions);
         self.heads.insert(key, HostedHead::new(new));
         self.dispatch_to_head(key, HeadEvent::Lease { valid_until_us });
     }
@@ -281,8 +356,11 @@ impl IoThread {
     }
 
     fn start_devices(&mut self) {
-        let heads = &self.heads;
-        let head_of = |volume| heads.iter().find(|(_, h)| h.volume == volume).map(|(key, _)| key);
+        let head_of = |volume| {
+            let shared = self.shared.iter().map(|(key, hosted)| (key, hosted.volume));
+            let mut all = shared.chain(self.heads.iter().map(|(key, hosted)| (key, hosted.volume)));
+            all.find(|(_, served)| *served == volume).map(|(key, _)| key)
+        };
         self.ublk.start(&mut self.reactor, head_of);
     }
 
@@ -291,13 +369,15 @@ impl IoThread {
             && self.link_events.is_empty()
             && self.actions.is_empty()
             && self.heads.commands.is_empty()
+            && self.shared.is_settled()
     }
 
     fn take_conn_events(&mut self) {
         let mut events = std::mem::take(&mut self.conn_events);
         for event in events.drain(..) {
-            // Every connection of an I/O thread is a dialled link, so no event is left over.
-            self.links.on_conn(self.now_us, event, &mut self.link_events);
+            if let Some(event) = self.links.on_conn(self.now_us, event, &mut self.link_events) {
+                self.shared.on_conn(self.now_us, event);
+            }
         }
         self.conn_events = events;
     }
@@ -335,7 +415,10 @@ impl IoThread {
                     self.threads[thread].send(IoMessage::AdoptNbd(client));
                 }
                 FrontAction::Submit { head, op_id, op } => {
-                    if self.heads.has(head) && !self.load.is_obsolete(op_id) {
+                    let is_wanted = !self.load.is_obsolete(op_id);
+                    if is_wanted && self.shared.get(head).is_some() {
+                        self.shared.dispatch(self.now_us, head, SharedEvent::Request { op_id, op });
+                    } else if is_wanted && self.heads.has(head) {
                         self.heads.dispatch(self.now_us, head, HeadEvent::Request { op_id, op });
                     } else {
                         self.complete(op_id, Err(ClientError::Closed));
@@ -364,8 +447,24 @@ impl IoThread {
     }
 
     fn run_heads(&mut self) {
-        while let Some((key, command)) = self.heads.commands.pop_front() {
-            self.execute(key, command);
+        loop {
+            while let Some((key, command)) = self.heads.commands.pop_front() {
+                self.execute(key, command);
+            }
+            match self.shared.run(&mut self.conns, &self.links) {
+                None => return,
+                Some(LocalWork::Submit { head, op_id, op }) => {
+                    self.heads.dispatch(self.now_us, head, HeadEvent::Request { op_id, op });
+                }
+                Some(LocalWork::Complete { key, op_id, result, trace }) => {
+                    let failed = result.is_err();
+                    let completed = self.complete(op_id, result);
+                    if let (Some(completed), Some(hosted)) = (completed, self.shared.get(key)) {
+                        let now_us = clock::now_us();
+                        hosted.meter.measure(&completed, failed, &trace, now_us, &self.slow);
+                    }
+                }
+            }
         }
     }
 
@@ -376,11 +475,15 @@ impl IoThread {
                 self.links.send(disk, key, request_id, request, conns, events);
             }
             HeadCommand::Complete { op_id, result, trace } => {
+                if let Some(shared) = self.shared.served_by(key) {
+                    let event = SharedEvent::Completed { op_id, result };
+                    return self.shared.dispatch(self.now_us, shared, event);
+                }
                 let failed = result.is_err();
                 let completed = self.complete(op_id, result);
                 if let (Some(completed), Some(hosted)) = (completed, self.heads.get(key)) {
                     // Read the clock again, because the latency includes part of this iteration.
-                    hosted.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
+                    hosted.meter.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
                 }
             }
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }

@@ -122,6 +122,7 @@ mod tests {
             addresses: vec![address],
             domains: Domains::default(),
             witness: false,
+            client: false,
         }
     }
 

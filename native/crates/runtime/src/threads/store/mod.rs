@@ -384,7 +384,12 @@ impl StoreThread {
                     self.on_request(to, request);
                 }
                 Some(ConnEvent::Closed { conn, .. }) => self.routes.forget(conn),
-                Some(ConnEvent::Reply { .. } | ConnEvent::Service { .. }) | None => {}
+                Some(
+                    ConnEvent::Reply { .. }
+                    | ConnEvent::Service { .. }
+                    | ConnEvent::Forwarded { .. },
+                )
+                | None => {}
             }
         }
         self.conn_events = events;

@@ -44,7 +44,7 @@ impl SimCluster {
         if !self.clients.is_idle() || !self.is_in_sync() || !self.has_heads() {
             return false;
         }
-        if !self.is_recovered() || !self.are_snapshots_settled() {
+        if !self.is_recovered() || !self.are_snapshots_settled() || !self.are_fences_complete() {
             return false;
         }
         let volumes: Vec<VolumeId> = self.committed.volumes.keys().copied().collect();
@@ -165,7 +165,12 @@ impl SimCluster {
         for head in self.heads.keys().copied().collect::<Vec<_>>() {
             self.abort_requests_of(head);
         }
+        for endpoint in (0..self.plan.peers).flat_map(|p| self.endpoints_on(p)).collect::<Vec<_>>()
+        {
+            self.abort_requests_of(endpoint);
+        }
         self.add_snapshots_to_histories();
+        self.limit_fenced_writes();
         let histories = std::mem::take(&mut self.clients.histories);
         for (((volume, _), sector), register) in &histories {
             // A fenced head's write to an evicted replica may become visible after a recovery that

@@ -20,7 +20,7 @@ pub use peer_rollback::PeerRollback;
 /// Injects one fault. Returns `false` if there was no suitable target.
 type Apply = fn(&mut SimCluster) -> bool;
 
-fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 46] {
+fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 47] {
     let (w, extra) = (&plan.weights, &plan.scenario.weights);
     [
         (w.crash, "crash", SimCluster::fault_crash),
@@ -74,6 +74,11 @@ fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 46] {
             plan.snapshots.map_or(0, |plan| plan.stalled_supervisor_weight),
             "stalled supervisor",
             SimCluster::fault_stalled_supervisor,
+        ),
+        (
+            plan.shared.map_or(0, |plan| plan.fault_weight),
+            "shared volume",
+            SimCluster::fault_shared,
         ),
     ]
 }

@@ -148,6 +148,7 @@ pub fn new_peer(peer: u64) -> NewPeer {
         addresses: vec![address],
         domains: Domains::default(),
         witness: false,
+        client: false,
     }
 }
 

@@ -14,7 +14,7 @@ use super::operator::UNUSED;
 use crate::cluster::SimCluster;
 use crate::cluster::oracle::VolumeRecord;
 
-/// The head of a volume, the attachment that it was granted to, and the volume's newest attachment.
+/// The head of a volume, the attachment that it was granted to, and the volume's oldest attachment.
 struct Grant {
     volume: VolumeId,
     head_epoch: HeadEpoch,
@@ -28,7 +28,8 @@ const INDEX_STEP_MAX: u64 = 1 << 31;
 impl Grant {
     fn of(volume: &Volume) -> Self {
         let granted_to = volume.head.owner.map(|owner| owner.generation);
-        let (head_epoch, generation) = (volume.head.epoch, volume.generation);
+        let oldest = volume.attachments.first().map(|attachment| attachment.generation);
+        let (head_epoch, generation) = (volume.head.epoch, oldest.unwrap_or(volume.generation));
         Self { volume: volume.id, head_epoch, granted_to, generation }
     }
 }
@@ -112,6 +113,7 @@ impl SimCluster {
         self.committed.positions.extend(summary.positions);
         summary.grants.into_iter().for_each(|grant| self.check_grant(grant));
         self.observe_snapshots(peer);
+        self.observe_fences(peer);
         self.observe_volumes(&summary.volumes, &summary.deleting);
     }
 

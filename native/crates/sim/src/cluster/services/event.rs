@@ -3,6 +3,8 @@
 use shoal_engine::insync::Probe;
 use shoal_types::{DiskId, PeerId};
 
+use super::shared::SharedTask;
+
 #[derive(Clone, Debug)]
 pub enum ServiceEvent {
     Tick,
@@ -39,6 +41,7 @@ pub enum ServiceEvent {
     Shutdown,
     /// Recovers the cluster from this peer's state.
     Recover,
+    Shared(SharedTask),
 }
 
 impl ServiceEvent {
@@ -56,6 +59,7 @@ impl ServiceEvent {
             Self::LoseLog { voter } => 10 + (voter << 8),
             Self::Shutdown => 11,
             Self::Recover => 12,
+            Self::Shared(_) => 13,
         }
     }
 }

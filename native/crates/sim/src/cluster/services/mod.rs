@@ -14,6 +14,7 @@ mod event;
 mod faults;
 mod operator;
 mod recovery;
+mod shared;
 mod sim_peer;
 mod snapshots;
 
@@ -79,6 +80,7 @@ pub struct Services {
     late_peers: Admissions,
     decommissions: Decommissions,
     snapshots: snapshots::Snapshots,
+    shared: shared::Shared,
 }
 
 /// The ID of every simulated cluster.
@@ -127,6 +129,7 @@ impl Services {
             late_peers: Admissions::new(plan.founders()),
             decommissions: Decommissions::default(),
             snapshots: snapshots::Snapshots::default(),
+            shared: shared::Shared::default(),
         }
     }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_meta::hex::{Hex, ProcessNonce, ProposalId};
-use shoal_meta::local::{DeletedVolumes, ProcessGate, ResyncBackoff};
+use shoal_meta::local::{DeletedVolumes, ProcessGate, ResyncBackoff, SharedInput, Ticket};
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::service::{MetaService, Unavailable};
 use shoal_meta::state::{ClusterState, InSyncItem, Outcome, Voters};
@@ -95,6 +95,7 @@ pub enum Continuation {
     Left,
     Returned,
     DiskRemoved { disk: DiskId },
+    Shared { endpoint: u64, ticket: Ticket },
 }
 
 /// The reason for a read barrier, which waits until the local state is current.
@@ -117,6 +118,7 @@ pub enum Notification {
     Lease { until_ms: u64 },
     ProposalDone { continuation: Continuation, result: Result<Outcome, Unavailable> },
     BarrierDone { purpose: BarrierPurpose, is_newest: bool },
+    Shared { endpoint: u64, input: SharedInput },
 }
 
 impl SimPeer {

@@ -89,7 +89,7 @@ impl ClusterState {
 
     fn add_to_group(&mut self, id: VolumeId) -> GroupMember {
         let volume = &self.volumes[&id];
-        let is_detached = volume.attachment.is_none();
+        let is_detached = volume.attachments.is_empty();
         // Any earlier head may have left writes that only a takeover can resolve.
         let is_unwritten = volume.head.epoch == HeadEpoch::ZERO;
         mutant!(UncleanCountsClean => let is_unwritten = true);

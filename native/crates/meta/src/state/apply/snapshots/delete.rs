@@ -34,7 +34,7 @@ impl ClusterState {
     /// Checks that no peer has one of the snapshots attached.
     fn check_not_read(&self, ids: &BTreeSet<SnapshotId>) -> Result<(), Rejection> {
         for reader in self.volumes.values().filter(|volume| volume.reader.is_some()) {
-            if let (Some(parent), Some(attachment)) = (reader.parent, reader.attachment)
+            if let (Some(parent), Some(attachment)) = (reader.parent, reader.attachments.first())
                 && ids.contains(&parent.snapshot)
             {
                 let (what, id, by) = (Kind::Snapshot, parent.snapshot.0, Kind::Peer);
@@ -128,7 +128,7 @@ impl ClusterState {
         self.check_layers_known()?;
         let layer = self.sealed(id, snapshot)?.layer;
         let volume = &self.volumes[&id];
-        if let Some(attachment) = volume.attachment {
+        if let Some(attachment) = volume.attachments.first() {
             let (peer, generation) = (attachment.peer, attachment.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }

@@ -1,5 +1,5 @@
-//! Assigns a *job head* to each detached volume that has a snapshot to cut or layers to sweep (rule
-//! S7). The assigned peer takes the head as for an attachment, and any attachment replaces it.
+//! Assigns a *job head* to each detached volume that has a snapshot to cut, layers to sweep (rule
+//! S7) or a fence to confirm. The assigned peer takes the head as for an attachment, and any attachment replaces it.
 
 use shoal_types::{PeerId, VolumeId};
 
@@ -28,15 +28,16 @@ impl ClusterState {
         let group = volume.tree.pending().and_then(|one| self.snapshot_groups.get(&one.group));
         let must_cut = || group.is_some_and(|group| group.phase(volume.id).is_some());
         volume.is_active()
-            && volume.attachment.is_none()
-            && (must_cut() || volume.next_sweep().is_some())
+            && volume.attachments.is_empty()
+            && (must_cut() || volume.next_sweep().is_some() || !volume.fencing.is_empty())
     }
 
     /// Keeps the current peer while it is suitable, and otherwise spreads the volumes by their ID.
     /// A peer that is draining or out is a last resort, because its state does not show if it runs.
     fn choose_job_peer(&self, volume: &Volume) -> Option<PeerId> {
         let with_state = |is_wanted: fn(MemberState) -> bool| -> Vec<PeerId> {
-            let peers = self.peers.values().filter(|peer| !peer.witness && is_wanted(peer.state));
+            let peers =
+                self.peers.values().filter(|p| !p.witness && !p.client && is_wanted(p.state));
             peers.map(|peer| peer.id).collect()
         };
         let mut peers = with_state(|state| state == MemberState::In);

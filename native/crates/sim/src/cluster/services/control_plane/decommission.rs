@@ -99,7 +99,7 @@ fn can_decommission(state: &ClusterState, id: PeerId, replicas: usize) -> bool {
 }
 
 fn is_attached_to(state: &ClusterState, peer: PeerId) -> bool {
-    state.volumes().values().any(|volume| volume.attachment.is_some_and(|held| held.peer == peer))
+    state.volumes().values().any(|volume| volume.attachment_of(peer).is_some())
 }
 
 fn unused(state: &ClusterState) -> impl Iterator<Item = &Disk> {

@@ -27,7 +27,7 @@ pub struct Entry {
     pub head: Option<u64>,
     /// The volume is detached, so the head only cuts snapshots and sweeps layers.
     pub is_job: bool,
-    tracker: ChainTracker,
+    pub tracker: ChainTracker,
     /// The chain with which the head starts, or `None` if it was revoked before its grant.
     chain: Option<Chain>,
 }
@@ -56,7 +56,11 @@ impl SimCluster {
         let start = |state: &ClusterState| {
             let record = state.volumes().get(&volume)?;
             let chain = local::chain_of(state, record)?;
-            Some((record.job.is_some(), ChainTracker::new(record, chain.clone()), Some(chain)))
+            Some((
+                record.job.is_some(),
+                ChainTracker::new(record, generation, chain.clone()),
+                Some(chain),
+            ))
         };
         let Some(Some((is_job, tracker, chain))) = self.read(peer, start) else { return };
         let process = self.process(peer);
@@ -169,6 +173,7 @@ impl SimCluster {
 
     /// Sends each head the layers of the peer's current state (`docs/internals/snapshots.md`, rule S9).
     pub fn send_chains(&mut self, peer: u64) {
+        self.reconcile_shared(peer);
         if self.plan.snapshots.is_none() {
             return;
         }
@@ -195,7 +200,9 @@ impl SimCluster {
     /// did.
     pub fn on_head_active(&mut self, volume: VolumeId, generation: u64, head_epoch: HeadEpoch) {
         self.note_replicas_compared(volume, head_epoch);
-        let Some(services) = self.meta.services_mut() else { return };
+        // The attachments of a shared volume take turns.
+        let services = self.meta.services_mut().filter(|_| self.plan.shared.is_none());
+        let Some(services) = services else { return };
         let newest = services.served.entry(volume).or_insert((head_epoch, generation));
         if newest.0 >= head_epoch {
             // This head was deposed while the last replies of its takeover were in flight.

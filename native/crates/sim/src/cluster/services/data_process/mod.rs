@@ -156,6 +156,7 @@ impl SimCluster {
             ServiceEvent::LoseLog { voter } => self.lose_log_and_leader(peer, voter),
             ServiceEvent::Shutdown => self.advance_shutdown(peer),
             ServiceEvent::Recover => self.recover(peer),
+            ServiceEvent::Shared(task) => self.run_shared_task(task),
         }
     }
 
@@ -166,6 +167,7 @@ impl SimCluster {
         self.cache_state(peer);
         self.restart_due_joins(peer);
         self.sync_return(peer);
+        self.tick_shared(peer);
     }
 
     /// Schedules the next tick for the deadline that the service requests, as in production.
@@ -285,7 +287,7 @@ impl SimCluster {
         }
     }
 
-    fn notify(&mut self, peer: u64, event: Notification) {
+    pub fn notify(&mut self, peer: u64, event: Notification) {
         let process = self.process(peer);
         process.notifications.push_back(event);
         if !std::mem::replace(&mut process.notifications_due, true) {

@@ -2,7 +2,7 @@
 //! and the replies to proposals and read barriers.
 
 use shoal_engine::head::HeadEvent;
-use shoal_meta::local;
+use shoal_meta::local::{self, SharedInput};
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{ClusterState, Command, InSyncItem, Outcome};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, mutant};
@@ -28,6 +28,7 @@ impl SimCluster {
                 Notification::ProposalDone { continuation, result } => {
                     self.run_continuation(peer, continuation, result)
                 }
+                Notification::Shared { endpoint, input } => self.shared_input(endpoint, input),
                 Notification::BarrierDone { purpose, is_newest } => {
                     self.on_barrier_done(peer, purpose, is_newest)
                 }
@@ -72,6 +73,9 @@ impl SimCluster {
             }
             Continuation::Cancelled { disk, pg, join_at } => {
                 self.cancel_join(peer, disk, pg, join_at)
+            }
+            Continuation::Shared { endpoint, ticket } => {
+                self.shared_input(endpoint, SharedInput::Proposed(ticket, result.ok()))
             }
             Continuation::Left => self.on_left(peer),
             Continuation::DiskRemoved { disk } => self.on_disk_removed(disk, result),

@@ -48,6 +48,9 @@ impl SimCluster {
         self.close_stage(peer, Stage::Heads, HEADS_US);
         let volumes: Vec<_> = self.process(peer).heads.keys().copied().collect();
         volumes.into_iter().for_each(|volume| self.close_head(peer, volume, HEADS_US / 2));
+        self.endpoints_on(peer)
+            .into_iter()
+            .for_each(|id| self.stop_endpoint(id, Some(HEADS_US / 2)));
         self.schedule_service_event(peer, 0, ServiceEvent::Shutdown);
         true
     }
@@ -60,8 +63,9 @@ impl SimCluster {
     pub fn advance_shutdown(&mut self, peer: u64) {
         let Some(Closing { stage, until_us }) = self.process(peer).closing else { return };
         let is_over = until_us <= self.now_us;
+        let is_drained = self.process(peer).heads.is_empty() && self.endpoints_on(peer).is_empty();
         match stage {
-            Stage::Heads if is_over || self.process(peer).heads.is_empty() => {
+            Stage::Heads if is_over || is_drained => {
                 self.close_stage(peer, Stage::Proposed, PROPOSE_US);
                 let process = self.process(peer).nonce;
                 let command = Command::LeavePeer { peer: id_of(peer), process };

@@ -25,6 +25,7 @@ impl SimCluster {
         // once.
         let published_epoch = self.read(peer, ClusterState::map_epoch);
         self.reopen_disks(peer);
+        self.reconcile_shared(peer);
         let published = self.sync_views(peer);
         self.sync_heads(peer);
         self.sync_deletions(peer);
@@ -97,6 +98,9 @@ impl SimCluster {
         let attached = self.read(peer, |s| local::attached_to(s, id_of(peer))).unwrap_or_default();
         for (volume, generation) in &attached {
             self.retire_for_job(peer, *volume, *generation);
+            if self.sync_shared(peer, *volume, *generation) {
+                continue;
+            }
             self.want_head(peer, *volume, *generation);
             self.sync_head(peer, *volume, *generation);
         }
@@ -137,10 +141,11 @@ impl SimCluster {
         let has = |volume: VolumeId, head_epoch: HeadEpoch| {
             mutant!(FencedHeadNotReleased => return true);
             let epoch_of = |id: u64| self.heads.get(&id).map(|head| head.head_epoch);
-            entries.get(&volume).is_some_and(|entry| {
-                entry.state == EntryState::Taking
-                    || entry.head.and_then(epoch_of) == Some(head_epoch)
-            })
+            self.may_hold_shared(peer, volume, head_epoch)
+                || entries.get(&volume).is_some_and(|entry| {
+                    entry.state == EntryState::Taking
+                        || entry.head.and_then(epoch_of) == Some(head_epoch)
+                })
         };
         let orphans = self.read(peer, |s| local::orphaned_heads(s, id_of(peer), nonce, has));
         for command in orphans.unwrap_or_default() {

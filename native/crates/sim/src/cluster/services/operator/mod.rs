@@ -13,6 +13,7 @@ use crate::cluster::SimCluster;
 
 /// The state of a volume as the operator sees it.
 pub struct VolumeStatus {
+    /// The oldest attachment.
     pub attachment: Option<Attachment>,
     pub fenced: Vec<Fenced>,
     size_bytes: u64,
@@ -36,13 +37,14 @@ impl SimCluster {
                 self.advance_deletion(volume, &status);
             } else if !self.advance_offline_action(volume, &status) {
                 self.keep_attached(volume, &status);
+                self.keep_shared(volume);
             }
         }
     }
 
     pub fn observe_volume(&self, volume: VolumeId) -> Option<VolumeStatus> {
         let of = |v: &Volume| VolumeStatus {
-            attachment: v.attachment,
+            attachment: v.attachments.first().copied(),
             fenced: v.fenced.clone(),
             size_bytes: v.size_bytes,
         };

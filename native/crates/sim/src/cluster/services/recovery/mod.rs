@@ -206,6 +206,7 @@ impl SimCluster {
     pub fn fence_all_heads(&mut self, peer: u64) {
         let volumes: Vec<VolumeId> = self.process(peer).heads.keys().copied().collect();
         volumes.into_iter().for_each(|volume| self.on_fenced(peer, volume));
+        self.endpoints_on(peer).into_iter().for_each(|id| self.stop_endpoint(id, None));
     }
 
     /// Checks that the recovery reuses no PG epoch, including those that the survivor never saw.

@@ -136,6 +136,14 @@ impl SimCluster {
         }
     }
 
+    /// Returns whether a snapshot of the volume was requested after this logical time, and sealed.
+    pub fn has_snapshot_after(&mut self, volume: VolumeId, time: u64) -> bool {
+        self.snapshots()
+            .taken
+            .values()
+            .any(|taken| taken.timeline.0 == volume && taken.span.0 > time)
+    }
+
     /// Stops checking the snapshots that were taken before a cluster recovery.
     pub fn distrust_snapshots(&mut self) {
         self.snapshots().taken.values_mut().for_each(|taken| taken.is_trusted = false);

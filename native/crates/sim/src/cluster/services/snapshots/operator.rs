@@ -194,7 +194,7 @@ impl SimCluster {
             let (volume, peer) = (reader.id, reader.reader.expect("only readers are listed"));
             let is_wanted = unread.contains(&snapshot_of(reader));
             let is_fenced = self.is_fenced_at(number_of(peer), volume);
-            if reader.attachment.is_none() {
+            if reader.attachments.is_empty() {
                 let (via, read_only, queues, takeover) = (Via::Ublk, true, 1, None);
                 self.propose_anywhere(Command::Attach {
                     volume,
@@ -226,7 +226,7 @@ impl SimCluster {
     }
 
     fn close_reader(&mut self, reader: &Volume) {
-        if let Some(held) = reader.attachment {
+        if let Some(held) = reader.attachments.first() {
             self.detach(reader.id, held.peer, held.generation);
         }
     }
