@@ -2,7 +2,7 @@
 // when each request was sent and when it completed. It never reconnects.
 import { connect, type Socket } from 'node:net'
 
-/** The size of every request, in bytes. */
+/** The size of a block, in bytes. */
 export const blockBytes = 4096
 const magicOption = 0x49484156454f5054n
 const optionGo = 7
@@ -74,6 +74,11 @@ export class NbdSocket {
     return this.#send(commandWrite, block, data)
   }
 
+  /** Writes one sector of 512 bytes. The volume must have that block size. */
+  writeSector(sector: number, data: Buffer): Promise<Outcome> {
+    return this.#send(commandWrite, (sector * data.length) / blockBytes, data)
+  }
+
   close(): void {
     this.#socket.destroy()
     this.#end()
@@ -108,7 +113,7 @@ export class NbdSocket {
     header.writeUInt16BE(command, 6)
     header.writeBigUInt64BE(BigInt(cookie), 8)
     header.writeBigUInt64BE(BigInt(block * blockBytes), 16)
-    header.writeUInt32BE(blockBytes, 24)
+    header.writeUInt32BE(data?.length ?? blockBytes, 24)
     return new Promise(resolve => {
       this.#waiting.set(cookie, { length: data ? 0 : blockBytes, resolve })
       this.#socket.write(data ? Buffer.concat([header, data]) : header)
