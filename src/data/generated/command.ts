@@ -3,6 +3,7 @@
 import type {
   Address,
   CertificateRequest,
+  ChainEpoch,
   DiskClass,
   DiskId,
   Domains,
@@ -207,10 +208,7 @@ export type Command =
       disk: DiskId
     }
   | {
-      /**
-       * Creates a policy whose PGs have no members yet. Erasure coding is reserved, and rejected as
-       * unsupported.
-       */
+      /** Creates a policy whose PGs have no members yet. */
       type: 'create_policy'
       /** The policy to create. */
       policy: NewPolicyRecord
@@ -899,6 +897,17 @@ export type Command =
       /** The generations of the attachments. */
       generations: Array<number>
     }
+  | {
+      /**
+       * Moves a volume to another policy while it is in use. Its current policy cancels a move that has
+       * not begun to copy. Idempotent.
+       */
+      type: 'convert_volume'
+      /** A volume without snapshots or a parent. */
+      volume: VolumeId
+      /** The new policy. */
+      policy: PolicyId
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -938,6 +947,10 @@ export type Fault =
   | 'read_only'
   | 'no_parent'
   | 'schedule'
+  | 'scheme'
+  | 'layered'
+  | 'converting'
+  | 'extent_mismatch'
 
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
@@ -1014,11 +1027,20 @@ export type LayerReport =
       /** Its base. */
       lower: LayerId
     }
-  | { kind: 'flattened' }
+  | {
+      kind: 'flattened'
+      /** The root layer. A change of policy replaces it. */
+      root: LayerId
+    }
   | {
       kind: 'progress'
       /** How far it has come. */
       progress: SweepProgress
+    }
+  | {
+      kind: 'drained'
+      /** The chain epoch under which the head holds new requests. */
+      epoch: ChainEpoch
     }
 
 /** A disk that is about to be added. */
@@ -1059,13 +1081,13 @@ export type NewPeer = {
 export type NewPolicyRecord = {
   /** Must be unique within the cluster. */
   name: string
-  /** The number of replicas. */
+  /** The number of replicas or shards. */
   redundancy: Redundancy
   /** The level at which the members of a PG are separated. */
   failure_domain: FailureDomain
   /** If set, only disks of this class may be members. */
   class: DiskClass | null
-  /** The number of in-sync members that a write requires, from 1 to the number of replicas. */
+  /** The number of in-sync members that a write requires, from 1 or k to the width. */
   min_in_sync: number
   /** The read mode of heads. */
   reads: ReadMode

@@ -168,6 +168,25 @@ export type ClusterState = {
   damage: Array<DamageRecord>
 }
 
+/** The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17). */
+export type Conversion =
+  | {
+      phase: 'draining'
+      /** The new policy. */
+      policy: PolicyId
+    }
+  | {
+      phase: 'copying'
+      /** The old policy. */
+      policy: PolicyId
+      /** The lineage by which the old layer is placed. */
+      lineage: LineageId
+      /** The number of PGs over which the old layer is spread. */
+      pg_count: number
+      /** The old layer. */
+      layer: LayerId
+    }
+
 /** The progress of one [`GroupMember`]. The group is sealed when all of them are `Done`. */
 export type CutStep = 'writing' | 'holding' | 'done'
 
@@ -516,6 +535,11 @@ export type PgRecord = {
   epoch: PgEpoch
   /** All members, including those that are leaving. */
   members: Array<DiskId>
+  /**
+   * In an erasure-coded PG, the position of each member, which determines its shards. A leaving member
+   * shares its position with its successor. The list is empty if the PG is replicated.
+   */
+  positions: Array<number>
   /** The members that hold every acknowledged write. */
   in_sync: Array<DiskId>
   /** The resync in progress, if any. */
@@ -539,7 +563,7 @@ export type PolicyRecord = {
   id: PolicyId
   /** Unique within the cluster. */
   name: string
-  /** The number of replicas. */
+  /** The number of replicas or shards. */
   redundancy: Redundancy
   /** The level at which the members of a PG are separated. */
   failure_domain: FailureDomain
@@ -587,9 +611,9 @@ export type Redundancy =
     }
   | {
       erasure: {
-        /** The number of data shards per stripe. */
+        /** The number of data shards per row, k, from 2 to 12. */
         data: number
-        /** The number of parity shards per stripe. */
+        /** The number of parity shards per row, m, from 1 to 4. */
         parity: number
       }
     }
@@ -756,6 +780,8 @@ export type VolumeRecord = {
    * writes, and is removed when its attachment ends.
    */
   reader: PeerId | null
+  /** The change of policy that is in progress, if any. */
+  conversion: Conversion | null
   /** The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers. */
   job: PeerId | null
   /** The last reported progress of the current merge or flatten. */

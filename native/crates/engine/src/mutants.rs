@@ -187,11 +187,65 @@ pub enum Mutant {
     AuditOverwritesWrite,
     /// A scrub repairs a chunk from a write that may not be complete.
     AuditOfUnsettledChunk,
+    /// A member commits a shard without waiting for the watermark.
+    CommittedAtOnce,
+    /// A member commits a duplicate only after it has staged the next write of its rows.
+    CommitAfterNextWrite,
+    /// A row is written again before the watermark has passed its last write.
+    RowWrittenBeforeCommit,
+    /// A partial write leaves the rest of its row in a lower layer.
+    RowSpansLayers,
+    /// A write that one member has no space for fails without a void.
+    VoidNotSent,
+    /// A late duplicate of a write replaces its void.
+    VoidWithoutTrace,
+    /// A joiner skips the copy of a row for which it has committed a void.
+    VoidCountsAsLive,
+    /// Reads return the committed shard although a write is pending.
+    PendingNotRead,
+    /// A member ignores its pending shards after a start.
+    PendingForgotten,
+    /// A takeover voids a write that k members have.
+    PendingAlwaysVoided,
+    /// A takeover judges the pending writes below the highest watermark too.
+    TakeoverIgnoresWatermarks,
+    /// A decoded block of a row that was never written hides the ancestors.
+    AbsentDecodedAsZero,
+    /// The extent list of an erasure-coded PG comes from one member.
+    ExtentsOfOneShard,
+    /// A joiner copies only the rows that its first source lists.
+    OneSourceListed,
+    /// A source omits its pending writes from its lists.
+    PendingNotListed,
+    /// A source returns only its committed shards.
+    PendingHiddenFromJoiner,
+    /// A joiner does not stage the pending writes that all of its sources have.
+    PendingNotCopied,
+    /// A joiner does not adopt the watermarks in its sources' replies.
+    SourceWatermarkIgnored,
+    /// A joiner counts a source's pending write as committed by a later watermark.
+    CopiedUnderOtherWatermark,
+    /// A joiner does not store the watermark under which it has committed writes.
+    JoinerForgetsWatermark,
+    /// A joiner keeps the pending writes from before its resync.
+    LeftoversKept,
+    /// A joiner does not copy the rows whose pending writes it has discarded.
+    LeftoversForgotten,
+    /// A resync in an erasure-coded PG continues after an eviction.
+    RebuildOutlivesEpoch,
+    /// A member is evicted although fewer than k shards remain.
+    EvictedBelowK,
+    /// A scrub does not verify parity.
+    ParityNotChecked,
+    /// A head admits requests after it has reported a drain.
+    WritesDuringDrain,
+    /// A head reports a drain before its takeover is complete.
+    DrainBeforeTakeover,
 }
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 89] = [
+    pub const ALL: [Self; 116] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -281,6 +335,33 @@ impl Mutant {
         Self::SilenceNotAwaited,
         Self::AuditOverwritesWrite,
         Self::AuditOfUnsettledChunk,
+        Self::CommittedAtOnce,
+        Self::CommitAfterNextWrite,
+        Self::RowWrittenBeforeCommit,
+        Self::RowSpansLayers,
+        Self::VoidNotSent,
+        Self::VoidWithoutTrace,
+        Self::VoidCountsAsLive,
+        Self::PendingNotRead,
+        Self::PendingForgotten,
+        Self::PendingAlwaysVoided,
+        Self::TakeoverIgnoresWatermarks,
+        Self::AbsentDecodedAsZero,
+        Self::ExtentsOfOneShard,
+        Self::OneSourceListed,
+        Self::PendingNotListed,
+        Self::PendingHiddenFromJoiner,
+        Self::PendingNotCopied,
+        Self::SourceWatermarkIgnored,
+        Self::CopiedUnderOtherWatermark,
+        Self::JoinerForgetsWatermark,
+        Self::LeftoversKept,
+        Self::LeftoversForgotten,
+        Self::RebuildOutlivesEpoch,
+        Self::EvictedBelowK,
+        Self::ParityNotChecked,
+        Self::WritesDuringDrain,
+        Self::DrainBeforeTakeover,
     ];
 }
 

@@ -22,7 +22,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 76;
+const LAST_OF_LEVEL_1: u16 = 77;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -49,7 +49,7 @@ fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
 }
 
 fn every_command() -> Vec<Command> {
-    [commands_1_to_33(), commands_from_34(), snapshot_commands(), sharing_commands()].concat()
+    [commands_1_to_33(), commands_from_34(), snapshot_commands(), later_commands()].concat()
 }
 
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
@@ -163,13 +163,14 @@ fn snapshot_commands() -> Vec<Command> {
 }
 
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
-fn sharing_commands() -> Vec<Command> {
+fn later_commands() -> Vec<Command> {
     let (volume, generation, head_epoch) = (VolumeId(5), 6, HeadEpoch(7));
     vec![
         Command::SetShared { volume, shared: true },
         Command::SetForwarder { volume, generation, expected: 8, is_running: true },
         Command::FenceAttachment { volume, generation, reason: FenceReason::LeaseOver, head_epoch: Some(head_epoch) },
         Command::ConfirmFences { volume, head_epoch, generations: vec![generation] },
+        Command::ConvertVolume { volume, policy: PolicyId(3) },
     ]
 }
 

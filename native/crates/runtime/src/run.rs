@@ -43,6 +43,7 @@ pub fn run(config: &str) -> io::Result<i32> {
     abort_on_panic();
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
+    shoal_types::erasure::self_test().map_err(io::Error::other)?;
     ring::probe()?;
     let lock =
         process::lock_directory(&config.dir).map_err(cannot("lock", config.dir.display()))?;

@@ -4,7 +4,10 @@
 //! finds others. Mutants that full cluster runs rarely expose are covered by walks in `search.rs`.
 
 use shoal_engine::mutants::{Mutant, enable};
-use shoal_sim::{FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, Outcome, run, run_without_verification};
+use shoal_sim::{
+    FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, Outcome, run,
+    run_without_verification,
+};
 
 /// Each mutant with a seed that detects it.
 const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
@@ -81,6 +84,27 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::DuplicateApplied, FIRST_SHARED_SEED + 4),
     (Mutant::FenceBeforeDrain, FIRST_SHARED_SEED + 7),
     (Mutant::SealBeforeConfirm, FIRST_SHARED_SEED + 38),
+    // These need erasure coding.
+    (Mutant::CommittedAtOnce, FIRST_ERASURE_SEED + 1),
+    (Mutant::CommitAfterNextWrite, FIRST_ERASURE_SEED + 320),
+    (Mutant::RowWrittenBeforeCommit, FIRST_ERASURE_SEED),
+    (Mutant::RowSpansLayers, FIRST_ERASURE_SEED + 1),
+    (Mutant::VoidNotSent, FIRST_ERASURE_SEED + 1),
+    (Mutant::VoidWithoutTrace, FIRST_ERASURE_SEED + 1),
+    (Mutant::PendingNotRead, FIRST_ERASURE_SEED),
+    (Mutant::PendingForgotten, FIRST_ERASURE_SEED),
+    (Mutant::PendingAlwaysVoided, FIRST_ERASURE_SEED),
+    (Mutant::TakeoverIgnoresWatermarks, FIRST_ERASURE_SEED),
+    (Mutant::AbsentDecodedAsZero, FIRST_ERASURE_SEED + 1),
+    (Mutant::OneSourceListed, FIRST_ERASURE_SEED + 12),
+    (Mutant::PendingHiddenFromJoiner, FIRST_ERASURE_SEED),
+    (Mutant::PendingNotCopied, FIRST_ERASURE_SEED),
+    (Mutant::SourceWatermarkIgnored, FIRST_ERASURE_SEED + 4),
+    (Mutant::JoinerForgetsWatermark, FIRST_ERASURE_SEED + 1508),
+    (Mutant::LeftoversKept, FIRST_ERASURE_SEED),
+    (Mutant::LeftoversForgotten, FIRST_ERASURE_SEED + 15),
+    (Mutant::EvictedBelowK, FIRST_ERASURE_SEED),
+    (Mutant::WritesDuringDrain, FIRST_ERASURE_SEED + 91),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -128,6 +152,13 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::AuditOfUnsettledChunk,
     Mutant::CutBeforeTakeover,
     Mutant::RowsGoWithLayer,
+    Mutant::ExtentsOfOneShard,
+    Mutant::DrainBeforeTakeover,
+    Mutant::VoidCountsAsLive,
+    Mutant::PendingNotListed,
+    Mutant::CopiedUnderOtherWatermark,
+    Mutant::RebuildOutlivesEpoch,
+    Mutant::ParityNotChecked,
 ];
 
 #[test]
@@ -208,4 +239,16 @@ fn each_mutant_is_detected_within_a_thousand_seeds() {
         let seed = found.unwrap_or_else(|| panic!("{mutant:?} is not detected in 1,000 seeds"));
         assert_eq!(run(seed, false).failure, None, "seed {seed} must pass without {mutant:?}");
     }
+}
+
+#[test]
+fn only_a_parity_check_finds_an_erased_shard() {
+    let found = |mutant| {
+        enable(mutant);
+        let outcome = shoal_sim::run_with_audits(FIRST_ERASURE_SEED + 2, false);
+        enable(None);
+        assert_eq!(outcome.failure, None);
+        outcome.counts.repaired_chunks > 0
+    };
+    assert!(found(None) && !found(Some(Mutant::ParityNotChecked)));
 }

@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
-use shoal_sim::{FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, run, run_with_block_status};
+use shoal_sim::{
+    FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, run, run_with_block_status,
+};
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 10;
@@ -251,6 +253,18 @@ fn seeds_with_shared_volumes_pass() {
         let report = run_seeds(first..first + 200);
         assert!(report.to_string().contains("lost answers"), "{report}");
     }
+}
+
+/// These seeds once exposed bugs. The long tier adds fresh ones.
+#[test]
+fn seeds_with_erasure_coding_pass() {
+    // A sweep began within a row after a resize; a recovery blocked a PG because of a write that was in flight;
+    // a table change took the position of a live shard for a dead one; a recovery trusted an evicted shard.
+    let mut seeds = vec![31, 424, 1571, 10272];
+    if std::env::var_os("SHOAL_SIM_LONG").is_some() {
+        seeds.extend((fresh_seed() % (FIRST_SNAPSHOT_SEED / 2)..).take(300));
+    }
+    run_seeds(seeds.into_iter().map(|seed| FIRST_ERASURE_SEED + seed));
 }
 
 /// With the production metadata service, I/O continues while consensus is unavailable.

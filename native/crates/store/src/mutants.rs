@@ -40,6 +40,10 @@ pub enum Mutant {
     JoinUnwritten,
     /// An overwrite reserves no cell even if an earlier op is about to release the block's cell.
     OverCommit,
+    /// A pending shard's cell is released although its commit has taken it over.
+    MovedCellReleased,
+    /// A commit takes over a cell that the running fold is moving to the index.
+    FoldedCellMoved,
 }
 
 #[cfg(test)]

@@ -170,7 +170,8 @@ impl Store {
             }
             list @ (StoreOp::Unsettled { .. }
             | StoreOp::Changed { .. }
-            | StoreOp::Recent { .. }) => {
+            | StoreOp::Recent { .. }
+            | StoreOp::ListAreas { .. }) => {
                 return self.submit_list(token, list);
             }
             change => change,

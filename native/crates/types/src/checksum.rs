@@ -27,12 +27,13 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// Returns the checksum of one block: the CRC-32C of `stored`, then `layer` and `block` as
-/// little-endian `u64`s (docs/internals/formats/store.md).
+/// little-endian `u64`s (docs/internals/formats/store.md). A pending shard has the
+/// checksum of its row, so that a commit can move it.
 pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
     mutant!(CrcWithoutAddress => return crc32c(stored));
     let mut address = [0u8; 16];
     address[..8].copy_from_slice(&layer.0.to_le_bytes());
-    address[8..].copy_from_slice(&block.to_le_bytes());
+    address[8..].copy_from_slice(&crate::erasure::row_at(block).to_le_bytes());
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(stored);
     digest.update(&address);

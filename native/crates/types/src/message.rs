@@ -8,6 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::chain::{ChainQuery, ChainRequest};
+use crate::erasure::{ShardRow, ShardWrite};
 use crate::{
     ChainEpoch, DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, Presence, Version, VolumeId,
 };
@@ -86,6 +87,19 @@ impl Body {
             Self::Data { crcs, .. } => crcs.len() as u32,
             Self::Zero { blocks } | Self::Clear { blocks } | Self::Pass { blocks } => *blocks,
             Self::Lost { .. } => 1,
+        }
+    }
+
+    /// Returns the content of the block with this index in the run, which must be in range.
+    pub fn state_at(&self, index: usize) -> BlockState {
+        match self {
+            Self::Data { data, crcs, .. } => {
+                let bytes = index * crate::BLOCK_BYTES..(index + 1) * crate::BLOCK_BYTES;
+                BlockState::Data { data: data.slice(bytes), crc: crcs[index] }
+            }
+            Self::Zero { .. } | Self::Clear { .. } => BlockState::Zero,
+            Self::Pass { .. } => BlockState::Pass,
+            Self::Lost { crc } => BlockState::Lost { crc: *crc },
         }
     }
 
@@ -174,7 +188,7 @@ pub enum EntryKind {
     Zero,
     /// A marker that reads as the layer below.
     Pass,
-    /// Nothing. Occurs only in resync lists, because absence at the source is copied too.
+    /// Nothing. In a collect round, a pending write that leaves the member's shard unchanged.
     Absent,
 }
 
@@ -208,6 +222,23 @@ pub struct WriteRequest {
 pub enum Request {
     /// Writes a run of blocks. Answered by [`Reply::Written`].
     Write(WriteRequest),
+    /// Writes the member's shard of a run of rows. Answered by [`Reply::Written`].
+    WriteShard(ShardWrite),
+    /// Reads the committed and the pending shards of a run of rows, for another member's resync,
+    /// repair or scrub. Answered by [`Reply::Shards`].
+    ReadShards {
+        /// The PG that holds the rows.
+        pg: PgId,
+        /// For a resync, its joining epoch, which must be the newest that the receiver has seen.
+        /// Otherwise `PgEpoch::ZERO`.
+        join_at: PgEpoch,
+        /// The layer being read.
+        layer: LayerId,
+        /// The first row.
+        row: u64,
+        /// The number of rows.
+        rows: u32,
+    },
     /// Reads a run of blocks (rule 27). Answered by [`Reply::Blocks`].
     Read {
         /// The volume being read.
@@ -509,6 +540,13 @@ pub enum Reply {
     CopyBlocks {
         /// One element per requested block.
         blocks: Vec<CopyBlock>,
+    },
+    /// Answers [`Request::ReadShards`].
+    Shards {
+        /// The member's watermark for the layer's volume in this PG.
+        watermark: Version,
+        /// One element per requested row.
+        rows: Vec<ShardRow>,
     },
     /// Answers [`Request::Compare`] with one page of volumes.
     Compared {

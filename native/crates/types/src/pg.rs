@@ -2,7 +2,7 @@
 //!
 //! Crate `meta` produces these views, and the heads and members in crate `engine` act on them.
 
-use crate::{DiskId, PgEpoch, PgId};
+use crate::{DiskId, Layout, PgEpoch, PgId};
 
 /// A PG as of one epoch. Every change is a compare-and-set in the cluster state that increments the
 /// epoch.
@@ -16,8 +16,20 @@ pub struct PgView {
     pub in_sync: Vec<DiskId>,
     /// The member that is being resynced, if any.
     pub joining: Option<Joining>,
-    /// The complete, ordered member list. Under erasure coding, the position determines the shard.
+    /// The complete, ordered member list.
     pub members: Vec<DiskId>,
+    /// Which shards the members hold; `None` if the PG is replicated.
+    pub shards: Option<ShardMap>,
+}
+
+/// The assignment of an erasure-coded PG's shards to its members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShardMap {
+    /// The scheme of the PG's policy.
+    pub layout: Layout,
+    /// The position of each member, in the order of [`PgView::members`]. A member that is leaving
+    /// shares its position with its successor.
+    pub positions: Vec<u8>,
 }
 
 /// The member of a PG that is being resynced. A PG has at most one.
@@ -54,6 +66,27 @@ impl PgView {
     /// Returns the recipients of a new write: the in-sync members, then the joiner (rule 6).
     pub fn targets(&self) -> impl Iterator<Item = DiskId> + '_ {
         self.in_sync.iter().copied().chain(self.joining.map(|j| j.disk))
+    }
+
+    /// Returns the position of a member of an erasure-coded PG.
+    pub fn position(&self, disk: DiskId) -> Option<u8> {
+        let at = self.members.iter().position(|member| *member == disk)?;
+        self.shards.as_ref()?.positions.get(at).copied()
+    }
+
+    /// Counts the replicas or the distinct shards on the in-sync members that satisfy `counts`.
+    pub fn count_in_sync(&self, counts: impl Fn(DiskId) -> bool) -> usize {
+        let disks = self.in_sync.iter().copied().filter(|disk| counts(*disk));
+        if self.shards.is_none() {
+            return disks.count();
+        }
+        let positions = disks.filter_map(|disk| self.position(disk));
+        positions.fold(0u32, |mask, position| mask | 1 << position).count_ones() as usize
+    }
+
+    /// Returns how many replicas or distinct shards a read needs.
+    pub fn needed(&self) -> usize {
+        self.shards.as_ref().map_or(1, |shards| shards.layout.data.into())
     }
 
     /// Returns whether `disk` is in the in-sync set.

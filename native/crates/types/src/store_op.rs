@@ -42,6 +42,33 @@ impl Raise {
     }
 }
 
+/// Replaces or removes the entries of several runs of one layer, atomically and unconditionally. A
+/// member of an erasure-coded PG stages and commits shards with it, and orders them itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The volume being written.
+    pub volume: VolumeId,
+    /// The PG that holds the runs. Its epoch is raised to `stamp`.
+    pub pg: PgId,
+    /// The layer being written.
+    pub layer: LayerId,
+    /// The epoch to which the volume's head epoch is raised.
+    pub head_epoch: HeadEpoch,
+    /// The version of the new entries.
+    pub version: Version,
+    /// The stamp of the new entries.
+    pub stamp: PgEpoch,
+    /// Raises the watermark of (volume, PG). `None` leaves it unchanged.
+    pub watermark: Option<Version>,
+    /// The runs whose entries are removed, as (first address, length). No run of `writes` overlaps them.
+    pub removals: Vec<(u64, u32)>,
+    /// The runs to write, each with its first address.
+    pub writes: Vec<(u64, Body)>,
+    /// Whether the store must not refuse data for lack of space, because it already holds it at another
+    /// address. It then uses all of its reserves, and fences itself if they do not suffice.
+    pub is_reserved: bool,
+}
+
 /// One store operation. Operations take effect and become durable in submission order, and a read
 /// sees every operation submitted before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +94,18 @@ pub enum StoreOp {
         watermark: Option<Version>,
         /// The new content.
         body: Body,
+    },
+    /// Changes several runs at once.
+    Assign(Box<Assignment>),
+    /// Lists the chunks of a PG that have entries in an [`Area`](crate::erasure::Area), in (layer,
+    /// address) order. Returns [`StoreReply::Changed`].
+    ListAreas {
+        /// The PG to list.
+        pg: PgId,
+        /// Pagination cursor: (layer, address) of the last entry of the previous page.
+        after: Option<(LayerId, u64)>,
+        /// Maximum number of entries.
+        limit: u32,
     },
     /// Durably raises epochs and watermarks without writing data.
     Raise(Raise),

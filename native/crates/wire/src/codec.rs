@@ -9,6 +9,7 @@ mod chain;
 mod fields;
 mod reply;
 mod request;
+mod shards;
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use shoal_types::chain::{Access, ChainQuery, ChainRequest};
+use shoal_types::erasure::{PendingShard, ShardRow, ShardWrite};
 use shoal_types::message::{
     ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
 };
@@ -317,4 +318,48 @@ fn identity() {
             ("join-refused-used", hex(&JoinReply::Refused(JoinRefusal::Used).encode().unwrap())),
         ],
     );
+}
+
+#[test]
+fn shard_messages() {
+    let (volume, pg, layer) = (VolumeId(1), PgId::new(2, 3), LayerId(4));
+    let (version, watermark, stamp) = (Version::new(6, 7), Version::new(6, 5), PgEpoch(8));
+    let write = |body| {
+        Request::WriteShard(ShardWrite {
+            volume,
+            pg,
+            layer,
+            row: 5,
+            rows: 9,
+            head_epoch: HeadEpoch(11),
+            version,
+            pg_epoch: stamp,
+            watermark,
+            chain_epoch: ChainEpoch(10),
+            role: Role::InSync,
+            body,
+        })
+    };
+    let row = |pending| ShardRow {
+        committed: CopyBlock { version: watermark, stamp, state: state() },
+        pending,
+    };
+    let pending = |state| Some(PendingShard { version, stamp, state });
+    let rows = vec![row(None), row(pending(None)), row(pending(Some(state())))];
+    let request = |message: Request| {
+        header_and_meta(|out| encode_request(out, 1, DiskId(2), &message).expect("fits"))
+    };
+    let reply = |message: Reply| {
+        header_and_meta(|out| encode_reply(out, 1, DiskId(2), &message).expect("fits"))
+    };
+    let lines = [
+        ("write-shard", request(write(Some(Body::Zero { blocks: 9 })))),
+        ("write-shard-unchanged", request(write(None))),
+        (
+            "read-shards",
+            request(Request::ReadShards { pg, join_at: PgEpoch(9), layer, row: 5, rows: 6 }),
+        ),
+        ("shards", reply(Reply::Shards { watermark, rows })),
+    ];
+    check("wire-shards.txt", &lines);
 }

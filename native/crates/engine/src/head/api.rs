@@ -6,15 +6,15 @@
 
 use bytes::Bytes;
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, LineageId, PgId, PgView, PolicyId, Reply, Request, SnapshotId,
-    VolumeId,
+    DiskId, HeadEpoch, LayerId, Layout, LineageId, PgId, PgView, PolicyId, Reply, Request,
+    SnapshotId, VolumeId,
 };
 
 use super::{Chain, ChainReport};
 
 /// Describes the volume that a head serves.
 ///
-/// Only the chain, the size and `min_in_sync` can change later, through [`HeadEvent::Chain`],
+/// The chain, the policy, the size and `min_in_sync` can change later, through [`HeadEvent::Chain`],
 /// [`HeadEvent::Resize`] and [`HeadEvent::MinInSync`].
 #[derive(Clone, Debug)]
 pub struct HeadConfig {
@@ -32,7 +32,10 @@ pub struct HeadConfig {
     pub pg_count: u32,
     /// The size of an extent, the unit of placement, in 4 KiB blocks. It must not be 0.
     pub blocks_per_extent: u32,
-    /// The number of in-sync members that a PG needs to accept writes (rule 7). It must not be 0.
+    /// The layout of rows and shards; `None` if the policy is replicated.
+    pub layout: Option<Layout>,
+    /// The number of in-sync replicas or shards that a PG needs to accept writes (rule 7). It must not
+    /// be 0.
     pub min_in_sync: u32,
     /// The disks of the head's own peer. Reads prefer them.
     pub local_disks: Vec<DiskId>,

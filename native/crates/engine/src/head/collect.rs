@@ -64,6 +64,11 @@ impl Head {
         self.extents.invalidate(pg_ref);
         let pg = &mut self.pgs[pg_ref];
         pg.seqs.clear();
+        pg.uncommitted.clear();
+        if pg.view.as_ref().is_some_and(|view| pg.redundancy < view.needed()) {
+            // The PG is being salvaged. No write can be judged until it has k shards again (rule E14).
+            return;
+        }
         let target = |disk: &DiskId| Target {
             disk: *disk,
             role: pg.role(*disk),
@@ -214,11 +219,12 @@ impl Head {
             .iter_mut()
             .find(|t| t.disk == disk)
             .expect("the disk is a target of the round");
+        let is_erasure_coded = self.config.layout.is_some();
         let last = entries.last().map(|e| (e.layer, e.block));
         for entry in entries {
             let holders = collect.items.entry((entry.layer, entry.block)).or_default();
             // A joiner's entries only select blocks. Values come from in-sync members (rule 14).
-            if target.role == Role::InSync {
+            if target.role == Role::InSync || is_erasure_coded {
                 holders.push((disk, entry));
             }
         }
@@ -259,6 +265,10 @@ impl Head {
         let PgPhase::Collecting(collect) = phase else {
             unreachable!("only a round in progress can finish")
         };
+        if self.config.layout.is_some() {
+            let watermark = collect.targets.iter().filter_map(|target| Some(target.done?.1)).max();
+            return self.resolve_pending(pg_ref, collect.items, watermark.unwrap_or_default());
+        }
         let in_sync = collect.targets.iter().filter(|t| t.role == Role::InSync);
         let watermarks = in_sync.filter_map(|t| Some((t.disk, t.done?.1))).collect();
         self.start_roll_forward(pg_ref, collect.items, watermarks);

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use shoal_types::{BLOCK_BYTES, DiskId, LayerId, mutant};
+use shoal_types::{BLOCK_BYTES, DiskId, LayerId, Layout, mutant};
 
 use super::Head;
 use super::api::ClientError;
@@ -203,12 +203,31 @@ impl Head {
         let Some(map) = self.extents.maps.get_mut(&scope) else {
             return self.fail_fetch(key, ClientError::Deleted);
         };
-        extents.into_iter().for_each(|extent| map.add(extent));
+        let (layout, extent_blocks) =
+            (self.pgs[pg_ref].layout, u64::from(self.config.blocks_per_extent));
+        match layout.map(Layout::unit_blocks) {
+            None => extents.into_iter().for_each(|extent| map.add(extent)),
+            Some(unit) => {
+                let blocks = extents.into_iter().filter_map(|index| index.checked_mul(unit));
+                let covered = blocks.flat_map(|at| {
+                    at / extent_blocks..at.saturating_add(unit).div_ceil(extent_blocks)
+                });
+                covered.for_each(|extent| map.add(extent));
+            }
+        }
         if next.is_some() {
             cover!("extents in several pages");
             return self.try_fetch(key);
         }
-        map.listings.insert(pg_ref, Listing::Complete);
+        if layout.is_some() && !self.finish_shard_list(key, disk) {
+            return self.try_fetch(key);
+        }
+        self.extents
+            .maps
+            .get_mut(&scope)
+            .expect("checked above")
+            .listings
+            .insert(pg_ref, Listing::Complete);
         self.sub_requests.get_mut(key).expect("checked above").fetch.done = true;
         self.unpark(pg_ref);
         self.try_finish_read(key);

@@ -11,6 +11,7 @@
 //! - A PG (`pg`) receives a view (`views`), is taken over (`collect`, `roll_forward`), and then
 //!   becomes active.
 //! - `layers` holds the chain of layers, cuts snapshots, and merges layers in the background.
+//! - `shards` replaces the reads, writes and roll-forwards of erasure-coded PGs.
 //! - `links` tracks each disk and its outstanding requests, and `timers` handles timeouts.
 
 mod allocation;
@@ -24,6 +25,7 @@ mod op;
 mod pg;
 mod read_path;
 mod roll_forward;
+mod shards;
 mod space;
 mod split;
 mod sub_request;
@@ -146,7 +148,7 @@ impl Head {
     ///
     /// # Panics
     /// On a second grant, a grant of epoch zero, a `min_in_sync` of 0, or a view that has no
-    /// in-sync member or more than eight targets. Also if the head exhausts its 48-bit sequence
+    /// in-sync member or more than 33 targets. Also if the head exhausts its 48-bit sequence
     /// numbers.
     pub fn handle(&mut self, now_us: u64, event: HeadEvent, commands: &mut Vec<HeadCommand>) {
         self.now_us = self.now_us.max(now_us);
@@ -216,6 +218,7 @@ impl Head {
         assert!(head_epoch != HeadEpoch::ZERO, "head epochs start at 1");
         self.head_epoch = head_epoch;
         self.reads = reads;
+        self.forget_requests_before_grant();
         if self.phase == HeadPhase::Waiting {
             self.phase = HeadPhase::TakingOver;
         }
@@ -296,7 +299,7 @@ impl Head {
             return;
         }
         let is_past_deadline = self.now_us >= self.close_deadline_us;
-        if self.ops.len() > 0 && !is_past_deadline {
+        if (self.ops.len() > 0 || self.has_held_requests()) && !is_past_deadline {
             return;
         }
         if self.is_granted() {
@@ -310,7 +313,7 @@ impl Head {
     /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
     pub fn status(&self) -> HeadStatus {
         let min = self.config.min_in_sync as usize;
-        let below = |pg: &&pg::Pg| pg.view.is_some() && pg.in_sync().len() < min;
+        let below = |pg: &&pg::Pg| pg.view.is_some() && pg.redundancy < min;
         HeadStatus {
             phase: self.phase,
             head_epoch: self.head_epoch,

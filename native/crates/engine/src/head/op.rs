@@ -207,9 +207,16 @@ impl Head {
         for (_, op_id, trace) in open {
             self.out.push(HeadCommand::Complete { op_id, result: Err(error), trace });
         }
+        self.fail_held_requests(error);
+        self.sent.clear();
+        self.layers.stop();
+        self.clear_requests();
+    }
+
+    /// Drops all client requests and sub-requests, without completing them.
+    pub(super) fn clear_requests(&mut self) {
         self.ops.clear();
         self.sub_requests.clear();
-        self.sent.clear();
         self.locks.clear();
         self.flushes.clear();
         self.ready.clear();
@@ -218,7 +225,6 @@ impl Head {
         self.starved.clear();
         self.to_settle.clear();
         self.confirm.clear();
-        self.layers.stop();
     }
 
     /// Stops the head because a newer one exists. No request in flight can complete any more.

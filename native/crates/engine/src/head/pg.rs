@@ -5,13 +5,14 @@
 
 use std::collections::VecDeque;
 
-use shoal_types::{DiskId, PgEpoch, PgId, PgView, Role, Seq, Version, placement_hash};
+use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, Role, Seq, Version, placement_hash};
 
 use super::api::HeadConfig;
 use super::collect::Collect;
 use super::layers::Placement;
 
 use super::roll_forward::RollForward;
+use super::shards::Uncommitted;
 use crate::common::{FastMap, Key};
 
 /// An index into the [`PgTable`].
@@ -26,6 +27,11 @@ pub(super) struct Pg {
     /// The in-sync members, followed by the joiner. The bits of a write's `pending` mask use this
     /// order.
     pub(super) targets: Vec<DiskId>,
+    /// The number of replicas or distinct shards on the in-sync members.
+    pub(super) redundancy: usize,
+    /// The layout of rows and shards; `None` if the PG is replicated.
+    pub(super) layout: Option<Layout>,
+    pub(super) uncommitted: Uncommitted,
     pub(super) phase: PgPhase,
     /// The newest epoch that a refusal has named. While it exceeds the view's epoch, the head keeps
     /// requesting a newer view.
@@ -59,12 +65,15 @@ pub(super) enum PgPhase {
 }
 
 impl Pg {
-    fn new(id: PgId, level: u8) -> Self {
+    fn new(id: PgId, level: u8, layout: Option<Layout>) -> Self {
         Self {
             id,
             level,
             view: None,
             targets: Vec::new(),
+            redundancy: 0,
+            layout,
+            uncommitted: Uncommitted::default(),
             phase: PgPhase::Waiting,
             wanted_epoch: PgEpoch::ZERO,
             refresh_at_us: 0,
@@ -110,7 +119,15 @@ impl Pg {
 
     pub(super) fn set_view(&mut self, view: PgView) {
         self.targets = view.targets().collect();
+        self.redundancy = view.count_in_sync(|_| true);
         self.view = Some(view);
+    }
+
+    /// Returns the shard of `row` that a member of this erasure-coded PG holds.
+    pub(super) fn shard_on(&self, disk: DiskId, row: u64) -> u8 {
+        let position = self.view.as_ref().and_then(|view| view.position(disk));
+        let layout = self.layout.expect("the PG is erasure-coded");
+        layout.shard_at(position.expect("the disk is a member"), row)
     }
 }
 
@@ -125,8 +142,8 @@ pub(super) struct PgTable {
 
 impl PgTable {
     pub(super) fn new(config: &HeadConfig) -> Self {
-        let HeadConfig { lineage, policy, pg_count, blocks_per_extent, .. } = *config;
-        let own = Placement { lineage, policy, pg_count, blocks_per_extent };
+        let HeadConfig { lineage, policy, pg_count, blocks_per_extent, layout, .. } = *config;
+        let own = Placement { lineage, policy, pg_count, blocks_per_extent, layout };
         let inherited = config.chain.ancestors.iter().map(|ancestor| ancestor.placement);
         let placements = std::iter::once(own).chain(inherited).collect();
         Self { placements, pgs: Vec::new(), by_index: FastMap::default() }
@@ -134,7 +151,7 @@ impl PgTable {
 
     /// Adds the PGs that the first `blocks` blocks need at `level`, and returns the new ones.
     pub(super) fn cover(&mut self, level: u8, blocks: u64) -> std::ops::Range<PgRef> {
-        let Placement { lineage, policy, pg_count, blocks_per_extent } =
+        let Placement { lineage, policy, pg_count, blocks_per_extent, layout } =
             self.placements[usize::from(level)];
         let first = self.pgs.len();
         let known = self.pgs.iter().filter(|pg| pg.level == level).count();
@@ -144,7 +161,7 @@ impl PgTable {
             }
             let index = placement_hash::pg_index(lineage, extent, pg_count);
             self.by_index.entry((level, index)).or_insert_with(|| {
-                self.pgs.push(Pg::new(PgId { policy, index }, level));
+                self.pgs.push(Pg::new(PgId { policy, index }, level, layout));
                 self.pgs.len() as PgRef - 1
             });
         }

@@ -41,6 +41,9 @@ impl Head {
     /// Sends the fetch to the best remaining replica. If there is none, the fetch fails or waits.
     pub(super) fn try_fetch(&mut self, key: Key) {
         let sub = self.sub_requests.get(key).expect("sub-request exists");
+        if self.pgs[sub.pg].layout.is_some() {
+            return self.fetch_shards(key);
+        }
         if let Work::Undo(undo) = &sub.work
             && !self.pgs[sub.pg].in_sync().contains(&undo.holder)
         {
@@ -69,7 +72,7 @@ impl Head {
     }
 
     /// Queues a fetch that has no replica to read from, until `wake_starved` retries it.
-    fn starve(&mut self, key: Key) {
+    pub(super) fn starve(&mut self, key: Key) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         if !std::mem::replace(&mut sub.fetch.starved, true) {
             self.starved.push(key);
@@ -91,8 +94,15 @@ impl Head {
     }
 
     fn send_fetch(&mut self, key: Key, disk: DiskId) {
+        if let Some(sent) = self.send_read(key, disk) {
+            self.sub_requests.get_mut(key).expect("sub-request exists").fetch.request = Some(sent);
+        }
+    }
+
+    /// Sends a fetch to one member and returns its request ID, or fails the sub-request.
+    pub(super) fn send_read(&mut self, key: Key, disk: DiskId) -> Option<Key> {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
-        let has_fixed_layer = matches!(sub.work, Work::RollForward(_) | Work::Undo(_));
+        let has_fixed_layer = sub.has_fixed_layer();
         let is_plain = sub.scope == Scope::All && !matches!(sub.work, Work::Allocation);
         let flat = self.layers.flat().filter(|_| is_plain && !has_fixed_layer);
         sub.layer = flat.unwrap_or(sub.layer);
@@ -101,9 +111,29 @@ impl Head {
             true => Some(self.fetch_request(sub, disk)),
             false => self.chain_request(sub),
         };
-        let Some(request) = request else { return self.fail_fetch(key, ClientError::Deleted) };
-        let sent = self.send(disk, Purpose::Fetch { sub: key }, request);
-        self.sub_requests.get_mut(key).expect("checked above").fetch.request = Some(sent);
+        let Some(request) = request else {
+            self.fail_fetch(key, ClientError::Deleted);
+            return None;
+        };
+        Some(self.send(disk, Purpose::Fetch { sub: key }, request))
+    }
+
+    /// Returns the first address and the length of a fetch, as the members number them: in blocks, or
+    /// in rows. A listing has none.
+    pub(super) fn stored_range(&self, sub: &SubRequest) -> (u64, u32) {
+        let (block, blocks) = sub.fetch_range();
+        let Some(layout) = self.pgs[sub.pg].layout.filter(|_| blocks > 0) else {
+            return (block, blocks);
+        };
+        let rows = layout.rows_of(block..block + u64::from(blocks));
+        (rows.start, (rows.end - rows.start) as u32)
+    }
+
+    /// Returns the size of the ranges that a member reports in an extent list, in its own numbering.
+    fn listed_size(&self, sub: &SubRequest) -> u32 {
+        self.pgs[sub.pg]
+            .layout
+            .map_or(self.config.blocks_per_extent, |layout| layout.unit_rows() as u32)
     }
 
     /// Fails a fetch, and starts the listings that may have waited for it.
@@ -123,8 +153,7 @@ impl Head {
                 (ancestor.volume, Access::Snapshot(ancestor.epoch))
             }
         };
-        let ((block, blocks), blocks_per_extent) =
-            (sub.fetch_range(), self.config.blocks_per_extent);
+        let ((block, blocks), blocks_per_extent) = (self.stored_range(sub), self.listed_size(sub));
         let query = match sub.work {
             Work::List(after) => ChainQuery::Extents { blocks_per_extent, after },
             Work::Allocation => ChainQuery::Allocation { block, blocks },
@@ -145,10 +174,10 @@ impl Head {
                 return Request::ReadEntry { volume, pg: pg.id, head_epoch, entry };
             }
         }
-        let (block, blocks) = sub.fetch_range();
+        let (block, blocks) = self.stored_range(sub);
         let (pg, pg_epoch, layer) = (pg.id, pg.epoch(), sub.layer);
         if let Work::List(after) = sub.work {
-            let blocks_per_extent = self.config.blocks_per_extent;
+            let blocks_per_extent = self.listed_size(sub);
             return Request::Extents {
                 volume,
                 pg,
@@ -169,6 +198,9 @@ impl Head {
         sub.fetch.request = None;
         let (pg_ref, layer) = (sub.pg, sub.layer);
         let is_refused = matches!(&reply, Reply::Refused(why) if *why != Refusal::BadBlock);
+        if self.pgs[pg_ref].layout.is_some() && !is_refused {
+            return self.on_shard_reply(key, disk, reply);
+        }
         if matches!(sub.work, Work::Allocation) && !is_refused {
             return self.on_allocation(key, disk, reply);
         }
@@ -184,8 +216,7 @@ impl Head {
             Reply::Refused(refusal) => {
                 sub.record_reply(disk, now);
                 let is_not_installed = matches!(refusal, Refusal::NotInstalled { .. });
-                let is_fixed = matches!(sub.work, Work::RollForward(_) | Work::Undo(_));
-                let layer = if is_fixed { layer } else { self.layers.written() };
+                let layer = if sub.has_fixed_layer() { layer } else { self.layers.written() };
                 match self.handle_refusal(pg_ref, disk, &refusal, layer) {
                     RefusalAction::Stop => {}
                     _ if is_not_installed && self.recollect(pg_ref) => {}
@@ -239,15 +270,20 @@ impl Head {
         self.on_fetched(key);
     }
 
-    fn on_corrupt_replica(&mut self, key: Key, disk: DiskId, block: Option<(LayerId, u64)>) {
+    pub(super) fn on_corrupt_replica(
+        &mut self,
+        key: Key,
+        disk: DiskId,
+        block: Option<(LayerId, u64)>,
+    ) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         cover!("read fails over from a corrupt replica");
         sub.fetch.corrupt.push(disk);
         sub.times.resends += 1;
         // A refusal names neither the block nor its layer. The member has started the repair itself.
-        let is_one_layer = self.layers.flat().is_some()
-            || matches!(sub.work, Work::RollForward(_) | Work::Undo(_));
-        let (first, count) = sub.fetch_range();
+        let is_one_layer = self.layers.flat().is_some() || sub.has_fixed_layer();
+        let sub = self.sub_requests.get(key).expect("checked above");
+        let (first, count) = self.stored_range(sub);
         let block = block.or((is_one_layer && count == 1).then_some((sub.layer, first)));
         let pg = self.pgs[sub.pg].id;
         if let Some((layer, block)) = block {
@@ -267,7 +303,7 @@ impl Head {
     /// been the resync source of a member unknown to this view. A joiner in this view may already
     /// be in sync without any replica knowing it, so in that case the head first refreshes the view
     /// (rule 27).
-    fn on_all_replicas_corrupt(&mut self, key: Key) {
+    pub(super) fn on_all_replicas_corrupt(&mut self, key: Key) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         let (block, count) = sub.fetch_range();
         if count > 1 {
@@ -288,10 +324,15 @@ impl Head {
                 cover!("block corrupt on all replicas during a join");
                 return self.starve(key);
             }
+            if self.may_encode_as_lost(key) {
+                cover!("shards: unreadable sibling");
+                return self.append_blocks(key, vec![BlockState::Lost { crc: 0 }]);
+            }
             let offset = block * BLOCK_BYTES as u64;
             return self.finish_sub_request(key, Err(ClientError::BadBlock { offset }));
         }
-        if self.skip_incomplete_version(key)
+        if self.abandon_completion(key)
+            || self.skip_incomplete_version(key)
             || self.declare_lost(key)
             || self.on_old_data_unreadable(key)
         {
@@ -329,7 +370,13 @@ impl Head {
                 let states = std::mem::take(&mut sub.fetch.found);
                 self.write_back(key, states);
             }
-            Work::Allocation | Work::List(_) | Work::Raw(_) | Work::Write(_) => {
+            Work::Complete(_) => self.complete_write(key),
+            Work::Allocation
+            | Work::List(_)
+            | Work::Raw(_)
+            | Work::Rows(..)
+            | Work::Shards(_)
+            | Work::Write(_) => {
                 unreachable!("this kind of work fetches no blocks")
             }
         }
@@ -385,7 +432,7 @@ impl Head {
 
 impl SubRequest {
     /// Returns the first block and the block count of the next fetch.
-    fn fetch_range(&self) -> (u64, u32) {
+    pub(super) fn fetch_range(&self) -> (u64, u32) {
         match self.fetch.block_by_block {
             true => (self.block + self.fetch.found.len() as u64, 1),
             false => (self.block, self.blocks),
@@ -394,7 +441,7 @@ impl SubRequest {
 }
 
 /// Verifies a block's checksum. This detects lost, torn and misdirected writes, and bit flips.
-fn passes_checksum(layer: LayerId, block: u64, state: &BlockState) -> bool {
+pub(super) fn passes_checksum(layer: LayerId, block: u64, state: &BlockState) -> bool {
     match state {
         BlockState::Data { data, crc } => {
             mutant!(ChecksumIgnored => return true);

@@ -12,6 +12,7 @@ use shoal_types::{BlockState, Body, DiskId, LayerId, Version, mutant};
 use super::Head;
 use super::collect::Holders;
 use super::pg::{PgPhase, PgRef};
+use super::shards::InDoubt;
 use super::sub_request::{Fetch, Owner, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
@@ -19,9 +20,13 @@ use crate::cover::cover;
 /// The maximum number of blocks of one PG that are rolled forward concurrently.
 const ROLL_WINDOW: u32 = 32;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct RollForward {
     queue: VecDeque<((LayerId, u64), Holders)>,
+    /// The work of an erasure-coded PG, which takes the place of `queue`.
+    in_doubt: Vec<InDoubt>,
+    /// The newest version of `in_doubt`.
+    newest: Version,
     in_flight: u32,
     /// The watermarks that the in-sync members reported in the collect round.
     watermarks: Vec<(DiskId, Version)>,
@@ -47,8 +52,16 @@ impl Head {
         // A member may not have dropped a layer yet that the volume no longer has.
         let queue =
             items.into_iter().filter(|((layer, _), _)| self.layers.is_live(*layer)).collect();
-        let mut roll = RollForward { queue, in_flight: 0, watermarks };
+        let mut roll = RollForward { queue, watermarks, ..RollForward::default() };
         mutant!(NoRollForward => roll.queue.clear());
+        self.pgs[pg_ref].phase = PgPhase::RollingForward(Box::new(roll));
+        self.continue_roll_forward(pg_ref);
+    }
+
+    /// Starts completing or voiding the pending writes of an erasure-coded PG.
+    pub(super) fn start_resolving(&mut self, pg_ref: PgRef, in_doubt: Vec<InDoubt>) {
+        let newest = in_doubt.iter().map(InDoubt::version).max().unwrap_or_default();
+        let roll = RollForward { in_doubt, newest, ..RollForward::default() };
         self.pgs[pg_ref].phase = PgPhase::RollingForward(Box::new(roll));
         self.continue_roll_forward(pg_ref);
     }
@@ -59,12 +72,19 @@ impl Head {
             if roll.in_flight >= ROLL_WINDOW {
                 return;
             }
+            if let Some(write) = roll.in_doubt.pop() {
+                roll.in_flight += 1;
+                self.resolve_write(pg_ref, write);
+                continue;
+            }
             let Some(((layer, block), holders)) = roll.queue.pop_front() else { break };
             roll.in_flight += 1;
             self.roll_block(pg_ref, layer, block, holders);
         }
         let PgPhase::RollingForward(roll) = &self.pgs[pg_ref].phase else { return };
         if roll.in_flight == 0 {
+            let newest = roll.newest;
+            self.pgs[pg_ref].uncommitted.raise_floor(newest);
             self.become_active(pg_ref);
         }
     }

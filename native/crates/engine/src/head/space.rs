@@ -41,6 +41,10 @@ impl Head {
     /// has a free block would cause every new block to be written and then undone.
     fn probe_target(&self, key: Key) -> Option<u8> {
         let sub = self.sub_requests.get(key).expect("sub-request exists");
+        if matches!(sub.work, Work::Shards(_)) {
+            // A void withdraws the write without reading anything, so a probe would gain little.
+            return None;
+        }
         // Zeros above another layer need room in the index, and cannot be sent as `Clear`.
         let needs_entry = !sub.is_bottom && matches!(sub.body().1, Body::Zero { .. });
         let need = sub.body().1.data_blocks().max(needs_entry.into());
@@ -66,7 +70,7 @@ impl Head {
             return false;
         }
         let sub = self.sub_requests.get(key).expect("sub-request exists");
-        let writes = matches!(sub.work, Work::Raw(_) | Work::Write(_));
+        let writes = sub.is_unsent_write();
         // A read through several layers treats a missing one as empty.
         let Some(layer) = writes.then_some(sub.layer).or(self.layers.flat()) else { return false };
         let (is_read, in_sync) = (sub.is_read(), self.pgs[sub.pg].in_sync().to_vec());
@@ -164,7 +168,7 @@ impl Head {
     /// Treats a refusal of zeros as an acknowledgement. The member holds nothing of the volume in
     /// this PG and has no space to record the write, so it already reads as zeros. It lacks the
     /// sequence number, which is therefore withdrawn.
-    fn accept_refused_zeros(&mut self, key: Key, target: u8) {
+    pub(super) fn accept_refused_zeros(&mut self, key: Key, target: u8) {
         cover!("no space: refused zeros count as acknowledged");
         let write = &mut self.sub_requests.get_mut(key).expect("sub-request exists").write;
         write.pending &= !(1 << target);

@@ -4,6 +4,7 @@
 //! own sub-request, so that all the others can use slices of the client's buffer without copying.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
@@ -69,10 +70,15 @@ impl DiscardQueue {
 
 impl Head {
     pub(super) fn on_request(&mut self, op_id: u64, op: ClientOp) {
+        match self.phase {
+            HeadPhase::Closing => self.refuse(op_id, ClientError::Closed),
+            _ => self.admit_request(op_id, op),
+        }
+    }
+
+    pub(super) fn admit_request(&mut self, op_id: u64, op: ClientOp) {
+        let Some(op) = self.hold_request(op_id, op) else { return };
         let (kind, effect, offset, len) = match op {
-            ClientOp::Flush if self.phase == HeadPhase::Closing => {
-                return self.refuse(op_id, ClientError::Closed);
-            }
             ClientOp::Flush => return self.on_flush(op_id),
             ClientOp::Read { offset, len } => (OpKind::Read, Effect::Read, offset, u64::from(len)),
             ClientOp::Write { offset, data } => {
@@ -88,9 +94,7 @@ impl Head {
                 (OpKind::Read, Effect::Allocation(Scope::Since(since)), offset, len)
             }
         };
-        if self.phase == HeadPhase::Closing {
-            return self.refuse(op_id, ClientError::Closed);
-        }
+
         if offset.checked_add(len).is_none_or(|end| end > self.config.size_bytes) {
             return self.refuse(op_id, ClientError::OutOfRange);
         }
@@ -145,9 +149,9 @@ impl Head {
             if part - holes.len() as u32 == sub_requests_max {
                 break;
             }
-            let stop = self.sub_request_end(at, end, kind == OpKind::Read);
-            let (block, blocks) = (at / BLOCK, (stop.div_ceil(BLOCK) - at / BLOCK) as u32);
-            let work = work_of(effect, offset, at, stop);
+            let (stop, range) = self.next_piece(at, end, kind == OpKind::Read);
+            let (block, blocks) = (range.start, (range.end - range.start) as u32);
+            let work = work_of(effect, offset, at..stop, range);
             let pg = self.pgs.of_block(self.layers.first_level(), block);
             let owner = Owner::Op { op, part };
             let mut sub = SubRequest::new(owner, pg, self.layers.written(), block, blocks, work);
@@ -177,12 +181,26 @@ impl Head {
         self.ready.extend(held);
     }
 
+    /// Returns the end, in bytes, of the sub-request that starts at byte `at`, and the blocks that it
+    /// locks. A write to an erasure-coded volume locks whole rows (rule E2).
+    fn next_piece(&self, at: u64, end: u64, read: bool) -> (u64, Range<u64>) {
+        let Some(layout) = self.config.layout.filter(|_| !read) else {
+            let stop = self.sub_request_end(at, end, read);
+            return (stop, at / BLOCK..stop.div_ceil(BLOCK));
+        };
+        let limit = end.min(self.unit_end(at / BLOCK) * BLOCK);
+        let (row, last) = (layout.row_of(at / BLOCK), layout.row_of(limit / BLOCK));
+        let is_whole = at == layout.first_block(row) * BLOCK && last > row;
+        let blocks = layout.blocks_of(row..if is_whole { last } else { row + 1 });
+        (limit.min(blocks.end * BLOCK), blocks)
+    }
+
     /// Returns the end, in bytes, of the sub-request that starts at byte `at`.
     fn sub_request_end(&self, at: u64, end: u64, read: bool) -> u64 {
         let extent = u64::from(self.config.blocks_per_extent) * BLOCK;
         let extent_end = (at / extent + 1) * extent;
         let message_end = (at / BLOCK + u64::from(MESSAGE_BLOCKS_MAX)) * BLOCK;
-        let stop = match self.layers.flat() {
+        let stop = match self.layers.flat().filter(|_| self.config.layout.is_none()) {
             Some(_) => end.min(extent_end).min(message_end),
             None => end.min(self.unit_end(at / BLOCK) * BLOCK),
         };
@@ -258,10 +276,11 @@ pub(super) fn data_body(layer: LayerId, block: u64, data: Bytes) -> Body {
     Body::Data { data, crcs, encoding: shoal_types::message::Encoding::PLAIN }
 }
 
-/// Returns the work for the bytes `at..stop` of a request that starts at byte `offset`.
-fn work_of(effect: &Effect, offset: u64, at: u64, stop: u64) -> Work {
-    let whole = at.is_multiple_of(BLOCK) && stop.is_multiple_of(BLOCK);
-    let inside = (at % BLOCK) as usize;
+/// Returns the work for some `bytes` of a request that starts at byte `offset`. They lie in `blocks`.
+fn work_of(effect: &Effect, offset: u64, bytes: Range<u64>, blocks: Range<u64>) -> Work {
+    let whole = bytes == (blocks.start * BLOCK..blocks.end * BLOCK);
+    let Range { start: at, end: stop } = bytes;
+    let inside = (at - blocks.start * BLOCK) as usize;
     match effect {
         Effect::Read | Effect::Map => Work::Read,
         Effect::Allocation(_) => Work::Allocation,

@@ -11,14 +11,15 @@ use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Presence, Seq, Ver
 
 use super::layers::{Above, Scope, SweepPart};
 use super::pg::PgRef;
+use super::shards::{InDoubt, RowWrite, ShardFetch, Siblings};
 use crate::common::Key;
 
 /// How long a block may be unreadable on every replica before it is declared lost. This is longer
 /// than a disk's own read retries take.
 const UNREADABLE_TIMEOUT_US: u64 = 10_000_000;
 
-/// The maximum number of targets of a write: seven replicas and one joiner.
-pub(super) const TARGETS_MAX: usize = 8;
+/// The maximum number of targets of a write: 16 shards, each with its successor, and one joiner.
+pub(super) const TARGETS_MAX: usize = 33;
 
 #[derive(Clone, Debug)]
 pub(super) struct SubRequest {
@@ -30,6 +31,8 @@ pub(super) struct SubRequest {
     pub(super) is_bottom: bool,
     /// The layers that a read covers.
     pub(super) scope: Scope,
+    /// The unchanged blocks of a partly written row, once they have been read.
+    pub(super) siblings: Siblings,
     /// What the higher levels hold, while the fetch is in an ancestor.
     pub(super) above: Option<Box<Above>>,
     pub(super) block: u64,
@@ -67,7 +70,13 @@ pub(super) enum Work {
     /// Writes whole blocks of client data. The checksums are computed when the write starts.
     Raw(Bytes),
     Write(Body),
-    /// Writes part of one block by read-modify-write.
+    /// Writes the blocks of whole rows, which are encoded when the write starts.
+    Rows(Vec<BlockState>, Siblings),
+    /// Writes one shard to each member of an erasure-coded PG.
+    Shards(Box<RowWrite>),
+    /// Decodes a write during a takeover, for the members that lack it (rule E7).
+    Complete(Box<InDoubt>),
+    /// Writes part of one block, or of one row, by read-modify-write.
     Merge(Patch),
     /// Reads one unit of a merge or a flatten, and then holds its lock.
     Sweep {
@@ -82,11 +91,20 @@ pub(super) enum Work {
     Undo(Undo),
 }
 
-/// The change to a partly written block. `at` is a byte offset within the block.
+/// The change to a partly written block or row. `at` is a byte offset within it.
 #[derive(Clone, Debug)]
 pub(super) enum Patch {
     Data { at: usize, data: Bytes },
     Zeros { at: usize, len: usize },
+}
+
+impl Patch {
+    pub(super) fn range(&self) -> std::ops::Range<usize> {
+        match self {
+            Self::Data { at, data } => *at..at + data.len(),
+            Self::Zeros { at, len } => *at..at + len,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -116,6 +134,8 @@ pub(super) enum Stage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fetch {
     pub(super) request: Option<Key>,
+    /// The requests and replies of an erasure-coded PG, which take the place of `request`.
+    pub(super) shards: ShardFetch,
     /// The replicas that returned a corrupt block.
     pub(super) corrupt: Vec<DiskId>,
     /// The replicas that failed for a transient reason.
@@ -159,11 +179,13 @@ pub(super) struct Writing {
     /// The epoch of the view under which the write was last sent (rules 6, 8).
     pub(super) stamp: PgEpoch,
     /// Bit `i` is set while `targets[i]` has not acknowledged this version and stamp.
-    pub(super) pending: u8,
+    pub(super) pending: u64,
     /// The sequence numbers that this sub-request used before `version`. They complete only
     /// together with it.
     pub(super) earlier: Vec<Seq>,
-    pub(super) requests: [Option<Key>; TARGETS_MAX],
+    pub(super) requests: Requests,
+    /// Whether `version` is that of an earlier write, which has no number in the PG's window.
+    pub(super) is_inherited: bool,
     /// Set while the write has been sent to only one target, which may be out of space.
     pub(super) space_probe: Option<SpaceProbe>,
     /// Whether a retry needs a new version, because a target refuses this one permanently.
@@ -173,6 +195,27 @@ pub(super) struct Writing {
     pub(super) withdraw_seqs: bool,
     /// Whether zeros are sent as `Clear`, because a member has no space for a tombstone (rule 31).
     pub(super) skip_tombstones: bool,
+}
+
+/// The outstanding request to each target. The usual number of targets needs no allocation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Requests {
+    first: [Option<Key>; 4],
+    rest: Vec<Option<Key>>,
+}
+
+impl Requests {
+    pub(super) fn slot(&mut self, target: u8) -> &mut Option<Key> {
+        let Some(at) = usize::from(target).checked_sub(self.first.len()) else {
+            return &mut self.first[usize::from(target)];
+        };
+        self.rest.resize(self.rest.len().max(at + 1), None);
+        &mut self.rest[at]
+    }
+
+    pub(super) fn into_keys(self) -> impl Iterator<Item = Key> {
+        self.first.into_iter().chain(self.rest).flatten()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,6 +276,7 @@ impl SubRequest {
             is_bottom: false,
             scope: Scope::All,
             above: None,
+            siblings: Siblings::default(),
             block,
             blocks,
             work,
@@ -254,12 +298,23 @@ impl SubRequest {
 
     /// Returns whether the sub-request has a sequence number that is not complete.
     pub(super) fn has_version(&self) -> bool {
-        self.stage == Stage::Writing || matches!(self.work, Work::Undo(_))
+        (self.stage == Stage::Writing && !self.write.is_inherited)
+            || matches!(self.work, Work::Undo(_))
     }
 
     /// Returns whether this is a client's write that has chosen its layer.
     pub(super) fn is_started_client_write(&self) -> bool {
         matches!(self.owner, Owner::Op { .. }) && self.has_version()
+    }
+
+    /// Returns whether the sub-request knows what to write, and has not started.
+    pub(super) fn is_unsent_write(&self) -> bool {
+        matches!(self.work, Work::Raw(_) | Work::Rows(..) | Work::Write(_))
+    }
+
+    /// Returns whether the fetch reads only `layer`, whatever the chain is.
+    pub(super) fn has_fixed_layer(&self) -> bool {
+        matches!(self.work, Work::RollForward(_) | Work::Undo(_) | Work::Complete(_))
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -280,8 +335,11 @@ impl SubRequest {
             | Work::Raw(_)
             | Work::Merge(_)
             | Work::Sweep { .. }
+            | Work::Rows(..)
+            | Work::Shards(_)
+            | Work::Complete(_)
             | Work::RollForward(_) => {
-                unreachable!("the sub-request is not writing")
+                unreachable!("the sub-request is not writing to replicas")
             }
         }
     }

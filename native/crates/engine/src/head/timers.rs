@@ -84,15 +84,10 @@ impl Head {
                 break;
             }
             self.retries.pop_front();
-            let outstanding = |p: &super::sub_request::SubRequest| {
-                p.write.requests.get(target as usize).is_some_and(Option::is_none)
-            };
+            let write = self.sub_requests.get_mut(key).map(|sub| &mut sub.write);
             // There is nothing to do if the write completed or a view change has resent it.
-            match self
-                .sub_requests
-                .get(key)
-                .filter(|p| outstanding(p))
-                .map(|p| p.write.needs_new_version)
+            match write
+                .and_then(|w| w.requests.slot(target).is_none().then_some(w.needs_new_version))
             {
                 Some(true) => self.send_new_version(key),
                 Some(false) => self.send_write(key, target),
@@ -182,7 +177,9 @@ impl Head {
     /// Queues a PG whose watermark has not been sent.
     pub(super) fn queue_settle(&mut self, pg_ref: PgRef) {
         let pg = &mut self.pgs[pg_ref];
-        if !pg.settle_queued && pg.is_active() && pg.seqs.watermark() != Seq::ZERO {
+        let has_watermark =
+            pg.seqs.watermark() != Seq::ZERO || pg.uncommitted.floor() != Version::ZERO;
+        if !pg.settle_queued && pg.is_active() && has_watermark {
             pg.settle_queued = true;
             self.to_settle.push(pg_ref);
         }

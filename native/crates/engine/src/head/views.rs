@@ -95,12 +95,15 @@ impl Head {
 
     /// Refreshes the view after `disk` refused to act as a member of the PG.
     ///
-    /// If it is the only in-sync member, the PG may be blocked for a long time while every waiting
+    /// If the other in-sync members do not suffice, the PG may be blocked for a long time while every waiting
     /// request keeps retrying. Refreshes are rate-limited in that case.
     pub(super) fn refresh_after_refusal(&mut self, pg_ref: PgRef, disk: DiskId) {
         let timeout_us = self.config.timing.retry_us * REFRESH_TIMEOUT_RETRIES;
         let pg = &self.pgs[pg_ref];
-        let is_alone = pg.in_sync() == [disk];
+        let is_alone = pg
+            .view
+            .as_ref()
+            .is_some_and(|view| view.count_in_sync(|one| one != disk) < view.needed());
         if !is_alone || pg.last_refresh_id == 0 || self.now_us >= pg.refresh_at_us + timeout_us {
             self.refresh_view(pg_ref);
         }
@@ -164,7 +167,7 @@ impl Head {
 
     /// Implements the mutant `H6AcksAcrossEpochs`: keeps the acknowledgements of the previous
     /// epoch.
-    fn keep_acks(&mut self, key: Key, before: &[DiskId], pending: u8) {
+    fn keep_acks(&mut self, key: Key, before: &[DiskId], pending: u64) {
         let Some(sub) = self.sub_requests.get_mut(key) else { return };
         for (i, disk) in self.pgs[sub.pg].targets.iter().enumerate() {
             let old = before.iter().position(|d| d == disk);
@@ -194,6 +197,9 @@ impl Head {
         sub.fetch.corrupt.clear();
         (sub.fetch.second_pass, sub.fetch.awaited_refresh) = (false, None);
         let pg_ref = sub.pg;
+        if self.pgs[pg_ref].layout.is_some() {
+            return self.restart_shard_reads(key);
+        }
         let Some(request) = sub.fetch.request else { return };
         let source = self.sent.get(request).map(|s| s.disk);
         if source.is_some_and(|disk| !self.pgs[pg_ref].in_sync().contains(&disk)) {

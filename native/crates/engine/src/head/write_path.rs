@@ -24,14 +24,16 @@ impl Head {
     /// Starts a sub-request that holds its lock, or parks it until its PG can serve it.
     pub(super) fn start_sub_request(&mut self, key: Key) {
         let Some(sub) = self.sub_requests.get(key) else { return };
-        let (pg_ref, writes) = (sub.pg, matches!(sub.work, Work::Raw(_) | Work::Write(_)));
+        let (pg_ref, writes) = (sub.pg, sub.is_unsent_write());
         let (level, is_by_client) = (self.pgs[pg_ref].level, matches!(sub.owner, Owner::Op { .. }));
         if level > self.layers.last_level() {
             // A flatten has removed the ancestor whose extents this sub-request was to list.
             return self.finish_sub_request(key, Ok(Vec::new()));
         }
         let only_reads = sub.is_read() || level > 0;
-        if !(if only_reads { self.pgs[pg_ref].is_active() } else { self.accepts_writes(pg_ref) }) {
+        let is_served =
+            if only_reads { self.pgs[pg_ref].is_active() } else { self.accepts_writes(pg_ref) };
+        if !is_served || (writes && self.pgs[pg_ref].uncommitted.overlaps(sub)) {
             self.sub_requests.get_mut(key).expect("checked above").stage = Stage::Parked;
             return self.pgs[pg_ref].parked.push(key);
         }
@@ -51,13 +53,18 @@ impl Head {
                 self.begin_fetch(key)
             }
             Work::List(_) => self.begin_list(key),
+            Work::Raw(_) | Work::Rows(..) if self.config.layout.is_some() => self.begin_write(key),
             Work::Raw(data) => {
                 let body = data_body(sub.layer, sub.block, data.clone());
                 self.sub_requests.get_mut(key).expect("checked above").work = Work::Write(body);
                 self.begin_write(key);
             }
             Work::Write(_) => self.begin_zeros(key),
-            Work::RollForward(_) | Work::Undo(_) => {
+            Work::Rows(..)
+            | Work::Shards(_)
+            | Work::Complete(_)
+            | Work::RollForward(_)
+            | Work::Undo(_) => {
                 unreachable!("roll-forwards and undos do not start here")
             }
         }
@@ -65,7 +72,7 @@ impl Head {
 
     pub(super) fn accepts_writes(&self, pg_ref: PgRef) -> bool {
         let pg = &self.pgs[pg_ref];
-        pg.is_active() && pg.in_sync().len() >= self.config.min_in_sync as usize
+        pg.is_active() && pg.redundancy >= self.config.min_in_sync as usize
     }
 
     /// Chooses the layer of a write that holds its lock and is about to start. It keeps that layer for
@@ -97,6 +104,7 @@ impl Head {
     }
 
     pub(super) fn begin_write(&mut self, key: Key) {
+        self.encode_rows(key);
         self.enter_active(key);
         self.send_first_version(key);
     }
@@ -117,7 +125,7 @@ impl Head {
             sub.write.earlier.push(sub.write.version.seq);
         }
         sub.stage = Stage::Writing;
-        sub.write.version = version;
+        (sub.write.version, sub.write.is_inherited) = (version, false);
         let pg_ref = sub.pg;
         self.pgs[pg_ref].seqs.assign(seq);
     }
@@ -137,7 +145,7 @@ impl Head {
         let pg = &self.pgs[sub.pg];
         let targets = pg.targets.len() as u8;
         sub.write.stamp = pg.epoch();
-        sub.write.pending = ((1u16 << targets) - 1) as u8;
+        sub.write.pending = (1 << targets) - 1;
         (sub.write.space_probe, sub.write.needs_new_version) = (None, false);
         if sub.times.sent_us == 0 {
             sub.times.sent_us = now;
@@ -156,11 +164,14 @@ impl Head {
         let Some(request) = self.write_request(key, target) else { return };
         let sub = self.sub_requests.get(key).expect("checked above");
         let disk = self.pgs[sub.pg].targets[target as usize];
-        let reserved = sub.body().1.data_blocks();
+        let reserved = match &request {
+            Request::Write(write) => write.body.data_blocks(),
+            _ => 0,
+        };
         let sent = self.send(disk, Purpose::Write { sub: key, target }, request);
         self.reserve_space(sent, reserved);
         let sub = self.sub_requests.get_mut(key).expect("checked above");
-        sub.write.requests[target as usize] = Some(sent);
+        *sub.write.requests.slot(target) = Some(sent);
     }
 
     /// Builds the message for one target. Returns `None` if no acknowledgement is pending from it.
@@ -170,6 +181,9 @@ impl Head {
             return None;
         }
         let pg = &self.pgs[sub.pg];
+        if let Work::Shards(write) = &sub.work {
+            return Some(self.shard_request(sub, write, pg.targets[target as usize]));
+        }
         let (block, body) = sub.body();
         let role = pg.role(pg.targets[target as usize]);
         Some(Request::Write(WriteRequest {
@@ -186,17 +200,21 @@ impl Head {
         }))
     }
 
-    /// Returns the watermark to send in a PG. It is zero until the PG's roll-forward is complete
-    /// (rule 10).
+    /// Returns the watermark to send in a PG. It includes none of this head's writes until the
+    /// PG's roll-forward is complete (rules 10, E8).
     pub(super) fn watermark(&self, pg_ref: PgRef) -> Version {
         let pg = &self.pgs[pg_ref];
         if !pg.is_active() {
             mutant!(H8WatermarkInRollForward => return self.last_assigned_version());
-            return Version::ZERO;
+            return pg.uncommitted.floor();
         }
         mutant!(WatermarkTooHigh => return self.last_assigned_version());
         let seq = pg.seqs.watermark();
-        if seq == Seq::ZERO { Version::ZERO } else { Version { head_epoch: self.head_epoch, seq } }
+        if seq == Seq::ZERO {
+            pg.uncommitted.floor()
+        } else {
+            Version { head_epoch: self.head_epoch, seq }
+        }
     }
 
     /// Returns the value that the watermark mutants send, which ignores writes in flight.
@@ -208,7 +226,7 @@ impl Head {
         let Some(layer) = self.sub_requests.get(key).map(|sub| sub.layer) else { return };
         let (now, no_layer) = (self.now_us, self.has_no_layer(disk, layer));
         let sub = self.sub_requests.get_mut(key).expect("checked above");
-        sub.write.requests[target as usize] = None;
+        *sub.write.requests.slot(target) = None;
         let write = &mut sub.write;
         match reply {
             Reply::Written { version, pg_epoch, free_blocks } => {
@@ -229,6 +247,12 @@ impl Head {
                     self.retry_write(key, target);
                 }
                 self.try_complete(key);
+            }
+            Reply::Refused(refusal @ (Refusal::NoSpace | Refusal::Deleted))
+                if matches!(sub.work, Work::Shards(_))
+                    && (no_layer || refusal == Refusal::NoSpace) =>
+            {
+                self.on_shard_refused(key, target, disk);
             }
             Reply::Refused(Refusal::NoSpace) => self.on_no_space(key, target, disk),
             Reply::Refused(Refusal::Deleted) if no_layer => self.on_no_layer(key, target, disk),
@@ -259,7 +283,7 @@ impl Head {
     pub(super) fn try_complete(&mut self, key: Key) {
         let Some(sub) = self.sub_requests.get(key) else { return };
         let pg = &self.pgs[sub.pg];
-        let has_min_in_sync = pg.in_sync().len() >= self.config.min_in_sync as usize;
+        let has_min_in_sync = pg.redundancy >= self.config.min_in_sync as usize;
         let pending = sub.write.pending;
         mutant!(H1AckWithoutJoiner => let pending = pending & ((1 << pg.in_sync().len()) - 1));
         mutant!(AckWithoutAll => let pending = without_one_target(pending, pg));
@@ -273,14 +297,21 @@ impl Head {
         if matches!(sub.work, Work::Undo(_)) {
             return self.on_undo_run_done(key);
         }
+        let is_void = matches!(&sub.work, Work::Shards(write) if write.is_void());
         self.finish_seqs(key);
-        self.finish_sub_request(key, Ok(Vec::new()));
+        self.finish_sub_request(
+            key,
+            if is_void { Err(ClientError::NoSpace) } else { Ok(Vec::new()) },
+        );
     }
 
     /// Completes all sequence numbers of a sub-request together. An earlier number is complete only
     /// once the write that supersedes it is on every target.
     pub(super) fn finish_seqs(&mut self, key: Key) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        if sub.write.is_inherited {
+            return;
+        }
         let (pg_ref, last) = (sub.pg, sub.write.version.seq);
         let (earlier, withdraw_seqs) =
             (std::mem::take(&mut sub.write.earlier), sub.write.withdraw_seqs);
@@ -289,6 +320,7 @@ impl Head {
             if withdraw_seqs { seqs.withdraw(seq) } else { seqs.finish(seq) }
         }
         self.pgs[pg_ref].written_at_us = self.now_us;
+        self.track_uncommitted(key);
         self.queue_settle(pg_ref);
     }
 
@@ -296,7 +328,7 @@ impl Head {
     pub(super) fn forget_requests(&mut self, key: Key) {
         let Some(sub) = self.sub_requests.get_mut(key) else { return };
         let requests = std::mem::take(&mut sub.write.requests);
-        for request in requests.into_iter().flatten() {
+        for request in requests.into_keys() {
             self.forget_sent(request);
         }
     }
@@ -313,6 +345,7 @@ impl Head {
     /// Cancels the sub-request's outstanding requests, and removes it from its PG's `active` list.
     pub(super) fn leave_active(&mut self, key: Key) {
         self.forget_requests(key);
+        self.forget_shard_reads(key, |_| true);
         let sub = self.sub_requests.get_mut(key).expect("a sub-request completes once");
         let (pg_ref, active_index, fetch) =
             (sub.pg, sub.active_index as usize, sub.fetch.request.take());
@@ -335,7 +368,7 @@ impl Head {
 
 /// Implements the mutant `AckWithoutAll`: clears the lowest pending bit if there are several
 /// targets.
-fn without_one_target(pending: u8, pg: &Pg) -> u8 {
+fn without_one_target(pending: u64, pg: &Pg) -> u64 {
     if pg.targets.len() > 1 { pending & pending.wrapping_sub(1) } else { pending }
 }
 
@@ -347,15 +380,22 @@ fn without_one_target(pending: u8, pg: &Pg) -> u8 {
 /// duplicate of the undone write. So do zeros above another layer (rule S3).
 pub(super) fn as_clear(pg: &Pg, role: Role, sub: &SubRequest) -> Option<Body> {
     let Work::Write(Body::Zero { blocks }) = sub.work else { return None };
+    may_clear(pg, role, sub).then_some(Body::Clear { blocks })
+}
+
+pub(super) fn may_clear(pg: &Pg, role: Role, sub: &SubRequest) -> bool {
     let allowed = pg.is_fully_in_sync() || (sub.write.skip_tombstones && role == Role::InSync);
     mutant!(TombstonesSkipped => let allowed = true);
-    (allowed && sub.is_bottom).then_some(Body::Clear { blocks })
+    allowed && sub.is_bottom
 }
 
 impl Head {
     /// Finishes the read-modify-write of a partial block: patches the block that was just read, and
     /// writes it. The sub-request holds the block's exclusive lock throughout.
     pub(super) fn merge(&mut self, key: Key) {
+        if self.config.layout.is_some() {
+            return self.merge_row(key);
+        }
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         let old = std::mem::take(&mut sub.fetch.found).remove(0);
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
@@ -372,7 +412,7 @@ impl Head {
     }
 }
 
-fn patched(old: &BlockState, patch: &Patch) -> Bytes {
+pub(super) fn patched(old: &BlockState, patch: &Patch) -> Bytes {
     let mut block = match old {
         BlockState::Data { data, .. } => AlignedBuf::from_slice(data),
         BlockState::Absent | BlockState::Pass | BlockState::Zero => AlignedBuf::zeroed(BLOCK_BYTES),

@@ -17,8 +17,10 @@ use crate::cover::cover;
 pub enum ReplicaState {
     /// The store has not reported yet.
     Unreported,
-    /// The store lost writes, was reformatted, or was in the middle of a resync.
+    /// The store lost writes or was reformatted.
     Invalid,
+    /// The replica is being rebuilt, so its sources had every write that was acknowledged before.
+    Partial,
     /// The replica has every write that was acknowledged up to the epoch `until`. Both fields are
     /// `PgEpoch::ZERO` if the PG was never written.
     Valid {
@@ -46,12 +48,19 @@ impl PgRecord {
     /// In-sync members that lack writes are removed. If all of them do, the most complete other
     /// replicas replace them: those either joined without the surviving voter's knowledge, or hold
     /// the newest data that is left.
-    pub fn compare(&mut self, state: impl Fn(DiskId) -> ReplicaState) -> CompareOutcome {
-        let Some(stay) = self.choose_in_sync(&state) else {
-            self.block();
+    ///
+    /// `outsiders` is the number of disks outside the member list that may hold data of the PG.
+    pub fn compare(
+        &mut self,
+        state: impl Fn(DiskId) -> ReplicaState,
+        outsiders: usize,
+    ) -> CompareOutcome {
+        let complete = self.complete_members(&state, outsiders);
+        let Some(stay) = self.choose_in_sync(&state, complete.clone()) else {
+            self.block(&complete);
             return CompareOutcome::Pending;
         };
-        let is_pending = stay.iter().all(|disk| state(*disk) == ReplicaState::Unreported);
+        let is_pending = stay.iter().any(|disk| state(*disk) == ReplicaState::Unreported);
         let before = std::mem::replace(&mut self.in_sync, stay);
         let epoch = self.epoch;
         for member in &mut self.members {
@@ -68,7 +77,8 @@ impl PgRecord {
                 }
                 (false, false) => {}
             }
-            member.full |= state(member.disk) == ReplicaState::Invalid;
+            member.full |=
+                matches!(state(member.disk), ReplicaState::Invalid | ReplicaState::Partial);
         }
         self.sort_in_sync();
         self.rank_stale(&state);
@@ -99,7 +109,7 @@ impl PgRecord {
         };
         let reported_until = |member: &MemberRecord| match state(member.disk) {
             ReplicaState::Valid { until, .. } => Some(until),
-            ReplicaState::Unreported | ReplicaState::Invalid => None,
+            ReplicaState::Unreported | ReplicaState::Invalid | ReplicaState::Partial => None,
         };
         let stale = self.members.iter_mut().filter(is_stale);
         let mut stale: Vec<_> =
@@ -112,10 +122,11 @@ impl PgRecord {
         }
     }
 
-    /// Blocks the PG by marking its in-sync members `full`, so that an empty or partial replica is
+    /// Blocks the PG by marking its in-sync members `full`, except for the shards that are `complete`, so that an empty or partial replica is
     /// never read as if it were complete (see `mark_full`).
-    fn block(&mut self) {
-        let in_sync = &self.in_sync;
+    fn block(&mut self, complete: &[DiskId]) {
+        let in_sync: Vec<DiskId> =
+            self.in_sync.iter().copied().filter(|d| !complete.contains(d)).collect();
         let mut unmarked =
             self.members.iter_mut().filter(|m| in_sync.contains(&m.disk) && !m.full).peekable();
         if unmarked.peek().is_some() {
@@ -126,36 +137,73 @@ impl PgRecord {
 
     /// Returns the new in-sync set, or `None` if no member has the data and no unreported in-sync
     /// member may have it.
-    fn choose_in_sync(&self, state: &impl Fn(DiskId) -> ReplicaState) -> Option<Vec<DiskId>> {
+    fn choose_in_sync(
+        &self,
+        state: &impl Fn(DiskId) -> ReplicaState,
+        complete: Vec<DiskId>,
+    ) -> Option<Vec<DiskId>> {
         mutant!(StaleReplicaTrusted => return Some(self.in_sync.clone()));
-        let valid_epochs = |member: &MemberRecord| match state(member.disk) {
-            ReplicaState::Valid { until, newest } if self.is_trusted(member, until) => {
-                Some((until, newest))
-            }
-            _ => None,
-        };
-        let newest = self.members.iter().filter_map(valid_epochs).map(|(_, newest)| newest).max();
-        let is_complete =
-            |m: &&MemberRecord| valid_epochs(m).is_some_and(|(until, _)| Some(until) >= newest);
-        let complete: Vec<DiskId> =
-            self.members.iter().filter(is_complete).map(|m| m.disk).collect();
-        let is_recorded = |disk: &DiskId| self.in_sync.contains(disk);
-        let counted: Vec<DiskId> = complete.iter().copied().filter(is_recorded).collect();
-        if !counted.is_empty() {
+
+        let needed = self.needed().min(self.count_in_sync(|_| true));
+        let suffice = |disks: &[DiskId]| self.count(disks.iter().copied()) >= needed;
+        let counted: Vec<DiskId> =
+            complete.iter().copied().filter(|disk| self.is_in_sync(*disk)).collect();
+        if suffice(&counted) {
             return Some(counted);
         }
         let unreported =
             self.in_sync.iter().copied().filter(|disk| state(*disk) == ReplicaState::Unreported);
         let unreported: Vec<DiskId> = unreported.collect();
-        let is_served =
-            self.members.iter().any(|m| is_recorded(&m.disk) && valid_epochs(m).is_some());
-        match (is_served || unreported.is_empty(), complete.is_empty()) {
-            (true, false) => {
-                cover!("recovery promotes a replica unknown to the survivor");
-                Some(complete)
+        let is_served = self
+            .members
+            .iter()
+            .any(|m| self.is_in_sync(m.disk) && self.valid_epochs(m, state).is_some());
+        let possible = [&counted[..], &unreported].concat();
+        // Fewer than k shards may lack any trace of a write, so they cannot vouch for an evicted member.
+        let must_wait = self.layout.is_some() && suffice(&possible);
+        if (is_served || unreported.is_empty()) && suffice(&complete) && !must_wait {
+            cover!("recovery promotes a replica unknown to the survivor");
+            return Some(complete);
+        }
+        Some(possible).filter(|possible| suffice(possible))
+    }
+
+    /// Returns the members that have every write which may have been acknowledged.
+    fn complete_members(
+        &self,
+        state: &impl Fn(DiskId) -> ReplicaState,
+        outsiders: usize,
+    ) -> Vec<DiskId> {
+        let epochs = |member: &MemberRecord| self.valid_epochs(member, state);
+        let mut newest = self.members.iter().filter_map(epochs).map(|(_, newest)| newest).max();
+        if self.layout.is_some() {
+            // No write was acknowledged under an epoch in which fewer than k shards can have served.
+            let may_have_acknowledged = |epoch: &PgEpoch| {
+                let served = self.members.iter().filter(|m| {
+                    state(m.disk) != ReplicaState::Partial
+                        && epochs(m).is_none_or(|(until, _)| until >= *epoch)
+                });
+                self.count(served.map(|m| m.disk)) + outsiders >= self.needed()
+            };
+            let untils = self.members.iter().filter_map(epochs).map(|(until, _)| until);
+            newest = newest.min(untils.filter(may_have_acknowledged).max().or(newest));
+        }
+        let is_complete =
+            |m: &&MemberRecord| epochs(m).is_some_and(|(until, _)| Some(until) >= newest);
+        self.members.iter().filter(is_complete).map(|m| m.disk).collect()
+    }
+
+    /// Returns the epoch until which a member served and its newest stamp, if its report can be used.
+    fn valid_epochs(
+        &self,
+        member: &MemberRecord,
+        state: &impl Fn(DiskId) -> ReplicaState,
+    ) -> Option<(PgEpoch, PgEpoch)> {
+        match state(member.disk) {
+            ReplicaState::Valid { until, newest } if self.is_trusted(member, until) => {
+                Some((until, newest))
             }
-            (_, _) if !unreported.is_empty() => Some(unreported),
-            (_, _) => None,
+            _ => None,
         }
     }
 

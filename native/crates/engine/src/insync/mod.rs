@@ -7,6 +7,7 @@
 mod compare;
 mod eviction;
 mod record;
+mod redundancy;
 
 pub use compare::{CompareOutcome, ReplicaState};
 pub use eviction::{

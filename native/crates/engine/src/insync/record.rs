@@ -3,8 +3,8 @@
 //! The cluster state owns one [`PgRecord`] per PG. Heads and members receive only the [`PgView`]
 //! that is derived from it. Rule numbers refer to `docs/internals/protocol.md`.
 
-use shoal_types::pg::Joining;
-use shoal_types::{DiskId, PgEpoch, PgId, PgView, mutant};
+use shoal_types::pg::{Joining, ShardMap};
+use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, mutant};
 
 /// The number of PG epochs and head epochs that a cluster recovery skips. The lost voters may have
 /// issued that many without the surviving voter's knowledge (rule 1).
@@ -27,6 +27,8 @@ pub struct PgRecord {
     pub joining: Option<JoiningRecord>,
     /// The newest epoch in which all members were in sync.
     pub last_full: PgEpoch,
+    /// The layout of rows and shards; `None` if the PG is replicated.
+    pub layout: Option<Layout>,
 }
 
 /// The history of one member of a PG.
@@ -41,6 +43,8 @@ pub struct MemberRecord {
     /// Whether the replica is invalid and needs a full rebuild. The next join drops its data and
     /// copies everything.
     pub full: bool,
+    /// In an erasure-coded PG, the position that determines its shards. Otherwise 0.
+    pub position: u8,
 }
 
 /// A resync in progress (rule 19).
@@ -67,7 +71,8 @@ pub enum InsyncError {
     /// The disk is neither in sync nor joining.
     #[error("the disk is not in sync")]
     NotInSync,
-    /// The last in-sync member is never removed. The PG blocks instead (rule 18).
+    /// The last in-sync replica, or one of the last k shards, is never removed. The PG blocks instead
+    /// (rules 18, E15).
     #[error("the disk is the last in-sync member")]
     LastInSync,
     /// The disk is in sync, so it needs no join or promotion.
@@ -106,8 +111,12 @@ impl PgRecord {
     /// If `members` is empty.
     pub fn new(pg: PgId, members: &[DiskId]) -> Self {
         assert!(!members.is_empty(), "a PG has at least one member");
-        let fresh =
-            |disk: &DiskId| MemberRecord { disk: *disk, out_at: PgEpoch::ZERO, full: false };
+        let fresh = |disk: &DiskId| MemberRecord {
+            disk: *disk,
+            out_at: PgEpoch::ZERO,
+            full: false,
+            position: 0,
+        };
         Self {
             pg,
             epoch: PgEpoch(1),
@@ -115,7 +124,17 @@ impl PgRecord {
             in_sync: members.to_vec(),
             joining: None,
             last_full: PgEpoch(1),
+            layout: None,
         }
+    }
+
+    /// Makes a new record that of an erasure-coded PG, whose members take the positions in order.
+    pub fn with_layout(mut self, layout: Option<Layout>) -> Self {
+        self.layout = layout;
+        if layout.is_some() {
+            (0..).zip(&mut self.members).for_each(|(position, member)| member.position = position);
+        }
+        self
     }
 
     /// Creates the record of a new PG in a cluster that has been recovered `incarnation - 1` times.
@@ -147,6 +166,10 @@ impl PgRecord {
                 }
             }),
             members: self.members.iter().map(|m| m.disk).collect(),
+            shards: self.layout.map(|layout| ShardMap {
+                layout,
+                positions: self.members.iter().map(|m| m.position).collect(),
+            }),
         }
     }
 
@@ -180,7 +203,7 @@ impl PgRecord {
         if !self.is_in_sync(disk) {
             return Err(InsyncError::NotInSync);
         }
-        if self.in_sync.len() == 1 {
+        if self.is_indispensable(disk) {
             return Err(InsyncError::LastInSync);
         }
         let epoch = self.epoch;
@@ -398,17 +421,35 @@ impl PgRecord {
         members: &[DiskId],
         expected: PgEpoch,
     ) -> Result<(), InsyncError> {
+        self.set_members_leaving(members, 0, expected)
+    }
+
+    /// Like [`set_members`](Self::set_members), where the last `leaving` members stay only until their
+    /// successors are in sync. In an erasure-coded PG, the others get distinct positions (rule E15).
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`] or [`InsyncError::BadMembers`].
+    pub fn set_members_leaving(
+        &mut self,
+        members: &[DiskId],
+        leaving: usize,
+        expected: PgEpoch,
+    ) -> Result<(), InsyncError> {
         self.check_epoch(Some(expected))?;
         let twice = members.iter().enumerate().any(|(i, d)| members[..i].contains(d));
-        let keeps = |d: &DiskId| members.contains(d) && self.member(*d).is_some_and(|m| !m.full);
-        if twice || !self.in_sync.iter().any(keeps) {
+        let kept = self.count_in_sync(|disk| members.contains(&disk) && self.has_valid_data(disk));
+        let staying = members.len().saturating_sub(leaving);
+        let is_too_wide = self.layout.is_some_and(|layout| staying > layout.width().into());
+        if twice || is_too_wide || kept < self.needed().min(self.count_in_sync(|_| true)) {
             return Err(InsyncError::BadMembers);
         }
         let of = |disk: &DiskId| {
-            let new = MemberRecord { disk: *disk, out_at: PgEpoch::ZERO, full: true };
+            let new = MemberRecord { disk: *disk, out_at: PgEpoch::ZERO, full: true, position: 0 };
             self.member(*disk).copied().unwrap_or(new)
         };
-        self.members = members.iter().map(of).collect();
+        let mut listed: Vec<MemberRecord> = members.iter().map(of).collect();
+        self.assign_positions(&mut listed, staying);
+        self.members = listed;
         self.in_sync.retain(|d| members.contains(d));
         self.joining = self.joining.filter(|j| members.contains(&j.disk));
         self.sort_in_sync();
@@ -422,7 +463,7 @@ impl PgRecord {
         self.last_full >= stamp
     }
 
-    fn check_epoch(&self, expected: Option<PgEpoch>) -> Result<(), InsyncError> {
+    pub(super) fn check_epoch(&self, expected: Option<PgEpoch>) -> Result<(), InsyncError> {
         match expected {
             Some(epoch) if epoch != self.epoch => Err(InsyncError::Stale { epoch: self.epoch }),
             _ => Ok(()),
@@ -440,6 +481,12 @@ impl PgRecord {
 
     pub(super) fn advance(&mut self) {
         self.epoch = self.epoch.next();
+        if self.layout.is_some() {
+            // A joiner relies on all of its sources, so its resync lasts for one epoch (rule E10).
+            let kept = self.joining.filter(|joining| joining.join_at == self.epoch);
+            mutant!(RebuildOutlivesEpoch => let kept = self.joining);
+            self.joining = kept;
+        }
         if self.in_sync.len() == self.members.len() {
             self.last_full = self.epoch;
         }

@@ -263,7 +263,7 @@ fn a_replica_copied_from_an_uncompared_source_may_be_behind() {
 /// Compares the reports of A, B and C after a recovery. `None` means that the store has not
 /// reported.
 fn compare(pg: &mut PgRecord, reports: [Option<ReplicaState>; 3]) -> CompareOutcome {
-    pg.compare(|disk| reports[disk.0 as usize - 1].unwrap_or(ReplicaState::Unreported))
+    pg.compare(|disk| reports[disk.0 as usize - 1].unwrap_or(ReplicaState::Unreported), 0)
 }
 
 fn valid(until: u32, newest: u32) -> Option<ReplicaState> {

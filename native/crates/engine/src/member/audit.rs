@@ -21,6 +21,8 @@ use crate::common::Key;
 pub const AUDIT_BLOCKS: u32 = 32;
 /// The maximum number of concurrent audits.
 const AUDITS_MAX: usize = 32;
+/// A parity check counts as this many audits, because it reads the chunk from every member.
+const PARITY_CHECK_WEIGHT: usize = 8;
 
 type Blocks = Vec<(Version, PgEpoch, BlockState)>;
 
@@ -59,17 +61,20 @@ impl Member {
     /// Returns whether another [`MemberEvent::Audit`](super::MemberEvent::Audit) would start now
     /// rather than be skipped.
     pub fn can_audit(&self) -> bool {
-        self.audits.len() < AUDITS_MAX
+        self.audits.len() + self.parity_checks * PARITY_CHECK_WEIGHT < AUDITS_MAX
     }
 
     /// Returns whether any audit is in progress.
     pub fn is_auditing(&self) -> bool {
-        self.audits.iter().next().is_some()
+        self.audits.len() + self.parity_checks > 0
     }
 
     /// Compares a chunk with the next reachable in-sync member. Each member of the PG does so in
     /// its own scrub, which covers all of them.
     pub(super) fn start_audit(&mut self, at: ChunkAt) {
+        if self.shards.contains_key(&at.pg) {
+            return self.check_parity(at);
+        }
         let view = self.pgs.get(&at.pg).and_then(|state| state.view.as_ref());
         let (own, in_sync) = (self.config.disk, view.map_or(&[][..], |view| &view.in_sync[..]));
         let others = in_sync.iter().filter(|d| **d != own && !self.disconnected.contains(*d));

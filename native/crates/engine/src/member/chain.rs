@@ -18,6 +18,7 @@ use shoal_types::{
 use super::job::Job;
 use super::read::{PAGE_CHUNKS, Run, extents_of};
 use super::repair::BlockAt;
+use super::shards::Overlay;
 use super::{Member, ReplyTo};
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
@@ -80,6 +81,18 @@ impl ChainEpochs {
     }
 }
 
+/// A query that waits for the store to resolve or to list blocks.
+#[derive(Clone, Debug)]
+pub(super) struct ChainQueryState {
+    request: ChainRequest,
+    /// The pending shards in the range of a read or of a block status.
+    overlay: Overlay,
+    /// The rows of all pending shards, for the first page of a list.
+    pending: Vec<CopyEntry>,
+    /// A layer that a pending write frees, and the result in which some rows were resolved to it.
+    freed: Option<(LayerId, Vec<(LayerId, Presence)>)>,
+}
+
 /// A read whose runs are being fetched from their layers.
 #[derive(Clone, Debug)]
 pub(super) struct ChainRead {
@@ -97,21 +110,25 @@ impl Member {
             return self.refuse(to, refusal);
         }
         let ChainRequest { volume, pg, .. } = request;
+        let (mut overlay, mut pending) = Default::default();
         let op = match request.query {
             ChainQuery::Read { block, blocks } | ChainQuery::Allocation { block, blocks } => {
                 if !(Run { pg, layer: LayerId::default(), block, blocks }).is_valid() {
                     return self.refuse(to, Refusal::NotFound);
                 }
+                overlay = self.overlay(pg, volume, block, blocks);
                 StoreOp::Resolve { volume, pg, layers: request.layers.clone(), block, blocks }
             }
             ChainQuery::Extents { after, .. } => {
+                pending = self.pending_chunks(pg, after);
                 let below = request.layers.lowest().and_then(|layer| layer.0.checked_sub(1));
                 let after = after.or(below.map(|layer| (LayerId(layer), u64::MAX)));
                 let (until, above) = (PgEpoch(u32::MAX), vec![(volume, Version::ZERO)]);
                 StoreOp::Recent { pg, until, above, after, limit: PAGE_CHUNKS }
             }
         };
-        self.submit(Job::Chain { to, request: Box::new(request) }, op);
+        let query = Box::new(ChainQueryState { request, overlay, pending, freed: None });
+        self.submit(Job::Chain { to, query }, op);
     }
 
     fn check_chain(&self, request: &ChainRequest) -> Result<(), Refusal> {
@@ -143,14 +160,16 @@ impl Member {
     pub(super) fn on_chain_listed(
         &mut self,
         to: ReplyTo,
-        request: &ChainRequest,
+        query: &ChainQueryState,
         chunks: &[CopyEntry],
         more: bool,
     ) {
+        let request = &query.request;
         let ChainQuery::Extents { blocks_per_extent, .. } = request.query else {
             unreachable!("only this query lists chunks")
         };
-        let selected = chunks.iter().filter(|chunk| request.layers.contains(chunk.layer));
+        let pending = query.pending.iter().filter(|chunk| chunk.volume == request.volume);
+        let selected = pending.chain(chunks).filter(|chunk| request.layers.contains(chunk.layer));
         let mut extents = extents_of(selected, blocks_per_extent);
         extents.sort_unstable();
         extents.dedup();
@@ -159,12 +178,50 @@ impl Member {
         self.reply_if_current(to, request, Reply::Extents { extents, after });
     }
 
+    /// Applies the pending shards to the store's result, and resolves the rows again that they free.
     pub(super) fn on_chain_resolved(
         &mut self,
         to: ReplyTo,
-        request: ChainRequest,
-        found: Vec<(LayerId, Presence)>,
+        mut query: ChainQueryState,
+        mut found: Vec<(LayerId, Presence)>,
     ) {
+        let ChainRequest {
+            volume,
+            pg,
+            query: ChainQuery::Read { block, blocks } | ChainQuery::Allocation { block, blocks },
+            ..
+        } = query.request
+        else {
+            unreachable!("only these queries resolve blocks")
+        };
+        if let Some((freed, above)) = query.freed.take() {
+            let is_freed = |row: u64, layer| {
+                layer == freed && query.overlay.get(freed, row) == Some(BlockState::Pass)
+            };
+            let kept = (block..)
+                .zip(found.iter_mut().zip(above))
+                .filter(|(row, (_, above))| !is_freed(*row, above.0));
+            kept.for_each(|(_, (at, above))| *at = above);
+        }
+        let Some(freed) = query.overlay.resolve(&query.request.layers, block, &mut found) else {
+            return self.read_resolved(to, query, found);
+        };
+        cover!("shards: read below a freed row");
+        let layers = query.request.layers.up_to(LayerId(freed.0 - 1));
+        query.freed = Some((freed, found));
+        self.submit(
+            Job::Chain { to, query: Box::new(query) },
+            StoreOp::Resolve { volume, pg, layers, block, blocks },
+        );
+    }
+
+    fn read_resolved(
+        &mut self,
+        to: ReplyTo,
+        query: ChainQueryState,
+        mut found: Vec<(LayerId, Presence)>,
+    ) {
+        let ChainQueryState { request, overlay, .. } = query;
         let ChainQuery::Read { block: first_block, .. } = request.query else {
             let blocks = found.into_iter().map(|(_, presence)| presence).collect();
             return self.reply_if_current(to, &request, Reply::Allocation { blocks });
@@ -173,7 +230,14 @@ impl Member {
             Presence::Zero => (*layer, BlockState::Zero),
             Presence::Absent | Presence::Data => (*layer, BlockState::Absent),
         };
-        let (pg, blocks) = (request.pg, found.iter().map(state).collect());
+        let (pg, mut blocks): (_, Vec<_>) = (request.pg, found.iter().map(state).collect());
+        for (row, ((layer, presence), (_, state))) in
+            (first_block..).zip(found.iter_mut().zip(&mut blocks))
+        {
+            if let Some(pending) = overlay.get(*layer, row) {
+                (*presence, *state) = (Presence::Absent, pending);
+            }
+        }
         let read = ChainRead { to, request, first_block, blocks, open_runs: 0, error: None };
         let key = self.chain_reads.insert(read);
         let mut block = first_block;

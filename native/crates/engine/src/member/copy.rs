@@ -5,10 +5,11 @@
 //! once the resync accepts live writes.
 
 use shoal_types::buffer::AlignedBuf;
+use shoal_types::erasure::row_at;
 use shoal_types::message::{CopyBlock, CopyEntry};
 use shoal_types::{
-    BLOCK_BYTES, BlockState, CopyItem, LayerId, PgEpoch, PgId, Refusal, Request, StoreError,
-    StoreOp, Version, VolumeId, checksum, mutant,
+    BLOCK_BYTES, BlockState, CopyItem, DiskId, LayerId, PgEpoch, PgId, Refusal, Request,
+    StoreError, StoreOp, Version, VolumeId, checksum, mutant,
 };
 
 use super::api::{JoinFailure, JoinPhase};
@@ -34,6 +35,10 @@ impl Member {
             }
             let Some(run) = resync.queue.pop_front() else { break };
             resync.in_flight_bytes += run.bytes();
+            if resync.shards.is_some() {
+                self.request_rows(pg, run, 0);
+                continue;
+            }
             let join_at = resync.join_at;
             let (block, blocks) = run.span();
             let request = Request::CopyRead { pg, join_at, layer: run.layer, block, blocks };
@@ -42,6 +47,7 @@ impl Member {
         let resync = &self.resyncs[&pg];
         let idle = resync.is_idle();
         match resync.phase {
+            _ if resync.failed => {}
             JoinPhase::Cleaning if idle && resync.recent.is_empty() => self.become_clean(pg),
             JoinPhase::Copying if idle && resync.is_fully_listed() => self.finish_resync(pg),
             JoinPhase::Copying if resync.queue.len() <= QUEUE_LOW => self.request_list(pg),
@@ -79,6 +85,12 @@ impl Member {
         // Continue only if the cursor advanced. Otherwise the copy would never end.
         resync.list_done = !(more && last.is_some() && last > resync.list_after);
         resync.list_after = last;
+        // A write that bypassed one source changed another (rule E10).
+        let has_next = resync.list_done && resync.next_source();
+        mutant!(OneSourceListed => let has_next = false);
+        if has_next {
+            (resync.list_done, resync.list_after) = (false, None);
+        }
         for entry in &entries {
             runs_of(entry).into_iter().flatten().for_each(|run| resync.queue_listed(run));
         }
@@ -209,7 +221,7 @@ impl Member {
 
 impl CopyRun {
     /// Returns the first block and the length of the smallest range that covers the wanted blocks.
-    fn span(&self) -> (u64, u32) {
+    pub(super) fn span(&self) -> (u64, u32) {
         let from = self.mask.trailing_zeros();
         let to = 32 - self.mask.leading_zeros();
         (self.group * GROUP_BLOCKS + u64::from(from), to - from)
@@ -225,7 +237,7 @@ impl CopyRun {
         bits.map(move |mask| Self { mask, ..self })
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         u64::from(self.span().1) * BLOCK_BYTES as u64
     }
 }
@@ -233,7 +245,7 @@ impl CopyRun {
 /// Splits an entry's blocks by group. An entry that is not aligned to a group may span two.
 pub(super) fn runs_of(entry: &CopyEntry) -> [Option<CopyRun>; 2] {
     let shift = (entry.block % GROUP_BLOCKS) as u32;
-    let group = entry.block / GROUP_BLOCKS;
+    let group = row_at(entry.block) / GROUP_BLOCKS;
     let shifted = u64::from(entry.mask) << shift;
     let run = |group: u64, mask: u32| {
         let (volume, layer) = (entry.volume, entry.layer);
@@ -274,17 +286,20 @@ impl Member {
             (*watermark.max(newest) > own_watermark).then_some((*volume, own_watermark))
         };
         let above: Vec<_> = resync.marks.iter().filter_map(has_more).collect();
-        let batches = above.chunks(VOLUMES_MAX).map(<[_]>::to_vec).collect();
+        let batches = |disk: &DiskId| {
+            above.chunks(VOLUMES_MAX).map(|batch| (*disk, batch.to_vec())).collect::<Vec<_>>()
+        };
+        let batches = resync.sources().iter().flat_map(batches).collect();
         self.resyncs.get_mut(&pg).expect("resync exists").recent = batches;
         self.request_recent(pg, None);
     }
 
     fn request_recent(&mut self, pg: PgId, after: Option<(LayerId, u64)>) {
         let resync = &self.resyncs[&pg];
-        let Some(above) = resync.recent.last().cloned() else { return };
+        let Some((source, above)) = resync.recent.last().cloned() else { return };
         let (join_at, until) = (resync.join_at, resync.complete_until);
         let request = Request::CopyRecent { pg, join_at, until, above, after };
-        self.send_to_source(pg, request, CallPurpose::Recent { after });
+        self.send_to(pg, source, request, CallPurpose::Recent { after });
     }
 
     pub(super) fn on_recent_list(

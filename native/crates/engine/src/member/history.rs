@@ -75,6 +75,7 @@ impl Member {
 
     /// Records that a resync has completed, even if no head has used the replica yet.
     pub(super) fn record_resync_end(&mut self, pg: PgId, epoch: PgEpoch) {
+        self.clear_suspects(pg);
         if self.pgs.get(&pg).is_some_and(|state| state.history.is_partial()) {
             self.record_in_sync(pg, epoch);
         }

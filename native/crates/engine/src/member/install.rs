@@ -7,7 +7,7 @@ use shoal_types::{
 };
 
 use super::job::Job;
-use super::{Marks, Member, ReplyTo};
+use super::{JoinPhase, Marks, Member, ReplyTo};
 
 /// The number of entries in one page of a collect reply.
 const PAGE_ENTRIES: u32 = 1024;
@@ -60,8 +60,30 @@ impl Member {
                 Err(refusal) => self.refuse(to, refusal),
             };
         }
+        if self.shards.contains_key(&pg) {
+            return self.list_pending(to, &round);
+        }
         let op = StoreOp::Unsettled { volume, pg, after, limit: PAGE_ENTRIES };
         self.submit(Job::List { to, volume, pg, head_epoch }, op);
+    }
+
+    /// Lists the pending writes of an erasure-coded PG (rule E7). A joiner has none until it has
+    /// discarded those from before its resync.
+    fn list_pending(&mut self, to: ReplyTo, round: &Round) {
+        let Round { volume, pg, head_epoch, role, after, .. } = *round;
+        if let Err(refusal) = self.check_head(volume, head_epoch) {
+            return self.refuse(to, refusal);
+        }
+        if role != Role::InSync && self.resyncs[&pg].phase == JoinPhase::Opening {
+            return self.reply(to, nothing_unsettled());
+        }
+        let mut entries = self.shards[&pg].entries(volume);
+        entries.retain(|entry| Some((entry.layer, entry.block)) > after);
+        let more = entries.len() > PAGE_ENTRIES as usize;
+        entries.truncate(PAGE_ENTRIES as usize);
+        let newest = self.marks.get(&(pg, volume)).map_or(Version::ZERO, Marks::latest);
+        let watermark = self.shard_watermark(pg, volume);
+        self.reply(to, Reply::Installed { entries, watermark, newest, more });
     }
 
     /// Checks that the resync `join_at` has not run yet, in which case the joiner has nothing to
@@ -150,6 +172,9 @@ impl Member {
             if watermark > marks.watermark {
                 marks.watermark = watermark;
                 watermarks.push((volume, pg, watermark));
+            }
+            if self.shards.contains_key(&pg) {
+                self.advance_watermark(pg, volume, watermark);
             }
         }
         if watermarks.is_empty() {

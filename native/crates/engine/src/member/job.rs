@@ -3,18 +3,19 @@
 //! Each operation is paired with a [`Job`], which records how to continue. The job's key is the
 //! token that the store returns.
 
-use shoal_types::chain::ChainRequest;
-use shoal_types::message::{ChunkDigest, EntryInfo, WriteRequest};
+use shoal_types::message::{ChunkDigest, CopyEntry, EntryInfo, WriteRequest};
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Raise, Refusal, Reply, StoreError, StoreOp,
     StoreReply, Version, VolumeId, mutant,
 };
 
 use super::audit::ChunkAt;
+use super::chain::ChainQueryState;
 use super::install::Round;
 use super::read::Extents;
 use super::repair::BlockAt;
 use super::resync::JoinStep;
+use super::shards::{Gather, Overlay, ShardJob, ShardRead};
 use super::{Member, MemberOutput, RepairOutcome, ReplyTo};
 use crate::common::Key;
 
@@ -47,6 +48,8 @@ pub(super) enum Job {
         pg_epoch: PgEpoch,
         /// Whether the read covers more than one block.
         multi_block: bool,
+        first_block: u64,
+        overlay: Overlay,
     },
     /// Fetches the metadata of a corrupt block for a head that read only this block.
     DescribeCorrupt {
@@ -57,11 +60,12 @@ pub(super) enum Job {
     Extents {
         to: ReplyTo,
         within: Extents,
+        pending: Vec<CopyEntry>,
     },
     /// Resolves the blocks, or lists the chunks, of a chain of layers.
     Chain {
         to: ReplyTo,
-        request: Box<ChainRequest>,
+        query: Box<ChainQueryState>,
     },
     /// Reads one run of a chain read from its layer.
     ChainRun {
@@ -91,6 +95,7 @@ pub(super) enum Job {
     },
     CopyList {
         to: ReplyTo,
+        pending: Vec<CopyEntry>,
     },
     CopyRead {
         to: ReplyTo,
@@ -103,6 +108,13 @@ pub(super) enum Job {
     },
     Repair(BlockAt),
     Audit(Key),
+    Shards {
+        pg: PgId,
+        job: ShardJob,
+    },
+    ReadShards(Box<ShardRead>),
+    /// Reads this member's shards for a parity check.
+    CheckParity(Box<(Gather, Overlay)>),
     /// Computes the digest for the audit of the member `from`.
     Digest {
         to: ReplyTo,
@@ -141,7 +153,7 @@ impl Job {
             | Self::Entry { to, .. }
             | Self::JoinOpen { to, .. }
             | Self::Digest { to, .. }
-            | Self::CopyList { to }
+            | Self::CopyList { to, .. }
             | Self::CopyRead { to, .. }
             | Self::OpenLayer { to, .. } => Some(*to),
             Self::ChainRun { .. }
@@ -149,6 +161,9 @@ impl Job {
             | Self::Join { .. }
             | Self::Repair(_)
             | Self::Audit(_)
+            | Self::Shards { .. }
+            | Self::ReadShards(_)
+            | Self::CheckParity(_)
             | Self::Background => None,
         }
     }
@@ -179,13 +194,24 @@ impl Member {
     pub(super) fn on_store(&mut self, token: u64, result: Result<StoreReply, StoreError>) {
         let key = Key(token);
         let job = self.jobs.remove(key).expect("the store completes each token once");
-        match result {
-            Ok(reply) => {
+        if let Err(error @ StoreError::Fenced) = result
+            && !std::mem::replace(&mut self.fenced, true)
+        {
+            self.out.push(MemberOutput::StoreLost { error });
+        }
+        match (job, result) {
+            (Job::Shards { pg, job }, result) => {
+                self.on_shard_job(pg, job, result);
+                self.on_live_write_done(pg, key);
+            }
+            (Job::ReadShards(read), result) => self.on_shards_read(*read, result),
+            (Job::CheckParity(check), result) => self.on_own_parity_read(*check, result),
+            (job, Ok(reply)) => {
                 let pg = if let Job::Write { pg, .. } = &job { Some(*pg) } else { None };
                 self.on_job_done(job, reply);
                 pg.into_iter().for_each(|pg| self.on_live_write_done(pg, key));
             }
-            Err(error) => self.on_job_failed(job, error),
+            (job, Err(error)) => self.on_job_failed(job, error),
         }
     }
 
@@ -208,20 +234,21 @@ impl Member {
                 self.on_own_block_checked(to, *write, own);
             }
             (Job::Reply { to, reply }, StoreReply::Done) => self.reply(to, reply),
-            (Job::Read { to, .. }, StoreReply::Blocks(blocks)) => {
+            (Job::Read { to, layer, first_block, overlay, .. }, StoreReply::Blocks(mut blocks)) => {
+                overlay.apply(layer, first_block, &mut blocks);
                 self.reply(to, Reply::Blocks { blocks });
             }
             (Job::DescribeCorrupt { to, pg, pg_epoch }, StoreReply::Versioned(metadata)) => {
                 self.on_corrupt_block_described(to, pg, pg_epoch, metadata);
             }
-            (Job::Extents { to, within }, StoreReply::Changed { entries, more }) => {
-                self.reply(to, within.reply(&entries, more));
+            (Job::Extents { to, within, pending }, StoreReply::Changed { entries, more }) => {
+                self.reply(to, within.reply(&pending, &entries, more));
             }
-            (Job::Chain { to, request }, StoreReply::Resolved(found)) => {
-                self.on_chain_resolved(to, *request, found)
+            (Job::Chain { to, query }, StoreReply::Resolved(found)) => {
+                self.on_chain_resolved(to, *query, found)
             }
-            (Job::Chain { to, request }, StoreReply::Changed { entries, more }) => {
-                self.on_chain_listed(to, &request, &entries, more)
+            (Job::Chain { to, query }, StoreReply::Changed { entries, more }) => {
+                self.on_chain_listed(to, &query, &entries, more)
             }
             (Job::ChainRun { read, layer, block }, StoreReply::Blocks(blocks)) => {
                 self.on_chain_run_read(read, (layer, block), Ok(blocks))
@@ -236,8 +263,8 @@ impl Member {
             (Job::JoinOpen { to, pg, after }, StoreReply::Done) => {
                 self.on_join_epoch_durable(to, pg, after);
             }
-            (Job::CopyList { to }, StoreReply::Changed { entries, more }) => {
-                self.reply(to, Reply::CopyList { entries, more });
+            (Job::CopyList { to, pending }, StoreReply::Changed { entries, more }) => {
+                self.reply(to, Reply::CopyList { entries: [pending, entries].concat(), more });
             }
             (Job::Repair(at), StoreReply::Done) => self.finish_repair(at, RepairOutcome::Repaired),
             (Job::CopyRead { to, .. }, StoreReply::Versioned(blocks)) => {
@@ -260,10 +287,6 @@ impl Member {
     }
 
     fn on_job_failed(&mut self, job: Job, error: StoreError) {
-        if error == StoreError::Fenced && !self.fenced {
-            self.fenced = true;
-            self.out.push(MemberOutput::StoreLost { error });
-        }
         if let StoreError::BadBlock { block } = error
             && let Some(at) = job.block_to_repair(block)
         {
@@ -297,7 +320,7 @@ impl Member {
                 self.layers.remove(&layer);
                 self.refuse(to, refusal_of(error));
             }
-            Job::Read { to, pg, layer, pg_epoch, multi_block } => match error {
+            Job::Read { to, pg, layer, pg_epoch, multi_block, .. } => match error {
                 StoreError::BadBlock { block } if !multi_block => {
                     self.describe_corrupt_block(to, BlockAt { pg, layer, block }, pg_epoch);
                 }
@@ -315,7 +338,13 @@ impl Member {
     }
 
     /// Remembers that a write was refused for lack of space, so that a late duplicate is refused too.
-    fn remember_refusal(&mut self, volume: VolumeId, pg: PgId, version: Version, stamp: PgEpoch) {
+    pub(super) fn remember_refusal(
+        &mut self,
+        volume: VolumeId,
+        pg: PgId,
+        version: Version,
+        stamp: PgEpoch,
+    ) {
         let watermark = self.marks.get(&(pg, volume)).map_or(Version::ZERO, |m| m.watermark);
         self.refused.entry((pg, volume)).or_default().add(version, stamp, watermark);
     }
@@ -357,7 +386,7 @@ impl Member {
     }
 }
 
-fn refusal_of(error: StoreError) -> Refusal {
+pub(super) fn refusal_of(error: StoreError) -> Refusal {
     match error {
         StoreError::NoSpace => Refusal::NoSpace,
         StoreError::NoLayer => Refusal::Deleted,

@@ -14,6 +14,7 @@ use super::api::{JoinFailure, JoinPhase};
 use super::job::Job;
 use super::repair::state_for_lost_block;
 use super::resync::{CallPurpose, CopyRun, GROUP_BLOCKS, JoinStep, RemoteCall, Resync};
+use super::shards::{PgShards, Rebuild};
 use super::verify::Trust;
 use super::{Member, MemberOutput};
 use crate::common::Key;
@@ -63,8 +64,17 @@ impl Member {
     }
 
     pub(super) fn send_to_source(&mut self, pg: PgId, request: Request, purpose: CallPurpose) {
-        let resync = &self.resyncs[&pg];
-        let (disk, join_at) = (resync.source, resync.join_at);
+        self.send_to(pg, self.resyncs[&pg].source, request, purpose);
+    }
+
+    pub(super) fn send_to(
+        &mut self,
+        pg: PgId,
+        disk: DiskId,
+        request: Request,
+        purpose: CallPurpose,
+    ) {
+        let join_at = self.resyncs[&pg].join_at;
         let call = RemoteCall { pg, join_at, disk, request: request.clone(), purpose };
         let request_id = self.remote_calls.insert(call).0;
         self.out.push(MemberOutput::RemoteRequest { disk, request_id, request });
@@ -76,20 +86,22 @@ impl Member {
             return;
         }
         let call = self.remote_calls.remove(key).expect("checked above");
-        if let CallPurpose::Repair(at) = call.purpose {
-            return self.on_repair_reply(at, disk, call.join_at == PgEpoch::ZERO, reply);
+        match call.purpose {
+            CallPurpose::Repair(at) => {
+                self.on_repair_reply(at, disk, call.join_at == PgEpoch::ZERO, reply)
+            }
+            CallPurpose::Audit(audit) => self.on_audit_reply(audit, reply),
+            CallPurpose::Gather(gather) => self.on_gather_reply(gather, disk, reply),
+            CallPurpose::Compare { after } => self.on_compare_reply(call.pg, disk, after, reply),
+            purpose if self.is_current(call.pg, call.join_at) => {
+                self.on_source_reply(call.pg, disk, purpose, reply)
+            }
+            _ => {}
         }
-        if let CallPurpose::Audit(audit) = call.purpose {
-            return self.on_audit_reply(audit, reply);
-        }
-        if let CallPurpose::Compare { after } = call.purpose {
-            return self.on_compare_reply(call.pg, disk, after, reply);
-        }
-        if !self.is_current(call.pg, call.join_at) {
-            return;
-        }
-        let pg = call.pg;
-        match (call.purpose, reply) {
+    }
+
+    fn on_source_reply(&mut self, pg: PgId, disk: DiskId, purpose: CallPurpose, reply: Reply) {
+        match (purpose, reply) {
             (CallPurpose::Open { after }, Reply::JoinOpened { heads, layers, marks, more }) => {
                 let last = layers.iter().map(|(volume, _)| *volume).max();
                 let last = last.max(heads.iter().map(|(volume, _)| *volume).max());
@@ -98,7 +110,7 @@ impl Member {
                 // Continue only if the cursor advanced. Otherwise paging would never end.
                 match more && last > after {
                     true => self.request_open(pg, last),
-                    false if self.switch_source_if_behind(pg) => {}
+                    false if self.open_next_source(pg) || self.switch_source_if_behind(pg) => {}
                     false => self.install_source_state(pg),
                 }
             }
@@ -122,6 +134,14 @@ impl Member {
             }
             (_, _) => self.fail_join(pg, JoinFailure::SourceLeft { source: disk }),
         }
+    }
+
+    fn open_next_source(&mut self, pg: PgId) -> bool {
+        let has_next = self.resyncs.get_mut(&pg).expect("resync exists").next_source();
+        if has_next {
+            self.request_open(pg, None);
+        }
+        has_next
     }
 
     fn on_opened_page(
@@ -201,9 +221,13 @@ impl Member {
         let layers = std::mem::take(&mut self.resyncs.get_mut(&pg).expect("resync exists").layers);
         if self.resyncs[&pg].full {
             self.marks.retain(|(of, _), _| *of != pg);
+            self.shards.get_mut(&pg).into_iter().for_each(PgShards::clear);
             self.submit_step(pg, JoinStep::Begin, StoreOp::DropPg { pg });
         }
         self.record_resync_start(pg, self.resyncs[&pg].join_at);
+        if self.shards.contains_key(&pg) {
+            self.discard_pending(pg);
+        }
         layers.into_iter().for_each(|(volume, layer)| self.open_for_resync(pg, volume, layer));
         let resync = self.resyncs.get_mut(&pg).expect("resync exists");
         let (mut volumes, join_at) = (std::mem::take(&mut resync.heads), resync.join_at);
@@ -287,6 +311,9 @@ impl Member {
                 let state = state_for_lost_block(own, crc);
                 self.store_copy(pg, run, vec![CopyBlock { version, stamp, state }]);
             }
+            (JoinStep::CheckOwnShard { run }, StoreReply::Versioned(own)) => {
+                self.on_own_shard_read(pg, run, own)
+            }
             (JoinStep::Copy { run, blocks }, _) => self.on_run_copied(pg, run, blocks),
             (step, reply) => panic!("unexpected store reply to {step:?}: {reply:?}"),
         }
@@ -299,6 +326,10 @@ impl Member {
         let mut volumes: Vec<VolumeId> = in_pg.collect();
         volumes.sort_unstable();
         mutant!(H4StampsOnly => volumes.clear());
+        if self.shards.contains_key(&pg) {
+            volumes.clear();
+            self.queue_suspects(pg);
+        }
         for volume in &volumes {
             self.list_leftovers_of(pg, *volume, None);
         }
@@ -334,7 +365,16 @@ impl Member {
         self.set_phase(pg, JoinPhase::Copying);
         let resync = self.resyncs.get_mut(&pg).expect("resync exists");
         resync.clean = true;
-        let marks = std::mem::take(&mut resync.marks);
+        let mut marks = std::mem::take(&mut resync.marks);
+        // The joiner may have committed writes that no source has, and a takeover must not void those.
+        let committed = resync.shards.as_deref();
+        mutant!(JoinerForgetsWatermark => let committed = committed.filter(|_| false));
+        marks.extend(
+            committed
+                .into_iter()
+                .flat_map(Rebuild::watermarks)
+                .map(|(volume, mark)| (volume, mark, mark)),
+        );
         self.adopt_marks(pg, marks);
         let skip_own_list = self.resyncs[&pg].full;
         mutant!(H4StampsOnly => let skip_own_list = true);
@@ -368,6 +408,11 @@ impl Member {
                 cover!("clean joiner adopts a newest version");
                 own.newest = newest;
                 raise.newest.push((volume, pg, newest));
+            }
+        }
+        if self.shards.contains_key(&pg) {
+            for (volume, _, watermark) in &raise.watermarks {
+                self.advance_watermark(pg, *volume, *watermark);
             }
         }
         if raise != Raise::default() {
@@ -412,7 +457,9 @@ impl Member {
             // The layer was deleted meanwhile, so its blocks need no copy. Any other missing layer
             // could not be created for lack of space, which fails the join.
             (
-                JoinStep::CheckOwnBlock { run, .. } | JoinStep::Copy { run, .. },
+                JoinStep::CheckOwnBlock { run, .. }
+                | JoinStep::CheckOwnShard { run }
+                | JoinStep::Copy { run, .. },
                 StoreError::NoLayer,
             ) if self.deleted_layers.contains(run.layer) => {
                 self.on_run_copied(pg, run, 0);

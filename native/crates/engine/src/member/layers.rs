@@ -38,6 +38,7 @@ impl Member {
     /// Records `layer` as deleted, so that it cannot be reopened, and has the store free its
     /// blocks.
     pub(super) fn on_delete_layer(&mut self, volume: VolumeId, layer: LayerId) {
+        self.shards.values_mut().for_each(|shards| shards.forget_layer(volume, layer));
         self.keep_volume(volume, layer);
         let is_known = self.layers.remove(&layer).is_some() || self.deleted_layers.contains(layer);
         if !is_known {
@@ -72,6 +73,7 @@ impl Member {
     pub(super) fn on_forget_layer(&mut self, layer: LayerId) {
         // If the cluster did not wait for this disk, this is its first notice of the deletion.
         if let Some(volume) = self.layers.remove(&layer) {
+            self.shards.values_mut().for_each(|shards| shards.forget_layer(volume, layer));
             self.keep_volume(volume, layer);
             self.deleted_layers.delete(volume, layer);
         }

@@ -14,6 +14,7 @@
 //!   serves the other side.
 //! - `verify` compares each replica with the others after a start.
 //! - `chain` serves reads through several layers, for heads and snapshot readers.
+//! - `shards` adds what erasure-coded PGs need: pending writes, and decoding.
 //! - `repair` restores corrupt blocks from other replicas, and `audit` compares chunks with them.
 
 mod api;
@@ -30,6 +31,7 @@ mod read;
 mod refused;
 mod repair;
 mod resync;
+mod shards;
 mod source;
 mod verify;
 mod views;
@@ -60,6 +62,7 @@ use job::Job;
 use refused::RefusedVersions;
 use repair::{BlockAt, Repair};
 use resync::{RemoteCall, Resync};
+use shards::{Gather, PgShards};
 use source::PAGE_CHUNKS;
 use verify::{Comparison, Trust};
 
@@ -88,6 +91,11 @@ pub struct Member {
     chain_epochs: ChainEpochs,
     chain_reads: Slab<ChainRead>,
     resyncs: FastMap<PgId, Resync>,
+    /// The erasure-coded PGs of which the member has had a view.
+    shards: FastMap<PgId, PgShards>,
+    gathers: Slab<Gather>,
+    /// The number of parity checks in progress.
+    parity_checks: usize,
     repairs: FastMap<BlockAt, Repair>,
     audits: Slab<Audit>,
     jobs: Slab<Job>,
@@ -147,6 +155,9 @@ impl Member {
             deleted_layers: DeletedLayers::new(recovered.deleted_layers),
             comparisons: BTreeMap::new(),
             resyncs: FastMap::default(),
+            shards: FastMap::default(),
+            gathers: Slab::default(),
+            parity_checks: 0,
             repairs: FastMap::default(),
             audits: Slab::default(),
             chain_epochs: ChainEpochs::default(),
@@ -240,6 +251,10 @@ impl Member {
     fn on_request(&mut self, to: ReplyTo, request: Request) {
         match request {
             Request::Write(write) => self.on_write(to, write),
+            Request::WriteShard(write) => self.on_write_shard(to, write),
+            Request::ReadShards { pg, join_at, layer, row: block, rows: blocks } => {
+                self.on_read_shards(to, join_at, read::Run { pg, layer, block, blocks });
+            }
             Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
                 let run = read::Run { pg, layer, block, blocks };
                 self.on_read(to, volume, run, head_epoch, pg_epoch);
@@ -275,11 +290,11 @@ impl Member {
             }
             Request::CopyList { pg, join_at, since, after } => {
                 let list = StoreOp::Changed { pg, since, after, limit: PAGE_CHUNKS };
-                self.on_copy_list(to, pg, join_at, list);
+                self.on_copy_list(to, (pg, join_at), after, list);
             }
             Request::CopyRecent { pg, join_at, until, above, after } => {
                 let list = StoreOp::Recent { pg, until, above, after, limit: PAGE_CHUNKS };
-                self.on_copy_list(to, pg, join_at, list);
+                self.on_copy_list(to, (pg, join_at), after, list);
             }
             Request::CopyRead { pg, join_at, layer, block, blocks } => {
                 let run = read::Run { pg, layer, block, blocks };
@@ -317,7 +332,9 @@ impl Member {
         }
         let is_admitted = self.config.admit_all_pgs || self.admitted.contains(&pg);
         mutant!(ReformattedStoreAdmitted => let is_admitted = true);
-        let is_fit = is_admitted && !self.unfit_pgs.contains(&pg) && self.is_verified(pg);
+        let is_loaded = self.shards.get(&pg).is_none_or(PgShards::is_loaded);
+        let is_fit =
+            is_admitted && is_loaded && !self.unfit_pgs.contains(&pg) && self.is_verified(pg);
         if is_fit { Ok(()) } else { Err(Refusal::Unfit) }
     }
 

@@ -1,6 +1,7 @@
 //! The member's handlers for a head's reads: block ranges (rule 27), extent lists (rule
 //! 33), and single entries during a takeover (rule 14).
 
+use shoal_types::erasure::row_at;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{CopyEntry, EntryInfo};
 use shoal_types::{
@@ -42,8 +43,8 @@ pub(super) struct Extents {
 impl Extents {
     /// Builds the reply from a page of chunks. The list is complete once the page reaches another
     /// layer.
-    pub(super) fn reply(&self, chunks: &[CopyEntry], more: bool) -> Reply {
-        let own = chunks.iter().take_while(|chunk| chunk.layer == self.layer);
+    pub(super) fn reply(&self, pending: &[CopyEntry], chunks: &[CopyEntry], more: bool) -> Reply {
+        let own = pending.iter().chain(chunks).filter(|chunk| chunk.layer == self.layer);
         let extents = extents_of(own, self.blocks_per_extent);
         let last = chunks.last().filter(|chunk| more && chunk.layer == self.layer);
         Reply::Extents { extents, after: last.map(|chunk| (chunk.layer, chunk.block)) }
@@ -58,7 +59,7 @@ pub(super) fn extents_of<'a>(
     let size = u64::from(blocks_per_extent.max(1));
     let bits = |mask: u32| (0..u64::from(u32::BITS)).filter(move |bit| mask >> bit & 1 == 1);
     let extents =
-        |chunk: &'a CopyEntry| bits(chunk.mask).map(move |bit| (chunk.block + bit) / size);
+        |chunk: &'a CopyEntry| bits(chunk.mask).map(move |bit| (row_at(chunk.block) + bit) / size);
     let mut extents: Vec<u64> = chunks.flat_map(extents).collect();
     extents.dedup();
     extents
@@ -77,8 +78,20 @@ impl Member {
             return self.refuse(to, refusal);
         }
         let Run { pg, layer, block, blocks } = run;
-        let op = StoreOp::Read { pg, layer, block, blocks };
-        self.submit(Job::Read { to, pg, layer, pg_epoch, multi_block: blocks > 1 }, op);
+        let overlay = self.overlay(pg, volume, block, blocks);
+        if let Some(blocks) = overlay.covers(run) {
+            return self.reply(to, Reply::Blocks { blocks });
+        }
+        let job = Job::Read {
+            to,
+            pg,
+            layer,
+            pg_epoch,
+            multi_block: blocks > 1,
+            first_block: block,
+            overlay,
+        };
+        self.submit(job, StoreOp::Read { pg, layer, block, blocks });
     }
 
     fn check_run(
@@ -118,10 +131,11 @@ impl Member {
         if let Err(refusal) = self.check_read((volume, pg), within.layer, epochs) {
             return self.refuse(to, refusal);
         }
+        let pending = self.pending_chunks(pg, after);
         let before_layer = || within.layer.0.checked_sub(1).map(|layer| (LayerId(layer), u64::MAX));
         let (since, after) = (PgEpoch::ZERO, after.or_else(before_layer));
         let op = StoreOp::Changed { pg, since, after, limit: PAGE_CHUNKS };
-        self.submit(Job::Extents { to, within }, op);
+        self.submit(Job::Extents { to, within, pending }, op);
     }
 
     /// Refuses a read of a corrupt block. If the head's view is stale, the refusal names the newer
@@ -145,7 +159,9 @@ impl Member {
     pub(super) fn describe_corrupt_block(&mut self, to: ReplyTo, at: BlockAt, pg_epoch: PgEpoch) {
         let BlockAt { pg, layer, block } = at;
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
-        let has_others = |view: &PgView| view.joining.is_none() && view.in_sync.len() > 1;
+        let has_others = |view: &PgView| {
+            view.shards.is_some() || (view.joining.is_none() && view.in_sync.len() > 1)
+        };
         let needs_none =
             |view: &PgView| view.epoch > pg_epoch || (view.epoch == pg_epoch && has_others(view));
         if view.is_some_and(needs_none) {

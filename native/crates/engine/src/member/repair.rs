@@ -68,7 +68,10 @@ impl Member {
         if self.fenced || !has_capacity {
             return self.finish_repair(at, RepairOutcome::Postponed);
         }
-        self.request_repair_data(at);
+        match self.shards.contains_key(&at.pg) {
+            true => self.repair_shard(at),
+            false => self.request_repair_data(at),
+        }
     }
 
     /// Requests the block from the next untried member. The in-sync members come first. The joiner
@@ -159,7 +162,9 @@ impl Member {
     pub(super) fn on_repair_rejected(&mut self, at: BlockAt, error: StoreError) {
         match error {
             // The data does not match the recorded checksum. Another replica's may.
-            StoreError::BadBlock { .. } => self.request_repair_data(at),
+            StoreError::BadBlock { .. } if !self.shards.contains_key(&at.pg) => {
+                self.request_repair_data(at)
+            }
             StoreError::NoLayer => self.finish_repair(at, RepairOutcome::Repaired),
             _ => self.finish_repair(at, RepairOutcome::Postponed),
         }

@@ -12,6 +12,7 @@ use shoal_types::{
 use super::ReplyTo;
 use super::api::{JoinPhase, JoinProgress};
 use super::repair::BlockAt;
+use super::shards::Rebuild;
 use crate::common::{FastMap, FastSet, Key};
 use crate::cover::cover;
 use crate::insync::RECOVERY_JUMP;
@@ -62,6 +63,8 @@ pub(super) enum CallPurpose {
     Repair(BlockAt),
     /// A request of the audit with this key. It does not belong to a resync.
     Audit(Key),
+    /// One member's part of the read of shards with this key.
+    Gather(Key),
 }
 
 /// The purpose of a store operation in a resync.
@@ -88,6 +91,10 @@ pub(super) enum JoinStep {
         stamp: PgEpoch,
         crc: u32,
     },
+    /// Reads the local shard of a row that the in-sync members cannot decode.
+    CheckOwnShard {
+        run: CopyRun,
+    },
     /// Stores `blocks` copied blocks.
     Copy {
         run: CopyRun,
@@ -103,7 +110,9 @@ pub(super) struct Resync {
     /// Every block with a later stamp is copied. It is at most `out_at`.
     pub(super) complete_until: PgEpoch,
     pub(super) full: bool,
+    /// The source of the current step. An erasure-coded PG has several, which take turns.
     pub(super) source: DiskId,
+    pub(super) shards: Option<Box<Rebuild>>,
     /// The sources that were skipped because they are behind this store, each with its newest
     /// version of every volume.
     pub(super) skipped_sources: Vec<(Vec<(VolumeId, Version)>, DiskId)>,
@@ -134,8 +143,8 @@ pub(super) struct Resync {
     pub(super) heads: Vec<(VolumeId, HeadEpoch)>,
     pub(super) marks: Vec<(VolumeId, Version, Version)>,
     /// The volumes in which this disk may have lost recent writes, each with the local watermark.
-    /// Each inner list is one request.
-    pub(super) recent: Vec<Vec<(VolumeId, Version)>>,
+    /// Each inner list is one request to that source.
+    pub(super) recent: Vec<(DiskId, Vec<(VolumeId, Version)>)>,
     /// The number of store operations in flight.
     pub(super) open_steps: u32,
     /// The number of bytes that were requested and are not yet stored.
@@ -158,6 +167,7 @@ impl Resync {
             complete_until: joining.out_at,
             full: joining.full,
             source,
+            shards: None,
             skipped_sources: Vec::new(),
             is_chosen: false,
             phase: JoinPhase::Opening,
@@ -184,6 +194,25 @@ impl Resync {
             bytes_copied: 0,
             blocks_listed: 0,
         }
+    }
+
+    pub(super) fn sources(&self) -> &[DiskId] {
+        self.shards.as_ref().map_or(std::slice::from_ref(&self.source), |rebuild| rebuild.sources())
+    }
+
+    /// Moves on to the next source. After the last one, it returns to the first and yields `false`.
+    pub(super) fn next_source(&mut self) -> bool {
+        let next = self.sources().iter().copied().skip_while(|disk| *disk != self.source).nth(1);
+        self.source = next.unwrap_or(self.sources()[0]);
+        next.is_some()
+    }
+
+    pub(super) fn rebuild(&self) -> &Rebuild {
+        self.shards.as_ref().expect("the PG is erasure-coded")
+    }
+
+    pub(super) fn rebuild_mut(&mut self) -> &mut Rebuild {
+        self.shards.as_mut().expect("the PG is erasure-coded")
     }
 
     /// Returns whether the current phase has nothing queued or in flight.
@@ -233,6 +262,10 @@ impl Resync {
 
     /// Queues the blocks of a run from the source's list, except those that were flagged locally.
     pub(super) fn queue_listed(&mut self, run: CopyRun) {
+        if self.shards.is_some() {
+            // Several sources list the same rows.
+            return self.queue_flagged(run);
+        }
         let flagged = self.flagged.get(&(run.layer, run.group)).copied().unwrap_or(0);
         self.push(CopyRun { mask: run.mask & !flagged, ..run });
     }
@@ -257,7 +290,9 @@ impl Resync {
 
     /// Returns whether the cluster was recovered after this member was last in sync.
     pub(super) fn follows_recovery(&self) -> bool {
-        self.join_at.0 - self.out_at.0 >= RECOVERY_JUMP
+        // A salvage gives up every row that it copies, so it must not copy them all.
+        let is_salvage = self.shards.as_ref().is_some_and(|rebuild| rebuild.is_salvage);
+        self.join_at.0 - self.out_at.0 >= RECOVERY_JUMP && !is_salvage
     }
 
     pub(super) fn progress(&self) -> JoinProgress {

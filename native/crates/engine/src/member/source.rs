@@ -86,9 +86,17 @@ impl Member {
         first_page(heads.collect(), layers.collect(), of_pg.map(mark).collect())
     }
 
-    pub(super) fn on_copy_list(&mut self, to: ReplyTo, pg: PgId, join_at: PgEpoch, list: StoreOp) {
+    pub(super) fn on_copy_list(
+        &mut self,
+        to: ReplyTo,
+        (pg, join_at): (PgId, PgEpoch),
+        after: Option<(LayerId, u64)>,
+        list: StoreOp,
+    ) {
         match self.check_copy(pg, join_at) {
-            Ok(()) => _ = self.submit(Job::CopyList { to }, list),
+            Ok(()) => {
+                _ = self.submit(Job::CopyList { to, pending: self.pending_chunks(pg, after) }, list)
+            }
             Err(refusal) => self.refuse(to, refusal),
         }
     }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::{
-    DiskId, HeadEpoch, PgEpoch, PgId, Raise, Refusal, Reply, Request, StoreOp, Version, VolumeId,
-    mutant,
+    DiskId, HeadEpoch, PgEpoch, PgId, PgView, Raise, Refusal, Reply, Request, StoreOp, Version,
+    VolumeId, mutant,
 };
 
 use super::job::Job;
@@ -242,7 +242,12 @@ impl Member {
         // Equal marks prove nothing while a head is writing: a write may be missing below the
         // newest version, or may have been acknowledged here and still be on its way to the other.
         mutant!(CurrentReplicaIgnored => let is_current = false);
-        is_current || is_older || state.trust == Trust::RolledBack || state.history.is_partial()
+        // One of the last k shards cannot leave, so only a proven loss keeps it from serving.
+        let is_spare =
+            |view: &PgView| view.count_in_sync(|disk| disk != self.config.disk) >= view.needed();
+        let may_leave = state.view.as_ref().is_some_and(is_spare);
+        state.trust == Trust::RolledBack
+            || (may_leave && (is_current || is_older || state.history.is_partial()))
     }
 
     fn leave(&mut self, pg: PgId) {

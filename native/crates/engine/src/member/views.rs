@@ -10,6 +10,7 @@ use super::api::JoinFailure;
 use super::history::History;
 use super::job::Job;
 use super::resync::Resync;
+use super::shards::{PgShards, Rebuild};
 use super::verify::Trust;
 use super::{Member, MemberOutput};
 use crate::cover::cover;
@@ -35,7 +36,11 @@ impl Member {
             state.seen_at_start = state.seen_at_start.max(known);
             self.reopened.insert(pg);
         }
+        let is_erasure_coded = view.shards.is_some();
         state.view = Some(view);
+        if is_erasure_coded {
+            self.load_shards(pg);
+        }
         match joining {
             Some(joining) => self.start_or_continue_join(pg, joining),
             None => self.end_resync(pg),
@@ -47,6 +52,7 @@ impl Member {
         self.cancel_audits(|at, _| at.pg == pg);
         // An evicted member may never reply.
         self.redirect_repairs(|call| call.pg == pg && !targets.contains(&call.disk));
+        self.abandon_gathers(|of, disk| of == pg && !targets.contains(&disk));
     }
 
     fn start_or_continue_join(&mut self, pg: PgId, joining: Joining) {
@@ -68,6 +74,7 @@ impl Member {
             return self.out.push(MemberOutput::JoinFailed { pg, join_at, reason });
         };
         let mut resync = Resync::new(pg, joining, source);
+        self.choose_shard_sources(&mut resync);
         if self.config.verify_replicas {
             resync.complete_until = self.pgs[&pg].history.complete_until(joining.out_at);
             // The store may be an image from before its first resync, and then copies everything.
@@ -75,7 +82,25 @@ impl Member {
         }
         self.resyncs.insert(pg, resync);
         self.set_verified(pg, joining.join_at, Trust::Current);
-        self.open_resync(pg);
+        if self.shards.get(&pg).is_none_or(PgShards::is_loaded) {
+            self.open_resync(pg);
+        }
+    }
+
+    /// Chooses the sources of a resync in an erasure-coded PG. Each failure rotates the choice.
+    fn choose_shard_sources(&self, resync: &mut Resync) {
+        let state = &self.pgs[&resync.pg];
+        let Some(view) = state.view.as_ref().filter(|view| view.shards.is_some()) else { return };
+        let mut candidates = view.in_sync.clone();
+        candidates.rotate_left(
+            resync.pg.index.wrapping_add(state.failures) as usize % view.in_sync.len(),
+        );
+        let rebuild = Rebuild::new(view, self.config.disk, &candidates, |disk| {
+            !self.disconnected.contains(&disk)
+        });
+        // The watermarks of a diverged history would commit writes that are not complete.
+        resync.full |= resync.follows_recovery() && !rebuild.is_salvage;
+        (resync.source, resync.shards) = (rebuild.sources()[0], Some(Box::new(rebuild)));
     }
 
     /// Chooses an in-sync member as the source, preferably a connected one. Each failure rotates
@@ -130,6 +155,7 @@ impl Member {
         self.pgs.entry(pg).or_default().history = History::default();
         self.marks.retain(|(of, _), _| *of != pg);
         self.refused.retain(|(of, _), _| *of != pg);
+        self.shards.get_mut(&pg).into_iter().for_each(PgShards::clear);
         self.submit(Job::Background, StoreOp::DropPg { pg });
     }
 
@@ -138,17 +164,20 @@ impl Member {
         self.redirect_repairs(|call| call.disk == disk);
         self.cancel_audits(|_, other| other == disk);
         let mut affected: Vec<PgId> =
-            self.resyncs.values().filter(|s| s.source == disk).map(|s| s.pg).collect();
+            self.resyncs.values().filter(|s| s.sources().contains(&disk)).map(|s| s.pg).collect();
         affected.sort_unstable();
         for pg in affected {
-            let other = self.choose_source(pg).is_some_and(|s| s != disk);
+            let view = self.pgs[&pg].view.as_ref().expect("a resync has a view");
+            let other =
+                view.count_in_sync(|one| !self.disconnected.contains(&one)) >= view.needed();
             if other {
                 self.fail_join(pg, JoinFailure::SourceLeft { source: disk });
-            } else if !self.resyncs[&pg].accepts_live {
+            } else if !self.resyncs[&pg].accepts_live || view.shards.is_some() {
                 cover!("join failed: source unreachable");
                 self.fail_join(pg, JoinFailure::SourceUnreachable { source: disk });
             }
         }
+        self.abandon_gathers(|_, other| other == disk);
     }
 
     /// Resends the outstanding requests to a reconnected disk, which may have lost them. All such

@@ -6,7 +6,8 @@
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{Encoding, WriteRequest};
 use shoal_types::{
-    BLOCK_BYTES, Body, PgEpoch, Refusal, Reply, Request, Role, StoreOp, Version, checksum, mutant,
+    BLOCK_BYTES, Body, LayerId, PgEpoch, Refusal, Reply, Request, Role, StoreOp, Version, checksum,
+    mutant,
 };
 
 use super::job::Job;
@@ -133,8 +134,12 @@ fn is_valid(write: &WriteRequest) -> bool {
     if write.block.checked_add(u64::from(blocks)).is_none() {
         return false;
     }
-    let Body::Data { data, crcs, encoding } = &write.body else { return true };
-    let sum = |(i, bytes)| checksum::block_crc(write.layer, write.block + i as u64, bytes);
+    is_valid_body(write.layer, write.block, &write.body)
+}
+
+pub(super) fn is_valid_body(layer: LayerId, block: u64, body: &Body) -> bool {
+    let Body::Data { data, crcs, encoding } = body else { return true };
+    let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
     *encoding == Encoding::PLAIN
         && data.len() == crcs.len() * BLOCK_BYTES
         && data.chunks_exact(BLOCK_BYTES).enumerate().map(sum).eq(crcs.iter().copied())

@@ -26,11 +26,19 @@ pub fn view(epoch: u32, in_sync: &[DiskId], joiner: Option<DiskId>) -> PgView {
     let epoch = PgEpoch(epoch);
     let joining =
         joiner.map(|disk| Joining { disk, join_at: epoch, out_at: PgEpoch(1), full: false });
-    PgView { pg: PG, epoch, in_sync: in_sync.to_vec(), joining, members: vec![A, B, C] }
+    PgView {
+        shards: None,
+        pg: PG,
+        epoch,
+        in_sync: in_sync.to_vec(),
+        joining,
+        members: vec![A, B, C],
+    }
 }
 
 pub fn config() -> HeadConfig {
     HeadConfig {
+        layout: None,
         volume: VolumeId(1),
         lineage: LineageId(1),
         chain: Chain::flat(LAYER),

@@ -6,6 +6,7 @@ pub mod harness;
 mod io;
 mod promoted;
 mod roll_forward;
+mod shards;
 mod space;
 mod timeouts;
 mod trace;

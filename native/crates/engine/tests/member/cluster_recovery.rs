@@ -107,6 +107,7 @@ fn copy_one_block(harness: &mut harness::Harness) -> DiskId {
 #[test]
 fn head_epochs_unknown_to_the_survivor_make_no_disk_unfit() {
     let view = PgView {
+        shards: None,
         pg: PG,
         epoch: PgEpoch(65_545),
         in_sync: vec![ME, S],
@@ -139,7 +140,14 @@ fn data_from_before_a_recovery_is_kept_even_if_the_source_lacks_it() {
     let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
     let joining = Some(shoal_types::pg::Joining { disk: ME, join_at, out_at, full: false });
     let (in_sync, members) = (vec![S], vec![ME, S]);
-    harness.event(MemberEvent::View(PgView { pg: PG, epoch: join_at, in_sync, joining, members }));
+    harness.event(MemberEvent::View(PgView {
+        shards: None,
+        pg: PG,
+        epoch: join_at,
+        in_sync,
+        joining,
+        members,
+    }));
     let settled = Version::new(3, 100);
     let (heads, layers) = (vec![(V, HeadEpoch(70_000))], vec![(V, LAYER)]);
     let marks = vec![(V, settled, settled)];
@@ -168,7 +176,7 @@ fn a_source_that_lacks_settled_writes_is_skipped() {
         let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
         let joining = Some(shoal_types::pg::Joining { disk: ME, join_at, out_at, full: false });
         let (in_sync, members) = (vec![S, T], vec![ME, S, T]);
-        let view = PgView { pg: PG, epoch: join_at, in_sync, joining, members };
+        let view = PgView { shards: None, pg: PG, epoch: join_at, in_sync, joining, members };
         harness.event(MemberEvent::View(view));
         let (older, heads) = (Version::new(2, 5), vec![(V, HeadEpoch(70_000))]);
         let (layers, marks) = (vec![(V, LAYER)], vec![(V, older, older)]);

@@ -24,7 +24,8 @@ fn a_replica_dropped_in_the_lost_history_gets_a_full_copy() {
     // replica.
     let others = vec![DiskId(8), DiskId(9)];
     let (in_sync, members) = (others.clone(), others);
-    let moved = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
+    let moved =
+        PgView { shards: None, pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
     harness.event(MemberEvent::View(moved));
     harness.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(10) });
     assert!(matches!(harness.store(Ok(StoreReply::Done)), StoreOp::Raise(_)));

@@ -85,7 +85,7 @@ impl Harness {
         let out_at = PgEpoch(4);
         let joining = Some(Joining { disk: ME, join_at: epoch, out_at, full });
         let members = vec![ME, S];
-        let view = PgView { pg: PG, epoch, in_sync: vec![S], joining, members };
+        let view = PgView { shards: None, pg: PG, epoch, in_sync: vec![S], joining, members };
         self.event(MemberEvent::View(view));
     }
 

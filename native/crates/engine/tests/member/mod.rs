@@ -10,5 +10,6 @@ mod lost_cache;
 mod repair;
 mod requests;
 mod resync;
+mod shards;
 mod unfit;
 mod verification;

@@ -35,7 +35,8 @@ impl Harness {
         };
         let mut harness = Self { member: Member::new(config, recovered), out: vec![] };
         let (in_sync, members) = (in_sync.to_vec(), vec![ME, S, T]);
-        let view = PgView { pg: PG, epoch: PgEpoch(9), in_sync, joining: None, members };
+        let view =
+            PgView { shards: None, pg: PG, epoch: PgEpoch(9), in_sync, joining: None, members };
         harness.event(MemberEvent::View(view));
         harness
     }
@@ -139,7 +140,7 @@ fn joiner_reads_corrupt_block(joiner: DiskId) -> (Harness, (DiskId, u64)) {
     let (join_at, out_at, full) = (PgEpoch(10), PgEpoch(8), false);
     let joining = Some(pg::Joining { disk: joiner, join_at, out_at, full });
     let (in_sync, members) = (vec![ME], vec![ME, S, T]);
-    let view = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining, members };
+    let view = PgView { shards: None, pg: PG, epoch: PgEpoch(10), in_sync, joining, members };
     harness.event(MemberEvent::View(view));
     let open = Request::JoinOpen { pg: PG, join_at: PgEpoch(10), joiner, after: None };
     harness.event(MemberEvent::Request { to: ReplyTo(0), request: open });
@@ -207,7 +208,7 @@ fn the_joiners_old_data_repairs_its_source() {
 fn a_repair_stops_waiting_for_a_joiner_that_left() {
     let (mut harness, _) = joiner_reads_corrupt_block(S);
     let (in_sync, members) = (vec![ME], vec![ME, S, T]);
-    let view = PgView { pg: PG, epoch: PgEpoch(11), in_sync, joining: None, members };
+    let view = PgView { shards: None, pg: PG, epoch: PgEpoch(11), in_sync, joining: None, members };
     harness.event(MemberEvent::View(view));
     assert_eq!(harness.ended(), RepairOutcome::Lost);
 }
@@ -245,7 +246,7 @@ fn the_view_at_the_time_of_the_reply_counts() {
     let mut harness = Harness::new(&[ME]);
     let token = harness.read(PgEpoch(9));
     let (in_sync, members) = (vec![ME, T], vec![ME, S, T]);
-    let view = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
+    let view = PgView { shards: None, pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
     harness.event(MemberEvent::View(view));
     harness.event(MemberEvent::Store { token, result: CORRUPT });
     assert_eq!(harness.take_request().0, T);
@@ -335,7 +336,14 @@ fn a_head_without_other_replicas_receives_the_checksum_of_a_corrupt_block() {
         assert_eq!(op, StoreOp::Describe { pg: PG, layer: LAYER, block: BLOCK });
         if newer_view {
             let (in_sync, members) = (vec![ME, T], vec![ME, S, T]);
-            let view = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
+            let view = PgView {
+                shards: None,
+                pg: PG,
+                epoch: PgEpoch(10),
+                in_sync,
+                joining: None,
+                members,
+            };
             harness.event(MemberEvent::View(view));
         }
         let state = BlockState::Lost { crc: 77 };

@@ -167,6 +167,7 @@ fn a_late_round_of_the_joining_epoch_is_refused_as_stale() {
     let joining = Role::Joining { join_at: PgEpoch(8) };
     let (in_sync, members) = (vec![ME, S], vec![ME, S]);
     harness.event(MemberEvent::View(PgView {
+        shards: None,
         pg: PG,
         epoch: PgEpoch(9),
         in_sync,

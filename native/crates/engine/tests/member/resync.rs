@@ -63,7 +63,8 @@ fn a_nearly_full_store_stops_a_new_replica_but_not_one_that_it_held() {
         harness.member.set_nearly_full(true);
         let (epoch, out_at) = (PgEpoch(8), PgEpoch(out_at));
         let joining = Some(pg::Joining { disk: ME, join_at: epoch, out_at, full: true });
-        let view = PgView { pg: PG, epoch, in_sync: vec![S], joining, members: vec![ME, S] };
+        let view =
+            PgView { shards: None, pg: PG, epoch, in_sync: vec![S], joining, members: vec![ME, S] };
         harness.event(MemberEvent::View(view));
         let (heads, layers) = (vec![(V, HeadEpoch(5))], vec![(V, LAYER)]);
         harness.answer(Reply::JoinOpened { heads, layers, marks: vec![], more: false });
@@ -345,7 +346,7 @@ fn a_live_write_takes_precedence_over_a_lost_block() {
 fn the_replica_of_a_pg_that_moved_away_is_dropped() {
     let view = |epoch, members: Vec<DiskId>| {
         let (epoch, in_sync) = (PgEpoch(epoch), vec![S]);
-        MemberEvent::View(PgView { pg: PG, epoch, in_sync, joining: None, members })
+        MemberEvent::View(PgView { shards: None, pg: PG, epoch, in_sync, joining: None, members })
     };
     let mut harness = Harness::new(true);
     harness.event(view(7, vec![S, ME]));

@@ -43,7 +43,8 @@ fn a_head_with_an_old_view_never_finds_an_empty_member() {
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch(4), full: true };
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
-    let view = PgView { pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
+    let view =
+        PgView { shards: None, pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
     member.handle(MemberEvent::View(view), &mut Vec::new());
     // This head has the earlier epoch, in which this disk was in sync.
     let old = Refusal::StalePg { seen: join_at };
@@ -107,7 +108,7 @@ fn an_old_image_of_the_last_replica_serves_nothing_until_it_is_promoted() {
     let mut member = rolled_back(vec![PG]);
     let alone = |epoch| {
         let (epoch, in_sync, members) = (PgEpoch(epoch), vec![ME], vec![ME]);
-        MemberEvent::View(PgView { pg: PG, epoch, in_sync, joining: None, members })
+        MemberEvent::View(PgView { shards: None, pg: PG, epoch, in_sync, joining: None, members })
     };
     member.handle(alone(5), &mut Vec::new());
     for request in uses(PG) {
@@ -144,7 +145,8 @@ fn a_running_store_that_is_marked_unfit_stops_serving_at_once() {
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch(4), full: true };
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
-    let view = PgView { pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
+    let view =
+        PgView { shards: None, pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
     member.handle(MemberEvent::View(view), &mut Vec::new());
     assert!(!is_unfit(&submit(&mut member, install(6, Role::Joining { join_at }))));
 }
@@ -156,7 +158,8 @@ fn a_store_that_is_resynced_from_the_first_epoch_is_admitted() {
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch::ZERO, full: false };
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
-    let view = PgView { pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
+    let view =
+        PgView { shards: None, pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
     member.handle(MemberEvent::View(view), &mut Vec::new());
     let answer = submit(&mut member, install(6, Role::Joining { join_at }));
     let refused = |o: &MemberOutput| {

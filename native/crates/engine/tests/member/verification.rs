@@ -27,7 +27,14 @@ fn start(more_marks: &[(VolumeId, PgId, Version, Version)]) -> Harness {
 
 fn view(harness: &mut Harness, epoch: u32, in_sync: &[DiskId]) {
     let (epoch, in_sync, members) = (PgEpoch(epoch), in_sync.to_vec(), vec![ME, S, THIRD]);
-    harness.event(MemberEvent::View(PgView { pg: PG, epoch, in_sync, joining: None, members }));
+    harness.event(MemberEvent::View(PgView {
+        shards: None,
+        pg: PG,
+        epoch,
+        in_sync,
+        joining: None,
+        members,
+    }));
 }
 
 fn compared(is_current: bool, watermark: u64, newest: u64) -> Reply {

@@ -5,16 +5,27 @@ use std::collections::BTreeSet;
 
 use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
 use shoal_engine::member::VolumeChains;
-use shoal_types::{HeadEpoch, PgView, PolicyId, VolumeId};
+use shoal_types::{HeadEpoch, LayerSet, LineageId, PgView, PolicyId, VolumeId};
 
 use super::views_of;
-use crate::state::{ClusterState, Parent, Volume};
+use crate::state::{ClusterState, Conversion, Parent, Policy, Volume};
 
 /// Returns the chain that the head of `volume` must serve, or `None` if a record is missing.
 pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
     let tree = &volume.tree;
-    let ancestors: Vec<Ancestor> =
+    let mut ancestors: Vec<Ancestor> =
         state.ancestors(volume).map(|parent| ancestor(state, parent)).collect::<Option<_>>()?;
+    if let Some(Conversion::Copying { policy, lineage, pg_count, layer }) = volume.conversion {
+        let placement = placement(state.policies().get(&policy)?, lineage, pg_count);
+        ancestors.push(Ancestor {
+            volume: volume.id,
+            epoch: tree.epoch,
+            layers: LayerSet::single(layer),
+            placement,
+        });
+    }
+    let policy = state.policies().get(&volume.policy)?;
+    let own = placement(policy, volume.lineage, state.volume_pg_count(volume.id)?);
     let readable = tree.chain(tree.top);
     let (source, layers) = match ancestors.first().filter(|_| volume.reader.is_some()) {
         Some(snapshot) => (state.volumes().get(&snapshot.volume)?, &snapshot.layers),
@@ -30,6 +41,8 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         epoch: tree.epoch,
         live: tree.live().collect(),
         sweep: volume.next_sweep(),
+        is_draining: matches!(volume.conversion, Some(Conversion::Draining { .. })),
+        placement: Some((own, policy.min_in_sync.into())),
         readable,
         ancestors,
         cut,
@@ -43,13 +56,18 @@ fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {
         volume: volume.id,
         epoch: volume.tree.epoch,
         layers: volume.tree.chain(volume.tree.snapshot(parent.snapshot)?.layer),
-        placement: Placement {
-            lineage: volume.lineage,
-            policy: policy.id,
-            pg_count: state.volume_pg_count(volume.id)?,
-            blocks_per_extent: policy.blocks_per_extent,
-        },
+        placement: placement(policy, volume.lineage, state.volume_pg_count(volume.id)?),
     })
+}
+
+fn placement(policy: &Policy, lineage: LineageId, pg_count: u32) -> Placement {
+    Placement {
+        lineage,
+        policy: policy.id,
+        pg_count,
+        blocks_per_extent: policy.blocks_per_extent,
+        layout: policy.layout(),
+    }
 }
 
 /// Returns the chain epochs that every store needs before it drops a layer (rule S8).
@@ -108,6 +126,7 @@ impl ChainTracker {
             let is_same = old.live == chain.live && old.ancestors == chain.ancestors;
             return (!is_same).then_some(HeadEvent::Revoked);
         }
+        self.policies.insert(volume.policy);
         // While a recovery withholds views, no head has been granted that could use an old one.
         let needs_views = old.ancestors != chain.ancestors && !state.inventory().is_open;
         let views = if needs_views { self.views(state) } else { Vec::new() };

@@ -100,6 +100,7 @@ pub fn head_config(
         policy: policy.id,
         pg_count: state.volume_pg_count(volume.id)?,
         blocks_per_extent: policy.blocks_per_extent,
+        layout: policy.layout(),
         min_in_sync: u32::from(policy.min_in_sync),
         local_disks,
         timing,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use shoal_types::erasure::row_at;
 use shoal_types::{DiskId, LayerId, PgId, VolumeId, placement_hash};
 
 use crate::state::{BlockRange, ClusterState};
@@ -12,6 +13,14 @@ pub fn pending_scrubs(state: &ClusterState, disk: DiskId) -> Vec<(u64, BTreeSet<
     let pending = state.integrity().scrubs.iter().filter(|scrub| scrub.is_pending_on(disk));
     let layers = |volume| state.volumes()[volume].tree.live().collect();
     pending.map(|scrub| (scrub.id, layers(&scrub.volume))).collect()
+}
+
+/// Returns the block of the volume that `disk` stores at `address` in `pg`, or `None` if that is parity.
+pub fn volume_block(state: &ClusterState, disk: DiskId, pg: PgId, address: u64) -> Option<u64> {
+    let record = state.pg(pg)?;
+    let Some(layout) = record.layout else { return Some(address) };
+    let row = row_at(address);
+    layout.block_at(row, layout.shard_at(record.member(disk)?.position, row))
 }
 
 /// Returns those of the `lost` blocks that no replica has reported since the volume's newest scrub
@@ -38,14 +47,14 @@ pub fn recovered_blocks(
     BlockRange::coalesce(readable.iter().copied().filter(|block| damage.find(*block).is_some()))
 }
 
-/// Returns the lost blocks of which `disk` holds a valid in-sync replica, as (PG, layer, block). The
+/// Returns the lost blocks of which `disk` holds a valid in-sync replica, as (PG, layer, address). The
 /// store watches them and reports when they become readable.
 pub fn lost_blocks_on(state: &ClusterState, disk: DiskId) -> BTreeSet<(PgId, LayerId, u64)> {
     let mut held = BTreeSet::new();
     for (id, damage) in &state.integrity().damage {
         let volume = &state.volumes()[id];
         // A record does not name its layer, so only the next scrub can clear it among several.
-        if volume.tree.layers.len() > 1 {
+        if volume.tree.layers.len() > 1 || volume.conversion.is_some() {
             continue;
         }
         let policy = &state.policies()[&volume.policy];
@@ -56,8 +65,15 @@ pub fn lost_blocks_on(state: &ClusterState, disk: DiskId) -> BTreeSet<(PgId, Lay
             PgId { policy: policy.id, index }
         };
         let blocks = damage.ranges.iter().flat_map(|range| range.first..range.end());
-        let all = blocks.map(|block| (pg_of(block), volume.tree.top, block));
-        held.extend(all.filter(|(pg, ..)| has_valid_replica(state, *pg, disk)));
+        for block in blocks {
+            let (pg, address) =
+                (pg_of(block), policy.layout().map_or(block, |layout| layout.row_of(block)));
+            if has_valid_replica(state, pg, disk)
+                && volume_block(state, disk, pg, address) == Some(block)
+            {
+                held.insert((pg, volume.tree.top, address));
+            }
+        }
     }
     held
 }

@@ -9,6 +9,7 @@ mod integrity;
 mod process_gate;
 mod resync_backoff;
 mod shared;
+mod sources;
 mod store_views;
 mod stores;
 mod tokens;
@@ -20,17 +21,20 @@ pub use heads::{
     attached_to, detach_missing_devices, head_config, head_reads, is_fenced, is_taken_over,
     orphaned_heads,
 };
-pub use integrity::{lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses};
+pub use integrity::{
+    lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,
+};
 pub use process_gate::{Admission, ProcessGate};
 pub use resync_backoff::ResyncBackoff;
 pub use shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences};
+pub use sources::{Sources, alternative_sources};
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{
-    DeletedVolumes, admitted_pgs, alternative_sources, blocked_by, cancel_join, drain_failing_disk,
-    evict_for_resync, evict_unverified, has_changed, has_invalid_last_replica, has_left,
-    invalid_replicas, is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch,
-    last_in_sync, layers_to_purge, must_purge_layer, purge_report, report_kind, restart_join,
-    set_disk_state, set_down, set_peer_state,
+    DeletedVolumes, admitted_pgs, blocked_by, cancel_join, drain_failing_disk, evict_for_resync,
+    evict_unverified, has_changed, has_invalid_last_replica, has_left, invalid_replicas,
+    is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch, last_in_sync,
+    layers_to_purge, must_purge_layer, purge_report, report_kind, restart_join, set_disk_state,
+    set_down, set_peer_state,
 };
 pub use tokens::token_expiry_ms;
 pub use views::{changed_views, views_of, views_to_publish};

@@ -88,7 +88,7 @@ mod tests {
 
     fn view(epoch: u32, members: &[DiskId]) -> PgView {
         let (in_sync, members) = (Vec::new(), members.to_vec());
-        PgView { pg: PG, epoch: PgEpoch(epoch), in_sync, joining: None, members }
+        PgView { pg: PG, epoch: PgEpoch(epoch), in_sync, joining: None, members, shards: None }
     }
 
     #[test]

@@ -92,7 +92,7 @@ pub fn evict_unverified(
         let Some(record) = state.pg(replica.pg).filter(|r| r.epoch == replica.epoch) else {
             continue;
         };
-        if record.in_sync != [disk] {
+        if !record.is_indispensable(disk) {
             pgs.push((replica.pg, replica.epoch));
         } else if replica.has_lost_writes && record.has_valid_data(disk) {
             return Some(Command::MarkStoreUnfit { disk });
@@ -224,7 +224,7 @@ impl DeletedVolumes {
         dropped: impl IntoIterator<Item = LayerId>,
     ) -> Self {
         let (incarnation, newest) = (state.incarnation(), state.counters().volume);
-        let count = |volume: &Volume| volume.tree.layers.len() + volume.tree.dropped.len();
+        let count = |volume: &Volume| volume.stored_layers().count();
         let seen = (state.volumes().values().map(count).sum(), state.counters().layer);
         let mut dropped = dropped.into_iter().peekable();
         let is_same = self.incarnation == incarnation && self.seen == seen;
@@ -239,7 +239,7 @@ impl DeletedVolumes {
             found.extend(std::mem::take(self));
         }
         found.layers.extend(dropped);
-        let layers = state.volumes().values().flat_map(|volume| volume.tree.stored());
+        let layers = state.volumes().values().flat_map(Volume::stored_layers);
         let volumes = state.volumes().keys().copied().collect();
         *self = Self { incarnation, seen, volumes, layers: layers.collect() };
         found.volumes.retain(|volume| !self.volumes.contains(volume));
@@ -326,29 +326,10 @@ pub fn blocked_by(
     pgs.filter_map(|pg| state.pg(pg)).filter(blocks).map(|record| record.pg).collect()
 }
 
-/// For each PG that would lose a replica if `disk` were marked `full`, returns the other disks with
-/// a valid in-sync replica.
-///
-/// One disk of each set must be serving before the replicas on `disk` are discarded; until then an
-/// outdated replica may be the best that remains. PGs in which `disk` is the last in-sync member
-/// are omitted, because marking it there keeps its data and blocks the PG.
-pub fn alternative_sources(state: &ClusterState, disk: DiskId) -> BTreeSet<BTreeSet<DiskId>> {
-    let records = state.tables().values().flat_map(|table| table.records());
-    let loses_copy = |record: &&PgRecord| {
-        record.member(disk).is_some_and(|member| !member.full) && record.in_sync != [disk]
-    };
-    let others = |record: &PgRecord| {
-        let is_valid = |one: &DiskId| record.member(*one).is_some_and(|member| !member.full);
-        let others = record.in_sync.iter().filter(|one| **one != disk && is_valid(one));
-        others.copied().collect()
-    };
-    records.filter(loses_copy).map(others).collect()
-}
-
-/// Counts the PGs in which `disk` is the only in-sync member.
+/// Counts the PGs in which `disk` is the only in-sync replica, or holds one of the last k shards.
 pub fn last_in_sync(state: &ClusterState, disk: DiskId) -> usize {
     let records = state.tables().values().flat_map(|table| table.records());
-    records.filter(|record| record.view().in_sync == [disk]).count()
+    records.filter(|record| record.is_indispensable(disk)).count()
 }
 
 /// Returns whether the cluster has recorded `log_position`, given the outcome of

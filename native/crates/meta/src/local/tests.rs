@@ -1,5 +1,7 @@
 //! Tests of the per-peer queries and commands on small clusters.
 
+use std::collections::BTreeSet;
+
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
 use super::*;
@@ -153,7 +155,9 @@ fn replicas_are_discarded_only_if_an_alternative_source_exists() {
     };
     let needed = |cluster: &Cluster, disk| -> Vec<Vec<u64>> {
         let groups = alternative_sources(&cluster.state, DiskId(disk)).into_iter();
-        groups.map(|group| group.into_iter().map(|disk| disk.0).collect()).collect()
+        let sets: BTreeSet<BTreeSet<u64>> =
+            groups.map(|group| group.disks().map(|disk| disk.0).collect()).collect();
+        sets.into_iter().map(Vec::from_iter).collect()
     };
     let none: [Vec<u64>; 0] = [];
     assert_eq!(needed(&cluster, 1), [[2, 3]], "either disk suffices");

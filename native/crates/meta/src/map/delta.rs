@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use shoal_types::{DiskId, MapEpoch, PeerId, PgEpoch, PgId, PgView, PolicyId};
 
 use super::disk::MapDisk;
-use super::table::{MapTable, get_sets, put_sets};
+use super::table::{MapTable, get_sets, map_view, put_sets};
 use super::topology::TopologyMap;
 use crate::codec::{
     Codec, DecodeError, Envelope, Reader, codec_struct, decode, encode, open, seal,
@@ -127,7 +127,7 @@ impl MapDelta {
                 None => self.removed_policies.push(id),
             },
             // The PGs of a deleted policy are removed together with the policy.
-            Touched::Pg(pg) => self.pgs.extend(state.pg(pg).map(|record| PgPart(record.view()))),
+            Touched::Pg(pg) => self.pgs.extend(state.pg(pg).map(|record| PgPart(map_view(record)))),
         }
     }
 
@@ -259,7 +259,7 @@ impl Codec for PgPart {
         if members.is_empty() || members.len() > 32 || has_duplicate || epoch == PgEpoch::ZERO {
             return Err(DecodeError::Malformed { what: "PG in a map delta" });
         }
-        let mut view = PgView { pg, epoch, in_sync: vec![], joining: None, members };
+        let mut view = PgView { pg, epoch, in_sync: vec![], joining: None, members, shards: None };
         get_sets(&mut view, reader)?;
         Ok(Self(view))
     }

@@ -10,6 +10,7 @@
 //! ```
 //! In a PG that is not listed as degraded, every member is in sync and none is joining.
 
+use shoal_engine::insync::PgRecord;
 use shoal_types::pg::Joining;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView, PolicyId};
 
@@ -34,7 +35,7 @@ impl MapTable {
 
     /// Derives the views from the records of the cluster state.
     pub fn of(table: &PgTable) -> Self {
-        let view = |index| table.get(index).map(|record| record.view());
+        let view = |index| table.get(index).map(map_view);
         Self { views: (0..table.len() as u32).map(view).collect() }
     }
 
@@ -122,6 +123,11 @@ impl MapTable {
     }
 }
 
+/// Returns the view of a PG as the map holds it. No I/O is based on the map, so it omits the positions of shards.
+pub(super) fn map_view(record: &PgRecord) -> PgView {
+    PgView { shards: None, ..record.view() }
+}
+
 const MALFORMED: DecodeError = DecodeError::Malformed { what: "PG table in a map" };
 
 fn is_fully_in_sync(view: &PgView) -> bool {
@@ -150,7 +156,7 @@ fn get_view(
         }
         members.push(disk);
     }
-    let view = PgView { pg, epoch, in_sync: members.clone(), joining: None, members };
+    let view = PgView { pg, epoch, in_sync: members.clone(), joining: None, members, shards: None };
     Ok((Some(view), byte & DEGRADED != 0))
 }
 

@@ -325,13 +325,17 @@ impl<S: LogStore> MetaService<S> {
             return None;
         }
         let record = state.pg(pg)?;
-        let is_invalid = |disk: &DiskId| record.member(*disk).is_some_and(|m| m.full);
-        let replicas = record.in_sync.iter().filter(|disk| !is_invalid(disk));
-        let (disk, peer) = replicas
-            .filter(|disk| !state.is_disk_down(**disk))
-            .filter_map(|disk| Some((*disk, state.disks().get(disk)?.peer)))
-            .find(|(_, peer)| self.may_be_alive(*peer))?;
-        Some(Rejection::Served { pg, disk, peer })
+        let live_peer = |disk: DiskId| {
+            let peer = state.disks().get(&disk).filter(|_| !state.is_disk_down(disk))?.peer;
+            (record.has_valid_data(disk) && self.may_be_alive(peer)).then_some(peer)
+        };
+        let (disk, peer) =
+            record.in_sync.iter().find_map(|disk| Some((*disk, live_peer(*disk)?)))?;
+        record.is_served_by(|disk| live_peer(disk).is_some()).then_some(Rejection::Served {
+            pg,
+            disk,
+            peer,
+        })
     }
 
     /// Rejects a fence that presumes an expired lease while that lease may be valid (rule B6).

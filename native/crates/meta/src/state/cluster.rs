@@ -12,9 +12,9 @@ use crate::codec::{
 use crate::hex::{ClusterId, PublicKey, TokenHash};
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{
-    ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors,
-    Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer,
-    PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
+    ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Conversion, Counters, Disk, Event, Export,
+    FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache,
+    Peer, PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
     RestoreProgress, SnapshotGroup, Token, Touched, Volume, Voters, check_name,
 };
 
@@ -343,7 +343,9 @@ impl ClusterState {
         let has_group =
             volume.tree.pending().is_none_or(|one| self.snapshot_groups.contains_key(&one.group));
         let has_layers = volume.reader.is_some() || volume.tree.is_valid();
-        has_parent && has_group && has_layers && self.policies.contains_key(&volume.policy)
+        let mut policies =
+            volume.conversion.map(Conversion::policy).into_iter().chain([volume.policy]);
+        has_parent && has_group && has_layers && policies.all(|id| self.policies.contains_key(&id))
     }
 
     /// Checks the references that `apply` relies on. A valid checksum does not rule out a faulty
@@ -390,7 +392,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 17, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 18, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {

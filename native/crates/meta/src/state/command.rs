@@ -117,8 +117,7 @@ commands! {
         disk: DiskId,
     } => cluster.remove_disk(*disk);
 
-    /// Creates a policy whose PGs have no members yet. Erasure coding is reserved, and rejected as
-    /// unsupported.
+    /// Creates a policy whose PGs have no members yet.
     11 => CreatePolicy {
         /// The policy to create.
         policy: NewPolicy,
@@ -756,6 +755,15 @@ commands! {
         /// The generations of the attachments.
         generations: Vec<u64>,
     } => cluster.confirm_fences(*volume, *head_epoch, generations);
+
+    /// Moves a volume to another policy while it is in use. Its current policy cancels a move that has
+    /// not begun to copy. Idempotent.
+    77 => ConvertVolume {
+        /// A volume without snapshots or a parent.
+        volume: VolumeId,
+        /// The new policy.
+        policy: PolicyId,
+    } => cluster.convert_volume(*volume, *policy);
 }
 
 impl Command {

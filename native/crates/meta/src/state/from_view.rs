@@ -124,18 +124,25 @@ fn maintenance(view: &StateView) -> Maintenance {
 fn table(view: &PolicyView) -> PgTable {
     let mut table = PgTable::new(view.policy.id, view.policy.pg_count);
     for pg in &view.pgs {
-        let member = |&disk| match pg.out.iter().find(|out| out.disk == disk) {
-            Some(out) => MemberRecord { disk, out_at: out.out_at, full: out.full },
-            None => MemberRecord { disk, out_at: PgEpoch::ZERO, full: false },
+        let member = |(index, &disk): (usize, _)| {
+            let out = pg.out.iter().find(|out| out.disk == disk);
+            let (out_at, full) = out.map_or((PgEpoch::ZERO, false), |out| (out.out_at, out.full));
+            MemberRecord {
+                disk,
+                out_at,
+                full,
+                position: pg.positions.get(index).copied().unwrap_or(0),
+            }
         };
         let joining = pg.joining.as_ref();
         let record = PgRecord {
             pg: PgId { policy: view.policy.id, index: pg.index },
             epoch: pg.epoch,
-            members: pg.members.iter().map(member).collect(),
+            members: pg.members.iter().enumerate().map(member).collect(),
             in_sync: pg.in_sync.clone(),
             joining: joining.map(|join| JoiningRecord { disk: join.disk, join_at: join.join_at }),
             last_full: PgEpoch::ZERO,
+            layout: view.policy.layout(),
         };
         table.set(pg.index, record);
     }

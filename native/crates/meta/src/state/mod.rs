@@ -51,7 +51,7 @@ pub use records::snapshot_work::{
 };
 pub use records::token::Token;
 pub use records::volume::{
-    Attachment, Export, ExportKind, Fenced, Head, HeadOwner, Via, Volume, VolumeState,
+    Attachment, Conversion, Export, ExportKind, Fenced, Head, HeadOwner, Via, Volume, VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};
 pub use recovery::history::Branch;

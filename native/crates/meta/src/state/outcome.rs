@@ -375,7 +375,7 @@ pub enum Fault {
     Weight,
     /// The number of replicas is out of range.
     Redundancy,
-    /// `min_in_sync` is 0 or exceeds the number of replicas.
+    /// `min_in_sync` is below what a read needs, or exceeds the width of the policy.
     MinInSync,
     /// The PG count is not a power of two, is too large, or would shrink.
     PgCount,
@@ -425,6 +425,14 @@ pub enum Fault {
     NoParent,
     /// A snapshot schedule is out of range.
     Schedule,
+    /// The command would change the scheme of an erasure-coded policy, or make a replicated one erasure-coded.
+    Scheme,
+    /// The volume has snapshots or a parent, so its policy cannot change.
+    Layered,
+    /// The volume is moving to another policy.
+    Converting,
+    /// The extents of the source are too small for the rows of an erasure-coded policy.
+    ExtentMismatch,
 }
 
 impl Fault {
@@ -438,8 +446,12 @@ impl Fault {
             Self::BlockSize => "the block size must be 512 or 4096",
             Self::Shrink => "a volume cannot shrink",
             Self::Weight => "the weight must be at most 2^31",
-            Self::Redundancy => "the number of replicas must be 1 to 7",
-            Self::MinInSync => "min_in_sync must be between 1 and the number of replicas",
+            Self::Redundancy => {
+                "a policy needs 1 to 7 replicas, or 2 to 12 data and 1 to 4 parity shards"
+            }
+            Self::MinInSync => {
+                "min_in_sync must be between 1 and the number of replicas, or between k and k+m"
+            }
             Self::PgCount => "pg_count must be a power of two, at most 262144",
             Self::ExtentBlocks => "blocks_per_extent must be a multiple of 32, at most 65536",
             Self::Count => "a count is out of range",
@@ -462,6 +474,12 @@ impl Fault {
             Self::Ranges => "block ranges must be ascending, disjoint and within the volume",
             Self::ReadOnly => "a snapshot is read-only",
             Self::NoParent => "the volume is not a clone",
+            Self::Scheme => {
+                "the erasure coding scheme of a policy cannot change; move its volumes to another policy"
+            }
+            Self::Layered => "it has snapshots or a parent, or their layers are still being merged",
+            Self::Converting => "it is moving to another policy",
+            Self::ExtentMismatch => "its extent size does not divide that of the source's policy",
             Self::Schedule => {
                 "a schedule needs an interval of at least 1 s, and 1 to 8 retention tiers that are no shorter"
             }
@@ -582,6 +600,10 @@ codec_enum!(Fault: u8 {
     31 => Schedule,
     32 => Shared,
     33 => Client,
+    34 => Scheme,
+    35 => Layered,
+    36 => Converting,
+    37 => ExtentMismatch,
 });
 
 impl Codec for Outcome {

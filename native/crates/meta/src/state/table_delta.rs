@@ -1,6 +1,7 @@
 //! The changes of a PG table that placement proposes, and their compact encoding.
 
 use serde::{Deserialize, Serialize};
+use shoal_engine::insync::PgRecord;
 use shoal_types::DiskId;
 use ts_rs::TS;
 
@@ -23,6 +24,17 @@ pub struct PgMembers {
     /// them.
     #[serde(default)]
     pub leaving: Vec<DiskId>,
+}
+
+impl PgMembers {
+    /// Returns the record after this change, or `None` if it would be left without valid data.
+    pub fn applied_to(&self, record: &PgRecord) -> Option<PgRecord> {
+        let (mut changed, members) = (record.clone(), [&self.members[..], &self.leaving].concat());
+        changed
+            .set_members_leaving(&members, self.leaving.len(), record.epoch)
+            .ok()
+            .map(|()| changed)
+    }
 }
 
 /// Uses two bytes per member: `disks u32 x id u64 (ascending) | rows u32 x (index u32, members u8,

@@ -387,7 +387,7 @@ impl Supervisor {
             StoreNotice::ReplicasDiffer { other, is_repaired } => {
                 self.integrity.on_replicas_differ(disk, other, is_repaired)
             }
-            StoreNotice::Readable(block) => self.integrity.on_readable(block),
+            StoreNotice::Readable(block) => self.integrity.on_readable(disk, block),
             StoreNotice::ScrubDone(result) => self.integrity.on_scrub_done(disk, &result),
             StoreNotice::ScrubCursor(position) => self.integrity.on_scrub_position(disk, position),
             StoreNotice::Failing { read_errors, bad_blocks } => {

@@ -57,6 +57,7 @@ impl SimCluster {
             policy: PolicyId(1),
             pg_count: plan.pg_count,
             blocks_per_extent: plan.blocks_per_extent,
+            layout: plan.layout,
             min_in_sync: plan.min_in_sync,
             local_disks: plan.disks_of(peer),
             timing: HeadTiming {

@@ -7,6 +7,7 @@ use shoal_engine::member::{
     COMPARISON_RETRY_US, Member, MemberConfig, MemberEvent, MemberOutput, Recovered, ReplyTo,
 };
 use shoal_meta::local::{DeletedVolumes, StoreViewTracker};
+use shoal_types::erasure::Area;
 use shoal_types::{DiskId, LayerId, PgId, PgView, Request, StoreOp};
 
 use super::SimCluster;
@@ -215,8 +216,15 @@ impl SimCluster {
     fn member_output(&mut self, id: DiskId, output: MemberOutput) {
         match output {
             MemberOutput::Store { token, op } => {
-                if let StoreOp::Write { pg, .. } = &op {
-                    self.rollback.record_write(id, *pg);
+                let is_staged = |(address, _): &(u64, _)| {
+                    Area::of(*address).is_some_and(|area| area != Area::Suspect)
+                };
+                match &op {
+                    StoreOp::Write { pg, .. } => self.rollback.record_write(id, *pg),
+                    StoreOp::Assign(op) if op.writes.iter().any(is_staged) => {
+                        self.rollback.record_write(id, op.pg)
+                    }
+                    _ => {}
                 }
                 self.disk(id).store.submit(token, op);
                 self.schedule_commit(id);

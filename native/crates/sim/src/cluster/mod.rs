@@ -107,7 +107,7 @@ pub struct Counts {
     pub restored_disks: u64,
     /// Clones of a peer that were refused because the original answered.
     pub refused_clones: u64,
-    /// Erased chunks that an audit restored.
+    /// Erased chunks that an audit restored, or that a parity check found.
     pub repaired_chunks: u64,
     /// Writes that failed for lack of space.
     pub no_space: u64,

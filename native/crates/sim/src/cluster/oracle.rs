@@ -8,7 +8,9 @@ use shoal_engine::head::ReportReason;
 use shoal_engine::insync::{Evidence, PgRecord, Probe, Report, Verdict, decide_removal};
 use shoal_engine::lease::Granter;
 use shoal_engine::member::{JoinFailure, ResyncNeeded};
-use shoal_types::{DiskId, HeadEpoch, LayerId, PeerId, PgId, PgView, VolumeId, mutant};
+use shoal_types::{
+    DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgId, PgView, PolicyId, VolumeId, mutant,
+};
 
 use super::SimCluster;
 use super::event::{Event, ToCluster, ToPeer};
@@ -30,6 +32,8 @@ pub struct CommittedState {
     /// In runs with snapshots, the layers of every volume whose data is still needed. That includes
     /// deleted volumes with clones.
     pub layers: BTreeMap<VolumeId, Vec<LayerId>>,
+    /// In runs with snapshots, the policy and the lineage that each volume had last.
+    pub placements: BTreeMap<VolumeId, (PolicyId, LineageId)>,
 }
 
 #[derive(Debug)]
@@ -59,7 +63,7 @@ impl CommittedState {
             };
             let members: Vec<DiskId> = (0..plan.replicas).map(member).collect();
             let pg = PgId::new(1, index);
-            (pg, PgRecord::new(pg, &members))
+            (pg, PgRecord::new(pg, &members).with_layout(plan.layout))
         };
         let volume = |v| (VolumeId(v), VolumeRecord::new(plan.blocks));
         // With metadata services the state starts empty, and is filled as commands commit.
@@ -77,6 +81,7 @@ impl CommittedState {
             positions: BTreeMap::new(),
             deleted: Deleted::default(),
             layers: BTreeMap::new(),
+            placements: BTreeMap::new(),
         }
     }
 

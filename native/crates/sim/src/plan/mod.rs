@@ -2,13 +2,15 @@
 //! This module draws the base plan, and `scenario` specializes it for some seeds. `SimCluster::new`
 //! calls [`Plan::from_seed`].
 
+mod erasure;
 mod scenario;
 mod shared;
 mod snapshots;
 
 use shoal_types::rng::SeededRng;
-use shoal_types::{DiskId, LayerId, VolumeId};
+use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
+pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
 use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
 pub use shared::{FIRST_SHARED_SEED, SharedPlan};
@@ -18,8 +20,12 @@ pub use snapshots::{FIRST_SNAPSHOT_SEED, SnapshotPlan};
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub peers: u64,
-    /// Replicas per PG.
+    /// Replicas or shards per PG.
     pub replicas: usize,
+    /// Set if the PGs are erasure-coded.
+    pub layout: Option<Layout>,
+    /// Set if the operator moves volumes between two policies.
+    pub second_policy: Option<PolicyPlan>,
     pub min_in_sync: u32,
     pub volumes: u64,
     pub pg_count: u32,
@@ -107,6 +113,9 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Self {
         if (FIRST_SNAPSHOT_SEED..2 * FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_snapshots(seed);
+        }
+        if (FIRST_ERASURE_SEED..FIRST_ERASURE_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_erasure_coding(seed);
         }
         if (FIRST_SHARED_SEED..SHARED_SEEDS_END).contains(&seed) {
             return Self::with_shared_volumes(seed);
@@ -231,6 +240,8 @@ impl Plan {
             scenario: Scenario::default(),
             snapshots: None,
             shared: None,
+            layout: None,
+            second_policy: None,
         }
     }
 }

@@ -513,6 +513,7 @@ impl MemberSlot {
 
 fn config(blocks: u64) -> HeadConfig {
     HeadConfig {
+        layout: None,
         volume: VOLUME,
         lineage: LineageId(1),
         chain: shoal_engine::head::Chain::flat(LAYER),

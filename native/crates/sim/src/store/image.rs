@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_types::erasure::{Area, row_at};
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
+use shoal_types::store_op::Assignment;
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence,
     Raise, StoreError, StoreOp, StoreReply, Version, VolumeId, mutant,
@@ -56,6 +58,7 @@ impl Image {
                 }
                 Ok(StoreReply::Done)
             }
+            StoreOp::Assign(assignment) => self.assign(assignment, capacity),
             StoreOp::Raise(raise) => {
                 self.raise(&raise.volumes, &raise.pgs);
                 self.raise_marks(raise);
@@ -103,6 +106,36 @@ impl Image {
             }
             reading => self.read(reading),
         }
+    }
+
+    fn assign(
+        &mut self,
+        assignment: &Assignment,
+        capacity: usize,
+    ) -> Result<StoreReply, StoreError> {
+        let Assignment { volume, pg, head_epoch, version, stamp, .. } = *assignment;
+        let layer = self.require_layer(assignment.layer)?;
+        // A shard that replaces data needs space only until its commit, which the store's reserve covers.
+        let data = assignment
+            .writes
+            .iter()
+            .flat_map(|(first, body)| (*first..).take(body.data_blocks() as usize));
+        let need = data.filter(|address| !self.holds_data(&(pg, layer, row_at(*address)))).count();
+        self.check_space(if assignment.is_reserved { 0 } else { need }, capacity)?;
+        self.raise(&[(volume, head_epoch)], &[(pg, stamp)]);
+        self.raise_mark(pg, volume, assignment.watermark.unwrap_or_default(), version);
+        for (first, blocks) in &assignment.removals {
+            (*first..)
+                .take(*blocks as usize)
+                .for_each(|address| self.put((pg, layer, address), None));
+        }
+        for (first, body) in &assignment.writes {
+            for (index, address) in (*first..).take(body.blocks() as usize).enumerate() {
+                let state = self.state_of(body, index, &(pg, layer, address));
+                self.put((pg, layer, address), Some(Entry { volume, version, stamp, state }));
+            }
+        }
+        Ok(StoreReply::Done)
     }
 
     fn copy(
@@ -156,14 +189,17 @@ impl Image {
                 Ok(StoreReply::Unsettled { entries, more })
             }
             StoreOp::Changed { pg, since, after, limit } => {
-                Ok(self.chunks(*pg, *after, *limit, |e| e.stamp >= *since))
+                Ok(self.chunks(*pg, *after, *limit, |_, e| e.stamp >= *since))
+            }
+            StoreOp::ListAreas { pg, after, limit } => {
+                Ok(self.chunks(*pg, *after, *limit, |address, _| Area::of(address).is_some()))
             }
             StoreOp::Recent { pg, until, above, after, limit } => {
                 let is_above = |e: &Entry| {
                     let known = above.iter().find(|(volume, _)| *volume == e.volume);
                     known.is_some_and(|(_, version)| e.version > *version)
                 };
-                Ok(self.chunks(*pg, *after, *limit, |e| e.stamp <= *until && is_above(e)))
+                Ok(self.chunks(*pg, *after, *limit, |_, e| e.stamp <= *until && is_above(e)))
             }
             other => unreachable!("not a read: {other:?}"),
         }
@@ -331,10 +367,10 @@ impl Image {
         pg: PgId,
         after: Option<(LayerId, u64)>,
         limit: u32,
-        is_wanted: impl Fn(&Entry) -> bool,
+        is_wanted: impl Fn(u64, &Entry) -> bool,
     ) -> StoreReply {
         let mut chunks: BTreeMap<(LayerId, u64), CopyEntry> = BTreeMap::new();
-        for ((_, layer, block), e) in self.after(pg, None).filter(|(_, e)| is_wanted(e)) {
+        for ((_, layer, block), e) in self.after(pg, None).filter(|(key, e)| is_wanted(key.2, e)) {
             let base = block / 32 * 32;
             if after.is_some_and(|a| (*layer, base) <= a) {
                 continue;

@@ -206,7 +206,14 @@ impl ModelStore {
 
     /// Applies an armed lost, torn or misdirected write to the first block of `op`.
     fn apply_write_fault(&mut self, op: &StoreOp, rng: &mut SeededRng) {
-        let StoreOp::Write { pg, layer, block, body: Body::Data { .. }, .. } = op else { return };
+        let (pg, layer, block, body) = match op {
+            StoreOp::Write { pg, layer, block, body, .. } => (pg, layer, block, body),
+            StoreOp::Assign(op) if !op.writes.is_empty() => {
+                (&op.pg, &op.layer, &op.writes[0].0, &op.writes[0].1)
+            }
+            _ => return,
+        };
+        let Body::Data { .. } = body else { return };
         let is_silent_fault =
             |f: &DiskFault| !matches!(f, DiskFault::WriteError | DiskFault::ReadError);
         let Some(at) = self.armed.iter().position(is_silent_fault) else { return };
@@ -341,6 +348,12 @@ fn is_replaced_by(key: &BlockKey, op: &StoreOp) -> bool {
         StoreOp::Write { pg: p, layer: l, block: first, body, .. } => {
             let blocks = *first..first + u64::from(body.blocks());
             (pg, layer) == (*p, *l) && blocks.contains(&block)
+        }
+        StoreOp::Assign(op) => {
+            let covers = |(first, body): &(u64, Body)| {
+                (*first..first + u64::from(body.blocks())).contains(&block)
+            };
+            (pg, layer) == (op.pg, op.layer) && op.writes.iter().any(covers)
         }
         StoreOp::Copy { pg: p, layer: l, items, .. } => {
             (pg, layer) == (*p, *l) && items.iter().any(|i| i.block == block)

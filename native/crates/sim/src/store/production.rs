@@ -179,6 +179,17 @@ impl ProductionStore {
                 let blocks = *block..block + u64::from(body.blocks());
                 blocks.for_each(|block| set((*pg, *layer, block), is_lost));
             }
+            StoreOp::Assign(op) => {
+                let removed = op.removals.iter().map(|(first, blocks)| (*first, *blocks, false));
+                let written = op.writes.iter().map(|(first, body)| {
+                    (*first, body.blocks(), matches!(body, Body::Lost { .. }))
+                });
+                for (first, blocks, is_lost) in removed.chain(written) {
+                    (first..)
+                        .take(blocks as usize)
+                        .for_each(|block| set((op.pg, op.layer, block), is_lost));
+                }
+            }
             StoreOp::Copy { pg, layer, items, .. } => {
                 let is_lost = |item: &CopyItem| matches!(item.state, BlockState::Lost { .. });
                 items.iter().for_each(|item| set((*pg, *layer, item.block), is_lost(item)));

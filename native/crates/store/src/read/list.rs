@@ -1,9 +1,11 @@
-//! Answers the listing ops of takeovers and resyncs (`Unsettled`, `Changed` and `Recent`).
+//! Answers the listing ops of takeovers and resyncs (`Unsettled`, `Changed`, `Recent` and
+//! `ListAreas`).
 //!
 //! Lists are built from the dirty map and the index, without disk I/O.
 
 use std::collections::{BTreeMap, HashMap};
 
+use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
 use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
@@ -70,6 +72,7 @@ impl Store {
                 };
                 self.chunks(pg, |_| true, is_wanted, ListPage::new(after, limit))
             }
+            StoreOp::ListAreas { pg, after, limit } => self.areas(pg, ListPage::new(after, limit)),
             _ => unreachable!("not a listing op"),
         };
         self.done(token, Ok(reply));
@@ -147,6 +150,23 @@ impl Store {
                     (mask | 1 << bit, stamp.max(b.stamp.epoch))
                 });
                 list_chunk(row, key.chunk, mask, stamp, &mut list);
+            }
+        }
+        let (entries, more) = list.finish();
+        StoreReply::Changed { entries, more }
+    }
+
+    /// Lists the chunks with entries beyond the addresses of ordinary blocks.
+    fn areas(&self, pg: PgId, mut list: ListPage<CopyEntry>) -> StoreReply {
+        if let Some(pg) = self.state.tables.pg_number(pg) {
+            let indexed = self.state.index.pages_of(pg).flat_map(|page| page.keys());
+            let dirty = self.state.dirty.chunks_of_pg(pg).map(|(key, _)| key.chunk);
+            for key in indexed.chain(dirty).filter(|key| first_block(*key) >= AREA_BLOCKS) {
+                let Some(row) = self.state.tables.layer(key.layer) else { continue };
+                let at = |bit| BlockAt { pg, layer: key.layer, block: first_block(key) + bit };
+                let present = (0..CHUNK).filter(|bit| !self.state.is_absent(at(*bit)));
+                let mask = present.fold(0, |mask, bit| mask | 1 << bit);
+                list_chunk(row, key, mask, PgEpoch::ZERO, &mut list);
             }
         }
         let (entries, more) = list.finish();

@@ -17,7 +17,7 @@ struct PinnedRange {
 
 #[derive(Default)]
 pub struct PinnedCells {
-    /// Keyed by first cell. Ranges never overlap, because a pinned cell is not reused.
+    /// Keyed by first cell. Ranges never overlap.
     ranges: BTreeMap<u64, PinnedRange>,
     /// (LSN, first cell) of each range, in log order.
     order: VecDeque<(u64, u64)>,
@@ -38,14 +38,26 @@ impl PinnedCells {
         self.order.len() as u64 * 52
     }
 
+    /// Pins cells for the record at `lsn`. If an earlier record names one of them too, as that of a
+    /// pending shard does, its whole range stays pinned for as long as the new record.
     pub fn add(&mut self, lsn: u64, cell: u64, count: u64) {
-        let end = cell + count;
-        for first in (cell..end).step_by(SLOT_CELLS as usize) {
-            let cells = (end - first).min(SLOT_CELLS) as u32;
+        let (mut first, end) = (cell, cell + count);
+        while first < end {
+            let earlier = self.ranges.range_mut(..=first).next_back();
+            if let Some((start, range)) =
+                earlier.filter(|(at, r)| first < **at + u64::from(r.cells))
+            {
+                range.lsn = lsn;
+                self.order.push_back((lsn, *start));
+                first = start + u64::from(range.cells);
+                continue;
+            }
+            let limit = end.min(first + SLOT_CELLS);
+            let cells = self.ranges.range(first..limit).next().map_or(limit, |(at, _)| *at) - first;
+            self.ranges.insert(first, PinnedRange { lsn, cells: cells as u32, released: 0 });
             self.order.push_back((lsn, first));
-            self.cells += u64::from(cells);
-            let old = self.ranges.insert(first, PinnedRange { lsn, cells, released: 0 });
-            self.cells -= old.map_or(0, |old| u64::from(old.cells));
+            self.cells += cells;
+            first += cells;
         }
     }
 

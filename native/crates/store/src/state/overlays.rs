@@ -30,7 +30,11 @@ impl Overlays {
             .or_insert(VolumeOverlays { first: layer, chunks: BTreeSet::new() });
     }
 
+    /// Registers a chunk. Those of pending shards are left out, because no chain is resolved there.
     pub fn insert(&mut self, volume: VolumeId, key: DirtyKey) {
+        if u64::from(key.chunk.chunk) * super::CHUNK >= shoal_types::erasure::AREA_BLOCKS {
+            return;
+        }
         if let Some(of) = self.volumes.get_mut(&volume).filter(|of| of.first != key.chunk.layer) {
             of.chunks.insert((key.pg, key.chunk.chunk, key.chunk.layer));
         }

@@ -12,8 +12,9 @@ use crate::ondisk::batch::header_cells;
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::root::{CRC_REF_BYTES, INDEX_REF_BYTES};
 use crate::store::{IoUse, Store};
-use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, PendingRun};
+use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, PendingRun, Room};
 use crate::write::commit::{Draft, PendingOp};
+use crate::write::shard_move::moved_run;
 
 /// Cells at the end of the data log that are reserved for the `Open` record of a start.
 pub(crate) const OPEN_CELLS: u64 = 16;
@@ -85,18 +86,14 @@ impl Store {
             return self.admit_zeros(op, first);
         }
         let bypasses_log = assign.bypasses_log();
-        let reserve = match (bypasses_log, assign.forced) {
-            // A lost block had a cell before, and a takeover cannot finish without it.
-            (true, _) => 0,
-            (_, true) => self.soft_reserve() / 2,
-            _ => self.soft_reserve(),
-        };
-        let free = match bypasses_log && self.overwrites_only(assign) {
-            // It only replaces existing data, so neither the index nor the root grows.
-            true => self.cells_left(GROWTH_CELLS / 2),
-            false => self.hard_free().saturating_sub(reserve),
-        };
+        let free = self.cells_available(assign);
         let direct = data_blocks >= DIRECT_BLOCKS_MIN || bypasses_log;
+        if direct && data_blocks <= free && moved_run(assign).is_some() {
+            // `take_pending_cells` decides whether the data has to be written at all.
+            (op.need, op.may_move) = (data_blocks, true);
+            self.commits.queued_need += data_blocks;
+            return Admission::Admitted;
+        }
         if direct && data_blocks <= free {
             op.direct_left = self.write_direct(op.number, assign);
             return Admission::Admitted;
@@ -116,6 +113,28 @@ impl Store {
         self.wait_or_refuse(op, first)
     }
 
+    /// Returns the number of cells that the data of an op may take.
+    fn cells_available(&self, assign: &Assign) -> u64 {
+        let leaving = |reserve: u64| self.hard_free().saturating_sub(reserve);
+        match assign.room {
+            Room::Reserved => self.cells_left(GROWTH_CELLS / 2),
+            // It only replaces existing data, so neither the index nor the root grows.
+            _ if assign.bypasses_log() && self.overwrites_only(assign) => {
+                self.cells_left(GROWTH_CELLS / 2)
+            }
+            // A lost block had a cell before, and a takeover cannot finish without it.
+            _ if assign.bypasses_log() => leaving(0),
+            Room::Resync => leaving(self.soft_reserve() / 2),
+            Room::Pending
+                if leaving(self.soft_reserve()) < assign.data_blocks()
+                    && self.overwrites_only(assign) =>
+            {
+                self.cells_left(0).saturating_sub(self.soft_reserve() / 4)
+            }
+            Room::Pending | Room::Client => leaving(self.soft_reserve()),
+        }
+    }
+
     /// Admits an op that writes no data.
     ///
     /// Zeros need no cells, but a tombstone for an absent block grows the index. `Clear` creates no
@@ -129,7 +148,11 @@ impl Store {
             return Admission::Admitted;
         }
         let max_pages = assign.zero_chunks().div_ceil(CHUNKS_PER_PAGE);
-        let by_head = max_pages > 0 && !assign.forced;
+        if assign.room == Room::Reserved {
+            // The index grows at most by the writes in flight, or by what an earlier op was admitted for.
+            return if self.rows_fit(rows, 31) { Admission::Admitted } else { Admission::Refused };
+        }
+        let by_head = max_pages > 0 && assign.room != Room::Resync;
         let (growth, share) = if by_head { (GROWTH_CELLS / 2, 31) } else { (0, WATERMARKS_SHARE) };
         // `Pass` may have to undo zeros that were refused at their own limit.
         let is_pass = assign.runs.iter().any(|run| matches!(run.body, PendingBody::Pass { .. }));
@@ -162,6 +185,11 @@ impl Store {
             self.request_fold();
             return Admission::Wait;
         }
+        if matches!(&op.change, Change::Assign(assign) if assign.room == Room::Reserved) {
+            // Later ops rely on this one, so none of them may take effect.
+            self.background.starved = true;
+            return Admission::Wait;
+        }
         if let Change::Assign(assign) = &mut op.change
             && self.is_duplicate(assign)
         {
@@ -179,7 +207,7 @@ impl Store {
             return false;
         }
         let inline = match &op.change {
-            Change::Assign(assign) => assign.data_blocks(),
+            Change::Assign(assign) if !op.may_move => assign.data_blocks(),
             _ => 0,
         };
         let headers = header_cells(draft.records.len() + op.change.record_bytes()) as u64;
@@ -277,7 +305,7 @@ impl Store {
     }
 
     /// Allocates cells for all data of the op and issues the writes. Returns the number of writes.
-    fn write_direct(&mut self, number: u64, assign: &mut Assign) -> u32 {
+    pub(crate) fn write_direct(&mut self, number: u64, assign: &mut Assign) -> u32 {
         let mut left = assign.data_blocks();
         let mut extents = Vec::new();
         while left > 0 {

@@ -69,7 +69,7 @@ impl Store {
         let target = Target { lsn, volume, layer, layer_number, pg };
         for run in assign.runs {
             match run.body {
-                PendingBody::Clear { .. } => self.apply_clear(target, &run, draft),
+                PendingBody::Clear { .. } => self.apply_clear(target, &run, assign.forced, draft),
                 _ => self.apply_run(target, run, assign.forced, draft),
             }
         }
@@ -81,7 +81,7 @@ impl Store {
 
     /// Writes tombstones over existing blocks. Absent blocks get an `Absent` record, which leaves
     /// no index entry but still makes the volume's newest version durable.
-    fn apply_clear(&mut self, target: Target, run: &PendingRun, draft: &mut Draft) {
+    fn apply_clear(&mut self, target: Target, run: &PendingRun, forced: bool, draft: &mut Draft) {
         let (mut block, end) = (run.block, run.block + run.blocks());
         let place = |block| BlockAt { pg: target.pg, layer: target.layer_number, block };
         while block < end {
@@ -94,7 +94,7 @@ impl Store {
                 false => PendingBody::Zero { blocks },
             };
             let part = PendingRun { block, stamp: run.stamp, is_lost: false, body };
-            self.apply_run(target, part, false, draft);
+            self.apply_run(target, part, forced, draft);
             block = until;
         }
     }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{BlockState, Body, Encoding};
+use shoal_types::store_op::Assignment;
 use shoal_types::{
     BLOCK_BYTES, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, Version,
     VolumeId,
@@ -43,9 +44,24 @@ pub struct Assign {
     pub raise: Option<WriteRaise>,
     /// Whether it replaces the stored content regardless of version, as copies and repairs do.
     pub forced: bool,
+    /// Which of the free cells it may use.
+    pub room: Room,
     /// For a repair: applies only if the block is still in this cell.
     pub expected_cell: Option<u64>,
     pub runs: Vec<PendingRun>,
+}
+
+/// How far an op may use the reserves of a store that is nearly full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// A client's write, which leaves all reserves.
+    Client,
+    /// A pending shard. If it replaces data, it needs its cell only until it is committed.
+    Pending,
+    /// A resync or a repair.
+    Resync,
+    /// The store already holds the data at another address, so it must not be refused.
+    Reserved,
 }
 
 #[derive(Clone, Copy)]
@@ -109,7 +125,8 @@ impl PendingRun {
 impl Assign {
     /// Creates an assignment that replaces the stored content and raises no epochs.
     pub fn copied(volume: VolumeId, pg: PgId, layer: LayerId, runs: Vec<PendingRun>) -> Self {
-        Self { volume, pg, layer, raise: None, forced: true, expected_cell: None, runs }
+        let (forced, room) = (true, Room::Resync);
+        Self { volume, pg, layer, raise: None, forced, room, expected_cell: None, runs }
     }
 
     /// Returns whether the data must go directly to cells, because it includes lost blocks.
@@ -175,13 +192,14 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
             let stamp = Stamp { version, epoch: stamp };
             write_run(layer, block, stamp, body).map(|run| {
                 let copied = Assign::copied(volume, pg, layer, vec![run]);
-                Change::Assign(Assign { raise, forced: false, ..copied })
+                Change::Assign(Assign { raise, forced: false, room: Room::Client, ..copied })
             })
         }
         StoreOp::Copy { volume, pg, layer, items } => {
             let runs = copy_runs(layer, items);
             runs.map(|runs| Change::Assign(Assign::copied(volume, pg, layer, runs)))
         }
+        StoreOp::Assign(assignment) => assign_runs(*assignment).map(Change::Assign),
         StoreOp::Raise(raise) => Ok(Change::Raise(raise)),
         StoreOp::OpenLayer { volume, layer } => Ok(Change::OpenLayer { volume, layer }),
         StoreOp::DeleteLayer { layer } => Ok(Change::DeleteLayer { layer }),
@@ -195,6 +213,7 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
         | StoreOp::Repair { .. }
         | StoreOp::Unsettled { .. }
         | StoreOp::Changed { .. }
+        | StoreOp::ListAreas { .. }
         | StoreOp::Recent { .. } => return None,
     })
 }
@@ -223,6 +242,21 @@ fn write_run(
         }
     };
     Ok(PendingRun { block, stamp, is_lost, body })
+}
+
+fn assign_runs(assignment: Assignment) -> Result<Assign, StoreError> {
+    let Assignment { volume, pg, layer, head_epoch, version, watermark, .. } = assignment;
+    check_version(version)?;
+    let stamp = Stamp { version, epoch: assignment.stamp };
+    let writes = assignment.writes.into_iter().map(|(at, body)| write_run(layer, at, stamp, body));
+    let removals = assignment.removals.into_iter().map(|(block, blocks)| {
+        check_range(block, blocks.into())?;
+        Ok(PendingRun { block, stamp, is_lost: false, body: PendingBody::Absent { blocks } })
+    });
+    let runs = writes.chain(removals).collect::<Result<_, _>>()?;
+    let raise = Some(WriteRaise { head_epoch, pg_epoch: stamp.epoch, watermark });
+    let room = if assignment.is_reserved { Room::Reserved } else { Room::Pending };
+    Ok(Assign { raise, room, ..Assign::copied(volume, pg, layer, runs) })
 }
 
 fn copy_runs(layer: LayerId, items: Vec<CopyItem>) -> Result<Vec<PendingRun>, StoreError> {

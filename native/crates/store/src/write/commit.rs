@@ -32,6 +32,8 @@ pub(crate) struct PendingOp {
     pub rows: u64,
     /// Whether it may release cells that later ops would overwrite (see `space_reservation`).
     pub releases_cells: bool,
+    /// Whether it commits a pending shard whose cells it may be able to take over.
+    pub may_move: bool,
     /// Number of its direct writes still in flight.
     pub direct_left: u32,
 }
@@ -230,6 +232,7 @@ impl Store {
             need: 0,
             rows: 0,
             releases_cells: false,
+            may_move: false,
             direct_left: 0,
         });
         self.record_activity();
@@ -314,8 +317,9 @@ impl Store {
         let mut draft = Draft::default();
         let mut ops = Vec::new();
         let mut last_op = 0;
-        while let Some(op) = self.commits.queue.pop_front() {
-            if !op.admitted || op.direct_left > 0 || !self.fits(&draft, &op) {
+        while let Some(mut op) = self.commits.queue.pop_front() {
+            let is_ready = op.admitted && op.direct_left == 0 && self.fits(&draft, &op);
+            if !is_ready || (op.may_move && !self.take_pending_cells(&mut op)) {
                 self.commits.queue.push_front(op);
                 break;
             }

@@ -6,4 +6,5 @@ pub mod admission;
 mod apply;
 pub mod change;
 pub mod commit;
+mod shard_move;
 mod space_reservation;

@@ -4,6 +4,7 @@
 //! need when it is applied, regardless of the folds and earlier ops that run in between.
 //! `Store::form_batch` asserts this.
 
+use shoal_types::erasure::row_at;
 use shoal_types::mutant;
 
 use crate::index::Place;
@@ -31,7 +32,8 @@ impl Store {
         blocks.filter(|block| self.needs_cell(BlockAt { pg, layer, block: *block })).count() as u64
     }
 
-    /// Returns whether every block that the op writes data to already holds data.
+    /// Returns whether every block that the op writes data to already holds data. For a pending shard,
+    /// that is the block which it will replace.
     pub(crate) fn overwrites_only(&self, assign: &Assign) -> bool {
         let tables = &self.state.tables;
         let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
@@ -42,7 +44,7 @@ impl Store {
             Newest::Nothing => false,
         };
         let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
-        data.flat_map(|r| r.block..r.block + r.blocks()).all(holds_data)
+        data.flat_map(|r| r.block..r.block + r.blocks()).map(row_at).all(holds_data)
     }
 
     /// Returns whether the op duplicates a write that the store has already applied or superseded.

@@ -7,7 +7,7 @@ use shoal_types::message::{ChunkDigest, CopyBlock};
 use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
 
 use super::fields::{COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
-use super::{Blocks, CodecError, chain};
+use super::{Blocks, CodecError, chain, shards};
 use crate::cursor::{Malformed, Put, Reader};
 use crate::frame::Kind;
 
@@ -30,6 +30,7 @@ mod number {
     pub const ALLOCATION: u8 = 14;
     pub const COMPARED: u8 = 15;
     pub const DIGEST: u8 = 16;
+    pub const SHARDS: u8 = 18;
 }
 
 mod refusal {
@@ -60,6 +61,7 @@ pub fn payload(reply: &Reply, mut push: impl FnMut(&Bytes)) {
         Reply::Entry { state: block } => state(block),
         Reply::ChainBlocks { blocks } => blocks.iter().for_each(|(_, block)| state(block)),
         Reply::CopyBlocks { blocks } => blocks.iter().for_each(|block| state(&block.state)),
+        Reply::Shards { rows, .. } => rows.iter().flat_map(shards::states).for_each(state),
         _ => (),
     }
 }
@@ -93,6 +95,11 @@ pub fn encode(out: &mut Vec<u8>, reply: &Reply) {
             out.put_u8(number::ALLOCATION);
             out.put_count(blocks.len());
             blocks.iter().for_each(|presence| chain::encode_presence(out, *presence));
+        }
+        Reply::Shards { watermark, rows } => {
+            out.put_u8(number::SHARDS);
+            out.put_version(*watermark);
+            shards::encode_rows(out, rows);
         }
         Reply::Confirmed => out.put_u8(number::CONFIRMED),
         Reply::Settled => out.put_u8(number::SETTLED),
@@ -227,6 +234,10 @@ pub fn decode(meta: &[u8], payload: &Bytes) -> Result<Reply, CodecError> {
             })?;
             Reply::CopyBlocks { blocks }
         }
+        number::SHARDS => Reply::Shards {
+            watermark: reader.version()?,
+            rows: shards::decode_rows(&mut reader, &mut data)?,
+        },
         other => decode_plain(other, &mut reader)?,
     };
     reader.finish()?;

@@ -2,12 +2,13 @@
 //! byte for the message type, followed by the fields in order.
 
 use bytes::Bytes;
+use shoal_types::erasure::{MESSAGE_ROWS_MAX, ShardWrite};
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{ChunkDigest, WriteRequest};
 use shoal_types::{BLOCK_BYTES, Body, ChainEpoch, DiskId, Request};
 
 use super::fields::{CLEAR, DATA, LOST, PASS, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
-use super::{Blocks, CodecError, chain};
+use super::{Blocks, CodecError, chain, shards};
 use crate::cursor::{Malformed, Put, Reader};
 use crate::frame::Kind;
 
@@ -29,6 +30,8 @@ mod number {
     pub const CHAIN: u8 = 14;
     pub const COMPARE: u8 = 15;
     pub const DIGEST: u8 = 16;
+    pub const WRITE_SHARD: u8 = 17;
+    pub const READ_SHARDS: u8 = 18;
 }
 
 const PG_EPOCH_BYTES: usize = PG_BYTES + 4;
@@ -38,7 +41,8 @@ const VOLUME_VERSION_BYTES: usize = 8 + VERSION_BYTES;
 /// Returns the block data of a request, if it has any.
 pub fn payload(request: &Request) -> Option<&Bytes> {
     match request {
-        Request::Write(WriteRequest { body: Body::Data { data, .. }, .. }) => Some(data),
+        Request::Write(WriteRequest { body: Body::Data { data, .. }, .. })
+        | Request::WriteShard(ShardWrite { body: Some(Body::Data { data, .. }), .. }) => Some(data),
         _ => None,
     }
 }
@@ -46,6 +50,10 @@ pub fn payload(request: &Request) -> Option<&Bytes> {
 pub fn encode(out: &mut Vec<u8>, request: &Request) {
     match request {
         Request::Write(write) => encode_write(out, write),
+        Request::WriteShard(write) => {
+            out.put_u8(number::WRITE_SHARD);
+            shards::encode_write(out, write);
+        }
         Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
             out.put_u8(number::READ);
             out.put_u64(volume.0);
@@ -110,7 +118,11 @@ fn encode_write(out: &mut Vec<u8>, write: &WriteRequest) {
     out.put_version(write.watermark);
     out.put_u32(write.chain_epoch.0);
     out.put_role(write.role);
-    match &write.body {
+    encode_body(out, &write.body);
+}
+
+pub fn encode_body(out: &mut Vec<u8>, body: &Body) {
+    match body {
         Body::Zero { .. } => out.put_u8(ZERO),
         Body::Clear { .. } => out.put_u8(CLEAR),
         Body::Pass { .. } => out.put_u8(PASS),
@@ -201,8 +213,10 @@ fn encode_resync(out: &mut Vec<u8>, request: &Request) {
                 out.put_version(*version);
             }
         }
-        Request::CopyRead { pg, join_at, layer, block, blocks } => {
-            out.put_u8(number::COPY_READ);
+        Request::CopyRead { pg, join_at, layer, block, blocks }
+        | Request::ReadShards { pg, join_at, layer, row: block, rows: blocks } => {
+            let is_replica = matches!(request, Request::CopyRead { .. });
+            out.put_u8(if is_replica { number::COPY_READ } else { number::READ_SHARDS });
             out.put_pg(*pg);
             out.put_u32(join_at.0);
             out.put_u64(layer.0);
@@ -218,6 +232,7 @@ pub fn decode(meta: &[u8], payload: &Bytes) -> Result<Request, CodecError> {
     let mut data = Blocks::new(payload);
     let request = match reader.u8()? {
         number::WRITE => Request::Write(decode_write(&mut reader, &mut data)?),
+        number::WRITE_SHARD => Request::WriteShard(shards::decode_write(&mut reader, &mut data)?),
         other => decode_plain(other, &mut reader)?,
     };
     reader.finish()?;
@@ -242,7 +257,7 @@ fn decode_write(r: &mut Reader<'_>, data: &mut Blocks<'_>) -> Result<WriteReques
     })
 }
 
-fn decode_body(
+pub fn decode_body(
     blocks: u32,
     reader: &mut Reader<'_>,
     data: &mut Blocks<'_>,
@@ -353,6 +368,11 @@ fn decode_resync(number: u8, r: &mut Reader<'_>) -> Result<Request, CodecError> 
             let (pg, join_at, layer) = (r.pg()?, r.pg_epoch()?, r.layer()?);
             let (block, blocks) = r.run(MESSAGE_BLOCKS_MAX)?;
             Request::CopyRead { pg, join_at, layer, block, blocks }
+        }
+        number::READ_SHARDS => {
+            let (pg, join_at, layer) = (r.pg()?, r.pg_epoch()?, r.layer()?);
+            let (row, rows) = r.run(MESSAGE_ROWS_MAX)?;
+            Request::ReadShards { pg, join_at, layer, row, rows }
         }
         number => return Err(CodecError::UnknownMessage { kind: Kind::Request, number }),
     })

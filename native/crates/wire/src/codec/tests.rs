@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use shoal_types::chain::{Access, ChainQuery, ChainRequest};
+use shoal_types::erasure::{PendingShard, ShardRow, ShardWrite};
 use shoal_types::message::{
     ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
 };
@@ -103,7 +104,49 @@ fn write(rng: &mut SeededRng) -> WriteRequest {
     }
 }
 
-pub(crate) const REQUESTS: u64 = 16;
+fn shard_write(rng: &mut SeededRng) -> ShardWrite {
+    let is_short = |write: &WriteRequest| write.body.blocks() <= 4;
+    let WriteRequest {
+        volume,
+        pg,
+        layer,
+        block: row,
+        version,
+        pg_epoch,
+        watermark,
+        chain_epoch,
+        role,
+        body,
+    } = std::iter::repeat_with(|| write(rng)).find(is_short).expect("endless");
+    let (rows, head_epoch, body) =
+        (body.blocks(), HeadEpoch(rng.wide() as u32), rng.one_in(2).then_some(body));
+    ShardWrite {
+        volume,
+        pg,
+        layer,
+        row,
+        rows,
+        head_epoch,
+        version,
+        pg_epoch,
+        watermark,
+        chain_epoch,
+        role,
+        body,
+    }
+}
+
+fn shard_row(rng: &mut SeededRng) -> ShardRow {
+    let committed = CopyBlock { version: version(rng), stamp: epoch(rng), state: state(rng) };
+    let pending = PendingShard {
+        version: version(rng),
+        stamp: epoch(rng),
+        state: rng.one_in(2).then(|| state(rng)),
+    };
+    ShardRow { committed, pending: rng.one_in(2).then_some(pending) }
+}
+
+pub(crate) const REQUESTS: u64 = 18;
 
 /// Returns a request of type `which` (below `REQUESTS`) with random fields.
 pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
@@ -164,6 +207,8 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             from: DiskId(rng.wide()),
             digest: ChunkDigest { newest: version(rng), content: rng.wide() },
         },
+        15 => Request::WriteShard(shard_write(rng)),
+        16 => Request::ReadShards { pg, join_at, layer, row: block, rows: blocks.div_ceil(2) },
         _ => Request::Ping,
     }
 }
@@ -196,7 +241,7 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     }
 }
 
-pub(crate) const REPLIES: u64 = 28;
+pub(crate) const REPLIES: u64 = 29;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -242,7 +287,8 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
         },
         14 => Reply::Digest(ChunkDigest { newest: version(rng), content: rng.wide() }),
         15 => Reply::ChainBlocks { blocks: list(rng, |rng| (LayerId(rng.wide()), state(rng))) },
-        _ => Reply::Refused(refusal(which - 16, rng)),
+        16 => Reply::Shards { watermark: version(rng), rows: list(rng, shard_row) },
+        _ => Reply::Refused(refusal(which - 17, rng)),
     }
 }
 

@@ -1,7 +1,9 @@
 //! What the cluster state orders a head to do with the layers of its volume, and what the head
 //! reports back. Rule numbers refer to `docs/internals/snapshots.md`.
 
-use shoal_types::{ChainEpoch, LayerId, LayerSet, LineageId, PolicyId, SnapshotId, VolumeId};
+use shoal_types::{
+    ChainEpoch, LayerId, LayerSet, Layout, LineageId, PolicyId, SnapshotId, VolumeId,
+};
 
 /// The layers that a head serves, as of one cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,12 @@ pub struct Chain {
     pub cut: Option<CutOrder>,
     /// The next background task.
     pub sweep: Option<SweepTask>,
+    /// Whether the head must finish its requests and hold new ones, because the volume is about to
+    /// change its policy (`docs/internals/erasure-coding.md`, rule E16).
+    pub is_draining: bool,
+    /// Where the volume's own layers are stored, and that policy's `min_in_sync`. If this differs from
+    /// the head's placement, the change of policy has been committed. `None` keeps the placement.
+    pub placement: Option<(Placement, u32)>,
 }
 
 impl Chain {
@@ -36,6 +44,8 @@ impl Chain {
             bases: Vec::new(),
             cut: None,
             sweep: None,
+            is_draining: false,
+            placement: None,
         }
     }
 }
@@ -64,6 +74,8 @@ pub struct Placement {
     pub pg_count: u32,
     /// The size of an extent, in blocks.
     pub blocks_per_extent: u32,
+    /// The layout of rows and shards; `None` if the policy is replicated.
+    pub layout: Option<Layout>,
 }
 
 /// Orders a head to stop writing to a layer, so that it can become a snapshot (rules S5–S7).
@@ -101,7 +113,10 @@ pub enum SweepTask {
         lower: LayerId,
     },
     /// Copies the ancestors' blocks into the holes of the root layer (rule S12).
-    Flatten,
+    Flatten {
+        /// The root layer.
+        root: LayerId,
+    },
 }
 
 /// A result that the caller must propose to the cluster. The head repeats all but `Progress` until
@@ -114,6 +129,8 @@ pub enum ChainReport {
     Held(SnapshotId),
     /// The head resumed its writes before all volumes had cut, so the group must be aborted.
     Missed(SnapshotId),
+    /// No request is in flight, and none starts while the volume has this chain epoch.
+    Drained(ChainEpoch),
     /// The task is complete.
     Swept(SweepTask),
     /// The task is running.

@@ -1,11 +1,12 @@
 //! The layers of the head's volume (`docs/internals/snapshots.md`).
 //!
 //! [`Layers`] owns the current chain and decides which layers a request reads or writes. `cut`
-//! seals a layer for a snapshot, `sweep` merges and flattens layers, and `ancestors` continues a
+//! seals a layer for a snapshot, `conversion` changes the policy, `sweep` merges and flattens layers, and `ancestors` continues a
 //! read in the snapshots that a clone descends from.
 
 mod ancestors;
 mod api;
+mod conversion;
 mod cut;
 mod sweep;
 
@@ -17,6 +18,7 @@ pub(super) use sweep::SweepPart;
 
 use super::Head;
 use super::pg::PgPhase;
+use conversion::HeldRequests;
 use cut::Cut;
 use sweep::Sweep;
 
@@ -44,12 +46,20 @@ pub(super) struct Layers {
     ancestor_changes: u32,
     cut: Option<Cut>,
     sweep: Option<Sweep>,
+    held: HeldRequests,
 }
 
 impl Layers {
     pub(super) fn new(chain: Chain) -> Self {
         let written = first_written(&chain);
-        Self { chain, written, ancestor_changes: 0, cut: None, sweep: None }
+        Self {
+            chain,
+            written,
+            ancestor_changes: 0,
+            cut: None,
+            sweep: None,
+            held: HeldRequests::default(),
+        }
     }
 
     pub(super) fn chain(&self) -> &Chain {
@@ -123,12 +133,16 @@ impl Layers {
 
     /// Returns whether a cut or a sweep needs the head's timer.
     pub(super) fn is_busy(&self) -> bool {
-        self.cut.is_some() || self.sweep.is_some() || self.chain.sweep.is_some()
+        self.cut.is_some()
+            || self.sweep.is_some()
+            || self.chain.sweep.is_some()
+            || self.chain.is_draining
     }
 
     /// Drops the work in progress, because the head has stopped.
     pub(super) fn stop(&mut self) {
         (self.cut, self.sweep, self.chain.sweep) = (None, None, None);
+        self.chain.is_draining = false;
     }
 
     fn top(&self) -> LayerId {
@@ -157,6 +171,7 @@ impl Head {
     /// Applies a new chain together with the views of the same cluster state (rule S9).
     pub(super) fn on_chain(&mut self, chain: Chain, views: Vec<PgView>) {
         let old = std::mem::replace(&mut self.layers.chain, chain);
+        self.follow_placement();
         if !self.is_granted() {
             self.layers.written = first_written(&self.layers.chain);
         }
@@ -178,6 +193,7 @@ impl Head {
         if self.is_granted() && old.readable.highest() != Some(self.layers.top()) {
             self.open_everywhere(self.layers.top());
         }
+        self.release_held_requests();
     }
 
     /// Restarts the roll-forwards, which would wait forever for a dropped layer (rule S13).
@@ -195,6 +211,7 @@ impl Head {
         if self.layers.is_busy() {
             self.advance_cut();
             self.advance_sweep();
+            self.advance_drain();
         }
     }
 }

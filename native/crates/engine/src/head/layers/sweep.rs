@@ -13,6 +13,7 @@ use shoal_types::{BLOCK_BYTES, BlockState, Body, LayerId, mutant};
 use super::{ChainReport, REPORT_INTERVAL_US, Scope, Stall, SweepTask};
 use crate::common::Key;
 use crate::cover::cover;
+use crate::head::shards::{Siblings, row_runs};
 use crate::head::sub_request::{Owner, Stage, SubRequest, Work};
 use crate::head::{ClientError, Head, HeadCommand, HeadPhase};
 
@@ -84,7 +85,7 @@ impl Sweep {
     fn listed_scope(&self) -> Scope {
         match self.task {
             SweepTask::Merge { upper, .. } => Scope::Layer(upper),
-            SweepTask::Flatten => Scope::All,
+            SweepTask::Flatten { .. } => Scope::All,
         }
     }
 
@@ -108,7 +109,7 @@ impl Head {
     pub(super) fn end_obsolete_sweep(&mut self) {
         let is_obsolete = self.layers.sweep.as_ref().is_some_and(|sweep| match sweep.task {
             SweepTask::Merge { upper, .. } => !self.layers.is_live(upper),
-            SweepTask::Flatten => self.layers.chain.ancestors.is_empty(),
+            SweepTask::Flatten { .. } => self.layers.chain.ancestors.is_empty(),
         });
         if !is_obsolete {
             return;
@@ -184,7 +185,8 @@ impl Head {
         let unit = self.hole_end(sweep.listed_scope(), at, size_bytes) / BLOCK_BYTES as u64;
         if unit < end {
             self.sweep().cursor = self.unit_end(unit);
-            return Some(unit);
+            // The cursor is within a unit if it stopped at the end of a volume that has grown since.
+            return Some(self.unit_start(unit));
         }
         let sweep = self.sweep();
         sweep.cursor = unit;
@@ -207,7 +209,7 @@ impl Head {
         }
         let (layer, is_flatten) = match self.sweep().task {
             SweepTask::Merge { upper, .. } => (upper, false),
-            SweepTask::Flatten => (self.layers.chain.live[0], true),
+            SweepTask::Flatten { root } => (root, true),
         };
         // The lock covers the whole unit, even beyond the end of a volume that may still grow.
         let blocks = (self.unit_end(unit) - unit) as u32;
@@ -243,16 +245,12 @@ impl Head {
             zeros.for_each(|state| *state = BlockState::Absent);
         }
         self.move_to_level(key, 0);
-        let kinds: Vec<_> = blocks.iter().map(std::mem::discriminant).collect();
-        let absent = std::mem::discriminant(&BlockState::Absent);
+        let runs = match self.config.layout {
+            Some(layout) => row_runs(layout, unit, &mut blocks),
+            None => block_runs(unit, &blocks),
+        };
         self.sweep().step(unit).blocks = blocks;
-        let mut block = unit;
-        for run in kinds.chunk_by(|a, b| a == b) {
-            if run[0] != absent {
-                self.copy_run(unit, block, run.len() as u32);
-            }
-            block += run.len() as u64;
-        }
+        runs.into_iter().for_each(|(block, blocks)| self.copy_run(unit, block, blocks));
         self.end_step_if_done(unit);
     }
 
@@ -264,9 +262,10 @@ impl Head {
     }
 
     fn copy_run(&mut self, unit: u64, block: u64, blocks: u32) {
-        let layer = self.sweep_target();
+        let (layer, is_erasure_coded) = (self.sweep_target(), self.config.layout.is_some());
         let states = &self.sweep().step(unit).blocks[(block - unit) as usize..][..blocks as usize];
         let work = match states[0] {
+            _ if is_erasure_coded => Work::Rows(states.to_vec(), Siblings::default()),
             BlockState::Zero => Work::Write(Body::Zero { blocks }),
             _ => Work::Raw(concatenate(states)),
         };
@@ -311,15 +310,25 @@ impl Head {
         match (part, error) {
             (SweepPart::Copy { .. }, None) => self.release_run(unit, sub.block, sub.blocks),
             // An overwrite needs no space, and then frees its block in the upper layer.
-            (SweepPart::Copy { .. }, Some(_)) if sub.blocks > 1 => {
+            (SweepPart::Copy { .. }, Some(_)) if self.smallest_runs(sub).len() > 1 => {
                 cover!("sweep copies block by block");
-                let blocks = sub.block..sub.block + u64::from(sub.blocks);
-                blocks.for_each(|block| self.copy_run(unit, block, 1));
+                let runs = self.smallest_runs(sub);
+                runs.into_iter().for_each(|(block, blocks)| self.copy_run(unit, block, blocks));
             }
             (_, Some(_)) => self.sweep().step(unit).stall = Some(Stall::NoSpace),
             (_, None) => {}
         }
         self.end_step_if_done(unit);
+    }
+
+    /// Divides the blocks of a write into single blocks, or single rows.
+    fn smallest_runs(&self, sub: &SubRequest) -> Vec<(u64, u32)> {
+        let blocks = sub.block..sub.block + u64::from(sub.blocks);
+        let Some(layout) = self.config.layout else {
+            return blocks.map(|block| (block, 1)).collect();
+        };
+        let rows = layout.rows_of(blocks).map(|row| layout.blocks_of(row..row + 1));
+        rows.map(|row| (row.start, (row.end - row.start) as u32)).collect()
     }
 
     fn end_step_if_done(&mut self, unit: u64) {
@@ -375,6 +384,16 @@ impl Head {
         let percent = (done * 100 / count(u64::MAX).max(1)).min(99) as u8;
         ChainReport::Progress { percent, stall: sweep.stall.filter(|_| !failed.is_empty()) }
     }
+}
+
+/// Returns the runs of data and of zeros in a unit, each as its first block and its length.
+fn block_runs(unit: u64, blocks: &[BlockState]) -> Vec<(u64, u32)> {
+    let (mut runs, mut block) = (Vec::new(), unit);
+    for run in blocks.chunk_by(|a, b| std::mem::discriminant(a) == std::mem::discriminant(b)) {
+        runs.extend((run[0] != BlockState::Absent).then_some((block, run.len() as u32)));
+        block += run.len() as u64;
+    }
+    runs
 }
 
 /// Copies data blocks into one buffer.

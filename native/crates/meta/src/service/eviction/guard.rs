@@ -144,7 +144,12 @@ impl<S: LogStore> MetaService<S> {
         let losses = self.losses(|state| {
             let loss = |row: &PgMembers| {
                 let record = state.pg(PgId { policy, index: row.index })?;
-                let stays = |disk| row.members.contains(&disk) || row.leaving.contains(&disk);
+                // A member that gets another position loses its shards too.
+                let changed = record.layout.and_then(|_| row.applied_to(record));
+                let is_listed = |disk| row.members.contains(&disk) || row.leaving.contains(&disk);
+                let stays = |disk| {
+                    changed.as_ref().map_or(is_listed(disk), |changed| changed.is_in_sync(disk))
+                };
                 let loses = record.in_sync.iter().any(|disk| !stays(*disk));
                 loses.then(|| Loss::of(state, record, |disk| !stays(disk), 1))
             };
@@ -222,8 +227,7 @@ fn pgs_with_closed_store(
     let keeps = |pg: &&PgId| {
         let record = state.pg(**pg);
         let may_wait = |disk: &DiskId| *disk != leaves && is_up(disk);
-        record
-            .is_some_and(|r| r.in_sync.iter().any(|disk| may_wait(disk) && r.has_valid_data(*disk)))
+        record.is_some_and(|record| record.is_served_by(|disk| may_wait(&disk)))
     };
     lost.iter().filter(keeps).copied().collect()
 }

@@ -23,7 +23,7 @@ use self::reports::FailureReports;
 use self::slow_disks::SlowDisks;
 use self::store_checks::StoreChecks;
 use crate::hex::ProposalId;
-use crate::local::alternative_sources;
+use crate::local::{Sources, alternative_sources};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::{MetaService, Now, Output, ReportKind, ServiceMessage};
@@ -209,8 +209,12 @@ impl<S: LogStore> MetaService<S> {
     fn evaluate_unfit_store(&mut self, disk: DiskId) -> Result<(), Fatal> {
         let since_ms = self.eviction.reports.case(disk).since_ms();
         let state = self.state().expect("a leader has a state");
-        let sources = alternative_sources(state, disk).into_iter().flatten();
-        let sources = sources.filter(|one| state.is_disk_available(*one)).collect();
+        let sources = alternative_sources(state, disk);
+        let sources = sources
+            .iter()
+            .flat_map(Sources::disks)
+            .filter(|one| state.is_disk_available(*one))
+            .collect();
         let Some(unresponsive) = self.unresponsive_among(&sources, since_ms) else { return Ok(()) };
         if unresponsive.is_empty() {
             return self.propose_eviction(disk, Command::MarkStoreUnfit { disk });

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_engine::insync::{PgRecord, Probe};
 use shoal_types::{DiskId, PgEpoch, PgId, mutant};
 
+use crate::local::Sources;
 use crate::log_store::LogStore;
 use crate::service::{MetaService, Output};
 use crate::state::ClusterState;
@@ -66,9 +67,7 @@ pub struct Loss {
     pub pg: PgId,
     pub epoch: PgEpoch,
     /// The remaining members that are in sync, valid and available according to the state.
-    others: Vec<DiskId>,
-    /// The number of `others` that must be serving.
-    needed: usize,
+    others: Sources,
 }
 
 impl Loss {
@@ -79,20 +78,14 @@ impl Loss {
         leaves: impl Fn(DiskId) -> bool,
         needed: usize,
     ) -> Self {
-        let is_left = |disk: &DiskId| {
-            !leaves(*disk) && record.has_valid_data(*disk) && state.is_disk_available(*disk)
-        };
-        let others = record.in_sync.iter().copied().filter(is_left).collect();
-        Self { pg: record.pg, epoch: record.epoch, others, needed }
+        let others =
+            Sources::of(record, |disk| !leaves(disk) && state.is_disk_available(disk), needed);
+        Self { pg: record.pg, epoch: record.epoch, others }
     }
 
     /// Describes the loss of a joiner or of an invalid replica, which is always safe.
     pub fn harmless(record: &PgRecord) -> Self {
-        Self { pg: record.pg, epoch: record.epoch, others: Vec::new(), needed: 0 }
-    }
-
-    fn count(&self, answer: impl Fn(DiskId) -> bool) -> usize {
-        self.others.iter().filter(|disk| answer(**disk)).count()
+        Self { pg: record.pg, epoch: record.epoch, others: Sources::default() }
     }
 }
 
@@ -105,7 +98,7 @@ impl<S: LogStore> MetaService<S> {
         since_ms: u64,
     ) -> Option<Vec<(PgId, PgEpoch)>> {
         mutant!(EvictionWithoutProbe => {
-            let safe = losses.iter().filter(|loss| loss.others.len() >= loss.needed);
+            let safe = losses.iter().filter(|loss| loss.others.suffice(|_| true));
             return Some(safe.map(|loss| (loss.pg, loss.epoch)).collect());
         });
         losses.iter().for_each(|loss| self.probe_enough(loss, since_ms));
@@ -113,10 +106,9 @@ impl<S: LogStore> MetaService<S> {
         let answer = |disk| checks.serves(disk, since_ms, now_ms);
         let mut safe = Vec::new();
         for loss in &losses {
-            let serving = loss.count(|disk| answer(disk) == Some(true));
-            if serving >= loss.needed {
+            if loss.others.suffice(|disk| answer(disk) == Some(true)) {
                 safe.push((loss.pg, loss.epoch));
-            } else if serving + loss.count(|disk| answer(disk).is_none()) >= loss.needed {
+            } else if loss.others.suffice(|disk| answer(disk) != Some(false)) {
                 return None;
             }
         }
@@ -155,11 +147,10 @@ impl<S: LogStore> MetaService<S> {
     fn probe_enough(&mut self, loss: &Loss, since_ms: u64) {
         let (checks, now_ms) = (&self.eviction.store_checks, self.now.boot_ms);
         let answer = |disk| checks.serves(disk, since_ms, now_ms);
-        let count = match loss.count(|disk| answer(disk) == Some(false)) {
-            0 => loss.needed,
-            _ => loss.others.len(),
+        let chosen = match loss.others.disks().any(|disk| answer(disk) == Some(false)) {
+            true => loss.others.disks().collect(),
+            false => loss.others.fewest(),
         };
-        let chosen: Vec<DiskId> = loss.others.iter().copied().take(count).collect();
         chosen.into_iter().for_each(|disk| self.probe_store(disk, since_ms));
     }
 

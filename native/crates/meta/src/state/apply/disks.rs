@@ -122,8 +122,7 @@ impl ClusterState {
             if member.full && !record.is_in_sync(id) {
                 continue;
             }
-            let serves = |one: &DiskId| available.contains(one) && record.has_valid_data(*one);
-            let is_served = record.in_sync.iter().any(serves);
+            let is_served = record.is_served_by(|one| available.contains(&one));
             let marked = match is_served {
                 true => record.mark_full(id).map(drop),
                 false => record.distrust(id),

@@ -97,7 +97,7 @@ impl ClusterState {
         pgs.iter().map(remove).collect()
     }
 
-    /// See `PgRecord::promote`. Writes made after the disk left the in-sync set are lost.
+    /// See `PgRecord::promote` and `PgRecord::salvage`. Writes made after the disk left the in-sync set are lost.
     pub(in crate::state) fn pg_promote(
         &mut self,
         pg: PgId,
@@ -105,10 +105,15 @@ impl ClusterState {
         expected: PgEpoch,
     ) -> Outcome {
         let name = self.disk(disk)?.path.clone();
+        let gone = self.unavailable_disks(RemovalReason::SessionLapsed);
+        let promote = |record: &mut PgRecord| match record.layout {
+            Some(_) => record.salvage(disk, |one| gone.contains(&one), expected),
+            None => record.promote(disk, expected),
+        };
         let table = self.tables.get_mut(&pg.policy);
         let result = match table.and_then(|table| table.get_mut(pg.index)) {
             None => refused(pg, PgRefused::Unknown),
-            Some(record) => match record.promote(disk, expected) {
+            Some(record) => match promote(record) {
                 Ok(()) => PgResult { pg, outcome: PgOutcome::Changed { epoch: record.epoch } },
                 Err(error) => refused(pg, error.into()),
             },
@@ -223,12 +228,11 @@ fn remove_all(
     }
 }
 
-/// Returns whether `disk` has the only valid in-sync replica that is available.
+/// Returns whether the other valid in-sync members that are available cannot serve the PG without `disk`.
 fn is_needed(record: &PgRecord, disk: DiskId, unavailable: &BTreeSet<DiskId>) -> bool {
-    let serves =
-        |one: &DiskId| *one != disk && record.has_valid_data(*one) && !unavailable.contains(one);
+    let serves = |one: DiskId| one != disk && !unavailable.contains(&one);
     let counts = record.is_in_sync(disk) && record.has_valid_data(disk);
-    counts && !unavailable.is_empty() && !record.in_sync.iter().any(serves)
+    counts && !unavailable.is_empty() && !record.is_served_by(serves)
 }
 
 fn changed(record: &PgRecord) -> PgResult {

@@ -44,7 +44,11 @@ impl ClusterState {
             unreachable!("dispatched by variant");
         };
         let mut policy = self.policy(*id)?.clone();
+        let layout = policy.layout();
         policy.redundancy = redundancy.unwrap_or(policy.redundancy);
+        if policy.layout() != layout {
+            return Err(Rejection::Invalid { what: Kind::Policy, fault: Fault::Scheme });
+        }
         policy.min_in_sync = min_in_sync.unwrap_or(policy.min_in_sync);
         policy.failure_domain = failure_domain.unwrap_or(policy.failure_domain);
         match class {

@@ -90,7 +90,7 @@ impl ClusterState {
 
     pub(in crate::state) fn delete_policy(&mut self, id: PolicyId) -> Outcome {
         self.policy(id)?;
-        if let Some(volume) = self.volumes.values().find(|v| v.policy == id) {
+        if let Some(volume) = self.volumes.values().find(|v| v.uses_policy(id)) {
             let (by, by_id) = (Kind::Volume, volume.id.0);
             return Err(Rejection::InUse { what: Kind::Policy, id: u64::from(id.0), by, by_id });
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_engine::insync::CompareOutcome;
+use shoal_engine::insync::{CompareOutcome, ReplicaState};
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 
@@ -77,7 +77,19 @@ impl ClusterState {
             let table = self.tables.get_mut(&pg.policy);
             let Some(record) = table.and_then(|table| table.get_mut(pg.index)) else { continue };
             let before = record.epoch;
-            if record.compare(|disk| inventory.replica_state(disk, pg)) == CompareOutcome::Pending {
+            let state = |disk| inventory.replica_state(disk, pg);
+            let may_hold = |disk| {
+                !matches!(
+                    state(disk),
+                    ReplicaState::Invalid
+                        | ReplicaState::Partial
+                        | ReplicaState::Valid { until: PgEpoch::ZERO, .. }
+                )
+            };
+            let is_outsider = |disk: &&DiskId| record.member(**disk).is_none() && may_hold(**disk);
+            let outsiders =
+                record.layout.map_or(0, |_| self.disks.keys().filter(is_outsider).count());
+            if record.compare(state, outsiders) == CompareOutcome::Pending {
                 waiting.insert(pg);
             }
             changed.extend((record.epoch != before).then_some(pg));

@@ -82,7 +82,7 @@ impl ClusterState {
             None if row.leaving.is_empty() => Ok(()),
             None => Err(Fault::Count),
             Some(record) if row.leaving.iter().all(|d| record.member(*d).is_some()) => {
-                check_in_sync_stays(record, row, &all)
+                check_in_sync_stays(record, row)
             }
             Some(_) => Err(Fault::UnknownDisk),
         }
@@ -140,16 +140,16 @@ impl ClusterState {
         let pg = PgId { policy, index: row.index };
         let table = self.tables.get_mut(&policy).expect("a policy has a table");
         let members: Vec<DiskId> = row.members.iter().chain(&row.leaving).copied().collect();
-        match table.get_mut(row.index) {
-            None => table.set(row.index, PgRecord::for_incarnation(pg, &members, self.incarnation)),
-            Some(record) if record.members.iter().map(|m| m.disk).eq(members.iter().copied()) => {
+        let record = match table.get(row.index) {
+            None => PgRecord::for_incarnation(pg, &members, self.incarnation)
+                .with_layout(self.policies[&policy].layout()),
+            Some(old) if old.layout.is_none() && old.members.iter().map(|m| m.disk).eq(members) => {
                 return None;
             }
-            Some(record) => {
-                let epoch = record.epoch;
-                record.set_members(&members, epoch).expect("checked by check_row");
-            }
-        }
+            Some(old) => Some(row.applied_to(old).expect("checked by check_row"))
+                .filter(|new| new.members != old.members)?,
+        };
+        table.set(row.index, record);
         let epoch = table.get(row.index).expect("just set").epoch;
         Some(PgResult { pg, outcome: PgOutcome::Changed { epoch } })
     }
@@ -171,13 +171,9 @@ impl ClusterState {
     }
 }
 
-/// Allows members to be dropped only if enough in-sync members remain.
-fn check_in_sync_stays(record: &PgRecord, row: &PgMembers, all: &[DiskId]) -> Result<(), Fault> {
-    let is_valid = |disk: &&DiskId| record.member(**disk).is_some_and(|m| !m.full);
-    let kept = record.in_sync.iter().filter(|d| all.contains(d)).count();
-    let kept_valid = record.in_sync.iter().filter(|d| all.contains(d)).filter(is_valid).count();
-    if kept_valid == 0 || kept < record.in_sync.len().min(row.members.len()) {
-        return Err(Fault::LosesInSync);
-    }
-    Ok(())
+/// Allows members to be dropped only if enough replicas or shards remain in sync.
+fn check_in_sync_stays(record: &PgRecord, row: &PgMembers) -> Result<(), Fault> {
+    let kept = row.applied_to(record).map(|changed| changed.count_in_sync(|_| true));
+    let wanted = record.count_in_sync(|_| true).min(row.members.len());
+    kept.filter(|kept| *kept >= wanted).map(drop).ok_or(Fault::LosesInSync)
 }

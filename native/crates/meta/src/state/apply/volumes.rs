@@ -87,6 +87,7 @@ impl ClusterState {
             tree: LayerTree::new(layer),
             parent: None,
             reader: None,
+            conversion: None,
             job: None,
             sweep: None,
             schedules: Vec::new(),

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_engine::insync::{JoiningRecord, MemberRecord, PgRecord};
-use shoal_types::{DiskId, PgEpoch, PgId, PolicyId};
+use shoal_types::{DiskId, Layout, PgEpoch, PgId, PolicyId};
 use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader};
+use crate::state::Redundancy;
 use crate::state::limits::{PG_COUNT_MAX, SHARDS_MAX};
 
 /// The maximum number of members of a PG during a move, counting both leaving members and their
@@ -66,7 +67,8 @@ impl PgTable {
 
 /// `policy u32 | count u32 | count x (u8 0, or u8 members > 0 and the record)`; a record is
 /// `epoch u32 | members x (disk u64, out_at u32, full u8) | in-sync mask u32 |
-/// joiner position + 1 u8, 0: none | join_at u32 | last_full u32`.
+/// joiner position + 1 u8, 0: none | join_at u32 | last_full u32 | layout`. The layout is
+/// `u8 0`, or `k u8 | m u8 | blocks_per_extent u32 | members x position u8`.
 impl Codec for PgTable {
     fn put(&self, out: &mut Vec<u8>) {
         self.policy.put(out);
@@ -112,6 +114,11 @@ fn put_record(record: &PgRecord, out: &mut Vec<u8>) {
     joiner.put(out);
     record.joining.map_or(PgEpoch::ZERO, |j| j.join_at).put(out);
     record.last_full.put(out);
+    out.push(record.layout.map_or(0, |layout| layout.data));
+    if let Some(layout) = record.layout {
+        (layout.parity, layout.blocks_per_extent).put(out);
+        out.extend(record.members.iter().map(|member| member.position));
+    }
 }
 
 fn get_record(pg: PgId, count: usize, reader: &mut Reader<'_>) -> Result<PgRecord, DecodeError> {
@@ -126,7 +133,7 @@ fn get_record(pg: PgId, count: usize, reader: &mut Reader<'_>) -> Result<PgRecor
         if members.iter().any(|m| m.disk == disk) {
             return Err(malformed);
         }
-        members.push(MemberRecord { disk, out_at, full: bool::get(reader)? });
+        members.push(MemberRecord { disk, out_at, full: bool::get(reader)?, position: 0 });
     }
     let mask = u32::get(reader)?;
     let joiner = u8::get(reader)? as usize;
@@ -145,7 +152,31 @@ fn get_record(pg: PgId, count: usize, reader: &mut Reader<'_>) -> Result<PgRecor
     }
     let in_sync = (0..count).filter(|i| in_mask(*i)).map(|i| members[i].disk).collect();
     let joining = (joiner > 0).then(|| JoiningRecord { disk: members[joiner - 1].disk, join_at });
-    Ok(PgRecord { pg, epoch, members, in_sync, joining, last_full })
+    let layout = get_layout(&mut members, reader)?;
+    Ok(PgRecord { pg, epoch, members, in_sync, joining, last_full, layout })
+}
+
+/// Reads the layout of a PG, and sets the positions of its members.
+fn get_layout(
+    members: &mut [MemberRecord],
+    reader: &mut Reader<'_>,
+) -> Result<Option<Layout>, DecodeError> {
+    let data = u8::get(reader)?;
+    if data == 0 {
+        return Ok(None);
+    }
+    let (parity, blocks_per_extent) = <(u8, u32)>::get(reader)?;
+    for member in members.iter_mut() {
+        member.position = u8::get(reader)?;
+    }
+    let scheme = Redundancy::Erasure { data, parity };
+    let fits = scheme.check().is_ok()
+        && blocks_per_extent > 0
+        && members.iter().all(|member| member.position < scheme.width());
+    if !fits {
+        return Err(DecodeError::Malformed { what: "layout of a placement group" });
+    }
+    Ok(Some(Layout { data, parity, blocks_per_extent }))
 }
 
 /// A placement group (PG), as the control plane sees it.
@@ -158,6 +189,10 @@ pub struct PgJson {
     pub epoch: PgEpoch,
     /// All members, including those that are leaving.
     pub members: Vec<DiskId>,
+    /// In an erasure-coded PG, the position of each member, which determines its shards. A leaving member
+    /// shares its position with its successor. The list is empty if the PG is replicated.
+    #[serde(default)]
+    pub positions: Vec<u8>,
     /// The members that hold every acknowledged write.
     pub in_sync: Vec<DiskId>,
     /// The resync in progress, if any.
@@ -195,6 +230,12 @@ impl From<&PgRecord> for PgJson {
             index: record.pg.index,
             epoch: record.epoch,
             members: record.members.iter().map(|m| m.disk).collect(),
+            positions: record
+                .layout
+                .iter()
+                .flat_map(|_| &record.members)
+                .map(|m| m.position)
+                .collect(),
             in_sync: record.in_sync.clone(),
             joining: record.joining.map(|j| JoiningJson { disk: j.disk, join_at: j.join_at }),
             out: out.map(|m| OutJson { disk: m.disk, out_at: m.out_at, full: m.full }).collect(),

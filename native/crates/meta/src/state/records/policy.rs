@@ -1,7 +1,8 @@
 //! The record of a policy, which determines how volumes are protected and where they are placed.
 
 use serde::{Deserialize, Serialize};
-use shoal_types::{MapEpoch, PolicyId};
+use shoal_types::erasure::{DATA_SHARDS, PARITY_SHARDS};
+use shoal_types::{Layout, MapEpoch, PolicyId};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
@@ -15,7 +16,7 @@ pub struct Policy {
     pub id: PolicyId,
     /// Unique within the cluster.
     pub name: String,
-    /// The number of replicas.
+    /// The number of replicas or shards.
     pub redundancy: Redundancy,
     /// The level at which the members of a PG are separated.
     pub failure_domain: FailureDomain,
@@ -43,13 +44,13 @@ pub struct Policy {
 pub struct NewPolicy {
     /// Must be unique within the cluster.
     pub name: String,
-    /// The number of replicas.
+    /// The number of replicas or shards.
     pub redundancy: Redundancy,
     /// The level at which the members of a PG are separated.
     pub failure_domain: FailureDomain,
     /// If set, only disks of this class may be members.
     pub class: Option<DiskClass>,
-    /// The number of in-sync members that a write requires, from 1 to the number of replicas.
+    /// The number of in-sync members that a write requires, from 1 or k to the width.
     pub min_in_sync: u8,
     /// The read mode of heads.
     #[serde(default)]
@@ -71,11 +72,11 @@ pub enum Redundancy {
         /// The number of replicas, from 1 to 7.
         copies: u8,
     },
-    /// Erasure coding. The formats reserve it, but it is not implemented and is rejected.
+    /// Reed-Solomon coding (`docs/internals/erasure-coding.md`).
     Erasure {
-        /// The number of data shards per stripe.
+        /// The number of data shards per row, k, from 2 to 12.
         data: u8,
-        /// The number of parity shards per stripe.
+        /// The number of parity shards per row, m, from 1 to 4.
         parity: u8,
     },
 }
@@ -115,11 +116,41 @@ impl Redundancy {
         }
     }
 
+    /// Returns the number of replicas or shards that a read needs.
+    pub const fn needed(self) -> u8 {
+        match self {
+            Self::Replicas { .. } => 1,
+            Self::Erasure { data, .. } => data,
+        }
+    }
+
     pub(in crate::state) fn check(self) -> Result<(), Fault> {
         match self {
             Self::Replicas { copies } if (1..=REPLICAS_MAX).contains(&copies) => Ok(()),
-            Self::Replicas { .. } => Err(Fault::Redundancy),
-            Self::Erasure { .. } => Err(Fault::Unsupported),
+            Self::Erasure { data, parity }
+                if DATA_SHARDS.contains(&data) && PARITY_SHARDS.contains(&parity) =>
+            {
+                Ok(())
+            }
+            _ => Err(Fault::Redundancy),
+        }
+    }
+}
+
+impl Policy {
+    /// Returns the layout of rows and shards, or `None` if the policy is replicated.
+    pub fn layout(&self) -> Option<Layout> {
+        let Redundancy::Erasure { data, parity } = self.redundancy else { return None };
+        Some(Layout { data, parity, blocks_per_extent: self.blocks_per_extent })
+    }
+
+    /// Checks that a volume of this policy can read from a layer that is stored under `below`. A row is
+    /// copied as a whole, so it must not span two extents of that layer.
+    pub(in crate::state) fn check_above(&self, below: &Self) -> Result<(), Rejection> {
+        let unit = self.layout().map_or(1, Layout::unit_blocks);
+        match u64::from(below.blocks_per_extent).is_multiple_of(unit) {
+            true => Ok(()),
+            false => Err(Rejection::Invalid { what: Kind::Policy, fault: Fault::ExtentMismatch }),
         }
     }
 }
@@ -161,7 +192,11 @@ impl NewPolicy {
 }
 
 pub(in crate::state) fn check_min_in_sync(count: u8, redundancy: Redundancy) -> Result<(), Fault> {
-    if (1..=redundancy.width()).contains(&count) { Ok(()) } else { Err(Fault::MinInSync) }
+    if (redundancy.needed()..=redundancy.width()).contains(&count) {
+        Ok(())
+    } else {
+        Err(Fault::MinInSync)
+    }
 }
 
 codec_struct!(Policy {

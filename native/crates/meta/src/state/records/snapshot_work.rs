@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_engine::head::{ChainReport, CutPhase, Stall, SweepTask};
 use shoal_engine::member::Recovered;
-use shoal_types::{LayerId, SnapshotId, VolumeId, mutant};
+use shoal_types::{ChainEpoch, LayerId, SnapshotId, VolumeId, mutant};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
@@ -105,12 +105,20 @@ pub enum LayerReport {
         /// Its base.
         lower: LayerId,
     },
-    /// The root layer holds every block of the parent.
-    Flattened,
+    /// The root layer holds every block of the parent, or of the layer under the former policy.
+    Flattened {
+        /// The root layer. A change of policy replaces it.
+        root: LayerId,
+    },
     /// A merge or a flatten is running.
     Progress {
         /// How far it has come.
         progress: SweepProgress,
+    },
+    /// The head has no request in flight, so the volume's policy may change.
+    Drained {
+        /// The chain epoch under which the head holds new requests.
+        epoch: ChainEpoch,
     },
 }
 
@@ -174,8 +182,9 @@ impl From<ChainReport> for LayerReport {
             ChainReport::Cut(group) => Self::Cut { group },
             ChainReport::Held(group) => Self::Held { group },
             ChainReport::Missed(group) => Self::Missed { group },
+            ChainReport::Drained(epoch) => Self::Drained { epoch },
             ChainReport::Swept(SweepTask::Merge { upper, lower }) => Self::Merged { upper, lower },
-            ChainReport::Swept(SweepTask::Flatten) => Self::Flattened,
+            ChainReport::Swept(SweepTask::Flatten { root }) => Self::Flattened { root },
             ChainReport::Progress { percent, stall } => {
                 Self::Progress { progress: SweepProgress { percent, stall: stall.map(stall_of) } }
             }
@@ -192,8 +201,9 @@ codec_enum!(LayerReport: u8 {
     2 => Held { group },
     3 => Missed { group },
     4 => Merged { upper, lower },
-    5 => Flattened,
+    5 => Flattened { root },
     6 => Progress { progress },
+    7 => Drained { epoch },
 });
 codec_struct!(SweepProgress { percent, stall });
 codec_enum!(SweepStall: u8 { 1 => NoSpace, 2 => Unreadable, 3 => Degraded });

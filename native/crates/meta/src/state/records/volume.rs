@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_engine::head::SweepTask;
-use shoal_types::{DiskId, HeadEpoch, LineageId, PeerId, PolicyId, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, LayerId, LineageId, PeerId, PolicyId, VolumeId};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
@@ -33,6 +33,9 @@ pub struct Volume {
     /// Set if the record only lets this peer attach the snapshot `parent`. It has no layers, rejects
     /// writes, and is removed when its attachment ends.
     pub reader: Option<PeerId>,
+    /// The change of policy that is in progress, if any.
+    #[serde(default)]
+    pub conversion: Option<Conversion>,
     /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers.
     pub job: Option<PeerId>,
     /// The last reported progress of the current merge or flatten.
@@ -59,6 +62,45 @@ pub struct Volume {
     pub fenced: Vec<Fenced>,
     /// Metadata by key, set at creation by the operator or a volume driver.
     pub labels: BTreeMap<String, String>,
+}
+
+/// The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(tag = "phase", rename_all = "snake_case")]
+pub enum Conversion {
+    /// The head finishes its requests under the old policy. The change can still be cancelled.
+    Draining {
+        /// The new policy.
+        policy: PolicyId,
+    },
+    /// The volume has the new policy, and its blocks are being copied from the old layer.
+    Copying {
+        /// The old policy.
+        policy: PolicyId,
+        /// The lineage by which the old layer is placed.
+        lineage: LineageId,
+        /// The number of PGs over which the old layer is spread.
+        pg_count: u32,
+        /// The old layer.
+        layer: LayerId,
+    },
+}
+
+impl Conversion {
+    /// Returns the policy that is involved beside the volume's own.
+    pub fn policy(self) -> PolicyId {
+        match self {
+            Self::Draining { policy } | Self::Copying { policy, .. } => policy,
+        }
+    }
+
+    /// Returns the layer that is being copied.
+    pub fn old_layer(self) -> Option<LayerId> {
+        match self {
+            Self::Copying { layer, .. } => Some(layer),
+            Self::Draining { .. } => None,
+        }
+    }
 }
 
 /// The life cycle state of a volume.
@@ -192,6 +234,17 @@ impl Volume {
         }
     }
 
+    /// Returns whether the volume has `policy`, or is moving from or to it.
+    pub fn uses_policy(&self, policy: PolicyId) -> bool {
+        self.policy == policy
+            || self.conversion.is_some_and(|conversion| conversion.policy() == policy)
+    }
+
+    /// Iterates over every layer of the volume that a store may hold.
+    pub fn stored_layers(&self) -> impl Iterator<Item = LayerId> + '_ {
+        self.tree.stored().chain(self.conversion.and_then(Conversion::old_layer))
+    }
+
     /// Returns the attachment of `peer`, if it has one.
     pub fn attachment_of(&self, peer: PeerId) -> Option<Attachment> {
         self.attachments.iter().find(|attachment| attachment.peer == peer).copied()
@@ -220,8 +273,9 @@ impl Volume {
 
     /// Returns the background task that the volume's head has to run next.
     pub fn next_sweep(&self) -> Option<SweepTask> {
-        if self.parent.is_some_and(|parent| parent.is_flattening) {
-            return Some(SweepTask::Flatten);
+        let is_converting = self.conversion.and_then(Conversion::old_layer).is_some();
+        if is_converting || self.parent.is_some_and(|parent| parent.is_flattening) {
+            return self.tree.root().map(|root| SweepTask::Flatten { root });
         }
         self.tree.next_merge().map(|(upper, lower)| SweepTask::Merge { upper, lower })
     }
@@ -237,6 +291,7 @@ codec_struct!(Volume {
     tree,
     parent,
     reader,
+    conversion,
     job,
     sweep,
     schedules,
@@ -252,6 +307,7 @@ codec_struct!(Volume {
     labels,
 });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
+codec_enum!(Conversion: u8 { 1 => Draining { policy }, 2 => Copying { policy, lineage, pg_count, layer } });
 codec_struct!(Head { epoch, owner });
 codec_struct!(HeadOwner { peer, process, generation });
 codec_struct!(Attachment { peer, generation, via, read_only, queues });

@@ -53,7 +53,8 @@ impl DiskReport {
             None if !self.is_reset => {
                 ReplicaState::Valid { until: PgEpoch::ZERO, newest: PgEpoch::ZERO }
             }
-            Some(_) | None => ReplicaState::Invalid,
+            Some(_) => ReplicaState::Partial,
+            None => ReplicaState::Invalid,
         }
     }
 }

@@ -168,7 +168,9 @@ impl ClusterState {
             let newest = restored.newest(**pg);
             let is_current = |disk: &DiskId| restored.newer_epoch(**pg, *disk) == newest;
             let next = restored.base_epochs.get(*pg).map(|at| at.next());
-            let is_served = |record: &PgRecord| record.in_sync.iter().any(is_current);
+            let is_served = |record: &PgRecord| {
+                record.count_in_sync(|disk| is_current(&disk)) >= record.needed()
+            };
             newest > next || !self.pg(**pg).is_some_and(is_served)
         };
         restored.newer_epochs.keys().filter(in_doubt).count()
@@ -186,7 +188,7 @@ impl ClusterState {
             let newest = restored.newest(*pg);
             let is_current = |disk: &&DiskId| restored.newer_epoch(*pg, **disk) == newest;
             let has_returned = |disk: &&DiskId| !restored.missing.contains(*disk);
-            if !record.in_sync.iter().any(|disk| is_current(&disk)) {
+            if record.count_in_sync(|disk| is_current(&&disk)) < record.needed() {
                 continue;
             }
             let old = record.in_sync.iter().filter(has_returned).filter(|disk| !is_current(disk));

@@ -3,7 +3,7 @@
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgEpoch, PgId, VolumeId};
 
 use crate::hex::{Hex, ProcessNonce};
-use crate::state::fixture::{Cluster, POLICY, attach, key, new_disk, new_peer, new_policy};
+use crate::state::fixture::{Cluster, POLICY, attach, key, new_disk, new_peer};
 use crate::state::*;
 
 const V: VolumeId = VolumeId(1);
@@ -379,14 +379,6 @@ fn names_and_sizes_have_bounds() {
         assert!(matches!(cluster.refused(create("ok", size, block)), Rejection::Invalid { .. }));
     }
     assert!(matches!(cluster.refused(create("vol", 4096, 512)), Rejection::Exists { .. }));
-    let ec = NewPolicy {
-        redundancy: Redundancy::Erasure { data: 4, parity: 2 },
-        ..new_policy("ec", 1, 8)
-    };
-    assert!(matches!(
-        cluster.refused(Command::CreatePolicy { policy: ec }),
-        Rejection::Invalid { fault: Fault::Unsupported, .. }
-    ));
 }
 
 #[test]

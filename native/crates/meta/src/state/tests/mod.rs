@@ -2,6 +2,7 @@
 
 mod api_access;
 mod commands;
+mod erasure;
 mod growth;
 mod integrity;
 mod inventory;

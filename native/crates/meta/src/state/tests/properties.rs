@@ -89,7 +89,7 @@ fn random_snapshot_command(random: &mut SeededRng, state: &ClusterState, peer: P
     let snapshot = random.pick(&tree.snapshots).map_or(SnapshotId(0), |one| one.id);
     let group = tree.pending().map_or(snapshot, |one| one.group);
     let (upper, lower) = tree.next_merge().unwrap_or_default();
-    let reports = [LayerReport::Cut { group }, LayerReport::Held { group }, LayerReport::Merged { upper, lower }, LayerReport::Flattened];
+    let reports = [LayerReport::Cut { group }, LayerReport::Held { group }, LayerReport::Merged { upper, lower }, LayerReport::Flattened { root: lower }];
     let name = format!("v{}", random.below(6));
     match random.below(14) {
         0..=2 => begin_snapshots(&[volume], &name, random.percent(10).then_some(50)),

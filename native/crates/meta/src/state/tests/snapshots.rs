@@ -9,7 +9,7 @@ use crate::state::*;
 
 const VOLUME: VolumeId = VolumeId(1);
 
-fn record(cluster: &Cluster, volume: VolumeId) -> &Volume {
+pub(super) fn record(cluster: &Cluster, volume: VolumeId) -> &Volume {
     &cluster.state.volumes()[&volume]
 }
 
@@ -18,7 +18,7 @@ fn names(cluster: &Cluster, volume: VolumeId) -> Vec<&str> {
 }
 
 /// Grants the head to the peer that has the attachment or the job.
-fn take_head(cluster: &mut Cluster, volume: VolumeId) {
+pub(super) fn take_head(cluster: &mut Cluster, volume: VolumeId) {
     let record = record(cluster, volume);
     let (peer, generation, expected) = (
         record.job.unwrap_or_else(|| record.attachments[0].peer),
@@ -29,12 +29,12 @@ fn take_head(cluster: &mut Cluster, volume: VolumeId) {
     cluster.ok(Command::TakeHead { volume, peer, process, generation, expected, basis });
 }
 
-fn serve(cluster: &mut Cluster, volume: VolumeId) {
+pub(super) fn serve(cluster: &mut Cluster, volume: VolumeId) {
     cluster.ok(attach(volume, 1, None));
     take_head(cluster, volume);
 }
 
-fn report(cluster: &mut Cluster, volume: VolumeId, report: LayerReport) {
+pub(super) fn report(cluster: &mut Cluster, volume: VolumeId, report: LayerReport) {
     let head_epoch = record(cluster, volume).head.epoch;
     cluster.ok(Command::ReportLayers { volume, head_epoch, report });
 }
@@ -124,7 +124,8 @@ fn a_deleted_volume_stays_until_its_last_clone_is_flattened() {
     assert_eq!(record(&cluster, VOLUME).state, VolumeState::Retained);
     cluster.ok(Command::FlattenVolume { volume: copy });
     take_head(&mut cluster, copy);
-    report(&mut cluster, copy, LayerReport::Flattened);
+    let root = cluster.state.volumes()[&copy].tree.root().expect("a clone has layers");
+    report(&mut cluster, copy, LayerReport::Flattened { root });
     assert!(record(&cluster, VOLUME).is_tombstone() && record(&cluster, copy).parent.is_none());
 }
 

@@ -429,6 +429,7 @@ mod tests {
     fn volume(via: Via) -> Volume {
         let (peer, generation, read_only, queues) = (PeerId(1), 5, false, 0);
         Volume {
+            conversion: None,
             id: VolumeId(1),
             name: "db".into(),
             size_bytes: 1 << 20,

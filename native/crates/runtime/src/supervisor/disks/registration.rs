@@ -467,7 +467,8 @@ impl SourceProbe {
         to_event: impl FnOnce(Self) -> E + Send + 'static,
     ) {
         let sources = context.meta.read(|state| local::alternative_sources(state, disk));
-        let sources: BTreeSet<DiskId> = sources.into_iter().flatten().flatten().collect();
+        let sources: BTreeSet<DiskId> =
+            sources.iter().flatten().flat_map(local::Sources::disks).collect();
         let (sender, reached) = channel();
         for source in sources {
             let sender = sender.clone();
@@ -496,8 +497,10 @@ impl SourceProbe {
     pub(super) fn check(&self, context: &Context) -> Result<(), SourceError> {
         let sources = context.meta.read(|state| local::alternative_sources(state, self.disk));
         let mut by_pg = sources.ok_or(SourceError::NoCluster)?.into_iter();
-        match by_pg.find(|sources| sources.is_disjoint(&self.reachable)) {
-            Some(unreachable) => Err(SourceError::Unreachable(unreachable)),
+        match by_pg.find(|sources| !sources.suffice(|disk| self.reachable.contains(&disk))) {
+            Some(sources) => Err(SourceError::Unreachable(
+                sources.disks().filter(|disk| !self.reachable.contains(disk)).collect(),
+            )),
             None => Ok(()),
         }
     }

@@ -43,11 +43,11 @@ impl LostBlocks {
 
     /// Reports lost blocks, except those that another disk has reported since the volume's newest
     /// scrub was requested.
-    pub fn report_lost(&mut self, lost: &[BadBlock], reports: &mut Reports) {
+    pub fn report_lost(&mut self, disk: DiskId, lost: &[BadBlock], reports: &mut Reports) {
         let mut by_volume: BTreeMap<VolumeId, BTreeSet<u64>> = BTreeMap::new();
         for bad in lost {
-            if let Some(volume) = self.volume_of(bad.layer) {
-                by_volume.entry(volume).or_default().insert(bad.block);
+            if let Some((volume, block)) = self.locate(disk, bad) {
+                by_volume.entry(volume).or_default().insert(block);
             }
         }
         for (volume, blocks) in by_volume {
@@ -114,14 +114,14 @@ impl LostBlocks {
         }
     }
 
-    pub fn on_readable(&mut self, block: BadBlock) {
-        let Some(volume) = self.volume_of(block.layer) else { return };
+    pub fn on_readable(&mut self, disk: DiskId, stored: BadBlock) {
+        let Some((volume, block)) = self.locate(disk, &stored) else { return };
         if self.readable.is_empty() {
             // The peers stagger their reports, so that the later ones have nothing left to report.
             let stagger = self.context.peer_id().map_or(0, |peer| peer.0 % 4);
             self.report_at_ms = clock::now_ms() + BATCH_MS * (1 + stagger);
         }
-        self.readable.entry(volume).or_default().insert(block.block);
+        self.readable.entry(volume).or_default().insert(block);
     }
 
     /// Reports the collected readable blocks once the batch is due.
@@ -147,6 +147,15 @@ impl LostBlocks {
             );
         }
         reports.flush();
+    }
+
+    /// Returns the volume and the block that `disk` stores at an address, unless that holds parity.
+    fn locate(&self, disk: DiskId, stored: &BadBlock) -> Option<(VolumeId, u64)> {
+        let block = self
+            .context
+            .meta
+            .read(|state| local::volume_block(state, disk, stored.pg, stored.block));
+        self.volume_of(stored.layer).zip(block.flatten())
     }
 
     fn volume_of(&self, layer: LayerId) -> Option<VolumeId> {

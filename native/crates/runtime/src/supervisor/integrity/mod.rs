@@ -174,7 +174,7 @@ impl Integrity {
         if request.layers.is_none() && *postponed > 0 {
             self.scrubs.schedule_repeat(disk);
         }
-        self.lost.report_lost(lost, &mut self.reports);
+        self.lost.report_lost(disk, lost, &mut self.reports);
         self.lost.report_unlisted(disk, unlisted, &mut self.reports);
         // A background scrub that found nothing is reported only to supersede an earlier finding.
         if request.id != BACKGROUND_SCRUB || severity != Severity::Info || self.is_unrepaired(disk)
@@ -206,7 +206,7 @@ impl Integrity {
 
     /// Handles a store's report on the corrupt blocks that client reads have hit.
     pub fn on_repairs(&mut self, disk: DiskId, repaired: u64, postponed: u64, lost: &[BadBlock]) {
-        self.lost.report_lost(lost, &mut self.reports);
+        self.lost.report_lost(disk, lost, &mut self.reports);
         let is_queued = self.reports.pending_results(disk).any(|id| id == BACKGROUND_SCRUB);
         if postponed > 0 && !is_queued && !self.is_unrepaired(disk) {
             // Record the blocks as a scrub would, and let one retry them and clear the record.
@@ -233,8 +233,8 @@ impl Integrity {
     }
 
     /// Handles a store's report that a lost block was written, discarded or repaired.
-    pub fn on_readable(&mut self, block: BadBlock) {
-        self.lost.on_readable(block);
+    pub fn on_readable(&mut self, disk: DiskId, block: BadBlock) {
+        self.lost.on_readable(disk, block);
     }
 
     /// Handles a head's report of a corrupt block.

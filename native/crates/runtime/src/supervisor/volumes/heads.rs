@@ -118,7 +118,7 @@ pub struct HeadEntry {
     /// Whether the volume is detached, so that the head only cuts snapshots and sweeps layers.
     pub is_job: bool,
     chain: ChainTracker,
-    policy: PolicyId,
+
     min_in_sync: u8,
     /// The epoch that the cluster granted, until its release is proposed.
     granted: Option<HeadEpoch>,
@@ -337,7 +337,7 @@ impl Heads {
             size_bytes: volume.size_bytes,
             state: HeadState::Acquiring,
             metrics,
-            policy: policy.id,
+
             min_in_sync: policy.min_in_sync,
             granted: None,
             shared: None,
@@ -695,7 +695,9 @@ impl Heads {
 
     fn update_min_in_sync(&mut self, volume: VolumeId) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
-        let read = |state: &ClusterState| Some(state.policies().get(&entry.policy)?.min_in_sync);
+        let read = |state: &ClusterState| {
+            Some(state.policies().get(&state.volumes().get(&volume)?.policy)?.min_in_sync)
+        };
         let Some(Some(min_in_sync)) = self.context.meta.read(read) else { return };
         if entry.min_in_sync != min_in_sync && entry.shared.is_none() {
             entry.min_in_sync = min_in_sync;

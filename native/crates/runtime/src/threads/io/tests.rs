@@ -46,6 +46,7 @@ fn thread() -> IoThread {
         slow: Arc::new(SlowLog::default()),
     });
     let config = HeadConfig {
+        layout: None,
         volume: VOLUME,
         lineage: LineageId(1),
         chain: shoal_engine::head::Chain::flat(LayerId(1)),
@@ -196,7 +197,13 @@ fn a_slow_request_is_logged_under_the_current_volume_name() {
     thread.on_message(IoMessage::Rename { key: HEAD, name: "b".to_owned() });
     let (read, trace) =
         (Completed { kind: OpKind::Read, offset: 0, length: 4096 }, OpTrace::default());
-    thread.heads.get(HEAD).unwrap().measure(&read, false, &trace, 3_600_000_000, &thread.slow);
+    thread.heads.get(HEAD).unwrap().meter.measure(
+        &read,
+        false,
+        &trace,
+        3_600_000_000,
+        &thread.slow,
+    );
     assert_eq!(thread.slow.slowest(1)[0].volume, "b");
 }
 

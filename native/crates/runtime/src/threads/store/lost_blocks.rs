@@ -47,6 +47,14 @@ impl LostBlockWatcher {
                 let touched = at(*block)..at(*block + u64::from(body.blocks()));
                 self.unread.extend(self.watched.range(touched));
             }
+            StoreOp::Assign(assignment) => {
+                let at = |block| BadBlock { pg: assignment.pg, layer: assignment.layer, block };
+                let writes = assignment.writes.iter().map(|(first, body)| (*first, body.blocks()));
+                for (first, blocks) in writes.chain(assignment.removals.iter().copied()) {
+                    self.unread
+                        .extend(self.watched.range(at(first)..at(first + u64::from(blocks))));
+                }
+            }
             StoreOp::Repair { pg, layer, block, .. } => {
                 let repaired = BadBlock { pg: *pg, layer: *layer, block: *block };
                 self.unread.extend(self.watched.get(&repaired));

@@ -399,7 +399,8 @@ impl StoreThread {
         if resync_throttle::copied_bytes(&request) > 0 {
             return self.source_throttle.push(to, request);
         }
-        let is_client_io = request.is_read() || matches!(request, Request::Write(_));
+        let is_client_io =
+            request.is_read() || matches!(request, Request::Write(_) | Request::WriteShard(_));
         if is_client_io && self.throttle.note_client(self.now_us) {
             self.source_throttle.note_client(self.now_us);
             if request.is_read() {

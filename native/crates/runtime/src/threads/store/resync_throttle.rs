@@ -41,10 +41,13 @@ impl PolicyWidth {
     /// The assumption for a policy that is not known yet. It disables the rate limits.
     const UNKNOWN: Self = Self { replicas: u8::MAX, min_in_sync: 1 };
 
-    /// Returns whether a PG blocks writes, is down to its last replica, or lacks two or more.
-    fn is_urgent(self, in_sync: usize) -> bool {
+    /// Returns whether a PG blocks writes, has no redundancy left, or lacks two members or more.
+    fn is_urgent(self, view: &PgView) -> bool {
+        let in_sync = view.count_in_sync(|_| true);
         let missing = usize::from(self.replicas).saturating_sub(in_sync);
-        in_sync < usize::from(self.min_in_sync) || missing >= 2 || (missing == 1 && in_sync == 1)
+        in_sync < usize::from(self.min_in_sync)
+            || missing >= 2
+            || (missing == 1 && in_sync == view.needed())
     }
 }
 
@@ -150,13 +153,13 @@ impl ResyncThrottle {
     pub fn note(&mut self, views: &[PgView]) {
         for view in views {
             let width = self.widths.get(&view.pg.policy).copied().unwrap_or(PolicyWidth::UNKNOWN);
-            let is_urgent = width.is_urgent(view.in_sync.len());
+            let is_urgent = width.is_urgent(view);
             match is_urgent && view.joining.is_some() && view.members.contains(&self.own) {
                 true => self.urgent.insert(view.pg),
                 false => self.urgent.remove(&view.pg),
             };
             let joins = view.joining.is_some_and(|joining| joining.disk == self.own);
-            if joins && view.in_sync.len() >= usize::from(width.replicas) {
+            if joins && view.count_in_sync(|_| true) >= usize::from(width.replicas) {
                 self.rebalancing.insert(view.pg);
             } else if self.rebalancing.remove(&view.pg) {
                 let rebalance = std::mem::take(&mut self.rebalance);
@@ -182,7 +185,11 @@ impl ResyncThrottle {
     fn enqueue(&mut self, pending: PendingRequest) {
         let queue = match &pending.request {
             request if copied_bytes(request) == 0 => &mut self.unthrottled,
-            Request::CopyRead { pg, .. } if self.rebalancing.contains(pg) => &mut self.rebalance,
+            Request::CopyRead { pg, .. } | Request::ReadShards { pg, .. }
+                if self.rebalancing.contains(pg) =>
+            {
+                &mut self.rebalance
+            }
             _ => &mut self.degraded,
         };
         queue.push_back(pending);
@@ -253,8 +260,11 @@ impl ResyncThrottle {
 /// reads from a joining member.
 pub(super) fn copied_bytes(request: &Request) -> u64 {
     match request {
-        Request::CopyRead { join_at: PgEpoch::ZERO, .. } => 0,
-        Request::CopyRead { blocks, .. } => u64::from(*blocks) * BLOCK_BYTES as u64,
+        Request::CopyRead { join_at: PgEpoch::ZERO, .. }
+        | Request::ReadShards { join_at: PgEpoch::ZERO, .. } => 0,
+        Request::CopyRead { blocks, .. } | Request::ReadShards { rows: blocks, .. } => {
+            u64::from(*blocks) * BLOCK_BYTES as u64
+        }
         _ => 0,
     }
 }
@@ -276,7 +286,14 @@ mod tests {
         let (join_at, out_at) = (PgEpoch(2), PgEpoch::ZERO);
         let joining = Some(Joining { disk: OWN, join_at, out_at, full: false });
         let in_sync: Vec<DiskId> = (1..=in_sync).map(DiskId).collect();
-        PgView { pg: pg(index), epoch: PgEpoch(2), members: in_sync.clone(), in_sync, joining }
+        PgView {
+            pg: pg(index),
+            epoch: PgEpoch(2),
+            members: in_sync.clone(),
+            in_sync,
+            joining,
+            shards: None,
+        }
     }
 
     fn pending(index: u32, blocks: u32) -> PendingRequest {
@@ -390,7 +407,7 @@ mod tests {
     #[test]
     fn a_pg_is_urgent_if_it_blocks_writes_or_has_one_replica_left() {
         let urgent = |replicas, min_in_sync, in_sync| {
-            PolicyWidth { replicas, min_in_sync }.is_urgent(in_sync)
+            PolicyWidth { replicas, min_in_sync }.is_urgent(&view(0, in_sync))
         };
         assert!(urgent(3, 3, 2) && urgent(2, 1, 1) && urgent(5, 2, 3));
         assert!(!urgent(3, 2, 2) && !urgent(1, 1, 1));

@@ -11,7 +11,9 @@ impl SimCluster {
     /// Lets every member audit one random chunk in each of its PGs.
     pub fn audit_random_chunk(&mut self) {
         let span = self.plan.blocks_spanned(self.plan.blocks);
-        let block = self.rng.below(span) / u64::from(AUDIT_BLOCKS) * u64::from(AUDIT_BLOCKS);
+        let block = self.rng.below(self.plan.layout.map_or(span, |layout| layout.row_of(span) + 1))
+            / u64::from(AUDIT_BLOCKS)
+            * u64::from(AUDIT_BLOCKS);
         for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
             let layer = self.plan.layer_of(volume);
             self.pgs().into_iter().for_each(|pg| self.audit(pg, layer, block));
@@ -48,7 +50,12 @@ impl SimCluster {
 
     /// Checks a difference that an audit has found.
     pub fn check_difference(&mut self, disk: DiskId, pg: PgId, outcome: AuditOutcome) {
-        if self.has_erased_chunk && outcome == AuditOutcome::Repaired {
+        let expected = if self.plan.layout.is_some() {
+            AuditOutcome::Unresolved
+        } else {
+            AuditOutcome::Repaired
+        };
+        if self.has_erased_chunk && outcome == expected {
             self.counts.repaired_chunks += 1;
         } else {
             self.fail(format!("an audit of {disk} found a difference in {pg}: {outcome:?}"));

@@ -153,7 +153,10 @@ impl SimCluster {
         if self.failure.is_some() {
             return;
         }
-        self.check_members_agree();
+        // A parity check reports an erased shard, but does not restore it.
+        if !self.has_erased_chunk || self.plan.layout.is_none() {
+            self.check_members_agree();
+        }
         self.check_states_agree();
         if self.failure.is_none() {
             self.check_nothing_leaks();
@@ -201,12 +204,17 @@ impl SimCluster {
     fn stored_blocks(&self, volume: VolumeId) -> impl Iterator<Item = u64> + use<> {
         // With many layers, reading the blocks that no client uses would take most of a run's time.
         let step = if self.plan.snapshots.is_some() { self.plan.stride } else { 1 };
-        (0..self.volume_blocks(volume)).step_by(step as usize)
+        let mut blocks: Vec<u64> = (0..self.volume_blocks(volume)).step_by(step as usize).collect();
+        blocks.dedup_by_key(|block| self.address_of(self.pg_of(volume, *block), *block));
+        blocks.into_iter()
     }
 
     fn check_block(&mut self, volume: VolumeId, layer: LayerId, block: u64) {
         let pg = self.pg_of(volume, block);
         let is_bottom = self.is_bottom(volume, layer);
+        if let Some(layout) = self.committed.records[&pg].layout {
+            return self.check_row(layout, volume, (pg, layer, layout.row_of(block)));
+        }
         let mut first = None;
         for disk in self.committed.records[&pg].in_sync.clone() {
             let content = match self.read_stored(disk, (pg, layer, block)) {
@@ -229,7 +237,7 @@ impl SimCluster {
         }
     }
 
-    fn read_stored(
+    pub(super) fn read_stored(
         &mut self,
         disk: DiskId,
         (pg, layer, block): BlockKey,
@@ -248,7 +256,8 @@ impl SimCluster {
         for disk in self.disks.keys().copied().collect::<Vec<_>>() {
             for (volume, layer) in self.live_layers() {
                 for block in self.stored_blocks(volume) {
-                    clean &= self.scrub_block(disk, (self.pg_of(volume, block), layer, block));
+                    let pg = self.pg_of(volume, block);
+                    clean &= self.scrub_block(disk, (pg, layer, self.address_of(pg, block)));
                 }
             }
         }

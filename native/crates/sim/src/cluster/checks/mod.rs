@@ -4,3 +4,4 @@
 mod audits;
 mod convergence;
 mod leaks;
+mod shards;

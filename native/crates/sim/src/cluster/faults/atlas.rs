@@ -1,12 +1,12 @@
 //! The fault atlas, which keeps disk faults within what the system tolerates: every PG retains one
-//! healthy in-sync replica. It vetoes faults that would break this, and reverts earlier faults when
+//! healthy in-sync replica, or k shards. It vetoes faults that would break this, and reverts earlier faults when
 //! a view change does. This module also checks acknowledged writes and opens stores after a
 //! restart.
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::Recovered;
 use shoal_types::placement_hash::pg_index;
-use shoal_types::{BlockState, DiskId, LayerId, LineageId, PgId, VolumeId, mutant};
+use shoal_types::{BlockState, DiskId, LayerId, LineageId, PgId, PolicyId, VolumeId, mutant};
 
 use crate::check::value::{SECTOR_BYTES, SECTORS, value_of};
 use crate::cluster::SimCluster;
@@ -16,7 +16,23 @@ use crate::store::OpenError;
 impl SimCluster {
     pub fn pg_of(&self, volume: VolumeId, block: u64) -> PgId {
         let extent = block / u64::from(self.plan.blocks_per_extent);
-        PgId::new(1, pg_index(LineageId(volume.0), extent, self.plan.pg_count))
+        let (policy, lineage) = self
+            .committed
+            .placements
+            .get(&volume)
+            .copied()
+            .unwrap_or((PolicyId(1), LineageId(volume.0)));
+        PgId { policy, index: pg_index(lineage, extent, self.plan.pg_count) }
+    }
+
+    /// Returns the address under which the members of `pg` store a block: its own number, or its row.
+    pub fn address_of(&self, pg: PgId, block: u64) -> u64 {
+        self.committed.records[&pg].layout.map_or(block, |layout| layout.row_of(block))
+    }
+
+    /// Returns whether the healthy in-sync members other than `disk` can serve the PG.
+    pub fn is_safe_without(&self, record: &PgRecord, disk: DiskId) -> bool {
+        record.count_in_sync(|other| other != disk && self.is_healthy(other)) >= record.needed()
     }
 
     /// Checks that an acknowledged write is durable on every in-sync member, unless a later head
@@ -33,6 +49,14 @@ impl SimCluster {
         // With snapshots, a write may be in any layer. The histories check it instead.
         if self.committed.deleted.has(volume) || self.plan.snapshots.is_some() {
             return;
+        }
+        if let Some(layout) = self.plan.layout {
+            return self.check_acknowledged_row(
+                layout,
+                (volume, head_epoch),
+                from..from + count,
+                value,
+            );
         }
         for sector in from..from + count {
             if self.predates_risky_recovery(volume, sector, head_epoch) {
@@ -84,7 +108,7 @@ impl SimCluster {
     /// Returns whether the disk's content may be destroyed: each PG in which it is in sync has
     /// another healthy in-sync member, and no cluster recovery is unresolved.
     pub fn may_lose(&self, disk: DiskId) -> bool {
-        let other = |r: &PgRecord| r.in_sync.iter().any(|d| *d != disk && self.is_healthy(*d));
+        let other = |record| self.is_safe_without(record, disk);
         self.committed.records.values().all(|r| !r.is_in_sync(disk) || other(r))
             && !self.is_recovery_unresolved()
     }
@@ -92,7 +116,7 @@ impl SimCluster {
     /// Returns whether the disk may corrupt data: each of its PGs has another healthy in-sync
     /// member.
     pub fn may_damage(&self, disk: DiskId) -> bool {
-        let other = |r: &PgRecord| r.in_sync.iter().any(|d| *d != disk && self.is_healthy(*d));
+        let other = |record| self.is_safe_without(record, disk);
         self.committed.records.values().all(|r| r.member(disk).is_none() || other(r))
     }
 
@@ -106,20 +130,24 @@ impl SimCluster {
     /// Reverts injected corruption if the PG has no healthy in-sync member left.
     pub fn keep_a_good_replica(&mut self, pg: PgId) {
         self.review_rollback();
-        let in_sync = self.committed.records[&pg].in_sync.clone();
-        if self.last_replica_block.is_some() || in_sync.iter().any(|d| self.is_healthy(*d)) {
+        let record = &self.committed.records[&pg];
+        let (in_sync, needed) = (record.in_sync.clone(), record.needed());
+        if self.last_replica_block.is_some()
+            || record.count_in_sync(|disk| self.is_healthy(disk)) >= needed
+        {
             return;
         }
         // A disk only dies while another healthy replica is in sync. Evicting that replica in
         // favour of the dead one is a bug.
-        if in_sync.iter().all(|disk| self.disks[disk].is_dead) {
-            return self.fail(format!("all in-sync members of {pg} are dead: {in_sync:?}"));
+        if record.count_in_sync(|disk| !self.disks[&disk].is_dead) < needed {
+            return self.fail(format!("{pg} depends on dead in-sync members: {in_sync:?}"));
         }
         let exchanged = |d: &DiskState| d.is_content_replaced() || d.unfit_proposed;
         let mut candidates: Vec<DiskId> =
             in_sync.into_iter().filter(|d| !exchanged(&self.disks[d])).collect();
         if let Some(complete) =
             candidates.iter().position(|d| !self.disks[d].store.has_lost_blocks())
+            && needed == 1
         {
             candidates = vec![candidates[complete]];
         }
@@ -135,10 +163,11 @@ impl SimCluster {
     /// the data. Otherwise some in-sync member always has a good replica.
     pub fn may_return_eio(&self, volume: VolumeId, block: u64) -> bool {
         let is_lost = |(volume, layer): (VolumeId, LayerId)| {
-            let key = (self.pg_of(volume, block), layer, block);
-            let lacks = |disk: &DiskId| self.disks[disk].store.is_block_lost(&key);
-            self.last_replica_block == Some(key)
-                || self.committed.records[&key.0].in_sync.iter().all(lacks)
+            let pg = self.pg_of(volume, block);
+            let (key, record) =
+                ((pg, layer, self.address_of(pg, block)), &self.committed.records[&pg]);
+            let holders = record.count_in_sync(|disk| !self.disks[&disk].store.is_block_lost(&key));
+            self.last_replica_block == Some(key) || holders < record.needed()
         };
         self.eio_allowed_until_us > self.now_us
             || match self.plan.snapshots {

@@ -15,6 +15,7 @@ use super::SimCluster;
 use super::event::Event;
 use crate::plan::Plan;
 use crate::store::DiskFault;
+pub use atlas::held_value;
 pub use peer_rollback::PeerRollback;
 
 /// Injects one fault. Returns `false` if there was no suitable target.

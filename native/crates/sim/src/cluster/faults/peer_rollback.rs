@@ -126,7 +126,7 @@ impl SimCluster {
                 && (is_newer || self.rollback.written.contains(&(*other, pg)))
         };
         let mut others = record.in_sync.iter().filter(|other| **other != disk);
-        others.clone().any(|other| self.is_healthy(*other)) && others.all(has_evidence)
+        self.is_safe_without(record, disk) && others.all(has_evidence)
     }
 
     fn versions(&self, image: &Image, pg: PgId) -> Versions {
@@ -166,7 +166,13 @@ impl SimCluster {
     pub fn check_loss_report(&mut self, disk: DiskId, replica: ResyncNeeded) {
         let may_have_lost =
             self.rollback.affected.contains(&disk) || self.plan.scenario.weights.lost_voters > 0;
-        if replica.has_lost_writes && !may_have_lost {
+        // A store that is known to have lost writes stays in sync while its PG cannot do without it.
+        let is_known = self
+            .committed
+            .records
+            .get(&replica.pg)
+            .is_some_and(|record| !record.has_valid_data(disk));
+        if replica.has_lost_writes && !may_have_lost && !(is_known && self.plan.layout.is_some()) {
             self.fail(format!("{disk} wrongly reports that it lost writes in {}", replica.pg));
         }
     }

@@ -9,11 +9,12 @@ use shoal_meta::state::{
     Address, AddressRole, ClusterState, Command, DiskClass, Domains, FailureDomain, Genesis,
     NewDisk, NewPeer, NewPolicy, PgMembers, ReadMode, Redundancy, Settings, TableDelta,
 };
-use shoal_types::{DiskId, PolicyId};
+use shoal_types::{DiskId, Layout, PolicyId};
 
 use super::sim_peer::Continuation;
 use super::{CLUSTER, WALL_START_MS, id_of, uuid_of};
 use crate::cluster::SimCluster;
+use crate::plan::{Plan, PolicyPlan};
 
 /// Timeout of each bootstrap step, in virtual time.
 const STEP_US: u64 = 20_000_000;
@@ -41,13 +42,9 @@ impl SimCluster {
         for command in self.members() {
             self.settle_command(command);
         }
-        self.settle_command(Command::CreatePolicy { policy: self.new_policy() });
-        let expected_map_epoch =
-            self.newest(ClusterState::map_epoch).expect("a leader has a state");
-        let (policy, algorithm_version) = (PolicyId(1), 1);
-        let changes = self.first_table();
-        let table = Command::SetPgTable { policy, expected_map_epoch, algorithm_version, changes };
-        self.settle_command(table);
+        let Plan { layout, replicas: width, min_in_sync, second_policy, .. } = self.plan;
+        self.create_policy(PolicyId(1), PolicyPlan { layout, width, min_in_sync });
+        second_policy.into_iter().for_each(|second| self.create_policy(PolicyId(2), second));
         for _ in 0..self.plan.volumes {
             let before = self.committed.volumes.len();
             self.propose_volume();
@@ -77,13 +74,29 @@ impl SimCluster {
         commands
     }
 
-    fn new_policy(&self) -> NewPolicy {
+    fn create_policy(&mut self, policy: PolicyId, plan: PolicyPlan) {
+        self.settle_command(Command::CreatePolicy { policy: self.new_policy(policy, plan) });
+        let expected_map_epoch =
+            self.newest(ClusterState::map_epoch).expect("a leader has a state");
+        let changes = self.first_table(policy, plan.width);
+        self.settle_command(Command::SetPgTable {
+            policy,
+            expected_map_epoch,
+            algorithm_version: 1,
+            changes,
+        });
+    }
+
+    fn new_policy(&self, id: PolicyId, plan: PolicyPlan) -> NewPolicy {
         NewPolicy {
-            name: "default".to_owned(),
-            redundancy: Redundancy::Replicas { copies: self.plan.replicas as u8 },
+            name: if id.0 == 1 { "default" } else { "second" }.to_owned(),
+            redundancy: match plan.layout {
+                Some(Layout { data, parity, .. }) => Redundancy::Erasure { data, parity },
+                None => Redundancy::Replicas { copies: plan.width as u8 },
+            },
             failure_domain: FailureDomain::Peer,
             class: None,
-            min_in_sync: self.plan.min_in_sync as u8,
+            min_in_sync: plan.min_in_sync as u8,
             reads: if self.plan.confirmed_reads { ReadMode::Confirmed } else { ReadMode::Lease },
             blocks_per_extent: self.plan.blocks_per_extent,
             pg_count: self.plan.pg_count,
@@ -91,13 +104,13 @@ impl SimCluster {
         }
     }
 
-    fn first_table(&self) -> TableDelta {
+    fn first_table(&self, policy: PolicyId, width: usize) -> TableDelta {
         let row = |index: u32| {
             let member = |i: usize| {
-                let at = u64::from(index) + i as u64;
+                let at = u64::from(index + policy.0 - 1) + i as u64;
                 self.plan.disk_of(at % self.plan.founders(), at / self.plan.founders())
             };
-            let members = (0..self.plan.replicas).map(member).collect();
+            let members = (0..width).map(member).collect();
             PgMembers { index, members, leaving: Vec::new() }
         };
         TableDelta((0..self.plan.pg_count).map(row).collect())

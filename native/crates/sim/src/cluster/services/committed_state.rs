@@ -130,6 +130,7 @@ impl SimCluster {
         let pg = record.pg;
         self.note(|| format!("view {:?}", record.view()));
         self.services().guarantees.note_record(&record);
+        self.end_if_shards_are_in_doubt(&record);
         if let Some(old) = self.committed.records.insert(pg, record) {
             let new = &self.committed.records[&pg];
             let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::message::{BlockState, Body};
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId};
+use shoal_types::store_op::Assignment;
+use shoal_types::{CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId};
 
 use super::workload::BLOCKS;
 
@@ -40,6 +41,8 @@ pub struct Model {
     pub lost_blocks: BTreeSet<(LayerId, u64)>,
     /// Whether any far chunk was written (see `workload::FAR_CHUNKS`).
     pub far: bool,
+    /// Whether the area of pending shards was written.
+    pub has_pending: bool,
     /// Head epochs including those of forgotten volumes, whose rows the store removes lazily.
     pub heads_ever: BTreeMap<VolumeId, HeadEpoch>,
 }
@@ -81,6 +84,7 @@ impl Model {
                     self.blocks.insert(key, (*pg, stored));
                 }
             }
+            StoreOp::Assign(assignment) => self.assign(assignment),
             StoreOp::Raise(raise) => {
                 raise.volumes.iter().for_each(|(v, e)| self.raise_head(*v, *e));
                 raise.pgs.iter().for_each(|(p, e)| self.raise_pg(*p, *e));
@@ -137,6 +141,29 @@ impl Model {
                 self.blocks.insert(key, (pg, ModelBlock { value, version, epoch }));
             }
         }
+    }
+
+    fn assign(&mut self, assignment: &Assignment) {
+        let Assignment { volume, pg, layer, version, stamp, .. } = *assignment;
+        if self.layers.get(&layer) != Some(&volume) || self.deleted.contains(&layer) {
+            return;
+        }
+        let item = |block, state| CopyItem { block, version, stamp, state };
+        let mut items = Vec::new();
+        for (first, blocks) in &assignment.removals {
+            items.extend((*first..).take(*blocks as usize).map(|at| item(at, BlockState::Absent)));
+        }
+        for (first, body) in &assignment.writes {
+            items.extend(
+                (*first..).zip(0..body.blocks() as usize).map(|(at, i)| item(at, body.state_at(i))),
+            );
+        }
+        let far = self.far;
+        self.apply(&StoreOp::Copy { volume, pg, layer, items });
+        (self.far, self.has_pending) = (far, true);
+        self.raise_head(volume, assignment.head_epoch);
+        self.raise_pg(pg, stamp);
+        assignment.watermark.into_iter().for_each(|mark| self.raise_watermark(volume, pg, mark));
     }
 
     fn track_lost(&mut self, key: (LayerId, u64), has_data: bool) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_types::erasure::Area;
 use shoal_types::message::{BlockState, EntryKind};
 use shoal_types::rng::SeededRng;
 use shoal_types::{
@@ -44,9 +45,13 @@ impl Snapshot {
         };
         let near = (0..BLOCKS).step_by(64).map(|block| (block, 64));
         let far = (0..if all.far { FAR_CHUNKS } else { 0 }).map(|chunk| (far_block(chunk), 1));
+        let pending = near.clone().filter(|_| all.has_pending);
+        let pending: Vec<_> =
+            pending.map(|(row, rows)| (Area::Pending.address(row), rows)).collect();
         let runs: Vec<(u64, u32)> = near.chain(far).collect();
         for layer in all.layers.keys() {
             snapshot.read_layer(rig, *layer, &runs, rng)?;
+            snapshot.read_layer(rig, *layer, &pending, rng)?;
         }
         snapshot.check_chains(rig, all, &runs)?;
         let page = if all.far { 100 } else { 10 };

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
+use shoal_types::erasure::Area;
 use shoal_types::message::{BlockState, Body, Encoding};
 use shoal_types::rng::SeededRng;
+use shoal_types::store_op::Assignment;
 use shoal_types::{CopyItem, LayerId, PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
 
 use super::model::fill;
@@ -49,6 +51,8 @@ pub struct Workload {
     pub with_lost_blocks: bool,
     /// Whether far chunks are written too.
     far: bool,
+    /// The commits of the staged shards; `None` if the workload stages none.
+    commits: Option<Vec<Assignment>>,
     /// The open layers and their volumes.
     pub layers: Vec<(LayerId, VolumeId)>,
 }
@@ -57,11 +61,26 @@ impl Workload {
     pub fn new() -> Self {
         let (next_seq, next_seed, epoch, head, next_layer) = (1, 1, 1, 1, 1);
         let (with_lost_blocks, far, layers) = (false, false, Vec::new());
-        Self { next_seq, next_seed, epoch, head, next_layer, with_lost_blocks, far, layers }
+        Self {
+            next_seq,
+            next_seed,
+            epoch,
+            head,
+            next_layer,
+            with_lost_blocks,
+            far,
+            commits: None,
+            layers,
+        }
     }
 
     pub fn far() -> Self {
         Self { far: true, ..Self::new() }
+    }
+
+    /// Returns a workload in which most writes are staged as pending shards, and committed later.
+    pub fn shards() -> Self {
+        Self { commits: Some(Vec::new()), ..Self::new() }
     }
 
     pub fn next(&mut self, rng: &mut SeededRng) -> StoreOp {
@@ -70,6 +89,7 @@ impl Workload {
         }
         match rng.below(100) {
             0..20 if self.far => self.copy_far(rng),
+            0..55 if self.commits.is_some() => self.stage_or_commit(rng),
             0..62 => self.write(rng),
             62..72 => self.zero(rng),
             72..80 => self.copy(rng),
@@ -149,6 +169,37 @@ impl Workload {
         let version = self.version(rng);
         let body = data(layer, block, &self.seeds(blocks));
         self.stamped(rng, volume, layer, block, version, body)
+    }
+
+    fn stage_or_commit(&mut self, rng: &mut SeededRng) -> StoreOp {
+        let commits = self.commits.as_mut().expect("the workload stages shards");
+        if !commits.is_empty() && rng.below(4) < commits.len() as u64 {
+            return StoreOp::Assign(Box::new(commits.remove(0)));
+        }
+        let (layer, volume) = self.pick(rng);
+        let (row, rows) = if rng.one_in(2) {
+            Self::run(rng)
+        } else {
+            (rng.below(3) * EXTENT + rng.below(20), 16 + rng.below(24))
+        };
+        let (version, pending) = (self.version(rng), Area::Pending.address(row));
+        let body = data(layer, row, &self.seeds(rows));
+        let stage = Assignment {
+            volume,
+            pg: pg_of(row),
+            layer,
+            head_epoch: version.head_epoch,
+            version,
+            stamp: PgEpoch(self.epoch),
+            watermark: self.watermark(rng),
+            removals: Vec::new(),
+            writes: vec![(pending, body.clone())],
+            is_reserved: false,
+        };
+        let (removals, writes) = (vec![(pending, rows as u32)], vec![(row, body)]);
+        let commit = Assignment { removals, writes, is_reserved: true, ..stage.clone() };
+        self.commits.get_or_insert_default().push(commit);
+        StoreOp::Assign(Box::new(stage))
     }
 
     fn zero(&mut self, rng: &mut SeededRng) -> StoreOp {

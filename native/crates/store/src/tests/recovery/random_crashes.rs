@@ -15,6 +15,8 @@ use crate::tests::harness::workload::Workload;
 
 /// Maximum nesting of crashes during recovery.
 const DEPTH: u32 = 3;
+/// The seeds from this one on stage and commit shards.
+const FIRST_SHARD_SEED: u64 = 1_000_000;
 
 #[derive(Default)]
 pub struct Crashes {
@@ -69,10 +71,15 @@ impl Crashes {
 fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
     let mut rng = SeededRng::new(seed);
     let mut rig = match seed % 3 {
+        _ if seed >= FIRST_SHARD_SEED => Rig::fresh(&mut rng),
         0 => Rig::fresh(&mut rng),
         kind => Rig::crowded(150 * kind, &mut rng),
     };
-    let mut workload = if seed % 5 == 2 { Workload::far() } else { Workload::new() };
+    let mut workload = match seed % 5 {
+        _ if seed >= FIRST_SHARD_SEED => Workload::shards(),
+        2 => Workload::far(),
+        _ => Workload::new(),
+    };
     workload.with_lost_blocks = seed % 4 == 3;
     let busy = 1 + rng.below(10) as usize;
     let folds = 4 + rng.below(60);
@@ -118,7 +125,8 @@ fn every_crash_state_keeps_acknowledged_writes() {
     let only = std::env::var("SHOAL_STORE_SEED").ok().and_then(|s| s.parse::<u64>().ok());
     // The long tier raises the effort. `npm test` has time for a sample only.
     let seeds = if effort() > 1 { 60 * effort() } else { 6 };
-    for seed in only.map_or(0..seeds, |s| s..s + 1) {
+    let all = (0..seeds).chain(FIRST_SHARD_SEED..FIRST_SHARD_SEED + seeds / 3);
+    for seed in only.map_or(all.collect(), |seed| vec![seed]) {
         run(seed, 400, &mut crashes);
         if let Some(why) = &crashes.failure {
             panic!("seed {seed}: {why}");
@@ -173,4 +181,6 @@ catch_mutants! {
     catches_tail_beyond_the_cut: TailTooFar 1000..1200,
     catches_recovery_without_sync: NoSyncAtStart 1000..1200,
     catches_unsettled_versions_lost_in_a_fold: FoldAboveWatermark 1000..1200,
+    catches_a_moved_cell_released: MovedCellReleased FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
+    catches_a_cell_moved_under_a_fold: FoldedCellMoved FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
 }

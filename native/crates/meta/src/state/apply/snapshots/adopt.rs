@@ -35,7 +35,8 @@ impl ClusterState {
         if !is_missed || !self.take_from_other_volume(id, layer) {
             return;
         }
-        if self.writable(id).is_ok_and(|volume| !volume.tree.stores(layer)) {
+        if self.writable(id).is_ok_and(|volume| volume.stored_layers().all(|known| known != layer))
+        {
             self.volume_mut(id).tree.adopt(layer);
             self.on_tree_corrected(id);
         }

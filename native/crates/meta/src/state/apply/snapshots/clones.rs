@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_types::{PeerId, PolicyId, SnapshotId, VolumeId};
+use shoal_types::{LayerId, PeerId, PolicyId, SnapshotId, VolumeId};
 
 use crate::state::apply::volumes::check_volume_labels;
 use crate::state::limits::ANCESTORS_MAX;
@@ -30,7 +30,11 @@ impl ClusterState {
             return Err(Rejection::Limit { what: Kind::Ancestor, max: ANCESTORS_MAX as u64 });
         }
         let (block_size, policy) = (source.block_size, policy.unwrap_or(source.policy));
-        self.policy(policy)?;
+        let target = self.policy(policy)?;
+        let inherited = self.ancestors(source).map(|parent| self.volumes[&parent.volume].policy);
+        inherited
+            .chain([source.policy])
+            .try_for_each(|below| target.check_above(&self.policies[&below]))?;
         self.check_new_names(names)?;
         check_volume_labels(labels)?;
         let parent = Some(Parent { volume: id, snapshot, is_flattening: false });
@@ -63,7 +67,11 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    pub(super) fn finish_flatten(&mut self, id: VolumeId) {
+    pub(super) fn finish_flatten(&mut self, id: VolumeId, root: LayerId) {
+        if self.volumes[&id].tree.root() != Some(root) {
+            return;
+        }
+        self.finish_conversion(id);
         let volume = self.volume_mut(id);
         if let Some(parent) = volume.parent.take_if(|parent| parent.is_flattening) {
             volume.sweep = None;

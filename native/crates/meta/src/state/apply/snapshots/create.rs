@@ -7,6 +7,7 @@ use shoal_engine::head::CutPhase;
 use shoal_types::{HeadEpoch, SnapshotId, VolumeId, mutant};
 
 use super::check_room_for_layer;
+use super::conversion::check_not_converting;
 use crate::state::limits::{GROUP_TIMEOUT_MS, SNAPSHOTS_MAX, SNAPSHOTS_PER_VOLUME_MAX};
 use crate::state::{
     Applied, ClusterState, Command, CutStep, Fault, GroupMember, Kind, NewSnapshot, Outcome,
@@ -70,6 +71,7 @@ impl ClusterState {
         }
         for (id, names) in &names {
             let volume = self.writable(*id)?;
+            check_not_converting(volume)?;
             if let Some(other) = volume.tree.sealed().find(|one| names.contains(&*one.name)) {
                 return Err(Rejection::Exists { what: Kind::Snapshot, id: other.id.0 });
             }

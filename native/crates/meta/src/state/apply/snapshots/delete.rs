@@ -90,6 +90,7 @@ impl ClusterState {
             self.abort_snapshots_of(id);
             self.mark_deleted(&ids);
         }
+        self.drop_conversion(id);
         let volume = self.volume_mut(id);
         (volume.state, volume.sweep, volume.schedules) = (VolumeState::Retained, None, Vec::new());
         self.update_job(id);
@@ -100,7 +101,9 @@ impl ClusterState {
         Ok(())
     }
 
-    fn make_tombstone(&mut self, id: VolumeId, purge: BTreeSet<DiskId>) {
+    fn make_tombstone(&mut self, id: VolumeId, mut purge: BTreeSet<DiskId>) {
+        // A dropped layer may be on the disks of a former policy.
+        purge.extend(self.volumes[&id].tree.dropped.iter().flat_map(|layer| &layer.purge));
         self.growth.volume_pg_counts.remove(&id);
         let parent = self.volume_mut(id).parent.take();
         if purge.is_empty() {

@@ -29,7 +29,10 @@ impl ClusterState {
         let must_cut = || group.is_some_and(|group| group.phase(volume.id).is_some());
         volume.is_active()
             && volume.attachments.is_empty()
-            && (must_cut() || volume.next_sweep().is_some() || !volume.fencing.is_empty())
+            && (must_cut()
+                || volume.conversion.is_some()
+                || volume.next_sweep().is_some()
+                || !volume.fencing.is_empty())
     }
 
     /// Keeps the current peer while it is suitable, and otherwise spreads the volumes by their ID.

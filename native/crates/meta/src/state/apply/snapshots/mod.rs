@@ -2,18 +2,19 @@
 //! `docs/internals/snapshots.md`.
 //!
 //! `create` takes snapshots, `delete` removes them and frees their layers, `clones` derives volumes
-//! from them, `jobs` gives a head to each detached volume that has work to do, and `adopt`
+//! from them, `conversion` moves a volume to another policy, `jobs` gives a head to each detached volume that has work to do, and `adopt`
 //! restores the layers that a recovered cluster has missed.
 
 mod adopt;
 mod clones;
+mod conversion;
 mod create;
 mod delete;
 mod jobs;
 
 use std::collections::BTreeSet;
 
-use shoal_types::{DiskId, HeadEpoch, LayerId, SnapshotId, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, LayerId, PolicyId, SnapshotId, VolumeId};
 
 use crate::state::limits::{LAYERS_MAX, SCHEDULE_MS_MIN, SCHEDULES_MAX};
 use crate::state::{
@@ -37,7 +38,11 @@ impl ClusterState {
 
     /// Returns the disks that may hold blocks of the volume.
     pub(super) fn disks_of_volume(&self, id: VolumeId) -> BTreeSet<DiskId> {
-        let records = self.tables[&self.volumes[&id].policy].records();
+        self.disks_of_policy(self.volumes[&id].policy)
+    }
+
+    fn disks_of_policy(&self, policy: PolicyId) -> BTreeSet<DiskId> {
+        let records = self.tables[&policy].records();
         records.flat_map(|record| record.members.iter().map(|member| member.disk)).collect()
     }
 
@@ -66,7 +71,8 @@ impl ClusterState {
             LayerReport::Held { group } => self.record_cut(id, group, true),
             LayerReport::Missed { group } => self.abort_group(group),
             LayerReport::Merged { upper, lower } => self.finish_merge(id, upper, lower),
-            LayerReport::Flattened => self.finish_flatten(id),
+            LayerReport::Flattened { root } => self.finish_flatten(id, root),
+            LayerReport::Drained { epoch } => self.switch_policy(id, epoch),
             LayerReport::Progress { progress } => {
                 let volume = self.volume_mut(id);
                 volume.sweep = volume.next_sweep().map(|_| progress);

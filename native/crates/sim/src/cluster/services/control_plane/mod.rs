@@ -141,10 +141,10 @@ fn evictions(state: &ClusterState, presence: &Presence) -> Vec<Command> {
     let is_gone = |disk: &DiskId| is_out(disk) && !presence.staying.contains(disk);
     let mut only: BTreeMap<DiskId, Vec<(PgId, PgEpoch)>> = BTreeMap::new();
     for record in state.tables().values().flat_map(|table| table.records()) {
-        let valid = || record.in_sync.iter().filter(|disk| record.has_valid_data(**disk));
-        let is_served = valid().any(|disk| presence.serving.contains(disk));
+        let is_served = record.is_served_by(|disk| presence.serving.contains(&disk));
         let is_given_up = |disk: &DiskId| state.maintenance().given_up.contains(disk);
-        let others = |disk: &DiskId| valid().any(|one| one != disk && presence.left.contains(one));
+        let others =
+            |disk: &DiskId| record.is_served_by(|one| one != *disk && presence.left.contains(&one));
         let may_leave = |disk: &DiskId| is_served || (!is_given_up(disk) && others(disk));
         let leaves =
             |disk: &&DiskId| (is_gone(disk) || !record.has_valid_data(**disk)) && may_leave(disk);
@@ -173,8 +173,7 @@ fn cancels(state: &ClusterState, present: &BTreeSet<DiskId>) -> Vec<Command> {
 fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
     let records = state.tables().values().flat_map(|table| table.records());
     let items = records.filter_map(|record: &PgRecord| {
-        let is_source = |disk: &DiskId| present.contains(disk) && record.has_valid_data(*disk);
-        let has_source = record.in_sync.iter().any(is_source);
+        let has_source = record.is_served_by(|disk| present.contains(&disk));
         let may = record.joining.is_none() && has_source;
         let out = |m: &&shoal_engine::insync::MemberRecord| {
             !record.is_in_sync(m.disk) && present.contains(&m.disk)

@@ -98,8 +98,7 @@ fn pick_free_disk(state: &ClusterState, row: &[DiskId], rng: &mut SeededRng) -> 
 /// Plans the next member list of one PG, as `src/placement/migration/batch.ts` does. New members
 /// are added first, and an old replica leaves once they are in sync.
 fn next_row(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Option<PgMembers> {
-    let is_source = |disk: &DiskId| is_available(input, *disk) && record.has_valid_data(*disk);
-    if wanted.is_empty() || !record.in_sync.iter().any(is_source) {
+    if wanted.is_empty() || !record.is_served_by(|disk| is_available(input, disk)) {
         return None;
     }
     let leaving = leaving_of(input, record, wanted);
@@ -108,7 +107,9 @@ fn next_row(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Opti
         return None;
     }
     let now = record.members.iter().map(|m| &m.disk);
-    let is_same = now.eq(wanted.iter().chain(&leaving));
+    // A leaving member that is wanted again may share its position with its successor.
+    let is_same = now.eq(wanted.iter().chain(&leaving))
+        && record.count(wanted.iter().copied()) == wanted.len();
     let (index, members) = (record.pg.index, wanted.to_vec());
     (!is_same).then_some(PgMembers { index, members, leaving })
 }
@@ -132,12 +133,22 @@ fn leaving_of(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Ve
     let (in_sync, others): (Vec<DiskId>, Vec<DiskId>) =
         left.iter().copied().partition(|disk| record.is_in_sync(*disk));
     let in_sync = in_sync.into_iter().filter(|disk| !is_done || may_stay(disk)).collect();
-    let kept = choose(input, in_sync, replicas.saturating_sub(settled));
+    let position = |disk: &DiskId| record.member(*disk).map(|member| member.position);
+    let is_succeeded =
+        |old: &DiskId| wanted.iter().filter(serves).any(|new| position(new) == position(old));
+    let kept = match record.layout {
+        Some(_) => left
+            .iter()
+            .copied()
+            .filter(|disk| record.is_in_sync(*disk) && !is_succeeded(disk))
+            .collect(),
+        None => choose(input, in_sync, replicas.saturating_sub(settled)),
+    };
     let staying = kept.iter().filter(|disk| may_stay(disk)).count();
     let holes = replicas.saturating_sub(wanted.len() + staying);
     let back = choose(input, others.into_iter().filter(may_stay).collect(), holes);
     let is_alone =
-        record.in_sync.iter().filter(|d| is_available(input, **d)).count() < replicas.min(2);
+        record.count_in_sync(|disk| is_available(input, disk)) < replicas.min(record.needed() + 1);
     let is_older = |disk: &DiskId| {
         is_alone && state.maintenance().given_up.contains(disk) && record.has_valid_data(*disk)
     };

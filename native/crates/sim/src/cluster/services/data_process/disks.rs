@@ -163,7 +163,7 @@ impl SimCluster {
             is_up && self.net.is_connected(peer, owner) && state.member.is_some() && !state.failed
         };
         let pgs = self.read(peer, |state| local::alternative_sources(state, disk));
-        pgs.is_some_and(|pgs| pgs.iter().all(|sources| sources.iter().any(serves)))
+        pgs.is_some_and(|pgs| pgs.iter().all(|sources| sources.suffice(|one| serves(&one))))
     }
 
     /// Reformats the store only after it is durably marked and evicted from all in-sync sets.

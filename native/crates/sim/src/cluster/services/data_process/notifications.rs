@@ -136,7 +136,7 @@ impl SimCluster {
             state
                 .volumes()
                 .values()
-                .flat_map(|volume| volume.tree.stored())
+                .flat_map(|volume| volume.stored_layers())
                 .all(|other| other != layer)
         };
         if self.read(peer, is_forgotten) == Some(true) {

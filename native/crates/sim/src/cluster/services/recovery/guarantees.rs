@@ -42,7 +42,7 @@ impl Guarantees {
         let pg = record.pg;
         if let Some(at_risk) = self.unresolved.get_mut(&pg).filter(|_| !self.is_inventory_open) {
             at_risk.complete.retain(|disk| record.is_in_sync(*disk));
-            if at_risk.complete.is_empty() {
+            if record.count(at_risk.complete.iter().copied()) < record.needed() {
                 self.mark_possibly_stale(pg);
             }
         }
@@ -79,7 +79,7 @@ impl Guarantees {
         let waiting = volumes.clone();
         let at_risk = self.unresolved.entry(pg).or_insert(AtRiskPg { complete, waiting });
         at_risk.waiting.clone_from(volumes);
-        if at_risk.complete.is_empty() {
+        if at_risk.complete.len() < known.needed() {
             self.mark_possibly_stale(pg);
         }
     }
@@ -115,6 +115,21 @@ impl SimCluster {
             guarantees.unresolved, guarantees.possibly_stale
         );
         self.note(|| text);
+    }
+
+    /// Ends the run if a recovery has blocked an erasure-coded PG because one of its members lost its data,
+    /// and may have held a shard of the newest writes. Only the operator can continue from there.
+    pub fn end_if_shards_are_in_doubt(&mut self, record: &PgRecord) {
+        let has_lost_member =
+            record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
+        let is_at_risk = self.services().guarantees.ever_at_risk.contains(&record.pg);
+        if record.layout.is_some()
+            && is_at_risk
+            && has_lost_member
+            && !record.is_served_by(|_| true)
+        {
+            self.early_end_us = self.early_end_us.min(self.now_us);
+        }
     }
 
     /// Returns whether a recovery is pending or some PG is at risk. No disk may be wiped then.

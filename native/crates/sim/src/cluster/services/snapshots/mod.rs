@@ -94,6 +94,13 @@ impl SimCluster {
                 _ => {}
             }
             self.committed.layers.insert(volume.id, volume.tree.live().collect());
+            let before =
+                self.committed.placements.insert(volume.id, (volume.policy, volume.lineage));
+            if before.is_some_and(|(_, lineage)| lineage != volume.lineage)
+                && self.plan.second_policy.is_some()
+            {
+                *self.counts.faults.entry("conversion").or_default() += 1;
+            }
             for one in
                 volume.tree.snapshots.iter().filter(|one| one.state != SnapshotState::Pending)
             {
@@ -210,6 +217,7 @@ fn is_idle(state: &ClusterState, may_lack_space: bool) -> bool {
         && state.volumes().values().all(|volume| {
             let is_swept = may_lack_space || !volume.is_active() || volume.next_sweep().is_none();
             is_swept
+                && volume.conversion.is_none()
                 && volume.reader.is_none()
                 && !volume.is_tombstone()
                 && volume.tree.dropped.is_empty()

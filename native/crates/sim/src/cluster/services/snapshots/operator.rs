@@ -2,7 +2,7 @@
 //! rolls volumes back. Like all its commands, these may commit late or never.
 
 use shoal_meta::state::{ClusterState, Command, NewSnapshot, Via, Volume};
-use shoal_types::{SnapshotId, VolumeId};
+use shoal_types::{PolicyId, SnapshotId, VolumeId};
 
 use super::Taken;
 use crate::cluster::SimCluster;
@@ -46,6 +46,9 @@ impl SimCluster {
 
     fn start_action(&mut self, plan: SnapshotPlan) {
         let Some(volume) = self.random_volume() else { return };
+        if let Some(policy) = self.random_policy().filter(|_| self.rng.percent(30)) {
+            return self.propose_anywhere(Command::ConvertVolume { volume, policy });
+        }
         let own = self.snapshots_where(|taken| taken.timeline.0 == volume);
         let is_full = own.len() >= plan.snapshots_max;
         let offline = match self.rng.below(20) {
@@ -65,6 +68,11 @@ impl SimCluster {
             _ => return,
         };
         self.snapshots().offline.insert(volume, offline);
+    }
+
+    /// Picks one of the two policies, in the runs that have two.
+    fn random_policy(&mut self) -> Option<PolicyId> {
+        self.plan.second_policy.map(|_| PolicyId(self.rng.range(1, 3) as u32))
     }
 
     fn snapshots_where(&mut self, is_wanted: impl Fn(&Taken) -> bool) -> Vec<SnapshotId> {
@@ -117,14 +125,8 @@ impl SimCluster {
     fn clone_snapshot(&mut self, volume: VolumeId) {
         let has_room = self.committed.volumes.len() < VOLUMES_MAX;
         let Some(snapshot) = self.pick_known_snapshot(volume).filter(|_| has_room) else { return };
-        let (names, labels) = (vec![self.fresh_name("c")], [].into());
-        self.propose_anywhere(Command::CloneSnapshot {
-            volume,
-            snapshot,
-            names,
-            policy: None,
-            labels,
-        });
+        let (names, policy, labels) = (vec![self.fresh_name("c")], self.random_policy(), [].into());
+        self.propose_anywhere(Command::CloneSnapshot { volume, snapshot, names, policy, labels });
     }
 
     /// Takes the next step with a volume that is to be detached. Returns `false` for any other volume.

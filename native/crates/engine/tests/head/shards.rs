@@ -1,0 +1,159 @@
+//! Tests of the requests that a head sends in an erasure-coded PG (`docs/internals/erasure-coding.md`).
+
+use bytes::Bytes;
+use shoal_engine::head::*;
+use shoal_types::pg::ShardMap;
+use shoal_types::*;
+
+use super::harness::*;
+
+const LAYOUT: Layout = Layout { data: 2, parity: 1, blocks_per_extent: 32 };
+
+/// Returns an active head of a 2+1 volume. In the first extent, A and B hold the data and C the parity.
+fn head(in_sync: &[DiskId]) -> Harness {
+    let mut head = Harness::of(HeadConfig { layout: Some(LAYOUT), ..config() }, ReadMode::Lease);
+    head.event(HeadEvent::Lease { valid_until_us: 1_000_000 });
+    head.grant(vec![coded_view(in_sync)]);
+    head
+}
+
+/// Answers the reads of row 0, which holds the bytes 5 and 6. The members in `corrupt` refuse.
+fn answer_reads(head: &mut Harness, corrupt: &[DiskId]) {
+    head.answer_by_disk(|disk, request| match request {
+        Request::Read { .. } if corrupt.contains(&disk) => Some(Reply::Refused(Refusal::BadBlock)),
+        Request::Read { .. } => {
+            Some(Reply::Blocks { blocks: vec![data(0, [5, 6, 5 ^ 6][disk.0 as usize - 1])] })
+        }
+        _ => None,
+    });
+}
+
+/// Returns the shard that each member is sent, or `None` if it is unchanged.
+fn sent_shards(head: &Harness) -> Vec<Option<BlockState>> {
+    let shard = |(.., request): &(DiskId, u64, Request)| match request {
+        Request::WriteShard(write) => write.body.as_ref().map(|body| body.state_at(0)),
+        other => panic!("{other:?}"),
+    };
+    head.sent.iter().map(shard).collect()
+}
+
+fn coded_view(in_sync: &[DiskId]) -> PgView {
+    PgView {
+        shards: Some(ShardMap { layout: LAYOUT, positions: vec![0, 1, 2] }),
+        ..view(1, in_sync, None)
+    }
+}
+
+fn read_block_1(head: &mut Harness) {
+    head.request(1, ClientOp::Read { offset: 4096, len: 4096 });
+}
+
+fn block_of(byte: u8) -> Result<ClientReply, ClientError> {
+    Ok(ClientReply::Read(vec![Segment::Data(Bytes::from(vec![byte; 4096]))]))
+}
+
+#[test]
+fn a_healthy_read_of_one_block_goes_to_one_disk() {
+    let mut head = head(&[A, B, C]);
+    read_block_1(&mut head);
+    assert_eq!(head.sent_to(), [B]);
+    answer_reads(&mut head, &[]);
+    assert_eq!(head.done, [(1, block_of(6))]);
+}
+
+#[test]
+fn a_degraded_read_decodes_from_k_shards() {
+    let mut head = head(&[A, C]);
+    read_block_1(&mut head);
+    assert_eq!(head.sent_to(), [A, C]);
+    answer_reads(&mut head, &[]);
+    assert_eq!(head.done, [(1, block_of(6))]);
+}
+
+#[test]
+fn a_read_with_fewer_than_k_good_shards_fails() {
+    let mut head = head(&[A, B, C]);
+    read_block_1(&mut head);
+    (0..8).for_each(|_| answer_reads(&mut head, &[B, C]));
+    assert_eq!(head.done, [(1, Err(ClientError::BadBlock { offset: 4096 }))]);
+}
+
+#[test]
+fn a_write_of_a_whole_row_reads_nothing() {
+    let mut head = head(&[A, B, C]);
+    head.request(
+        1,
+        ClientOp::Write { offset: 0, data: Bytes::from([[1; 4096], [2; 4096]].concat()) },
+    );
+    assert_eq!(sent_shards(&head), [Some(data(0, 1)), Some(data(0, 2)), Some(data(0, 3))]);
+}
+
+#[test]
+fn a_partial_write_reads_the_other_blocks_and_sends_their_members_no_data() {
+    let mut head = head(&[A, B, C]);
+    head.write(1, 0, 9);
+    assert_eq!(head.sent_to(), [B]);
+    answer_reads(&mut head, &[]);
+    assert_eq!(sent_shards(&head), [Some(data(0, 9)), None, Some(data(0, 9 ^ 6))]);
+}
+
+#[test]
+fn a_partial_write_marks_an_unreadable_block_of_its_row_as_lost() {
+    let mut head = head(&[A, B, C]);
+    head.write(1, 0, 9);
+    (0..8).for_each(|_| answer_reads(&mut head, &[B, C]));
+    let lost = Some(BlockState::Lost { crc: 0 });
+    assert_eq!(sent_shards(&head), [Some(data(0, 9)), lost.clone(), lost]);
+}
+
+#[test]
+fn an_extent_is_a_hole_only_if_k_members_do_not_list_it() {
+    let mut head = head(&[A, B, C]);
+    head.request(1, ClientOp::Map { offset: 0, len: 4096 });
+    // The first member holds a shard of zeros, for which it has no entry.
+    head.answer_all(|request| extents(request, &[]));
+    head.answer_all(|request| extents(request, &[0]));
+    answer_reads(&mut head, &[]);
+    assert_eq!(head.done, [(1, block_of(5))]);
+}
+
+#[test]
+fn a_drain_is_reported_only_after_the_takeover() {
+    let chain = Chain { is_draining: true, ..Chain::flat(LAYER) };
+    let mut head =
+        Harness::of(HeadConfig { layout: Some(LAYOUT), chain, ..config() }, ReadMode::Lease);
+    let is_reported = |head: &Harness| {
+        head.other.iter().any(|command| {
+            matches!(command, HeadCommand::Report { report: ChainReport::Drained(_), .. })
+        })
+    };
+    head.event(HeadEvent::Granted {
+        head_epoch: HeadEpoch(4),
+        reads: ReadMode::Lease,
+        views: vec![coded_view(&[A, B, C])],
+    });
+    head.write(1, 0, 9);
+    head.answer_all(|request| {
+        matches!(request, Request::OpenLayer { .. }).then_some(Reply::LayerOpened)
+    });
+    assert!(!is_reported(&head));
+    head.answer_all(|request| {
+        matches!(request, Request::Install { .. }).then(|| installed(vec![]))
+    });
+    assert!(is_reported(&head) && head.done.is_empty());
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let cases: [(Mutant, fn()); 2] = [
+        (Mutant::ExtentsOfOneShard, an_extent_is_a_hole_only_if_k_members_do_not_list_it),
+        (Mutant::DrainBeforeTakeover, a_drain_is_reported_only_after_the_takeover),
+    ];
+    for (mutant, test) in cases {
+        enable(Some(mutant));
+        assert!(std::panic::catch_unwind(test).is_err(), "{mutant:?}");
+        enable(None);
+    }
+}

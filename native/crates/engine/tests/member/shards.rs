@@ -1,0 +1,229 @@
+//! Tests of resyncs in a 2+1 PG. The member's shard of row 0 is the parity (rules E10, E11 and E14).
+
+use shoal_engine::insync::PgRecord;
+use shoal_engine::member::*;
+use shoal_types::erasure::{PendingShard, ShardRow, ShardWrite};
+use shoal_types::message::{CopyBlock, CopyEntry};
+use shoal_types::*;
+
+use super::harness::*;
+use crate::head::harness::data;
+
+const T: DiskId = DiskId(3);
+const OLD: Version = Version::new(3, 7);
+
+/// Returns the record at the epoch 8, in which this member is out of sync.
+fn record() -> PgRecord {
+    let layout = Layout { data: 2, parity: 1, blocks_per_extent: 32 };
+    let mut record =
+        PgRecord { epoch: PgEpoch(7), ..PgRecord::new(PG, &[S, T, ME]).with_layout(Some(layout)) };
+    record.remove(ME, None).unwrap();
+    record
+}
+
+/// A joiner whose store is empty, and whose sources list row 0.
+struct Joiner {
+    harness: Harness,
+    join_at: PgEpoch,
+    /// The shards that the resync has stored.
+    copied: Vec<BlockState>,
+}
+
+impl Joiner {
+    /// Runs the resync until it reads the row.
+    fn start(record: &PgRecord) -> Self {
+        let mut joiner =
+            Self { harness: Harness::new(true), join_at: record.epoch, copied: Vec::new() };
+        joiner.harness.event(MemberEvent::View(record.view()));
+        joiner.run();
+        joiner
+    }
+
+    /// Completes all store operations, and all requests but the reads of shards.
+    fn run(&mut self) {
+        while self.complete_store_op() || self.answer(|_, request| answer_list(request)) {}
+    }
+
+    fn complete_store_op(&mut self) -> bool {
+        let Some((_, op)) = self.harness.ops.first() else { return false };
+        let reply = match op {
+            StoreOp::ListAreas { .. } | StoreOp::Changed { .. } => {
+                StoreReply::Changed { entries: vec![], more: false }
+            }
+            _ => StoreReply::Done,
+        };
+        if let StoreOp::Copy { items, .. } = self.harness.store(Ok(reply)) {
+            self.copied.extend(items.into_iter().map(|item| item.state));
+        }
+        true
+    }
+
+    /// Answers the outstanding requests for which there is a reply, and returns whether there was one.
+    fn answer(&mut self, reply_to: impl Fn(DiskId, &Request) -> Option<Reply>) -> bool {
+        let mut replies = Vec::new();
+        self.harness.other.retain(|output| {
+            let MemberOutput::RemoteRequest { disk, request_id, request } = output else {
+                return true;
+            };
+            let Some(reply) = reply_to(*disk, request) else { return true };
+            replies.push(MemberEvent::RemoteReply { disk: *disk, request_id: *request_id, reply });
+            false
+        });
+        let has_replied = !replies.is_empty();
+        replies.into_iter().for_each(|reply| self.harness.event(reply));
+        has_replied
+    }
+
+    /// Returns the committed bytes 5 and 6. `pending` is a write that only the first source has.
+    fn answer_reads(&mut self, pending: Option<PendingShard>) {
+        self.answer(|disk, _| {
+            let committed = CopyBlock {
+                version: OLD,
+                stamp: PgEpoch(8),
+                state: data(0, if disk == S { 5 } else { 6 }),
+            };
+            let rows = vec![ShardRow { committed, pending: pending.clone().filter(|_| disk == S) }];
+            Some(Reply::Shards { watermark: OLD, rows })
+        });
+        self.run();
+    }
+
+    /// Sends a void of row 0 under the version 3.9, and then a write elsewhere that commits it.
+    fn void_row(&mut self) {
+        for (row, seq, watermark) in [(0, 9, OLD), (5, 10, Version::new(3, 9))] {
+            self.harness.request(Request::WriteShard(ShardWrite {
+                volume: V,
+                pg: PG,
+                layer: LAYER,
+                row,
+                rows: 1,
+                head_epoch: HeadEpoch(3),
+                version: Version::new(3, seq),
+                pg_epoch: self.join_at,
+                watermark,
+                chain_epoch: ChainEpoch::ZERO,
+                role: Role::Joining { join_at: self.join_at },
+                body: None,
+            }));
+            self.run();
+        }
+    }
+}
+
+fn answer_list(request: &Request) -> Option<Reply> {
+    let entry = CopyEntry { volume: V, layer: LAYER, block: 0, mask: 1, stamp: PgEpoch(8) };
+    Some(match request {
+        Request::JoinOpen { .. } => Reply::JoinOpened {
+            heads: vec![(V, HeadEpoch(3))],
+            layers: vec![],
+            marks: vec![(V, OLD, OLD)],
+            more: false,
+        },
+        Request::CopyList { .. } => Reply::CopyList { entries: vec![entry], more: false },
+        Request::CopyRecent { .. } => Reply::CopyList { entries: vec![], more: false },
+        _ => return None,
+    })
+}
+
+fn joining() -> PgRecord {
+    let mut record = record();
+    record.join(ME, record.epoch).unwrap();
+    record
+}
+
+#[test]
+fn a_void_does_not_replace_the_copy_of_its_row() {
+    let mut joiner = Joiner::start(&joining());
+    joiner.void_row();
+    joiner.answer_reads(None);
+    assert_eq!(joiner.copied, [data(0, 5 ^ 6)]);
+}
+
+#[test]
+fn a_row_is_read_again_if_a_source_may_have_replied_before_a_void() {
+    let mut joiner = Joiner::start(&joining());
+    joiner.void_row();
+    joiner.answer_reads(Some(PendingShard {
+        version: Version::new(3, 8),
+        stamp: joiner.join_at,
+        state: Some(data(0, 9)),
+    }));
+    joiner.answer_reads(None);
+    assert_eq!(joiner.copied, [data(0, 5 ^ 6)]);
+}
+
+#[test]
+fn a_salvage_stores_the_rows_that_changed_as_lost() {
+    let mut record = record();
+    record.salvage(ME, |disk| disk == T, record.epoch).unwrap();
+    let mut joiner = Joiner::start(&record);
+    joiner.answer_reads(None);
+    assert_eq!(joiner.copied, [BlockState::Lost { crc: 0 }]);
+    assert!(matches!(joiner.harness.other[..], [MemberOutput::JoinDone { .. }]));
+}
+
+#[test]
+fn a_change_of_the_pg_ends_the_resync() {
+    let mut record = joining();
+    let join_at = record.epoch;
+    record.distrust(T).unwrap();
+    assert!(record.mark_in_sync(ME, join_at, S).is_err(), "one of its sources has lost writes");
+}
+
+#[test]
+fn a_source_lists_a_pending_write_that_the_list_of_its_store_has_missed() {
+    let layout = record().layout;
+    let record =
+        PgRecord { epoch: PgEpoch(8), ..PgRecord::new(PG, &[S, T, ME]).with_layout(layout) };
+    let mut source = Joiner::start(&record);
+    let (version, pg_epoch, body) =
+        (Version::new(3, 10), record.epoch, Some(Body::Zero { blocks: 1 }));
+    source.harness.request(Request::WriteShard(ShardWrite {
+        volume: V,
+        pg: PG,
+        layer: LAYER,
+        row: 4,
+        rows: 1,
+        head_epoch: HeadEpoch(3),
+        version,
+        pg_epoch,
+        watermark: OLD,
+        chain_epoch: ChainEpoch::ZERO,
+        role: Role::InSync,
+        body,
+    }));
+    source.harness.request(Request::CopyList {
+        pg: PG,
+        join_at: pg_epoch,
+        since: PgEpoch(1),
+        after: None,
+    });
+    source.run();
+    let Some(Reply::CopyList { entries, .. }) = source.harness.replies.pop() else {
+        panic!("no list")
+    };
+    assert_eq!(entries.iter().map(|entry| (entry.block, entry.mask)).collect::<Vec<_>>(), [(4, 1)]);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let cases: [(Mutant, fn()); 4] = [
+        (
+            Mutant::PendingNotListed,
+            a_source_lists_a_pending_write_that_the_list_of_its_store_has_missed,
+        ),
+        (Mutant::VoidCountsAsLive, a_void_does_not_replace_the_copy_of_its_row),
+        (
+            Mutant::CopiedUnderOtherWatermark,
+            a_row_is_read_again_if_a_source_may_have_replied_before_a_void,
+        ),
+        (Mutant::RebuildOutlivesEpoch, a_change_of_the_pg_ends_the_resync),
+    ];
+    for (mutant, test) in cases {
+        enable(Some(mutant));
+        assert!(std::panic::catch_unwind(test).is_err(), "{mutant:?}");
+        enable(None);
+    }
+}

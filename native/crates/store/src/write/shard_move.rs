@@ -1,0 +1,68 @@
+//! Commits a large pending shard without writing its data again (docs/internals/store.md, "Pending
+//! shards").
+//!
+//! The commit writes a run and removes the same run from the pending area. If that run was a direct
+//! write and no fold has taken it, the commit's record names the same cells.
+
+use shoal_types::erasure::Area;
+use shoal_types::mutant;
+
+use crate::state::BlockAt;
+use crate::state::dirty::Content;
+use crate::store::Store;
+use crate::write::change::{Assign, Change, PendingBody, PendingRun, Room};
+use crate::write::commit::PendingOp;
+
+/// Returns the run that an op writes, if the op also removes that run from the pending area.
+pub(crate) fn moved_run(assign: &Assign) -> Option<&PendingRun> {
+    let [run, removal] = &assign.runs[..] else { return None };
+    let is_moved = assign.room == Room::Reserved
+        && !run.is_lost
+        && matches!(removal.body, PendingBody::Absent { .. })
+        && (removal.block, removal.blocks()) == (Area::Pending.address(run.block), run.blocks());
+    is_moved.then_some(run)
+}
+
+impl Store {
+    /// Gives an op that `may_move` the cells of its pending shard, and returns `true`. The op must then
+    /// be applied at once. If the shard has no such cells, this starts a direct write instead.
+    pub(crate) fn take_pending_cells(&mut self, op: &mut PendingOp) -> bool {
+        let Change::Assign(assign) = &mut op.change else { unreachable!("only data is moved") };
+        op.may_move = false;
+        self.commits.queued_need -= std::mem::take(&mut op.need);
+        let Some(blocks) = self.movable_blocks(assign) else {
+            op.direct_left = self.write_direct(op.number, assign);
+            return false;
+        };
+        let PendingRun { mut block, stamp, .. } = assign.runs.remove(0);
+        for part in blocks.chunk_by(|one, next| one.1 + 1 == next.1) {
+            let crcs = part.iter().map(|(.., crc)| *crc).collect();
+            let body = PendingBody::Direct { cell: part[0].1, crcs };
+            assign.runs.push(PendingRun { block, stamp, is_lost: false, body });
+            block += part.len() as u64;
+        }
+        for (at, ..) in blocks {
+            mutant!(MovedCellReleased => continue);
+            // The cell changes its owner, so the removal must not release it.
+            self.state.clean(at.key(), at.bit());
+        }
+        true
+    }
+
+    /// Returns the address, cell and checksum of each pending block, if all of them can be moved.
+    fn movable_blocks(&self, assign: &Assign) -> Option<Vec<(BlockAt, u64, u32)>> {
+        let run = moved_run(assign)?;
+        let PendingBody::Data { crcs, .. } = &run.body else { return None };
+        let (pg, layer) =
+            (self.state.tables.pg_number(assign.pg)?, self.state.tables.live_layer(assign.layer)?);
+        let movable = |(row, expected): (u64, &u32)| {
+            let at = BlockAt { pg, layer, block: Area::Pending.address(row) };
+            let dirty = self.state.dirty.get(at.key(), at.bit())?;
+            let Content::Direct { cell, crc } = dirty.content else { return None };
+            let is_owned = self.fold_owns(at.key(), dirty.lsn) || self.lost_blocks.contains(&at);
+            mutant!(FoldedCellMoved => let is_owned = false);
+            (crc == *expected && !is_owned).then_some((at, cell, crc))
+        };
+        (run.block..).zip(crcs).map(movable).collect()
+    }
+}
