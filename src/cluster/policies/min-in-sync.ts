@@ -4,18 +4,29 @@ import { defaultMinInSync } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Command } from '../../data/command.ts'
 import { downDisks } from '../../data/presence.ts'
-import { type ClusterState, type PolicyRecord, width } from '../../data/state.ts'
+import {
+  type ClusterState,
+  dataShards,
+  erasureCodeOf,
+  type PolicyRecord,
+  type Redundancy,
+  width,
+} from '../../data/state.ts'
 import { availabilityOf, volumesOf } from '../views.ts'
 
 /**
  * Returns `minInSync`.
- * @throws ShoalError `bad_request` if it exceeds `copies`.
+ * @throws ShoalError `bad_request` if it exceeds the width, or is too low for decoding.
  */
-export function checkMinInSync(minInSync: number, copies: number): number {
-  if (minInSync <= copies) return minInSync
-  const message = `a policy with ${copies} replicas cannot require ${minInSync} in sync`
+export function checkMinInSync(minInSync: number, redundancy: Redundancy): number {
+  const policy = { redundancy }
+  const [lowest, highest, ec] = [dataShards(policy), width(policy), erasureCodeOf(policy)]
+  if (minInSync >= lowest && minInSync <= highest) return minInSync
+  const scheme = ec === null ? `${highest} replicas` : `erasure code ${ec}`
+  const message = `a policy with ${scheme} cannot require ${minInSync} in sync`
   throw new ShoalError('bad_request', message, {
-    next: `choose --min-in-sync between 1 and ${copies}`,
+    why: minInSync < lowest ? `its data cannot be decoded from fewer than ${lowest} shards` : null,
+    next: `choose --min-in-sync between ${lowest} and ${highest}`,
   })
 }
 
@@ -27,14 +38,16 @@ export type MinInSync = Pick<PolicyRecord, 'min_in_sync' | 'deferred_min_in_sync
  *
  * More replicas raise it to the default of a new policy. If the policy has volumes, it rises only as
  * far as replicas are in sync now, and the rest is deferred; otherwise writes would block until the
- * new replicas are built.
+ * new replicas are built. Fewer replicas lower a default minimum to the new default, because writes
+ * would otherwise block as soon as one peer fails.
  */
 export function adjustedMinInSync(
   state: ClusterState,
   policy: PolicyRecord,
   copies: number,
 ): MinInSync {
-  const current = Math.min(policy.min_in_sync, copies)
+  const isDefault = policy.min_in_sync === defaultMinInSync(width(policy))
+  const current = Math.min(policy.min_in_sync, isDefault ? defaultMinInSync(copies) : copies)
   const isRaising = copies > width(policy) || policy.deferred_min_in_sync !== undefined
   const wanted = isRaising ? defaultMinInSync(copies) : current
   const min_in_sync = Math.max(current, highestUnblocked(state, policy, wanted))
