@@ -14,8 +14,8 @@ const sections: Record<string, Block[]> = {
         movement. Its data process handles I/O and consensus, and continues if the control process
         fails.`,
       disk: 'A drive, partition or file on a peer, which Shoal formats and uses exclusively.',
-      policy: `The number of replicas, the failure domain that separates them, and the disks that
-        are eligible for them.`,
+      policy: `The number of replicas or the erasure code, the failure domain that separates the
+        replicas or shards, and the disks that are eligible for them.`,
       volume: `A virtual disk with a size and a policy. It uses space only for the data that has
         been written to it and not discarded.`,
       attachment: `The use of a volume by one peer, as the block device /dev/shoal/NAME or as an NBD
@@ -29,6 +29,9 @@ const sections: Record<string, Block[]> = {
     `A failure domain is a disk, a peer, a rack or a zone. By default, a policy keeps three replicas
     on three different peers. When disks are added or drained, Shoal rebalances the groups while the
     volumes stay in use.`,
+    `A policy with the erasure code K+M adds M parity blocks to every K blocks of data, and stores
+    these shards in K+M failure domains. Any K of them restore the data. What this page says of
+    replicas also applies to shards, except that K must be available instead of one.`,
   ],
   'READS AND WRITES': [
     `The peer that holds the attachment runs the volume's head, which orders all of its I/O. The head

@@ -21,6 +21,7 @@ import type { RemoteApi } from '../remote/remote-api.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
+import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
@@ -45,6 +46,7 @@ export interface Services {
   capacity: Capacity
   stats: Stats
   volumes: Volumes
+  conversions: Conversions
   snapshots: Snapshots
   schedules: Schedules
   transfers: Transfers

@@ -82,11 +82,10 @@ export function formatAddedDisk({ id, path, peer, size, class: kind }: Disk): st
 export async function ensureDefaultPolicy(api: ApiClient, note: (text: string) => void) {
   const created = await api.call('policy.create_default').catch(() => null)
   if (!created) return
-  const replicas =
-    created.copies === 1 ? '1 replica and no redundancy' : `${created.copies} replicas`
+  const replicas = created.width === 1 ? '1 replica and no redundancy' : `${created.width} replicas`
   const growth = `; it grows to ${defaults.copies} replicas as peers with disks are added`
   note(
-    `created policy ${created.name} with ${replicas}${created.copies < defaults.copies ? growth : ''}`,
+    `created policy ${created.name} with ${replicas}${created.width < defaults.copies ? growth : ''}`,
   )
 }
 

@@ -1,15 +1,20 @@
 // Builds the API's representation of peers and policies, and computes the availability of a
 // policy's replicas. These are pure functions of the cluster state, shared by the services in this
 // folder and by the volume views.
+
+import { countUsable } from '../common/shards.ts'
 import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
 import { downDisks } from '../data/presence.ts'
 import {
   type ClusterState,
+  dataShards,
+  erasureCodeOf,
   type FailureDomain,
-  needsFullRebuild,
   type PeerRecord,
   type PolicyRecord,
   peerName,
+  redundancyText,
+  usesPolicy,
   type VolumeRecord,
   width,
 } from '../data/state.ts'
@@ -47,7 +52,14 @@ export interface PeerView {
 export interface PolicyView {
   name: string
   id: number
-  copies: number
+  /** The number of replicas; null under erasure coding. */
+  copies: number | null
+  /** The erasure code as `K+M`; null under replication. */
+  ec: string | null
+  /** The scheme, for display: `3 replicas` or `4+2`. */
+  redundancy: string
+  /** The number of members of a complete PG. */
+  width: number
   min_in_sync: number
   failure_domain: string
   class: string | null
@@ -128,10 +140,14 @@ export function policyView(
   policy: PolicyRecord,
   currentState: PolicyState = policyState(state, policy),
 ): PolicyView {
+  const ec = erasureCodeOf(policy)
   return {
     name: policy.name,
     id: policy.id,
-    copies: width(policy),
+    copies: ec === null ? width(policy) : null,
+    ec,
+    redundancy: redundancyText(policy),
+    width: width(policy),
     min_in_sync: policy.min_in_sync,
     failure_domain: policy.failure_domain,
     class: policy.class,
@@ -162,18 +178,20 @@ export function volumesText(state: ClusterState, { id, name }: PolicyRecord): st
   return `${count} volume${count === 1 ? '' : 's'} of policy ${name}`
 }
 
-/** Returns the active volumes of the policy with this ID. */
+/** Returns the active volumes of the policy with this ID, and those changing from or to it. */
 export function volumesOf(state: ClusterState, policy: number): VolumeRecord[] {
-  return state.volumes.filter(volume => volume.policy === policy && volume.state === 'active')
+  return state.volumes.filter(volume => usesPolicy(volume, policy) && volume.state === 'active')
 }
 
-/** Summarizes how many replicas of a policy's PGs are both in sync and available. */
+/** Summarizes how many members of a policy's PGs are both in sync and available. */
 export interface Availability {
   state: PolicyState
-  /** Number of PGs with fewer such replicas than the policy requires. */
+  /** Number of PGs with fewer such members than the policy requires. */
   short: number
-  /** Number of PGs with no such replica. */
+  /** Number of PGs with too few for a read. */
   unreadable: number
+  /** Number of PGs with just enough for a read, so that one more failure loses data. */
+  unprotected: number
 }
 
 /** Returns the policy's state according to the cluster state alone; see `effectivePolicyState`. */
@@ -190,15 +208,16 @@ export function policyState(state: ClusterState, policy: PolicyRecord): PolicySt
 export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>): Availability {
   const { pgs, min_in_sync } = policy
   const wanted = width(policy)
-  let [fewest, short, unreadable] = [wanted, 0, 0]
+  const isAvailable = (disk: number) => !away.has(disk)
+  let [fewest, short, unreadable, unprotected] = [wanted, 0, 0, 0]
   for (const pg of pgs) {
-    let available = 0
-    for (const disk of pg.in_sync) if (!away.has(disk) && !needsFullRebuild(pg, disk)) available++
+    const available = countUsable(pg, isAvailable)
     fewest = Math.min(fewest, available)
     if (available < wanted) short++
-    if (available === 0) unreadable++
+    if (available < dataShards(policy)) unreadable++
+    if (available === dataShards(policy)) unprotected++
   }
   const degraded = short > 0 ? 'degraded' : 'ok'
   const found = fewest < min_in_sync ? 'blocked' : degraded
-  return { state: pgs.length === 0 ? 'empty' : found, short, unreadable }
+  return { state: pgs.length === 0 ? 'empty' : found, short, unreadable, unprotected }
 }

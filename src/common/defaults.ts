@@ -21,3 +21,11 @@ export const defaults = {
 export function defaultMinInSync(copies: number): number {
   return Math.max(1, copies - 1)
 }
+
+/**
+ * Returns the default `min_in_sync` of an erasure-coded policy. Every write gets a spare shard,
+ * unless that would block writes at the first failure.
+ */
+export function defaultMinShards(code: { data: number; parity: number }): number {
+  return code.parity === 1 ? code.data : code.data + 1
+}

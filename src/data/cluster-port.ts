@@ -6,7 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
-import type { Applied, Command, Rejection, RejectionSubject } from './command.ts'
+import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
 import type { ClusterState } from './state.ts'
 
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
@@ -163,6 +163,12 @@ const limitHints: Partial<Record<RejectionSubject, string>> = {
   ancestor: 'make the source volume independent first: shoal volume flatten VOLUME',
 }
 
+const faultHints: Partial<Record<Fault, string>> = {
+  scheme: 'move the volumes to another policy instead: shoal volume set VOLUME --policy POLICY',
+  layered: 'first delete the snapshots of the volume, and flatten it if it is a clone',
+  converting: 'wait until the policy of the volume has been changed: shoal task list',
+}
+
 /** Converts a rejected command into an error with a next step. `data` holds the rejection. */
 export function rejectionError(rejection: Rejection): ShoalError {
   const code = errorCodes[rejection.code] ?? 'conflict'
@@ -175,6 +181,7 @@ export function rejectionError(rejection: Rejection): ShoalError {
 
 function hintOf(rejection: Rejection): string | undefined {
   if (rejection.code === 'served') return servedHint(rejection.disk)
+  if (rejection.code === 'invalid') return faultHints[rejection.fault]
   return rejection.code === 'limit' ? limitHints[rejection.what] : rejectionHints[rejection.code]
 }
 

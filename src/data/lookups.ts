@@ -5,6 +5,7 @@ import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import {
   type ClusterState,
   isActive,
+  placementsOf,
   type SnapshotRecord,
   snapshotsOf,
   type VolumeRecord,
@@ -63,5 +64,6 @@ export function parentOf(state: ClusterState, { parent }: VolumeRecord): OwnedSn
 /** Returns the IDs of the policies that a volume reads from: its own, then its ancestors'. */
 export function policiesReadBy(state: ClusterState, volume: VolumeRecord): number[] {
   const parent = volume.parent && state.volumes.find(one => one.id === volume.parent!.volume)
-  return [volume.policy, ...(parent ? policiesReadBy(state, parent) : [])]
+  const own = placementsOf(volume).map(one => one.policy)
+  return [...own, ...(parent ? policiesReadBy(state, parent) : [])]
 }

@@ -1,5 +1,7 @@
 // The cluster state as the data process reports it (docs/internals/formats/meta.md, section 6). The
 // types are generated from Rust; this module re-exports them and adds lookups.
+import { formatErasureCode } from '../common/erasure-code.ts'
+import { memberPosition, needsFullRebuild } from '../common/shards.ts'
 import type {
   AttachmentRecord,
   ClusterState,
@@ -22,6 +24,48 @@ export function width(policy: Pick<PolicyRecord, 'redundancy'>): number {
 /** Returns the number of members over which a PG's data is striped: 1 under replication. */
 export function dataShards({ redundancy }: Pick<PolicyRecord, 'redundancy'>): number {
   return 'replicas' in redundancy ? 1 : redundancy.erasure.data
+}
+
+/** Returns the bytes on disks for each byte of data, if the data fills whole rows. */
+export function overheadOf(policy: Pick<PolicyRecord, 'redundancy'>): number {
+  return width(policy) / dataShards(policy)
+}
+
+/** Returns the policy's erasure code as `K+M`, or null under replication. */
+export function erasureCodeOf({ redundancy }: Pick<PolicyRecord, 'redundancy'>): string | null {
+  return 'erasure' in redundancy ? formatErasureCode(redundancy.erasure) : null
+}
+
+/** Returns the policy's scheme for display: `3 replicas` or `4+2`. */
+export function redundancyText(policy: Pick<PolicyRecord, 'redundancy'>): string {
+  return erasureCodeOf(policy) ?? `${width(policy)} replica${width(policy) === 1 ? '' : 's'}`
+}
+
+/** Returns the word for what one member of the policy's PGs holds. */
+export function memberNoun({ redundancy }: Pick<PolicyRecord, 'redundancy'>): 'replica' | 'shard' {
+  return 'erasure' in redundancy ? 'shard' : 'replica'
+}
+
+/** The PGs over which a volume's layers are spread. */
+export type VolumePlacement = Pick<VolumeRecord, 'policy' | 'lineage' | 'pg_count'>
+
+/** Returns where the volume has data. While its policy changes, the old placement comes second. */
+export function placementsOf(volume: VolumeRecord): VolumePlacement[] {
+  return volume.conversion?.phase === 'copying' ? [volume, volume.conversion] : [volume]
+}
+
+/** Whether the policy is the volume's own, or one that it is changing from or to. */
+export function usesPolicy(volume: VolumeRecord, policy: number): boolean {
+  return volume.policy === policy || volume.conversion?.policy === policy
+}
+
+/** Returns the IDs of the policies between which the volume is changing, or null if it is not. */
+export function conversionOf(volume: VolumeRecord): { from: number; to: number } | null {
+  const { conversion, policy } = volume
+  if (!conversion) return null
+  return conversion.phase === 'draining'
+    ? { from: policy, to: conversion.policy }
+    : { from: conversion.policy, to: policy }
 }
 
 /** Whether the volume has not been deleted. */
@@ -68,23 +112,36 @@ export function policyName(state: ClusterState, id: number): string {
   return state.policies.find(policy => policy.id === id)?.name ?? `policy ${id}`
 }
 
+/** Returns the policy with this ID, which must exist, as that of any volume does. */
+export function policyById(state: ClusterState, id: number): PolicyRecord {
+  return state.policies.find(policy => policy.id === id)!
+}
+
 /** Returns the PGs of a policy that have members; none if the policy is unknown. */
 export function pgsOf(state: ClusterState, policy: number): PgRecord[] {
   return state.policies.find(one => one.id === policy)?.pgs ?? []
-}
-
-/**
- * Whether the disk's replica is invalid and must be rebuilt in full. This can be true even of the
- * last in-sync member, if its store lost writes.
- */
-export function needsFullRebuild(pg: Pick<PgRecord, 'out'>, disk: number): boolean {
-  return pg.out.some(one => one.disk === disk && one.full)
 }
 
 /** Whether the disk was added to the PG and has never been in sync, so its copy needs new space. */
 export function isNewMember(pg: Pick<PgRecord, 'out' | 'in_sync'>, disk: number): boolean {
   const isNew = pg.out.some(one => one.disk === disk && one.full && one.out_at === 0)
   return isNew && !pg.in_sync.includes(disk)
+}
+
+/**
+ * Returns the out-of-sync members whose position has no valid, available in-sync member. They
+ * are ordered by how recent their data is, with the blank ones last.
+ */
+export function vacancyHolders(
+  pg: PgRecord,
+  isAvailable: (disk: number) => boolean = () => true,
+): number[] {
+  const usable = pg.in_sync.filter(disk => isAvailable(disk) && !needsFullRebuild(pg, disk))
+  const held = new Set(usable.map(disk => memberPosition(pg, disk)))
+  return pg.out
+    .filter(({ disk }) => !pg.in_sync.includes(disk) && !held.has(memberPosition(pg, disk)))
+    .sort((a, b) => Number(a.full) - Number(b.full) || b.out_at - a.out_at)
+    .map(one => one.disk)
 }
 
 /** Whether the cluster was restored from its disks and still waits for a disk of this lost peer. */

@@ -13,7 +13,7 @@ import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
-import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
+import { countReplicas, describeLoss, type ReplicaCounts } from '../data/holdings.ts'
 import {
   availableDisks,
   availableDisksWithout,
@@ -310,7 +310,7 @@ export class Disks {
     const losses = assessRemoval(state, new Set([id]), left, this.#init.maxReplicasWithout)
     if (losses.lost > 0) {
       throw new ShoalError('would_lose_data', `disk ${id} holds the last replica of some data`, {
-        why: `${losses.lost} placement groups have no other in-sync replica`,
+        why: describeLoss(losses),
         // While the disk is serving, its data can still be copied elsewhere.
         next: available.has(id) ? `drain it first: shoal disk drain ${id}` : lastReplicaAdvice,
         data: { ...losses },

@@ -1,8 +1,12 @@
 // Assesses what the removal of disks would cost in data and redundancy. These are pure functions of
 // the cluster state, which the disk and peer services call before they remove anything.
+
+import { countPositions, countUsable, hasShards } from '../common/shards.ts'
+import { describeLoss } from '../data/holdings.ts'
 import {
   type ClusterState,
   type DiskRecord,
+  dataShards,
   type PgRecord,
   type PolicyRecord,
   width,
@@ -19,8 +23,10 @@ export type MaxReplicasQuery = (
 
 /** The effect of a removal, in numbers of PGs, and the names of the affected policies. */
 export interface RemovalLoss {
-  /** PGs that would lose their newest obtainable replica. */
+  /** PGs that would lose their newest obtainable replica, or a shard that they need. */
   lost: number
+  /** The erasure-coded ones among those. */
+  lost_coded: number
   /** PGs that would have fewer replicas than their policy requires. */
   degraded: number
   /** Degraded PGs that would stay so, because no other disk can take the replica. */
@@ -38,7 +44,7 @@ export function assessRemoval(
   available: ReadonlySet<number>,
   maxReplicasWithout: MaxReplicasQuery,
 ): RemovalLoss {
-  const loss: RemovalLoss = { lost: 0, degraded: 0, stuck: 0, policies: [] }
+  const loss: RemovalLoss = { lost: 0, lost_coded: 0, degraded: 0, stuck: 0, policies: [] }
   const away = state.disks.map(disk => disk.id).filter(id => !available.has(id))
   // No replica can be rebuilt on a disk that is down.
   const placesOf = maxReplicasWithout(state, new Set([...disks, ...away]))
@@ -49,7 +55,9 @@ export function assessRemoval(
     if (touched.length === 0) continue
     loss.policies.push(policy.name)
     loss.degraded += touched.length
-    loss.lost += touched.filter(pg => losesNewest(pg, disks, available)).length
+    const lost = touched.filter(pg => losesNewest(pg, dataShards(policy), disks, available))
+    loss.lost += lost.length
+    loss.lost_coded += lost.filter(hasShards).length
     const places = placesOf(policy)
     loss.stuck += touched.filter(pg => staysShort(pg, leaving, places, width(policy))).length
   }
@@ -58,26 +66,26 @@ export function assessRemoval(
 
 /** Returns whether the PG ends up with fewer of its required replicas than it has now. */
 function staysShort(
-  { members }: PgRecord,
+  pg: PgRecord,
   leaving: ReadonlySet<number>,
   places: number,
   wanted: number,
 ): boolean {
-  const left = members.filter(disk => !leaving.has(disk)).length
-  return Math.max(left, places) < Math.min(members.length, wanted)
+  const staying = pg.members.filter(disk => !leaving.has(disk))
+  const now = Math.min(countPositions(pg, pg.members), wanted)
+  return Math.max(countPositions(pg, staying), places) < now
 }
 
-/** If no in-sync replica is available, even a stale replica may be all that is left. */
+/** If the available members do not suffice for reads, even a stale one may be all that is left. */
 function losesNewest(
-  { in_sync, out }: PgRecord,
+  pg: PgRecord,
+  needed: number,
   disks: ReadonlySet<number>,
   available: ReadonlySet<number>,
 ): boolean {
-  const unusable = new Set(out.filter(one => one.full).map(one => one.disk))
-  const remains = (disk: number) => available.has(disk) && !disks.has(disk) && !unusable.has(disk)
-  if (in_sync.some(remains)) return false
-  const older = out.filter(one => !one.full).map(one => one.disk)
-  return [...in_sync, ...older].some(disk => disks.has(disk))
+  if (countUsable(pg, disk => available.has(disk) && !disks.has(disk)) >= needed) return false
+  const older = pg.out.filter(one => !one.full).map(one => one.disk)
+  return [...pg.in_sync, ...older].some(disk => disks.has(disk))
 }
 
 /** The verdict on removing a disk permanently. */
@@ -101,7 +109,7 @@ export function safeToRemove(
   const reasons: string[] = []
   if (!state.reachable)
     reasons.push('no leader is reachable, so the contents of the disk may have changed')
-  if (lost > 0) reasons.push(`${lost} placement groups have no other in-sync replica`)
+  if (lost > 0) reasons.push(describeLoss(loss))
   if (lost > 0) return { safe: false, reasons }
   if (stuck > 0)
     reasons.push(`${stuck} placement groups have a replica on it that no other disk can take`)

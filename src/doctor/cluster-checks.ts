@@ -1,6 +1,7 @@
 // The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
 // addresses. They are pure functions of the facts that doctor.ts collects.
 import { defaultMinInSync } from '../common/defaults.ts'
+import { type ErasureCode, formatErasureCode } from '../common/erasure-code.ts'
 import { isLoopback } from '../common/host-port.ts'
 import type { Layer } from '../common/os/device-stack.ts'
 import { formatSize } from '../common/units.ts'
@@ -63,7 +64,20 @@ function checkReadMode(policy: PolicyRecord, hypervisor: string | null): Check {
   )
 }
 
+function checkShards(policy: PolicyRecord, code: ErasureCode): Check {
+  const name = `shards of ${policy.name}`
+  const scheme = `erasure code ${formatErasureCode(code)}`
+  if (policy.min_in_sync > code.data)
+    return ok(name, `${scheme}, at least ${policy.min_in_sync} shards must be in sync for writes`)
+  const message = `${scheme} accepts writes without a spare shard; one more failure then loses data`
+  const raise = `shoal policy set ${policy.name} --min-in-sync ${code.data + 1}`
+  return code.parity === 1
+    ? finding('note', name, message, 'for important data, use a policy with two parity shards')
+    : finding('warn', name, message, `once all shards are in sync: ${raise}`)
+}
+
 function checkRedundancy(policy: PolicyRecord): Check {
+  if ('erasure' in policy.redundancy) return checkShards(policy, policy.redundancy.erasure)
   const name = `copies of ${policy.name}`
   const copies = width(policy)
   const addReplicas = `with disks in three failure domains: shoal policy set ${policy.name} --copies 3`

@@ -1,7 +1,7 @@
 // Computes where a volume's data is placed, by mapping its extents to PGs and those to disks. This
 // needs only the cluster state, because the mapping is a hash. `Volumes.layout` calls it.
 import { setImmediate } from 'node:timers/promises'
-import { type ClusterState, peerName, type VolumeRecord } from '../data/state.ts'
+import { type ClusterState, dataShards, peerName, type VolumeRecord } from '../data/state.ts'
 import { lineageSeed, pgOfExtent } from '../placement/index.ts'
 
 const blockBytes = 4096
@@ -14,9 +14,9 @@ export interface DiskLayout {
   peer: string
   rack: string
   zone: string
-  /** Number of extents with an in-sync replica on this disk. */
+  /** Number of extents with an in-sync replica or shard on this disk. */
   extents: number
-  /** Number of those extents for which this disk is the preferred read source. */
+  /** Number of those extents for which this disk is the preferred read source. Shards count equally. */
   first: number
 }
 
@@ -59,7 +59,7 @@ export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promi
     policy: policy.name,
     extent_bytes: extentBytes,
     extents,
-    disks: disksOf(state, groups),
+    disks: disksOf(state, groups, dataShards(policy) > 1),
     groups,
   }
 }
@@ -76,13 +76,18 @@ async function countExtents(lineage: number, extents: number, pgs: number): Prom
   return counts
 }
 
-function disksOf(state: ClusterState, groups: readonly GroupLayout[]): DiskLayout[] {
+function disksOf(
+  state: ClusterState,
+  groups: readonly GroupLayout[],
+  isStriped: boolean,
+): DiskLayout[] {
   const found = new Map<number, { extents: number; first: number }>()
   for (const { extents, in_sync } of groups) {
     in_sync.forEach((disk, position) => {
       const one = found.get(disk) ?? { extents: 0, first: 0 }
       one.extents += extents
-      if (position === 0) one.first += extents
+      if (isStriped) one.first += extents / in_sync.length
+      else if (position === 0) one.first += extents
       found.set(disk, one)
     })
   }
@@ -90,6 +95,8 @@ function disksOf(state: ClusterState, groups: readonly GroupLayout[]): DiskLayou
     .filter(disk => found.has(disk.id))
     .map(disk => {
       const { rack = '', zone = '' } = state.peers.find(one => one.id === disk.peer)?.domains ?? {}
-      return { disk: disk.id, peer: peerName(state, disk.peer), rack, zone, ...found.get(disk.id)! }
+      const { extents, first } = found.get(disk.id)!
+      const peer = peerName(state, disk.peer)
+      return { disk: disk.id, peer, rack, zone, extents, first: Math.round(first) }
     })
 }

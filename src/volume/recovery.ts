@@ -1,16 +1,23 @@
 // Plans `shoal volume recover`, which promotes stale replicas when all in-sync replicas of a PG are
-// permanently lost. The plan shows which ranges may revert to older data. `Volumes.recover`
-// executes it once the operator has accepted it.
+// permanently lost, and gives up the missing shards of an erasure-coded PG that has too few. The plan
+// shows which ranges may revert to older data or become unreadable. `Volumes.recover` executes it
+// once the operator has accepted it.
 import { createHash } from 'node:crypto'
+import { countUsable, hasShards, isRecovering, needsFullRebuild } from '../common/shards.ts'
 import { policiesReadBy } from '../data/lookups.ts'
 import { closedDisks, noObservations, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
+  dataShards,
   isActive,
-  needsFullRebuild,
   type PgRecord,
-  pgsOf,
+  type PolicyRecord,
+  placementsOf,
+  policyById,
+  usesPolicy,
+  type VolumePlacement,
   type VolumeRecord,
+  vacancyHolders,
 } from '../data/state.ts'
 import { lineageSeed, pgOfExtent } from '../placement/index.ts'
 
@@ -33,6 +40,12 @@ export interface RecoveryPlan {
   /** Hash of the promotions. The operator confirms it, so that only the shown plan is executed. */
   plan: string
   promotions: Promotion[]
+  /** Number of promotions in erasure-coded PGs, whose lost blocks fail to read. */
+  coded: number
+  /** Number of promotions in PGs without any current member, whose blocks may revert. */
+  stale: number
+  /** Number of the volume's PGs that are offline until an earlier recovery has rebuilt them. */
+  rebuilding: number
   /** Number of the volume's PGs that have no replica to promote. */
   hopeless: number
   /** The ranges that may be stale, in order, up to `rangesMax`. `old_bytes` counts all of them. */
@@ -55,55 +68,79 @@ export function planRecovery(
   seen: Observations = noObservations,
 ): RecoveryPlan {
   const closed = closedDisks(state, seen)
-  const used = pgsUsedBy(state, volume)
-  const isDead = (pg: PgRecord) =>
-    pg.in_sync.every(disk => gone.has(disk) || needsFullRebuild(pg, disk))
-  const dead = pgsOf(state, volume.policy).filter(isDead)
-  const others = siblingVolumes(state, volume)
-  // Also promote PGs that no volume uses. They hold no data, but would block the next volume.
-  const ofOthers = dead.every(pg => used.has(pg.index)) ? used : pgsUsedByAll(state, others)
-  const taken = dead.filter(pg => used.has(pg.index) || !ofOthers.has(pg.index))
-  const promotions = taken.flatMap(pg => {
-    const disk = choosePromotion(pg, gone, closed)
-    const name = { policy: volume.policy, index: pg.index }
-    return disk === null ? [] : [{ pg: name, disk, expected: pg.epoch }]
-  })
-  const newer = taken.flatMap(pg => {
-    const disk = promotions.find(one => one.pg.index === pg.index)?.disk
-    return disk === undefined ? [] : newerThan(pg, disk).filter(one => gone.has(one))
-  })
-  const isOwn = (index: number) => used.has(index)
-  const indexes = new Set(promotions.map(one => one.pg.index).filter(isOwn))
+  const parts = placementsOf(volume).map(one => planPart(state, volume, one, gone, closed))
+  const promotions = parts.flatMap(part => part.promotions)
+  const total = (count: (part: PartPlan) => number) =>
+    parts.reduce((sum, part) => sum + count(part), 0)
   return {
     plan: hashOf(promotions),
     promotions,
-    hopeless: dead.filter(pg => isOwn(pg.index)).length - indexes.size,
-    ...rangesIn(state, volume, indexes),
-    others: state.volumes
-      .filter(one => isActive(one) && promotions.length > 0)
-      .filter(
-        one =>
-          inheritsFrom(state, one, volume.policy) || (indexes.size > 0 && others.includes(one)),
-      )
-      .map(one => one.name),
-    newer: [...new Set(newer)].sort((a, b) => a - b),
+    coded: total(part => part.coded),
+    stale: total(part => part.stale),
+    rebuilding: total(part => part.rebuilding),
+    hopeless: total(part => part.hopeless),
+    ...rangesIn(state, volume, parts),
+    others: [...new Set(parts.flatMap(part => part.others))],
+    newer: [...new Set(parts.flatMap(part => part.newer))].sort((a, b) => a - b),
   }
 }
 
-/** Returns the other active volumes of the same policy, which share its PGs. */
-function siblingVolumes(state: ClusterState, volume: VolumeRecord): VolumeRecord[] {
-  return state.volumes.filter(
-    one => isActive(one) && one.id !== volume.id && one.policy === volume.policy,
-  )
+/** The plan for the PGs of one policy. A volume has two while its policy is being changed. */
+interface PartPlan extends Omit<RecoveryPlan, 'plan' | 'ranges' | 'old_bytes'> {
+  placement: VolumePlacement
+  /** The promoted PGs that hold data of the volume. */
+  indexes: ReadonlySet<number>
+}
+
+function planPart(
+  state: ClusterState,
+  volume: VolumeRecord,
+  placement: VolumePlacement,
+  gone: ReadonlySet<number>,
+  closed: ReadonlySet<number>,
+): PartPlan {
+  const policy = policyById(state, placement.policy)
+  const isPresent = (disk: number) => !gone.has(disk)
+  const used = pgsUsedBy(policy, [volume])
+  const offline = policy.pgs.filter(pg => countUsable(pg, isPresent) < dataShards(policy))
+  const dead = offline.filter(pg => !isRecovering(pg, dataShards(policy), isPresent))
+  const rest = state.volumes.filter(one => isActive(one) && one.id !== volume.id)
+  const siblings = rest.filter(one => usesPolicy(one, policy.id))
+  // Also promote PGs that no volume uses. They hold no data, but would block the next volume.
+  const ofOthers = dead.every(pg => used.has(pg.index)) ? used : pgsUsedBy(policy, siblings)
+  const chosen = dead
+    .filter(pg => used.has(pg.index) || !ofOthers.has(pg.index))
+    .flatMap(pg => {
+      const isStale = countUsable(pg, isPresent) === 0
+      const disk = (isStale ? chooseStale : chooseShard)(pg, gone, closed)
+      return disk === null ? [] : [{ pg, disk, isStale }]
+    })
+  const countOwn = (pgs: PgRecord[]) => pgs.filter(pg => used.has(pg.index)).length
+  const indexes = new Set(chosen.map(one => one.pg.index).filter(index => used.has(index)))
+  const isAffected = (one: VolumeRecord) =>
+    inheritsFrom(state, one, policy.id) || (indexes.size > 0 && siblings.includes(one))
+  return {
+    placement,
+    indexes,
+    promotions: chosen.map(({ pg, disk }) => ({
+      pg: { policy: policy.id, index: pg.index },
+      disk,
+      expected: pg.epoch,
+    })),
+    coded: chosen.filter(one => hasShards(one.pg)).length,
+    stale: chosen.filter(one => one.isStale).length,
+    rebuilding: countOwn(offline) - countOwn(dead),
+    hopeless: countOwn(dead) - indexes.size,
+    others: state.volumes
+      .filter(one => isActive(one) && chosen.length > 0 && isAffected(one))
+      .map(one => one.name),
+    newer: chosen.flatMap(({ pg, disk }) => newerThan(pg, disk)).filter(one => gone.has(one)),
+  }
 }
 
 /** Whether `volume` is a clone that inherits data from the policy, in PGs other than its own. */
 function inheritsFrom(state: ClusterState, volume: VolumeRecord, policy: number): boolean {
-  return policiesReadBy(state, volume).includes(policy, 1)
-}
-
-function pgsUsedByAll(state: ClusterState, volumes: readonly VolumeRecord[]): ReadonlySet<number> {
-  return new Set(volumes.flatMap(volume => [...pgsUsedBy(state, volume)]))
+  return policiesReadBy(state, volume).includes(policy, placementsOf(volume).length)
 }
 
 function hashOf(promotions: readonly Promotion[]): string {
@@ -112,12 +149,12 @@ function hashOf(promotions: readonly Promotion[]): string {
 }
 
 /**
- * Chooses the replica to promote: the stale member that was in sync most recently. If none of those
- * is serving, it falls back to the last in-sync member, whose store was rolled back or lost writes
- * and is of unknown age. Members that were marked for a rebuild are never chosen, because their
- * data may already be erased.
+ * Chooses the member to promote if no current one is left: the one that was in sync most recently.
+ * If none of those is serving, it falls back to the last in-sync member, whose store was rolled back
+ * or lost writes and is of unknown age. Members that were marked for a rebuild are never chosen,
+ * because their data may already be erased.
  */
-function choosePromotion(
+function chooseStale(
   pg: PgRecord,
   gone: ReadonlySet<number>,
   closed: ReadonlySet<number>,
@@ -131,27 +168,54 @@ function choosePromotion(
   return serving ?? stale[0] ?? rolledBack[0] ?? null
 }
 
-/** Returns the members whose replica is newer than the one on `disk`. */
+/**
+ * Chooses the member that first joins the remaining current shards: the one with the most recent
+ * data for a missing position. If there is none, any member will do, and the reconciler adds
+ * replacements.
+ */
+function chooseShard(
+  pg: PgRecord,
+  gone: ReadonlySet<number>,
+  closed: ReadonlySet<number>,
+): number | null {
+  const isPresent = (disk: number) => !gone.has(disk)
+  const vacant = vacancyHolders(pg, isPresent).filter(isPresent)
+  const stale = vacant.filter(disk => !needsFullRebuild(pg, disk))
+  const best = [stale, vacant, pg.members.filter(isPresent)].find(disks => disks.length > 0) ?? []
+  return best.find(disk => !closed.has(disk)) ?? best[0] ?? null
+}
+
+/** Returns the members whose data is newer than the one on `disk`. */
 function newerThan(pg: PgRecord, disk: number): number[] {
   const outAt = pg.out.find(one => one.disk === disk && !one.full)?.out_at ?? 0
   const stale = pg.out.filter(one => !one.full && one.out_at > outAt).map(one => one.disk)
   return [...pg.in_sync.filter(one => one !== disk && !needsFullRebuild(pg, one)), ...stale]
 }
 
-function pgsUsedBy(state: ClusterState, volume: VolumeRecord): ReadonlySet<number> {
-  const found = new Set<number>()
-  for (const { pg } of extentsOf(state, volume)) {
-    found.add(pg)
-    if (found.size === volume.pg_count) break
+/** Returns the indexes of the policy's PGs to which an extent of one of `volumes` belongs. */
+function pgsUsedBy(policy: PolicyRecord, volumes: readonly VolumeRecord[]): ReadonlySet<number> {
+  const all = new Set<number>()
+  for (const volume of volumes) {
+    const placement = placementsOf(volume).find(one => one.policy === policy.id)
+    if (!placement) continue
+    const [found, pgAt] = [new Set<number>(), pgLookup(placement)]
+    const extents = Math.ceil(volume.size_bytes / (policy.blocks_per_extent * blockBytes))
+    for (let extent = 0; extent < extents && found.size < placement.pg_count; extent++)
+      found.add(pgAt(extent))
+    for (const index of found) all.add(index)
   }
-  return found
+  return all
 }
 
-function rangesIn(state: ClusterState, volume: VolumeRecord, groups: ReadonlySet<number>) {
+function rangesIn(state: ClusterState, volume: VolumeRecord, parts: readonly PartPlan[]) {
+  // All policies have the same extent size.
+  const extentBytes = policyById(state, volume.policy).blocks_per_extent * blockBytes
+  const lookups = parts.map(({ placement, indexes }) => ({ pgAt: pgLookup(placement), indexes }))
   const ranges: Range[] = []
   let old_bytes = 0
-  for (const { offset, length, pg } of extentsOf(state, volume)) {
-    if (!groups.has(pg)) continue
+  for (let offset = 0; offset < volume.size_bytes; offset += extentBytes) {
+    if (!lookups.some(({ pgAt, indexes }) => indexes.has(pgAt(offset / extentBytes)))) continue
+    const length = Math.min(extentBytes, volume.size_bytes - offset)
     old_bytes += length
     const last = ranges.at(-1)
     if (last && last.offset + last.length === offset) last.length += length
@@ -160,13 +224,8 @@ function rangesIn(state: ClusterState, volume: VolumeRecord, groups: ReadonlySet
   return { ranges, old_bytes }
 }
 
-function* extentsOf(state: ClusterState, volume: VolumeRecord) {
-  const policy = state.policies.find(one => one.id === volume.policy)!
-  const extentBytes = policy.blocks_per_extent * blockBytes
-  const seed = lineageSeed(BigInt(volume.lineage))
-  for (let extent = 0; extent * extentBytes < volume.size_bytes; extent++) {
-    const offset = extent * extentBytes
-    const length = Math.min(extentBytes, volume.size_bytes - offset)
-    yield { offset, length, pg: pgOfExtent(seed, extent, volume.pg_count) }
-  }
+/** Returns a function from the index of an extent to that of its PG. */
+function pgLookup({ lineage, pg_count }: VolumePlacement): (extent: number) => number {
+  const seed = lineageSeed(BigInt(lineage))
+  return extent => pgOfExtent(seed, extent, pg_count)
 }

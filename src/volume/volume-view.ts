@@ -9,12 +9,18 @@ import type { Labels } from '../common/labels.ts'
 import { fullName, parentOf, policiesReadBy } from '../data/lookups.ts'
 import {
   type ClusterState,
+  conversionOf,
+  dataShards,
   type ExportRecord,
   isActive,
+  overheadOf,
   type PolicyRecord,
   peerName,
   pgsOf,
+  placementsOf,
+  policyById,
   policyName,
+  redundancyText,
   snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
@@ -27,12 +33,18 @@ export interface VolumeView {
   name: string
   id: number
   size: number
-  /** Bytes that the volume and its snapshots store, in one replica; null if not measured. */
+  /** `Used.bytes` of the volume and its snapshots; null if not measured. */
   used: number | null
+  /** `Used.stored` of the same. */
+  stored: number | null
   /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
   used_is_estimate: boolean
   block_size: number
   policy: string
+  /** The scheme of `policy`, for display: `3 replicas` or `4+2`. */
+  redundancy: string
+  /** The change of policy that is in progress. */
+  conversion: { from: string; to: string; percent: number } | null
   /** A `retained` volume was deleted, and keeps only the snapshots that clones depend on. */
   state: PolicyState | 'deleting' | 'retained'
   /** Whether several peers may attach the volume at once. */
@@ -64,9 +76,15 @@ export interface AttachmentView {
   generation: number
 }
 
-/** The space that one replica of a volume uses. */
+/** The space that a volume uses. */
 export interface Used {
+  /**
+   * The bytes that it takes of its policy's usable space, which is the size of one replica. Under
+   * erasure coding, sparse rows take more than their data, because their parity is complete.
+   */
   bytes: number
+  /** The bytes on the disks, with all replicas or parity. */
+  stored: number
   isEstimate: boolean
 }
 
@@ -130,14 +148,18 @@ function viewOf(
     generation,
   }))
   const parent = parentOf(state, volume)
+  const policy = state.policies.find(one => one.id === volume.policy)
   return {
     name: volume.name,
     id: volume.id,
     size: volume.size_bytes,
     used: used?.bytes ?? null,
+    stored: used?.stored ?? null,
     used_is_estimate: used?.isEstimate ?? false,
     block_size: volume.block_size,
     policy: policyName(state, volume.policy),
+    redundancy: policy ? redundancyText(policy) : 'unknown',
+    conversion: conversionView(state, volume),
     state: isActive(volume)
       ? stateOf(volume)
       : volume.state === 'retained'
@@ -164,6 +186,12 @@ function viewOf(
   }
 }
 
+function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['conversion'] {
+  const ids = conversionOf(volume)
+  const percent = volume.sweep?.percent ?? 0
+  return ids && { from: policyName(state, ids.from), to: policyName(state, ids.to), percent }
+}
+
 /** Builds the view of one export. */
 export function exportView(state: ClusterState, record: ExportRecord): ExportView {
   const isExported = (one: VolumeRecord) => one.id === record.volume
@@ -180,17 +208,32 @@ export function exportView(state: ClusterState, record: ExportRecord): ExportVie
 }
 
 /**
- * Estimates the size of one replica of `volume` from the bytes on the disks that responded, keyed
- * by disk ID. The sum is scaled from the number of PG replicas on those disks to one replica per
- * PG. Returns null if no disk responded.
+ * Estimates the space of `volume` from the bytes on the disks that responded, keyed by disk ID. The
+ * sum is scaled from the number of PG members on those disks to one replica, or the data shards, of
+ * each PG. Returns null if no disk responded.
  */
 export function usedBytes(
   state: ClusterState,
   volume: VolumeRecord,
   writtenByDisk: Readonly<Record<string, number>>,
 ): Used | null {
+  if (volume.conversion?.phase === 'copying') return usedWhileCopying(state, volume, writtenByDisk)
   const estimate = usageEstimator(state, volume, disk => writtenByDisk[disk] !== undefined)
   return estimate?.(disk => writtenByDisk[disk]!) ?? null
+}
+
+/** The disks hold all data under the old policy, and the part that is done under the new one. */
+function usedWhileCopying(
+  state: ClusterState,
+  volume: VolumeRecord,
+  writtenByDisk: Readonly<Record<string, number>>,
+): Used | null {
+  const reports = Object.values(writtenByDisk)
+  if (reports.length === 0) return null
+  const stored = reports.reduce((sum, bytes) => sum + bytes, 0)
+  const [target, old] = placementsOf(volume).map(one => overheadOf(policyById(state, one.policy)))
+  const done = (volume.sweep?.percent ?? 0) / 100
+  return { bytes: Math.round(stored / (old! + done * target!)), stored, isEstimate: true }
 }
 
 /** Prepares `usedBytes` for many figures that the same disks have reported. */
@@ -210,8 +253,10 @@ export function usageEstimator(
       in_sync.length === members.length && in_sync.length === first!.in_sync.length,
   )
   const isEstimate = !isSettled || reported.length < replicas.length
+  const dataMembers = pgs.length * dataShards(policyById(state, volume.policy))
   return bytesOn => {
     const written = disks.reduce((sum, disk) => sum + bytesOn(disk), 0)
-    return { bytes: Math.round((written * pgs.length) / reported.length), isEstimate }
+    const scaledTo = (members: number) => Math.round((written * members) / reported.length)
+    return { bytes: scaledTo(dataMembers), stored: scaledTo(replicas.length), isEstimate }
   }
 }

@@ -7,6 +7,7 @@ import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkLabels, type Labels } from '../common/labels.ts'
 import { checkNewVolumeName } from '../common/names.ts'
+import { countUsable } from '../common/shards.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
@@ -15,10 +16,14 @@ import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
+  dataShards,
   isActive,
   isAttached,
+  type PgRecord,
   peerName,
   pgsOf,
+  placementsOf,
+  policyById,
   snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
@@ -54,7 +59,7 @@ export interface NewClones {
 
 /** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
 export interface RecoveryView extends Omit<RecoveryPlan, 'promotions'> {
-  /** Number of PGs that resume, or would resume, from stale replicas. */
+  /** Number of PGs that resume, or would resume, from stale replicas or too few shards. */
   groups: number
   refused: number
 }
@@ -95,21 +100,28 @@ export class Volumes {
   /**
    * Returns whether no block of the volume holds data. The answer stays true only for a caller
    * that has the volume attached. A clone is never blank, because it inherits its parent's data.
-   * @throws ShoalError `unavailable` unless an in-sync member of every PG responds.
+   * @throws ShoalError `unavailable` unless enough in-sync members of every PG respond, and
+   *   while the policy of a volume that seems blank is changing.
    */
   async isBlank(name: string): Promise<boolean> {
-    if (findVolume(await this.#cluster.state(), name).parent) return false
+    const before = findVolume(await this.#cluster.state(), name)
+    if (before.parent) return false
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
     const written = usage.written_bytes
     const state = await this.#cluster.state()
-    const pgs = pgsOf(state, findVolume(state, name).policy)
+    const volume = findVolume(state, name)
+    const pgs = placementsOf(volume).flatMap(one => pgsOf(state, one.policy))
     // A member that is out of sync may still hold blocks that have since been discarded.
     const counts = pgs.map(pg => pg.in_sync.flatMap(disk => written[disk] ?? []))
     if (counts.flat().some(bytes => bytes > 0)) return false
-    if (counts.length > 0 && counts.every(reported => reported.length > 0)) return true
+    // Any block is on 1 + m of the k + m positions, so one of any k would have reported it.
+    const needed = dataShards(policyById(state, volume.policy))
+    const isCovered = (pg: PgRecord) => countUsable(pg, disk => disk in written) >= needed
+    const isMoving = before.conversion || volume.conversion || before.lineage !== volume.lineage
+    if (!isMoving && pgs.length > 0 && pgs.every(isCovered)) return true
     throw new ShoalError('unavailable', `cannot determine whether ${name} holds data`, {
-      why: 'some of its disks did not respond',
-      next: 'retry when shoal status shows them up',
+      why: isMoving ? 'its policy is being changed' : 'some of its disks did not respond',
+      next: `retry when shoal status shows ${isMoving ? 'no such task' : 'them up'}`,
     })
   }
 

@@ -49,6 +49,7 @@ export const endpoints = {
   'volume.fence': 'POST /v1/volumes/:name/fence',
   'volume.resize': 'POST /v1/volumes/:name/resize',
   'volume.rename': 'POST /v1/volumes/:name/rename',
+  'volume.set_policy': 'POST /v1/volumes/:name/policy',
   'volume.recover': 'POST /v1/volumes/:name/recover',
   'volume.delete': 'DELETE /v1/volumes/:name',
   'snapshot.list': 'GET /v1/snapshots',

@@ -1,6 +1,7 @@
 // The API routes that preview and apply changes that move data. Both accept the same description of
 // a change and return the resulting placement plan.
 import { type Static, Type } from 'typebox'
+import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { requireRole } from '../../common/roles.ts'
 import { define } from '../route.ts'
@@ -18,7 +19,8 @@ const BytesPerSecond = OrNull(Type.Number({ exclusiveMinimum: 0 }))
 const PolicyChange = Strict({
   name: OrNull(Name),
   copies: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
-  min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
+  ec: Type.Optional(Nullable(Type.String({ description: 'only the current code is accepted' }))),
+  min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: widthMax })),
   failure_domain: OrNull(Domain),
   class: OrNull(Type.Enum(['nvme', 'ssd', 'hdd', 'any'])),
   reads: OrNull(Type.Enum(['lease', 'confirmed'])),

@@ -2,6 +2,7 @@
 // a placement change (placement.ts).
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
+import { widthMax } from '../../common/erasure-code.ts'
 import { define } from '../route.ts'
 import { PolicyCapacitySchema } from './capacity.ts'
 import { Default, DomainLimits, Flag, Labels, Name, Nullable, OrNull, PgCount } from './schemas.ts'
@@ -9,7 +10,10 @@ import { Default, DomainLimits, Flag, Labels, Name, Nullable, OrNull, PgCount } 
 const policyFields = {
   name: Type.String(),
   id: Type.Integer(),
-  copies: Type.Integer(),
+  copies: Nullable(Type.Integer({ description: 'null under erasure coding' })),
+  ec: Nullable(Type.String({ description: 'the erasure code as K+M; null under replication' })),
+  redundancy: Type.String({ description: 'the scheme for display, such as 3 replicas or 4+2' }),
+  width: Type.Integer({ description: 'the number of replicas, or K+M shards' }),
   min_in_sync: Type.Integer(),
   failure_domain: Type.String(),
   class: Nullable(Type.String()),
@@ -59,8 +63,17 @@ export const policyRoutes = {
       summary: 'Create a policy and assign its placement groups to the available disks',
       body: Type.Object({
         name: Type.String(),
-        copies: Default(Type.Integer({ minimum: 1, maximum: 7 }), defaults.copies),
-        min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
+        copies: OrNull(
+          Type.Integer({
+            minimum: 1,
+            maximum: 7,
+            description: `${defaults.copies} unless ec is set`,
+          }),
+        ),
+        ec: Type.Optional(
+          Nullable(Type.String({ description: 'an erasure code K+M, 2+1 to 12+4' })),
+        ),
+        min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: widthMax })),
         failure_domain: Default(
           Type.Enum(['disk', 'peer', 'rack', 'zone']),
           defaults.failureDomain,

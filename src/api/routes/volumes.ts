@@ -2,7 +2,7 @@
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
-import { Default, Name, Nullable, OrNull } from './schemas.ts'
+import { Default, Flag, Name, Nullable, OrNull } from './schemas.ts'
 
 /** An NBD export. `uri` is the address that clients connect to. */
 export const ExportSchema = Type.Object({
@@ -40,8 +40,11 @@ export const VolumeSchema = Type.Object({
   used: Nullable(
     Type.Integer({
       description:
-        'bytes that the volume and its snapshots store, in one replica; null in lists, since it requires querying peers',
+        'bytes that the volume and its snapshots store, without redundancy but with the excess parity of sparse rows; null if not measured',
     }),
+  ),
+  stored: Nullable(
+    Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
   ),
   used_is_estimate: Type.Boolean({
     description:
@@ -49,6 +52,13 @@ export const VolumeSchema = Type.Object({
   }),
   block_size: Type.Integer(),
   policy: Type.String(),
+  redundancy: Type.String({ description: 'the scheme of the policy, such as 3 replicas or 4+2' }),
+  conversion: Nullable(
+    Type.Object(
+      { from: Type.String(), to: Type.String(), percent: Type.Integer() },
+      { description: 'the change of policy that is in progress' },
+    ),
+  ),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleting', 'retained'], {
     description: 'a retained volume was deleted, but clones depend on its snapshots',
   }),
@@ -106,9 +116,39 @@ const LayoutSchema = Type.Object({
 
 const ByName = Type.Object({ name: Name })
 
+const SchemeSchema = Type.Object({
+  policy: Type.String(),
+  redundancy: Type.String(),
+  tolerates: Type.Integer({ description: 'replicas or shards of a block that can be lost' }),
+})
+
+const ConversionSchema = Type.Object({
+  volume: Type.String(),
+  from: SchemeSchema,
+  to: SchemeSchema,
+  state: Type.Enum(['planned', 'running', 'done'], {
+    description: 'while it is running, the task convert-VOLUME shows the progress',
+  }),
+  space: Nullable(
+    Type.Object(
+      { needed: Type.Integer(), available: Type.Integer() },
+      {
+        description: 'bytes to copy, and the room for them; null if the change had started before',
+      },
+    ),
+  ),
+})
+
 const RecoverySchema = Type.Object({
   plan: Type.String({ description: 'identifies this exact loss; pass it as `accept` to proceed' }),
-  groups: Type.Integer({ description: 'PGs that would continue from stale replicas' }),
+  groups: Type.Integer({
+    description: 'PGs that would continue from stale replicas or too few shards',
+  }),
+  coded: Type.Integer({
+    description: 'those that are erasure-coded: their lost blocks fail to read',
+  }),
+  stale: Type.Integer({ description: 'those without any current member: their blocks may revert' }),
+  rebuilding: Type.Integer({ description: 'PGs that an earlier recovery is still rebuilding' }),
   hopeless: Type.Integer({ description: 'PGs with no replica to recover from' }),
   refused: Type.Integer(),
   ranges: Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() })),
@@ -227,6 +267,18 @@ export const volumeRoutes = {
     },
     ({ services, params, body }) =>
       services.volumes.rename(params.name, body.name, body.force === true),
+  ),
+  'volume.set_policy': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/policy',
+      role: 'operator',
+      summary: 'Start moving a volume to another policy, while it stays usable',
+      params: ByName,
+      body: Type.Object({ policy: Type.String(), dry_run: Flag() }),
+      reply: ConversionSchema,
+    },
+    ({ services, params, body }) =>
+      services.conversions.start(params.name, body.policy, body.dry_run),
   ),
   'volume.recover': define(
     {

@@ -32,6 +32,7 @@ export function capacityFields(policy: Policy): [string, string][] {
   return [
     ['provisioned', formatSize(policy.provisioned)],
     ['used', `${policy.used_is_estimate ? 'about ' : ''}${formatSize(policy.used)}`],
+    ['on disks', `${policy.used_is_estimate ? 'about ' : ''}${formatSize(policy.stored)}`],
     ['available', formatAvailable(policy)],
     ['peer loss', formatPeerLoss(policy)],
   ]
@@ -49,6 +50,7 @@ function policyColumns(isExact: boolean): Column<Policy>[] {
     { header: 'avail', value: row => size(row.available), align: 'right' },
     { header: 'use', value: row => formatFill(fill(row)), align: 'right' },
     { header: 'provisioned', value: row => size(row.provisioned), align: 'right' },
+    { header: 'on disks', value: row => size(row.stored), align: 'right' },
     { header: 'limited by', value: row => (row.limited_by ? `disk ${row.limited_by.disk}` : '-') },
     { header: 'peer loss', value: formatPeerLoss },
   ]

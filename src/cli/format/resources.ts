@@ -2,6 +2,7 @@
 // list commands and the fields of the show commands.
 
 import type { Reply } from '../../api/contract.ts'
+import { parseErasureCode } from '../../common/erasure-code.ts'
 import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { capacityFields } from './capacity.ts'
@@ -25,6 +26,12 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
     { header: 'state', value: row => row.state },
     { header: 'attached', value: row => row.attachments.map(one => one.peer).join(',') || '-' },
     { header: 'exports', value: row => String(row.exports.length), align: 'right' },
+    {
+      header: 'on disks',
+      value: row => formatSizeCell(row.stored, isExact),
+      align: 'right',
+      isWide: true,
+    },
     { header: 'block', value: row => String(row.block_size), align: 'right', isWide: true },
     { header: 'created', value: row => row.created_at, isWide: true },
     { header: 'labels', value: row => formatLabels(row.labels) || '-', isWide: true },
@@ -37,8 +44,10 @@ export function formatVolume(volume: Volume): string {
   return renderFields([
     ['name', volume.name],
     ['size', formatSizeCell(volume.size, false)],
-    ['used', formatUsed(volume)],
-    ['policy', volume.policy],
+    ['used', formatUsed(volume.used, volume)],
+    ['on disks', formatUsed(volume.stored, volume)],
+    ['policy', formatVolumePolicy(volume)],
+    ['redundancy', volume.redundancy],
     ['state', volume.state],
     ['block size', String(volume.block_size)],
     ...attachmentFields(volume),
@@ -77,8 +86,13 @@ function snapshotFields({ parent, snapshots, schedules }: Volume): [string, stri
   return fields
 }
 
-function formatUsed({ used, used_is_estimate }: Volume): string {
-  return used_is_estimate ? `about ${formatSizeCell(used, false)}` : formatSizeCell(used, false)
+function formatUsed(bytes: number | null, { used_is_estimate }: Volume): string {
+  return `${used_is_estimate ? 'about ' : ''}${formatSizeCell(bytes, false)}`
+}
+
+function formatVolumePolicy({ policy, conversion }: Volume): string {
+  if (!conversion) return policy
+  return `${conversion.to} (changing from ${conversion.from}, ${conversion.percent} % done)`
 }
 
 /**
@@ -219,7 +233,7 @@ export function formatPeer(peer: Peer): string {
 /** The columns of `policy list`. */
 export const policyColumns: Column<Policy>[] = [
   { header: 'name', value: row => row.name },
-  { header: 'copies', value: row => String(row.copies), align: 'right' },
+  { header: 'redundancy', value: row => row.redundancy },
   { header: 'min', value: row => String(row.min_in_sync), align: 'right' },
   { header: 'domain', value: row => row.failure_domain },
   { header: 'class', value: row => row.class ?? 'any' },
@@ -232,10 +246,7 @@ export const policyColumns: Column<Policy>[] = [
 export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
   return renderFields([
     ['name', policy.name],
-    [
-      'copies',
-      `${policy.copies}${policy.follows_peers ? ' (one per peer with disks, up to 3)' : ''}`,
-    ],
+    schemeField(policy),
     ['min in sync', String(policy.min_in_sync)],
     ['reads', policy.reads],
     ['domain', policy.failure_domain],
@@ -249,6 +260,14 @@ export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
     ['state', policy.state],
     ...('capacity' in policy ? capacityFields(policy.capacity) : []),
   ])
+}
+
+function schemeField({ copies, ec, follows_peers }: Policy): [string, string] {
+  if (ec === null)
+    return ['copies', `${copies}${follows_peers ? ' (one per peer with disks, up to 3)' : ''}`]
+  const { data, parity } = parseErasureCode(ec)
+  const overhead = ((data + parity) / data).toFixed(2)
+  return ['erasure code', `${ec} (any ${parity} can be lost; ${overhead} times the data on disks)`]
 }
 
 function formatPgCount({ pg_count, pg_count_wanted, follows_disks }: Policy): string {

@@ -52,9 +52,11 @@ function availableFields(
 }
 
 function taskFields(tasks: Reply<'status.show'>['tasks']): [string, string][] {
-  // Blocked data movement has a health reason of its own, but a blocked merge or flatten has none.
+  // Blocked data movement has a health reason of its own, but a blocked sweep of a volume has none.
   const running = tasks.filter(
-    task => ['running', 'paused'].includes(task.state) || ['merge', 'flatten'].includes(task.kind),
+    task =>
+      ['running', 'paused'].includes(task.state) ||
+      ['merge', 'flatten', 'convert'].includes(task.kind),
   )
   const shown = running.slice(0, tasksShownMax).map((task): [string, string] => {
     const percent = task.total > 0 ? Math.floor((100 * task.done) / task.total) : 0

@@ -6,8 +6,10 @@ import {
   type ClusterState,
   type DiskRecord,
   dataShards,
+  overheadOf,
   type PolicyRecord,
   peerName,
+  redundancyText,
   width,
 } from '../../data/state.ts'
 import { volumesOf } from '../views.ts'
@@ -31,7 +33,10 @@ export interface PolicyCapacity {
   overhead: number
   /** The sum of the sizes of its volumes. */
   provisioned: number
+  /** `stored` divided by `overhead`, so it includes the excess parity of sparse rows. */
   used: number
+  /** Bytes on the disks, with all replicas or parity. */
+  stored: number
   used_is_estimate: boolean
   /**
    * What can be written before the first disk is full, if writes spread evenly over the PGs; null
@@ -81,9 +86,10 @@ export function capacityView(
     policies: state.policies.map((policy, i) => ({
       name: policy.name,
       redundancy: redundancyText(policy),
-      overhead: width(policy) / dataShards(policy),
+      overhead: overheadOf(policy),
       provisioned: volumesOf(state, policy.id).reduce((sum, one) => sum + one.size_bytes, 0),
       used: Math.round(input.sizes.totalOf(policy) * dataShards(policy)),
+      stored: Math.round(input.sizes.totalOf(policy) * width(policy)),
       used_is_estimate: true,
       ...availableSpace(input, policy),
       peer_loss: losses[i]!,
@@ -127,10 +133,4 @@ function diskCapacity({ state, spaces, dead }: PeerLossInput, disk: DiskRecord):
     available: space?.free ?? null,
     fill: space ? fillOf(space) : null,
   }
-}
-
-function redundancyText({ redundancy }: PolicyRecord): string {
-  if ('erasure' in redundancy) return `${redundancy.erasure.data}+${redundancy.erasure.parity}`
-  const { copies } = redundancy.replicas
-  return `${copies} replica${copies === 1 ? '' : 's'}`
 }

@@ -16,7 +16,7 @@ export interface CapacitySources {
   usage: (
     state: ClusterState,
     volumes: readonly VolumeRecord[],
-  ) => Promise<ReadonlyMap<number, { bytes: number; isEstimate: boolean }>>
+  ) => Promise<ReadonlyMap<number, { bytes: number; stored: number; isEstimate: boolean }>>
 }
 
 /** The capacity service. */
@@ -54,9 +54,12 @@ export class Capacity {
       const found = volumes[i]!.flatMap(volume => usage.get(volume.id) ?? [])
       // A deleted volume that clones retain has no name by which to measure it.
       const hasRetained = state.volumes.some(one => one.policy === id && one.state === 'retained')
-      if (hasRetained || found.length < volumes[i]!.length) return estimated
+      // A volume whose policy is changing is measured only as a whole.
+      const isShared = volumes[i]!.some(one => one.conversion)
+      if (hasRetained || isShared || found.length < volumes[i]!.length) return estimated
       const used = found.reduce((sum, one) => sum + one.bytes, 0)
-      return { ...estimated, used, used_is_estimate: found.some(one => one.isEstimate) }
+      const stored = found.reduce((sum, one) => sum + one.stored, 0)
+      return { ...estimated, used, stored, used_is_estimate: found.some(one => one.isEstimate) }
     })
     return { ...view, policies: measured }
   }

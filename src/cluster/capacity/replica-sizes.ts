@@ -7,6 +7,7 @@ import {
   isActive,
   isNewMember,
   type PolicyRecord,
+  placementsOf,
 } from '../../data/state.ts'
 import type { DiskSpaces } from './disk-space.ts'
 
@@ -69,9 +70,11 @@ export function addTo(sums: Map<number, number>, key: number, amount: number): v
 function provisionedBytes(state: ClusterState): Map<number, Float64Array> {
   const sizesByPgCount = new Map(state.policies.map(({ id }) => [id, new Map<number, number>()]))
   for (const volume of state.volumes) {
-    const sizes = sizesByPgCount.get(volume.policy)
-    const holdsData = isActive(volume) || volume.state === 'retained'
-    if (sizes && holdsData) addTo(sizes, volume.pg_count, volume.size_bytes)
+    if (!isActive(volume) && volume.state !== 'retained') continue
+    for (const { policy, pg_count } of placementsOf(volume)) {
+      const sizes = sizesByPgCount.get(policy)
+      if (sizes) addTo(sizes, pg_count, volume.size_bytes)
+    }
   }
   return new Map(
     state.policies.map(policy => {

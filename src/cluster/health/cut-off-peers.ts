@@ -6,6 +6,7 @@ import {
   isActive,
   isAttached,
   peerName,
+  usesPolicy,
   type VolumeRecord,
 } from '../../data/state.ts'
 import type { Finding } from './status.ts'
@@ -29,7 +30,7 @@ export function cutOffPeers(state: ClusterState): CutOff[] {
     )
     const volumes = state.volumes
       .filter(volume => isActive(volume) && isAttached(volume) && headPeer(volume) === peer)
-      .filter(volume => policies.some(policy => policy.id === volume.policy))
+      .filter(volume => policies.some(policy => usesPolicy(volume, policy.id)))
     const owners = state.disks.filter(disk => disks.has(disk.id)).map(disk => disk.peer)
     return { peer, from: [...new Set(owners)], volumes }
   })

@@ -1,8 +1,12 @@
 // Finds PGs that have more replicas in one peer, rack or zone than their policy allows.
 // `clusterStatus` shows the result as the `copies_together` warning.
+
+import { countPositions } from '../../common/shards.ts'
 import {
   type ClusterState,
   type FailureDomain,
+  memberNoun,
+  type PgRecord,
   type PolicyRecord,
   peerName,
   width,
@@ -34,12 +38,12 @@ function findViolations(
   limit: number,
 ): Finding[] {
   const domainOf = domainNames(state, domain)
-  const pgs = policy.pgs.filter(pg => !isMoving(pg.members, policy))
+  const pgs = policy.pgs.filter(pg => !isMoving(pg, policy))
   const namesOf = (members: readonly number[]) => members.map(disk => domainOf.get(disk))
   const shared = pgs.map(pg => firstOverLimit(namesOf(pg.members), limit)).filter(isNamed)
   if (shared.length === 0) return []
   const where = [...new Set(shared)].sort().slice(0, namesShown).join(', ')
-  const replicas = limit === 1 ? 'one replica' : `${limit} replicas`
+  const replicas = limit === 1 ? `one ${memberNoun(policy)}` : `${limit} ${memberNoun(policy)}s`
   return [
     {
       health: 'warn' as const,
@@ -57,8 +61,8 @@ const namesShown = 5
 const isNamed = (name: string | undefined): name is string => name !== undefined
 
 /** During a move, the old member and its replacement may share a domain. */
-function isMoving(members: readonly number[], policy: PolicyRecord): boolean {
-  return members.length > width(policy)
+function isMoving(pg: PgRecord, policy: PolicyRecord): boolean {
+  return pg.members.length > Math.min(width(policy), countPositions(pg, pg.members))
 }
 
 /** Returns the first name that occurs more than `limit` times. */

@@ -2,13 +2,17 @@
 // collects the findings of the other modules in this folder and adds those about peers, disks and
 // policies. The daemon gathers the input.
 
+import { countPositions } from '../../common/shards.ts'
 import { policiesReadBy } from '../../data/lookups.ts'
 import { downDisks } from '../../data/presence.ts'
 import type { DataStatus, TaskProgress } from '../../data/protocol.ts'
-import type { Address } from '../../data/state.ts'
 import {
+  type Address,
   type ClusterState,
+  dataShards,
   hasMissingDisks,
+  isActive,
+  memberNoun,
   type PeerRecord,
   type PolicyRecord,
   peerName,
@@ -27,7 +31,6 @@ import {
   displayState,
   type PolicyState,
   type PresenceOf,
-  volumesOf,
   volumesText,
   worstState,
 } from '../views.ts'
@@ -46,6 +49,7 @@ import { lostBlockFindings } from './lost-blocks.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
+import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
 import { type SmartData, smartFindings } from './smart-findings.ts'
 import { makeRoomAdvice, noSpaceFindings, peerLossFindings } from './space-findings.ts'
 import { unrepairedBlockFindings } from './unrepaired-blocks.ts'
@@ -224,8 +228,8 @@ function volumeCounts(
       effectivePolicyState(state, policy, presenceOf, availabilities[i]!.state),
     ]),
   )
-  const states = state.policies
-    .flatMap(policy => volumesOf(state, policy.id))
+  const states = state.volumes
+    .filter(isActive)
     .map(volume =>
       cutOff.has(volume.id)
         ? 'blocked'
@@ -337,12 +341,16 @@ function policyFindings(
     if (availability.state === 'blocked') {
       const lost = lostWritesFinding(state, policy)
       if (lost) return [lost]
+      const recovering = recoveringFinding(state, policy, advice)
+      if (recovering) return [recovering]
       // The `io_waits` finding covers this case, and adds that reads are blocked too.
       const isReported = blockingPeers(state, policy, presenceOf).length > 0
       return isReported ? [] : [blockedFinding(state, policy, availability, advice())]
     }
-    if (availability.state === 'degraded')
-      return [degradedFinding(state, policy, availability, advice())]
+    if (availability.state === 'degraded') {
+      const degraded = degradedFinding(state, policy, availability, advice())
+      return [degraded, ...unprotectedFindings(state, policy, availability, degraded.next)]
+    }
     if (availability.state === 'empty') return [emptyFinding(policy)]
     return []
   })
@@ -354,15 +362,19 @@ function blockedFinding(
   { unreadable }: Availability,
   advice: string,
 ): Finding {
+  const lack =
+    dataShards(policy) === 1
+      ? 'no available replica'
+      : `fewer than ${dataShards(policy)} available shards`
   const reads =
     unreadable === 0
       ? 'reads still work'
-      : `reads are also blocked in ${unreadable} placement groups with no available replica`
+      : `reads are also blocked in ${unreadable} placement groups with ${lack}`
   return {
     health: 'error',
     code: 'writes_blocked',
     message:
-      `${volumesText(state, policy)}: writes are blocked, fewer than ${policy.min_in_sync} replicas are ` +
+      `${volumesText(state, policy)}: writes are blocked, fewer than ${policy.min_in_sync} ${memberNoun(policy)}s are ` +
       `available and in sync; ${reads}`,
     next: advice,
   }
@@ -383,7 +395,7 @@ function degradedFinding(
     code: 'degraded',
     message:
       `${volumesText(state, policy)}: ${short} of ${pgs.length} placement groups have ` +
-      `fewer than ${width(policy)} replicas available and in sync`,
+      `fewer than ${width(policy)} ${memberNoun(policy)}s available and in sync`,
     next: isJoining ? waitForResync : advice,
   }
 }
@@ -427,10 +439,10 @@ function adviceFor(
   if (isSelfDown) return checkOwnNetwork
   if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
   if (lacksSpace) return makeRoomAdvice
-  if (isRebuilding) return 'wait for the replicas to be rebuilt on other disks'
+  if (isRebuilding) return `wait for the ${memberNoun(policy)}s to be rebuilt on other disks`
   // Every PG has all its members, and none of them is down.
-  if (policy.pgs.every(pg => pg.members.length >= width(policy))) return waitForResync
-  return 'add disks on more peers, or wait for the replicas to be created: shoal status'
+  if (policy.pgs.every(pg => countPositions(pg, pg.members) >= width(policy))) return waitForResync
+  return `add disks on more peers, or wait for the ${memberNoun(policy)}s to be created: shoal status`
 }
 
 /** Converts a task that the data process reported. Such tasks have no rate or time estimate. */

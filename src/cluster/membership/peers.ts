@@ -5,7 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { setDisk, updatePeer } from '../../data/command.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
-import { countReplicas } from '../../data/holdings.ts'
+import { countReplicas, describeLoss } from '../../data/holdings.ts'
 import {
   availableDisks,
   availableDisksWithout,
@@ -26,7 +26,7 @@ export type RemovalAssessor = (
   state: ClusterState,
   disks: ReadonlySet<number>,
   available: ReadonlySet<number>,
-) => { lost: number; degraded: number; stuck: number }
+) => { lost: number; lost_coded: number; degraded: number; stuck: number }
 
 /** Dependencies of `Peers`. `nowMs` returns wall-clock time. */
 export interface PeersInit {
@@ -136,7 +136,7 @@ function refuseLoss(
       'would_lose_data',
       `peer ${peer.name} holds the last replica of some data`,
       {
-        why: `${loss.lost} placement groups have no other in-sync replica`,
+        why: describeLoss(loss),
         // While the peer is serving, its data can still be copied elsewhere.
         next: isServing ? `drain it first: shoal peer drain ${peer.name}` : lastReplicaAdvice,
         data: { ...loss },

@@ -1,9 +1,14 @@
 // Determines whether a peer can be stopped temporarily without harm to the quorum, to I/O or to
 // attached volumes. It is a pure function of the cluster state, called by `Peers.okToStop`.
+
+import { countUsable, hasShards } from '../../common/shards.ts'
+import { describeLoss } from '../../data/holdings.ts'
 import { availableDisks, type Observations } from '../../data/presence.ts'
 import {
   attachedOn,
   type ClusterState,
+  dataShards,
+  memberNoun,
   type PeerRecord,
   peerName,
   pgsOf,
@@ -51,16 +56,16 @@ function replicaReasons(
   const remains = (disk: number) => available.has(disk) && !disks.has(disk)
   return state.policies.flatMap(policy => {
     const here = pgsOf(state, policy.id).filter(pg => pg.in_sync.some(disk => disks.has(disk)))
-    const left = here.map(pg => pg.in_sync.filter(remains).length)
-    const none = left.filter(count => count === 0).length
-    const few = left.filter(count => count > 0 && count < policy.min_in_sync).length
+    const left = here.map(pg => countUsable(pg, remains))
+    const lost = left.filter(count => count < dataShards(policy)).length
+    const few = left.filter(count => count < policy.min_in_sync).length - lost
+    const lost_coded = here.some(hasShards) ? lost : 0
     const found: string[] = []
-    if (none > 0)
-      found.push(`policy ${policy.name}: ${none} placement groups have no other in-sync replica`)
+    if (lost > 0) found.push(`policy ${policy.name}: ${describeLoss({ lost, lost_coded })}`)
     if (few > 0)
       found.push(
         `policy ${policy.name}: ${few} placement groups would have fewer than ` +
-          `${policy.min_in_sync} replicas in sync, which blocks ${blockedIo}`,
+          `${policy.min_in_sync} ${memberNoun(policy)}s in sync, which blocks ${blockedIo}`,
       )
     return found
   })

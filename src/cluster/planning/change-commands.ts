@@ -16,8 +16,7 @@ import { findDisk, type PolicyChange, type TopologyChange } from './topology-cha
 /**
  * Returns the commands that turn `state` into `after`, in the order in which to propose them.
  * `after` is the result of `applyChange(state, change)`.
- * @throws ShoalError `conflict` if the disk or peer cannot enter the requested state; `unsupported`
- *   for a placement change of an erasure-coded policy.
+ * @throws ShoalError `conflict` if the disk or peer cannot enter the requested state.
  */
 export function commandsFor(
   state: ClusterState,
@@ -129,8 +128,6 @@ function placementOf(policy: PolicyRecord): string {
 
 function placementCommand(policy: PolicyRecord): Command {
   const { redundancy, max_per, labels, localize } = policy
-  if (!('replicas' in redundancy))
-    throw new ShoalError('unsupported', 'policies with parity cannot be changed yet')
   return {
     type: 'set_policy_placement',
     policy: policy.id,

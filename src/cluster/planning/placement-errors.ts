@@ -1,6 +1,7 @@
 // Converts errors and warnings of the placement algorithm into errors for the operator. The policy
 // and placement services use it before they commit a change.
 import { ShoalError } from '../../common/errors.ts'
+import { erasureCodeOf, type PolicyRecord, width } from '../../data/state.ts'
 import { type Id, PlacementError, type PlanWarning } from '../../placement/index.ts'
 
 /** Rethrows a `PlacementError` as a `bad_request` `ShoalError`, and any other error unchanged. */
@@ -14,23 +15,25 @@ export function rethrowPlacementError(thrown: unknown): never {
 }
 
 /**
- * Refuses a plan in which the policy's PGs get fewer replicas than requested. `policy` identifies
- * the policy in `warnings`, and `name` is used in the message.
+ * Refuses a plan in which the policy's PGs get fewer members than requested. `id` identifies the
+ * policy in `warnings`.
  * @throws ShoalError `bad_request`.
  */
 export function refuseShortPolicy(
   warnings: readonly PlanWarning[],
-  policy: Id,
-  name: string,
+  id: Id,
+  policy: Pick<PolicyRecord, 'name' | 'redundancy' | 'failure_domain'>,
 ): void {
   const short = warnings.find(
-    ({ code, subject }) =>
-      subject === policy && (code === 'short_pgs' || code === 'no_eligible_disk'),
+    ({ code, subject }) => subject === id && (code === 'short_pgs' || code === 'no_eligible_disk'),
   )
   if (short === undefined) return
-  throw new ShoalError('bad_request', `policy ${name}: ${short.message}`, {
+  const ec = erasureCodeOf(policy)
+  const need = ec && `; erasure code ${ec} needs ${width(policy)} ${policy.failure_domain}s`
+  const narrower = ec === null ? 'lower --copies' : 'use a policy with fewer shards'
+  throw new ShoalError('bad_request', `policy ${policy.name}: ${short.message}${need ?? ''}`, {
     why: `rejected by placement: ${short.code}`,
-    next: 'add disks on more peers, racks or zones, lower --copies, or add --allow-short',
+    next: `add disks on more peers, racks or zones, ${narrower}, or add --allow-short`,
     data: { placement_code: short.code },
   })
 }

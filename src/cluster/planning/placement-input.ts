@@ -2,7 +2,14 @@
 // current PG tables. The planner, the placement service and the reconciler all use these
 // conversions.
 
-import { type ClusterState, type DiskRecord, type PolicyRecord, width } from '../../data/state.ts'
+import {
+  type ClusterState,
+  type DiskRecord,
+  dataShards,
+  erasureCodeOf,
+  type PolicyRecord,
+  width,
+} from '../../data/state.ts'
 import {
   maxMembersIn,
   PlacementError,
@@ -66,9 +73,10 @@ function effectiveState(disk: string, peer: string): 'in' | 'draining' | 'out' |
 
 /** Converts a policy record. Placement identifies the policy by its ID. */
 export function placementPolicy(policy: PolicyRecord): Policy {
+  const ec = erasureCodeOf(policy)
   return {
     name: policy.id,
-    copies: width(policy),
+    ...(ec === null ? { copies: width(policy) } : { ec }),
     domain: policy.failure_domain,
     max_per: policy.max_per,
     class: policy.class,
@@ -122,7 +130,8 @@ export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyMigrat
   const targets = new Map(plan.policies.map(({ table }) => [table.name, table]))
   return state.policies.flatMap(policy => {
     const target = targets.get(policy.id)
-    return target === undefined ? [] : [{ name: policy.id, pgs: policy.pgs, target }]
+    if (target === undefined) return []
+    return [{ name: policy.id, pgs: policy.pgs, target, dataShards: dataShards(policy) }]
   })
 }
 

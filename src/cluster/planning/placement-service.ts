@@ -14,6 +14,7 @@ import {
 } from '../../placement/index.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { noSpaceWarnings } from '../capacity/plan-fit.ts'
+import { findPolicy } from '../policies/policies.ts'
 import { commandsFor } from './change-commands.ts'
 import { refuseShortPolicy, rethrowPlacementError } from './placement-errors.ts'
 import { planInput, topologyOf } from './placement-input.ts'
@@ -63,7 +64,7 @@ export class PlacementService {
     const plan = await planCapacity(after, await this.#spaces(), bytesPerSecond)
     if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
       const name = change.change.name ?? change.policy
-      refuseShortPolicy(plan.warnings, name, name)
+      refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
     }
     for (const [index, command] of commandsFor(state, change, after).entries()) {
       await this.#cluster.propose(command).catch(thrown => {

@@ -1,15 +1,19 @@
 // Describes the operator's requests that can move data, such as draining a disk or changing a
 // policy. `applyChange` applies one to a copy of the cluster state, so that `PlacementService` can
 // plan the movement before anything is committed.
+
+import { formatErasureCode, parseErasureCode } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import {
   type ClusterState,
   type DiskClass,
   type DiskRecord,
+  erasureCodeOf,
   type FailureDomain,
   type PeerRecord,
   type PolicyRecord,
+  redundancyText,
   width,
 } from '../../data/state.ts'
 import { findPeer } from '../membership/peers.ts'
@@ -21,6 +25,8 @@ import { fillFactorOne, weightOfSize } from './placement-input.ts'
 export interface PolicyChange {
   name: string | null
   copies: number | null
+  /** The erasure code as `K+M`. It cannot change, so only the current one is accepted. */
+  ec?: string | null | undefined
   min_in_sync: number | null
   failure_domain: FailureDomain | null
   class: DiskClass | 'any' | null
@@ -59,7 +65,7 @@ export type TopologyChange =
  * Returns the cluster state as it would be after `change`, without modifying `state`. `self` is the
  * name of the local peer, the default owner of an added disk.
  * @throws ShoalError `not_found` for an unknown disk, peer, policy or zone; `bad_request` for an
- *   invalid reserve, PG count, `min_in_sync` or location.
+ *   invalid reserve, PG count, `min_in_sync` or location; `refused` for a change of scheme.
  */
 export function applyChange(
   state: ClusterState,
@@ -177,18 +183,33 @@ function checkPgCount({ name, pg_count }: PolicyRecord, wanted: number): void {
   })
 }
 
+/** Only the number of replicas can change in place. Any other change rewrites every block. */
+function refuseSchemeChange(policy: PolicyRecord, { copies, ec }: PolicyChange): void {
+  const current = erasureCodeOf(policy)
+  const wanted = ec == null ? current : formatErasureCode(parseErasureCode(ec))
+  if (wanted === current && (current === null || copies === null)) return
+  const flag = wanted === current ? `--copies ${copies}` : `--ec ${wanted}`
+  const message = `the scheme of policy ${policy.name} (${redundancyText(policy)}) cannot be changed`
+  throw new ShoalError('refused', message, {
+    why: 'it determines how every block of its volumes is stored',
+    next: `create a policy: shoal policy create NEW ${flag}; then for each volume: shoal volume set VOLUME --policy NEW`,
+  })
+}
+
 function withPolicy(state: ClusterState, name: string, change: PolicyChange): ClusterState {
   const found = findPolicy(state, name)
+  refuseSchemeChange(found, change)
   const copies = change.copies ?? width(found)
+  const redundancy = change.copies === null ? found.redundancy : { replicas: { copies } }
   checkPgCount(found, change.pg_count ?? found.pg_count)
   const { deferred_min_in_sync: _, ...kept } = found
   const changed: PolicyRecord = {
     ...kept,
     name: change.name ?? found.name,
-    redundancy: change.copies === null ? found.redundancy : { replicas: { copies } },
+    redundancy,
     ...(change.min_in_sync === null
       ? adjustedMinInSync(state, found, copies)
-      : { min_in_sync: checkMinInSync(change.min_in_sync, copies) }),
+      : { min_in_sync: checkMinInSync(change.min_in_sync, redundancy) }),
     failure_domain: change.failure_domain ?? found.failure_domain,
     class: change.class === null ? found.class : change.class === 'any' ? null : change.class,
     reads: change.reads ?? found.reads,

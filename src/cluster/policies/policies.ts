@@ -1,12 +1,20 @@
 // Implements the `shoal policy` operations. A policy defines how volumes are protected, and owns a
 // table of PGs; this service creates both. Changes to an existing policy go through
 // `PlacementService`.
-import { defaultMinInSync, defaults } from '../../common/defaults.ts'
+import { defaultMinInSync, defaultMinShards, defaults } from '../../common/defaults.ts'
+import { parseErasureCode } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { NewPolicyRecord, PgMembers } from '../../data/command.ts'
-import type { ClusterState, DiskClass, FailureDomain, PolicyRecord } from '../../data/state.ts'
+import {
+  type ClusterState,
+  type DiskClass,
+  type FailureDomain,
+  type PolicyRecord,
+  type Redundancy,
+  usesPolicy,
+} from '../../data/state.ts'
 import { nextBatch } from '../../placement/index.ts'
 import { effectivePolicyState } from '../health/blocked-io.ts'
 import { findPeer } from '../membership/peers.ts'
@@ -30,8 +38,11 @@ const planAttemptsMax = 5
 /** Parameters of `shoal policy create`. A null `pg_count` lets the count follow the disks. */
 export interface NewPolicy {
   name: string
-  copies: number
-  /** If null, one less than `copies`, but at least 1. */
+  /** The number of replicas. If neither this nor `ec` is set, the default number. */
+  copies: number | null
+  /** The erasure code as `K+M`. */
+  ec?: string | null | undefined
+  /** If null, `defaultMinInSync` or `defaultMinShards`. */
   min_in_sync: number | null
   failure_domain: FailureDomain
   class: DiskClass | null
@@ -40,7 +51,7 @@ export interface NewPolicy {
   labels?: string[] | undefined
   /** `peer:NAME` or `zone:NAME`. */
   localize?: string | null | undefined
-  /** Create the policy even if there are fewer failure domains than replicas. */
+  /** Create the policy even if there are fewer failure domains than a PG has members. */
   allow_short?: boolean | undefined
   dry_run: boolean
 }
@@ -79,7 +90,7 @@ export class Policies {
     const name = checkName('policy', wanted.name)
     const state = await this.#cluster.state()
     const taken = state.policies.find(policy => policy.name === name)
-    const isUsed = state.volumes.some(volume => volume.policy === taken?.id)
+    const isUsed = state.volumes.some(volume => taken && usesPolicy(volume, taken.id))
     if (taken && (taken.id !== state.automatic_policy || isUsed)) {
       throw new ShoalError('exists', `policy ${name} already exists`, {
         next: `inspect it: shoal policy show ${name}`,
@@ -118,7 +129,7 @@ export class Policies {
     const follows_disks = wanted.pg_count === null
     const draft = withDraft(state, record, { ...rules, follows_disks })
     const plan = await planState(draft).catch(rethrowPlacementError)
-    if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, name)
+    if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, record)
     if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
     if (replaces !== undefined)
       await this.#cluster.propose({ type: 'delete_policy', policy: replaces })
@@ -213,12 +224,21 @@ export function findPolicy(state: ClusterState, name: string): PolicyRecord {
   })
 }
 
+function redundancyOf({ copies, ec }: NewPolicy): Redundancy {
+  if (ec == null) return { replicas: { copies: copies ?? defaults.copies } }
+  if (copies === null) return { erasure: parseErasureCode(ec) }
+  throw new ShoalError('bad_request', 'a policy has either replicas or an erasure code', {
+    next: 'give only one of --copies and --ec',
+  })
+}
+
 function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPolicyRecord {
-  const min_in_sync = checkMinInSync(
-    wanted.min_in_sync ?? defaultMinInSync(wanted.copies),
-    wanted.copies,
-  )
-  const redundancy = { replicas: { copies: wanted.copies } }
+  const redundancy = redundancyOf(wanted)
+  const usual =
+    'erasure' in redundancy
+      ? defaultMinShards(redundancy.erasure)
+      : defaultMinInSync(redundancy.replicas.copies)
+  const min_in_sync = checkMinInSync(wanted.min_in_sync ?? usual, redundancy)
   const rules = { redundancy, class: wanted.class, labels: wanted.labels ?? [] }
   return {
     name,

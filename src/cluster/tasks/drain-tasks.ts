@@ -8,7 +8,7 @@ import type { TaskView } from './task-view.ts'
 export interface DrainOutlook {
   /** No move is running or queued, so the drain is blocked. */
   isIdle: boolean
-  /** The number of PGs whose in-sync replicas are all unavailable. */
+  /** The number of PGs that have too few available in-sync members to copy from. */
   stranded: number
   /** The remaining moves have stopped because they do not fit. */
   lacksSpace: boolean

@@ -1,12 +1,15 @@
-// Presents the merges that follow the deletion of snapshots, and the flattening of clones, as tasks.
-// The heads do this work by themselves and record their progress in the cluster state.
+// Presents the merges that follow the deletion of snapshots, the flattening of clones and changes of
+// policy as tasks. The heads do this work by themselves and record their progress in the cluster
+// state.
 import { fullName, parentOf } from '../../data/lookups.ts'
 import {
   type ClusterState,
+  conversionOf,
   headPeer,
   isActive,
   type LayerTree,
   peerName,
+  policyName,
   type SweepStall,
   type VolumeRecord,
 } from '../../data/state.ts'
@@ -15,12 +18,17 @@ import type { TaskView } from './task-view.ts'
 const stallReasons: Record<SweepStall, (volume: string) => string> = {
   no_space: () => 'a disk is full; free some space or add a disk: shoal df',
   unreadable: volume => `a block is corrupt on every replica: shoal volume show ${volume} --damage`,
-  degraded: () => 'too few replicas are in sync to accept writes: shoal status',
+  degraded: () => 'too few replicas or shards are in sync to accept writes: shoal status',
 }
 
-/** Returns one task for each volume that is being flattened or has layers to merge. */
+/** Returns one task for each volume that changes its policy, is being flattened or has layers to merge. */
 export function layerTasks(state: ClusterState): TaskView[] {
   return state.volumes.filter(isActive).flatMap(volume => {
+    const ids = conversionOf(volume)
+    if (ids) {
+      const what = `moving from policy ${policyName(state, ids.from)} to ${policyName(state, ids.to)}`
+      return [taskOf(state, volume, 'convert', what)]
+    }
     const parent = volume.parent?.is_flattening ? parentOf(state, volume) : null
     if (parent) return [taskOf(state, volume, 'flatten', `copying the data of ${fullName(parent)}`)]
     const count = countMerges(volume.tree)

@@ -13,12 +13,16 @@ interface MapPg {
   index: number
   epoch: number
   members: number[]
+  positions?: number[]
   in_sync: number[]
   joining: number | null
 }
 
 export default class ClusterMap extends ShoalCommand {
   static override summary = 'Show which disks hold each placement group'
+  static override description =
+    'The disks of an erasure-coded placement group are shown as DISK:POSITION. A disk that is ' +
+    'being replaced has the same position as its successor.'
   static override examples = [
     '<%= config.bin %> cluster map --tree',
     '<%= config.bin %> cluster map --json',
@@ -44,10 +48,14 @@ export default class ClusterMap extends ShoalCommand {
         { header: 'policy', value: row => row.policy.name },
         { header: 'pg', value: row => String(row.pg.index), align: 'right' },
         { header: 'epoch', value: row => String(row.pg.epoch), align: 'right' },
-        { header: 'disks', value: row => row.pg.members.join(',') },
+        { header: 'disks', value: row => formatMembers(row.pg) },
         { header: 'in sync', value: row => row.pg.in_sync.join(',') },
         { header: 'joining', value: row => String(row.pg.joining ?? '-') },
       ])
     })
   }
+}
+
+function formatMembers({ members, positions }: MapPg): string {
+  return members.map((disk, at) => (positions ? `${disk}:${positions[at]}` : disk)).join(',')
 }

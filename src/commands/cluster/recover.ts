@@ -5,6 +5,7 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
+import { parseErasureCode } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 type Restored = Reply<'cluster.recover_from_disks'>
@@ -18,7 +19,9 @@ export default class ClusterRecover extends ShoalCommand {
     'with the highest map epoch in shoal cluster show.\n\n' +
     'Start all surviving peers first. Each disk reports the replicas that it holds, and ' +
     'every volume continues from the newest replicas that are present. Peers that return ' +
-    'later are resynced.\n\n' +
+    'later are resynced. A volume with the erasure code K+M needs K of its newest shards in ' +
+    'every placement group, and stays blocked until they are present or it is recovered with ' +
+    'shoal volume recover.\n\n' +
     'Warning: the most recent decisions of the lost voters, such as the creation of a ' +
     'volume, may be lost. If the lost voters return and cannot reach this peer, two clusters ' +
     'will serve the same volumes.\n\n' +
@@ -66,6 +69,7 @@ export default class ClusterRecover extends ShoalCommand {
     // incarnation.
     if (devices.length > 0)
       this.note(`these devices will return EIO until they are detached: ${devices.join(', ')}`)
+    await this.#noteShards(api)
     const action = 'permanently abandon the other voters and their most recent decisions'
     await this.confirmDestructive(action, name, flags)
     const recovered = await api.call('cluster.recover', { body: { name } })
@@ -78,6 +82,17 @@ export default class ClusterRecover extends ShoalCommand {
       'next: remove the permanently lost peers (shoal peer list, shoal peer remove PEER); keep ' +
         'any peer that may return, as it will rejoin automatically',
     )
+  }
+
+  /** One surviving peer can serve a replicated volume, but not an erasure-coded one. */
+  async #noteShards(api: ApiClient): Promise<void> {
+    for (const { name, ec, volumes } of await api.call('policy.list')) {
+      if (ec === null || volumes === 0) continue
+      this.note(
+        `the volumes of policy ${name} (${ec}) need ${parseErasureCode(ec).data} current shards ` +
+          'in every placement group, and stay blocked unless the surviving peers have them',
+      )
+    }
   }
 
   async #fromDisks(

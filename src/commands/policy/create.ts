@@ -4,31 +4,44 @@ import { formatPolicy } from '../../cli/format/resources.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
 import { defaults } from '../../common/defaults.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { widthMax } from '../../common/erasure-code.ts'
 
 export default class PolicyCreate extends ShoalCommand {
-  static override summary = 'Create a replication and placement policy'
+  static override summary = 'Create a redundancy and placement policy'
+  static override description =
+    'A policy stores each block either as several replicas or, with --ec, under an erasure code.' +
+    '\n\n' +
+    'The code K+M adds M parity shards to every K data shards. It survives the loss of any M ' +
+    'failure domains, takes (K+M)/K times the size of the data, and needs K+M failure domains. ' +
+    'Small writes are slower than with replicas. The code of a policy cannot be changed, but ' +
+    'shoal volume set moves a volume to another policy.'
   static override examples = [
     '<%= config.bin %> policy create default --copies 3',
+    '<%= config.bin %> policy create ec --ec 4+2',
     '<%= config.bin %> policy create fast --copies 2 --class nvme --domain rack',
     '<%= config.bin %> policy create wide --copies 3 --max-per rack=2 --labels new --localize zone:west',
   ]
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
   static override flags = {
     copies: Flags.integer({
-      description: 'number of replicas of each block',
-      default: defaults.copies,
+      description: `number of replicas of each block (default: ${defaults.copies})`,
+      exclusive: ['ec'],
       min: 1,
       max: 7,
+    }),
+    ec: Flags.string({
+      description: 'erasure code with 2 to 12 data shards and 1 to 4 parity shards, such as 4+2',
+      helpValue: 'K+M',
     }),
     'min-in-sync': Flags.integer({
       description:
-        'minimum in-sync replicas for writes to proceed (default: copies - 1, at least 1)',
+        'minimum in-sync replicas or shards for writes to proceed (default: copies - 1, at ' +
+        'least 1; with --ec K+1, or K if M is 1)',
       min: 1,
-      max: 7,
+      max: widthMax,
     }),
     domain: Flags.string({
-      description: 'failure domain; each one holds at most one replica of a block',
+      description: 'failure domain; each one holds at most one replica or shard of a block',
       options: [...domains],
       default: defaults.failureDomain,
     }),
@@ -52,10 +65,6 @@ export default class PolicyCreate extends ShoalCommand {
       description:
         'fixed number of placement groups, a power of two (default: scales with the disks)',
     }),
-    ec: Flags.string({
-      description: 'erasure code, such as 4+2; supported only by shoal placement plan so far',
-      helpValue: 'K+M',
-    }),
     'allow-short': Flags.boolean({
       description: 'allow fewer failure domains than replicas; domains added later are filled',
       default: false,
@@ -69,11 +78,11 @@ export default class PolicyCreate extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicyCreate)
-    if (flags.ec !== undefined) throw erasureCodeUnsupported(flags.ec)
     const policy = await this.client(flags).call('policy.create', {
       body: {
         name: args.name,
-        copies: flags.copies,
+        copies: flags.copies ?? null,
+        ec: flags.ec ?? null,
         min_in_sync: flags['min-in-sync'] ?? null,
         failure_domain: flags.domain as 'disk' | 'peer' | 'rack' | 'zone',
         class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
@@ -88,13 +97,6 @@ export default class PolicyCreate extends ShoalCommand {
     this.print(flags.json, policy, () => formatPolicy(policy))
     if (flags['dry-run']) this.note('dry run: nothing was changed')
     else if (policy.state === 'empty')
-      this.note(`next: add disks on at least ${policy.copies} peers (shoal disk add DEV)`)
+      this.note(`next: add disks on at least ${policy.width} peers (shoal disk add DEV)`)
   }
-}
-
-function erasureCodeUnsupported(ec: string): ShoalError {
-  return new ShoalError('unsupported', `erasure code ${ec} is not supported yet`, {
-    why: 'this version can plan erasure-coded placement but stores only full replicas',
-    next: `use --copies, or plan offline with "ec": "${ec}" in the file for shoal placement plan`,
-  })
 }

@@ -4,6 +4,7 @@ import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
+import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class PolicySet extends ChangeCommand {
@@ -14,7 +15,9 @@ export default class PolicySet extends ChangeCommand {
     'other changes apply immediately.\n\n' +
     'Increasing --copies also raises --min-in-sync to one less than the new number. If that ' +
     'would block writes until the new replicas are built, the cluster raises it as soon as ' +
-    'enough replicas are in sync.\n\n' +
+    'enough replicas are in sync. Decreasing --copies lowers a default --min-in-sync likewise.\n\n' +
+    'The erasure code of a policy cannot be changed, and neither can a policy change between ' +
+    'replicas and an erasure code. Use shoal volume set to move its volumes to another policy.\n\n' +
     'Increasing --groups moves no data: existing volumes keep using the old placement ' +
     'groups, and new volumes use all of them. An explicit count stays fixed. With auto, the ' +
     'count doubles whenever there are enough disks for twice as many.'
@@ -32,13 +35,15 @@ export default class PolicySet extends ChangeCommand {
     ...confirmFlags,
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     copies: Flags.integer({ description: 'number of replicas of each block', min: 1, max: 7 }),
+    // Accepted only so that the error can explain the alternative.
+    ec: Flags.string({ hidden: true, exclusive: ['copies'] }),
     'min-in-sync': Flags.integer({
-      description: 'minimum in-sync replicas for writes to proceed',
+      description: 'minimum in-sync replicas or shards for writes to proceed',
       min: 1,
-      max: 7,
+      max: widthMax,
     }),
     domain: Flags.string({
-      description: 'failure domain; each one holds at most one replica of a block',
+      description: 'failure domain; each one holds at most one replica or shard of a block',
       options: [...domains],
     }),
     class: Flags.string({
@@ -76,6 +81,7 @@ export default class PolicySet extends ChangeCommand {
     const change: PolicyChange = {
       name: flags.rename ?? null,
       copies: flags.copies ?? null,
+      ec: flags.ec ?? null,
       min_in_sync: flags['min-in-sync'] ?? null,
       failure_domain: (flags.domain ?? null) as PolicyChange['failure_domain'],
       class: (flags.class ?? null) as PolicyChange['class'],
@@ -111,7 +117,7 @@ export default class PolicySet extends ChangeCommand {
   ): Promise<void> {
     if (flags.copies === undefined) return
     const policy = await this.client(flags).call('policy.show', { params: { name } })
-    if (flags.copies >= policy.copies) return
+    if (policy.copies === null || flags.copies >= policy.copies) return
     const action =
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
       `from ${policy.copies} to ${flags.copies} replicas`

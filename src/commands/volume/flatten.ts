@@ -1,10 +1,7 @@
 import { Args, Flags } from '@oclif/core'
-import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { sleep } from '../../common/clock.ts'
+import { followSweep } from '../../cli/follow-sweep.ts'
 import { Progress } from '../../common/text/progress.ts'
-
-const pollMs = 500
 
 export default class VolumeFlatten extends ShoalCommand {
   static override summary = 'Make a clone independent of its snapshot'
@@ -23,26 +20,12 @@ export default class VolumeFlatten extends ShoalCommand {
     const { name } = args
     let volume = await api.call('volume.flatten', { params: { name } })
     while (flags.wait && volume.parent) {
-      await this.#follow(api, name, !flags.json)
+      const progress = flags.json ? null : new Progress(`flatten of ${name}`, 'items')
+      await followSweep(api, `flatten-${name}`, progress, text => this.note(text))
       volume = await api.call('volume.show', { params: { name } })
     }
     this.print(flags.json, volume, () =>
       volume.parent ? `flattening ${name}: shoal task show flatten-${name}` : `flattened ${name}`,
     )
-  }
-
-  /** Reports the task's progress and stalls until it is no longer listed. */
-  async #follow(api: ApiClient, name: string, showsProgress: boolean): Promise<void> {
-    const progress = new Progress(`flatten of ${name}`, 'items')
-    let lastStall: string | null = null
-    for (;;) {
-      await sleep(pollMs)
-      const task = (await api.call('task.list')).find(one => one.id === `flatten-${name}`)
-      if (showsProgress) progress.update(task?.done ?? 100, 100)
-      if (!task) return
-      const stall = task.state === 'blocked' ? task.message : null
-      if (stall !== null && stall !== lastStall) this.note(stall)
-      lastStall = stall
-    }
   }
 }

@@ -44,6 +44,7 @@ import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
+import { Conversions } from '../../volume/conversions.ts'
 import { Exports } from '../../volume/exports.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
@@ -109,6 +110,7 @@ export function buildServices(init: ServicesInit): Services {
       measureRemote: (id, windowMs) => init.gossip.measureIo(id, windowMs),
     }),
     volumes,
+    conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
     snapshots: new Snapshots(cluster, { clock, selfId, whileFrozen }),
     schedules: new Schedules(cluster),
     transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),

@@ -1,6 +1,8 @@
 // Renders the topology map as the JSON document of `shoal cluster map`. It shows the peers, disks,
 // policies and PG tables of one map epoch.
-import { type ClusterState, peerName, width } from '../../data/state.ts'
+
+import { hasShards } from '../../common/shards.ts'
+import { type ClusterState, erasureCodeOf, peerName, width } from '../../data/state.ts'
 
 /** Returns the topology map of `state`. Sizes are bytes, and PG members are disk IDs. */
 export function topologyMap(state: ClusterState): object {
@@ -26,16 +28,18 @@ export function topologyMap(state: ClusterState): object {
     policies: state.policies.map(policy => ({
       id: policy.id,
       name: policy.name,
-      copies: width(policy),
+      copies: erasureCodeOf(policy) === null ? width(policy) : null,
+      ec: erasureCodeOf(policy),
       min_in_sync: policy.min_in_sync,
       failure_domain: policy.failure_domain,
       class: policy.class,
       pg_count: policy.pg_count,
       algorithm_version: policy.algorithm_version,
-      pgs: policy.pgs.map(({ index, epoch, members, in_sync, joining }) => ({
+      pgs: policy.pgs.map(({ index, epoch, members, positions, in_sync, joining }) => ({
         index,
         epoch,
         members,
+        ...(hasShards({ positions }) && { positions }),
         in_sync,
         joining: joining?.disk ?? null,
       })),

@@ -2,6 +2,7 @@
 // are rebuilt elsewhere. A disk that returns is taken back, whether or not it has been replaced in
 // the meantime. `ReconcileLoop` owns the tracker, and `decide` calls the planning function.
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
+import { countPositions } from '../../common/shards.ts'
 import type { Command } from '../../data/command.ts'
 import { downDisks } from '../../data/presence.ts'
 import { type ClusterState, width } from '../../data/state.ts'
@@ -47,9 +48,10 @@ function worthGivingUp(state: ClusterState, gone: number[]): number[] {
     const touched = policy.pgs.filter(pg => pg.members.some(disk => all.has(disk)))
     if (touched.length === 0) continue
     const places = placesOf(policy)
-    for (const { members } of touched) {
-      const absent = members.filter(disk => all.has(disk))
-      const left = members.filter(disk => staying.has(disk)).length
+    for (const pg of touched) {
+      const absent = pg.members.filter(disk => all.has(disk))
+      const remaining = pg.members.filter(disk => staying.has(disk))
+      const left = countPositions(pg, remaining)
       // The disk was rejoining a PG that already has all its replicas elsewhere.
       if (left >= width(policy)) continue
       const found = left < places ? movable : stuck

@@ -1,16 +1,28 @@
 // Chooses which out-of-sync members start joining next, within the concurrency limits, and cancels
-// joins whose disk has failed or is almost full. PGs with the fewest in-sync replicas go first.
+// joins whose disk has failed or is almost full. PGs with the least redundancy go first.
 // `decide` calls this in each pass.
+
+import { widthMax } from '../../common/erasure-code.ts'
+import {
+  countInSync,
+  countUsable,
+  hasShards,
+  isRecovering,
+  needsFullRebuild,
+} from '../../common/shards.ts'
 import type { Command } from '../../data/command.ts'
 import {
   type ClusterState,
+  dataShards,
   isNewMember,
-  needsFullRebuild,
+  memberNoun,
   type PgRecord,
+  type PolicyRecord,
+  vacancyHolders,
 } from '../../data/state.ts'
 
 /** Maximum number of members that a head writes to: the in-sync set plus the joiner. */
-const targetsMax = 8
+const targetsMax = { replica: 8, shard: 2 * widthMax + 1 }
 /**
  * Number of resyncs that count as one rebuild against the limits. A resync transfers little, so its
  * two consensus commands dominate its duration. Each store limits its own transfers.
@@ -42,8 +54,8 @@ interface Candidate {
   policy: number
   pg: PgRecord
   disk: number
-  /** Number of in-sync replicas; lower numbers have priority. */
-  inSync: number
+  /** Number of in-sync members that the PG could lose; lower numbers have priority. */
+  spare: number
 }
 
 /** Returns one `pg_join` command with all joins that may start now, or none. */
@@ -56,18 +68,21 @@ export function planJoins(
   const load = new JoinLoad(state, limits)
   const candidates = state.policies
     .flatMap(policy =>
-      policy.pgs.flatMap(pg => {
+      policy.pgs.flatMap((pg): Candidate[] => {
         // The flapping backoff applies only to PGs that have enough replicas without the disk.
-        const hasEnough = pg.in_sync.length > 1 && pg.in_sync.length >= policy.min_in_sync
+        const inSync = countInSync(pg)
+        const spare = inSync - dataShards(policy)
+        const hasEnough = spare > 0 && inSync >= policy.min_in_sync
         const mayJoin = (disk: number) =>
           presentDisks.has(disk) &&
           !delayed.withoutRoom.has(disk) &&
           !(delayed.suspended.has(disk) && isNewMember(pg, disk)) &&
           !(hasEnough && delayed.flapping.has(disk))
-        return candidate(policy.id, pg, presentDisks, mayJoin)
+        const disk = joinersOf(policy, pg, presentDisks).find(mayJoin)
+        return disk === undefined ? [] : [{ policy: policy.id, pg, disk, spare }]
       }),
     )
-    .sort((a, b) => a.inSync - b.inSync || a.policy - b.policy || a.pg.index - b.pg.index)
+    .sort((a, b) => a.spare - b.spare || a.policy - b.policy || a.pg.index - b.pg.index)
     .filter(one => load.admit(one.pg, one.disk))
   if (candidates.length === 0) return []
   const items = candidates.map(({ policy, pg, disk }) => ({
@@ -99,18 +114,22 @@ export function planCancels(
   )
 }
 
-/** Returns the PG's next joiner, if any. One member joins at a time, from an in-sync source. */
-function candidate(
-  policy: number,
-  pg: PgRecord,
-  presentDisks: ReadonlySet<number>,
-  mayJoin: (disk: number) => boolean,
-): Candidate[] {
-  if (pg.joining !== null || pg.in_sync.length >= targetsMax) return []
-  const isSource = (disk: number) => presentDisks.has(disk) && !needsFullRebuild(pg, disk)
-  if (!pg.in_sync.some(isSource)) return []
-  const disk = pg.members.find(one => !pg.in_sync.includes(one) && mayJoin(one))
-  return disk === undefined ? [] : [{ policy, pg, disk, inSync: pg.in_sync.length }]
+/** Returns the members that could join next, best first. One member joins at a time. */
+function joinersOf(policy: PolicyRecord, pg: PgRecord, present: ReadonlySet<number>): number[] {
+  if (pg.joining !== null || pg.in_sync.length >= targetsMax[memberNoun(policy)]) return []
+  const others = pg.members.filter(disk => !pg.in_sync.includes(disk))
+  if (others.length === 0) return []
+  const isPresent = (disk: number) => present.has(disk)
+  if (isRecovering(pg, dataShards(policy), isPresent)) {
+    // Each of these joins gives up the rows that the joiner lacks. A member with older data, or
+    // with none, must therefore not overtake one that is only delayed.
+    const vacant = vacancyHolders(pg).filter(isPresent)
+    const valid = vacant.filter(disk => !needsFullRebuild(pg, disk))
+    return valid.length > 0 ? valid.slice(0, 1) : vacant
+  }
+  if (countUsable(pg, isPresent) < dataShards(policy)) return []
+  // Restoring a missing shard is more urgent than moving one.
+  return hasShards(pg) ? [...vacancyHolders(pg), ...others] : others
 }
 
 /** Counts running and admitted joins per disk and peer. A pause affects moves but never joins. */

@@ -1,12 +1,14 @@
 // Completes the removal of disks and peers that are `out`. It first evicts their replicas from the
 // in-sync sets, and deletes their records once nothing depends on them. `decide` calls it in each
 // pass.
+
+import { countUsable, needsFullRebuild } from '../../common/shards.ts'
 import type { Command, PgId } from '../../data/command.ts'
 import {
   attachedOn,
   type ClusterState,
   type DiskRecord,
-  needsFullRebuild,
+  dataShards,
   type PgRecord,
 } from '../../data/state.ts'
 import type { TableLimits } from './tables.ts'
@@ -39,7 +41,7 @@ export interface DiskAvailability {
  * Returns the commands that evict replicas on absent `out` disks, and replicas that lost writes and
  * were kept only as the last of their PG.
  *
- * A replica is evicted only if another in-sync replica is available, because any of several absent
+ * A member is evicted only if the available ones suffice for reads, because any of several absent
  * ones may be the one that returns. Disks that are still missing after a restore are not evicted,
  * because they may have newer data than the others.
  */
@@ -55,19 +57,18 @@ export function planEvictions(
   const isGone = new Set(gone.map(disk => disk.id))
   const leaves = (pg: PgRecord, disk: number) => isGone.has(disk) || needsFullRebuild(pg, disk)
   const only = new Map<number, [PgId, number][]>()
-  for (const { id: policy, pgs } of state.policies) {
-    for (const pg of pgs) {
-      const intact = pg.in_sync.filter(id => !needsFullRebuild(pg, id))
-      const isServed = intact.some(id => present.has(id))
+  for (const policy of state.policies) {
+    for (const pg of policy.pgs) {
+      const isReadableOn = (disks: ReadonlySet<number>, without: number) =>
+        countUsable(pg, one => one !== without && disks.has(one)) >= dataShards(policy)
       // Do not wait for a disk that the operator removed. A closed store may itself be waiting for
       // that disk's eviction.
       const mayLeave = (id: number) =>
-        isServed ||
-        (!state.given_up.includes(id) && intact.some(one => one !== id && peerUp.has(one)))
+        isReadableOn(present, id) || (!state.given_up.includes(id) && isReadableOn(peerUp, id))
       const disk = pg.in_sync.find(id => leaves(pg, id) && mayLeave(id))
       if (disk === undefined) continue
       const rows = only.get(disk) ?? []
-      only.set(disk, [...rows, [{ policy, index: pg.index }, pg.epoch]])
+      only.set(disk, [...rows, [{ policy: policy.id, index: pg.index }, pg.epoch]])
     }
   }
   return [...only].map(([disk, rows]): Command => {

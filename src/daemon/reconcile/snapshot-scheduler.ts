@@ -109,6 +109,10 @@ export class SnapshotScheduler {
     if (ready.length === 0) return
     const usages = await readIndexUsage(this.#cluster)
     for (const { volume, name, every_ms } of ready.slice(0, volumesPerPassMax)) {
+      if (volume.conversion) {
+        await this.#report(volume, 'its policy is being changed')
+        continue
+      }
       const snapshots = [{ volume: volume.id, name }]
       const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
       try {

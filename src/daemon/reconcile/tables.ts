@@ -7,6 +7,7 @@ import {
   tablesWithTargets,
   topologyOf,
 } from '../../cluster/planning/placement-input.ts'
+import { hasShards } from '../../common/shards.ts'
 import type { Command, PgMembers } from '../../data/command.ts'
 import type { ClusterState, PgRecord, PolicyRecord } from '../../data/state.ts'
 import {
@@ -98,7 +99,8 @@ export function rowsOf(
 
 /**
  * Predicts the state after `commands`, so that joins can be proposed in the same pass. If the
- * prediction is wrong, those joins are rejected as stale and planned again.
+ * prediction is wrong, those joins are rejected as stale and planned again. Erasure-coded PGs that
+ * change are omitted, because the next pass will know the positions of their new members.
  */
 export function afterTables(state: ClusterState, commands: readonly SetPgTable[]): ClusterState {
   if (commands.length === 0) return state
@@ -106,7 +108,8 @@ export function afterTables(state: ClusterState, commands: readonly SetPgTable[]
     const command = commands.find(one => one.policy === policy.id)
     if (!command) return policy
     const rows = new Map(command.changes.map(row => [row.index, row]))
-    return { ...policy, pgs: policy.pgs.map(pg => afterRow(pg, rows.get(pg.index))) }
+    const predictable = policy.pgs.filter(pg => !(hasShards(pg) && rows.has(pg.index)))
+    return { ...policy, pgs: predictable.map(pg => afterRow(pg, rows.get(pg.index))) }
   })
   return { ...state, policies }
 }

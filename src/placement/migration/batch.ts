@@ -1,24 +1,28 @@
 // Turns a planned PG table into small batches of row changes that are safe to commit
 // (docs/internals/placement.md, "Migration"). It keeps no state between calls. The leader's
 // reconciler commits the batches, and the task views use them to report progress.
+
+import {
+  countInSync,
+  countUsable,
+  hasShards,
+  isRecovering,
+  needsFullRebuild,
+  type PgMembership,
+} from '../../common/shards.ts'
 import { PlacementError } from '../errors.ts'
 import { mix32 } from '../hash.ts'
 import { HOLE, ROWS_PER_SLICE } from '../limits.ts'
 import type { Id, PgTable, Topology, TopologyDisk } from '../types.ts'
-import { chooseRetained } from './leaving-members.ts'
+import { type DiskFacts, nextReplicaRow, nextShardRow } from './leaving-members.ts'
 import { runSync, runTimeSliced } from './time-slicing.ts'
 
 /** A PG as recorded in the cluster state. */
-export interface CurrentPg {
+export interface CurrentPg extends PgMembership<Id> {
   readonly index: number
   /** The intended members, followed by those that leave once their replacements are in sync. */
   readonly members: readonly Id[]
-  readonly in_sync: readonly Id[]
-  /**
-   * Members that are out of sync. `full` means that the replica is invalid and needs a full
-   * rebuild.
-   */
-  readonly out?: readonly { readonly disk: Id; readonly full: boolean }[]
+  readonly joining?: { readonly disk: Id } | null
 }
 
 /** A policy's current PGs and the table that they should reach. */
@@ -26,6 +30,8 @@ export interface PolicyMigration {
   readonly name: Id
   readonly pgs: readonly CurrentPg[]
   readonly target: PgTable
+  /** The number of positions that a read needs. The default, 1, is that of replication. */
+  readonly dataShards?: number
 }
 
 /** The space that new members may take. */
@@ -88,7 +94,7 @@ export interface Batch {
   readonly copies: readonly PendingCopy[]
   /** Number of members that should move but have no possible replacement. */
   readonly stuck: number
-  /** Number of PGs that cannot change because none of their in-sync replicas is available. */
+  /** Number of PGs that cannot change because too few of their in-sync members are available. */
   readonly stranded: number
 }
 
@@ -99,6 +105,8 @@ export interface Batch {
  * - An in-sync member that the target keeps is never touched.
  * - If the topology cannot hold a full row, outgoing members that are not `out` stay, whether in
  *   sync or not. A drain therefore never reduces redundancy.
+ * - An erasure-coded PG does not change while a member that stays is joining, because any change
+ *   would cancel the join.
  * - No fill starts on a disk that is down or out, or that has no room for it in `limits.space`.
  *
  * The result depends only on the arguments. If the targets change midway, the caller plans again
@@ -154,14 +162,15 @@ export function* scanRows(
 function admitCandidates(scan: Scan, { isPaused = false, space }: BatchLimits): number {
   const { throttle, candidates, changes, copies } = scan
   const room = new Map(space?.room)
-  candidates.sort((a, b) => a.inSyncCount - b.inSyncCount || a.order - b.order)
+  candidates.sort((a, b) => a.spare - b.spare || a.order - b.order)
   let waiting = 0
-  for (const { change, fills, drops, isDegraded } of candidates) {
+  for (const { change, fills, drops, isDegraded, awaitsJoin } of candidates) {
     const bytes = space?.bytesOf(change.policy, change.index) ?? 0
     const roomOn = (disk: Id) => room.get(disk) ?? Number.POSITIVE_INFINITY
     // An empty PG fits even on a disk that is beyond the threshold.
     const full = fills.find(disk => bytes > Math.max(0, roomOn(disk)))
-    const starts = full === undefined && (isDegraded || !isPaused) && throttle.admit(fills, drops)
+    const mayStart = full === undefined && !awaitsJoin && (isDegraded || !isPaused)
+    const starts = mayStart && throttle.admit(fills, drops)
     if (starts) {
       changes.push(change)
       for (const disk of fills) room.set(disk, roomOn(disk) - bytes)
@@ -173,12 +182,8 @@ function admitCandidates(scan: Scan, { isPaused = false, space }: BatchLimits): 
 }
 
 /** The inputs and accumulated results of one scan over all rows. */
-interface Scan {
+interface Scan extends DiskFacts {
   readonly throttle: FillThrottle
-  readonly disksById: ReadonlyMap<Id, TopologyDisk>
-  readonly isAvailable: (disk: Id) => boolean
-  readonly mayReturn: (disk: Id) => boolean
-  readonly isAwaited: (disk: Id) => boolean
   readonly changes: RowChange[]
   readonly candidates: Candidate[]
   readonly copies: PendingCopy[]
@@ -199,14 +204,17 @@ export function planningBase(
   const disks: Id[] = []
   const indexOf = new Map<Id, number>()
   const slots = new Uint16Array(pgs * width).fill(HOLE)
-  for (const { index, members } of policy.pgs) {
+  for (const pg of policy.pgs) {
+    // A successor is listed before the member that it replaces.
+    const isFirst = (_: Id, at: number) => pg.positions!.indexOf(pg.positions![at]) === at
+    const members = hasShards(pg) ? pg.members.filter(isFirst) : pg.members
     members.slice(0, width).forEach((id, position) => {
       let at = indexOf.get(id)
       if (at === undefined) {
         at = disks.push(id) - 1
         indexOf.set(id, at)
       }
-      slots[index * width + position] = at
+      slots[pg.index * width + position] = at
     })
   }
   return { name: policy.name, pgs, width, disks, slots }
@@ -219,8 +227,10 @@ interface Candidate {
   readonly fills: readonly Id[]
   /** Disks whose fill the change cancels. */
   readonly drops: readonly Id[]
-  /** Number of in-sync members. PGs with fewer go first. */
-  readonly inSyncCount: number
+  /** Number of in-sync members that the PG could lose. PGs with fewer go first. */
+  readonly spare: number
+  /** Whether the change has to wait for a join that it would cancel. */
+  readonly awaitsJoin: boolean
   /** Whether the PG has fewer in-sync members than its target has members. */
   readonly isDegraded: boolean
   readonly order: number
@@ -233,92 +243,65 @@ function scanRow(
   scan: Scan,
 ): void {
   const { throttle, changes, candidates } = scan
-  const members = targetRow(policy.target, index)
-  if (members.length === 0) return
+  const target = targetRow(policy.target, index)
+  const { dataShards = 1 } = policy
+  if (target.length === 0) return
   if (current === undefined) {
-    // A new row holds no data, so it costs nothing. It needs one available member, or it might
-    // never be able to serve.
-    if (members.some(scan.isAvailable)) {
-      changes.push({ policy: policy.name, index, members, leaving: [] })
+    // A new row holds no data, so it costs nothing. It needs enough available members for a read,
+    // or it might never be able to serve.
+    if (target.filter(scan.isAvailable).length >= dataShards) {
+      changes.push({ policy: policy.name, index, members: target, leaving: [] })
     } else scan.stranded++
     return
   }
-  if (!hasSource(current, scan)) {
+  if (!hasSources(current, dataShards, scan)) {
     scan.stranded++
     return
   }
-  const inSync = new Set(current.in_sync)
-  const currentMembers = new Set(current.members)
-  const leaving = leavingOf(policy.target.width, current, members, scan)
-  const filling = current.members.filter(id => !inSync.has(id))
+  const { width } = policy.target
+  const { members, leaving, stuck } = hasShards(current)
+    ? nextShardRow(current, target, { width, dataShards }, scan)
+    : nextReplicaRow(current, target, width, scan)
+  scan.stuck += stuck
+  const filling = current.members.filter(id => !current.in_sync.includes(id))
   throttle.count(filling, 1)
-  const inSyncCount = current.in_sync.length
-  const isDegraded = inSyncCount < members.length
+  const inSyncCount = countInSync(current)
+  const isDegraded = inSyncCount < target.length
   for (const disk of filling) {
     const state = needsFullRebuild(current, disk) ? throttle.stateOfFill(disk) : null
     if (state !== null) scan.copies.push({ state, disk, isDegraded })
   }
-  if (isSameRow(current.members, members, leaving)) return
+  const row = [...members, ...leaving]
+  if (isSameRow(current, row)) return
   const change = { policy: policy.name, index, members, leaving }
-  const fills = members.filter(id => !currentMembers.has(id))
-  const drops = filling.filter(id => !members.includes(id) && !leaving.includes(id))
-  // The change only drops or reorders members, so it moves no data.
-  if (fills.length === 0) {
+  const fills = members.filter(id => !current.members.includes(id))
+  const drops = filling.filter(id => !row.includes(id))
+  const awaitsJoin = hasShards(current) && row.some(id => id === current.joining?.disk)
+  if (fills.length > 0) {
+    const spare = inSyncCount - dataShards
+    candidates.push({ change, fills, drops, spare, awaitsJoin, isDegraded, order: mix32(index) })
+  } else if (!awaitsJoin) {
+    // The change only drops or reorders members, so it moves no data.
     changes.push(change)
     throttle.count(drops, -1)
-    return
   }
-  candidates.push({ change, fills, drops, inSyncCount, isDegraded, order: mix32(index) })
 }
 
 /**
- * Returns whether the PG has a valid, available in-sync replica to copy from. Without one the row
- * must not change: a stale replica may be all that remains, and a store deletes its replica as soon
- * as the row no longer lists it.
+ * Returns whether the PG has enough valid, available in-sync members to copy from. Otherwise the
+ * row must not change: stale members may be all that remains, and a store deletes its data as soon
+ * as the row no longer lists it. A PG whose loss the operator has accepted needs replacements.
  */
-function hasSource(current: CurrentPg, { isAvailable }: Scan): boolean {
-  return current.in_sync.some(id => isAvailable(id) && !needsFullRebuild(current, id))
+function hasSources(current: CurrentPg, dataShards: number, { isAvailable }: Scan): boolean {
+  return (
+    countUsable(current, isAvailable) >= dataShards ||
+    isRecovering(current, dataShards, isAvailable)
+  )
 }
 
-function needsFullRebuild({ out = [] }: CurrentPg, id: Id): boolean {
-  return out.some(one => one.disk === id && one.full)
-}
-
-/**
- * Returns the outgoing members that stay in the row for now.
- *
- * An in-sync member leaves only in exchange for a target member that is in sync and available,
- * since an unavailable one may never return. This keeps as many replicas as the row is wide, and a
- * head never writes to many more.
- *
- * Out-of-sync members also stay if they have no replacement, because they can resync, whereas a
- * store deletes the replica of a row that does not list it. Members in `givenUp` stay until two
- * replicas are in sync: should the only in-sync replica be lost, theirs is the best one left.
- */
-function leavingOf(width: number, current: CurrentPg, members: readonly Id[], scan: Scan): Id[] {
-  const { disksById, isAvailable } = scan
-  const mayStay = (id: Id) => (disksById.get(id)?.state ?? 'out') !== 'out'
-  const settled = members.filter(id => current.in_sync.includes(id) && isAvailable(id))
-  const outgoing = current.members.filter(id => !members.includes(id))
-  const isDone = settled.length === members.length
-  const inSync = outgoing.filter(id => current.in_sync.includes(id) && (!isDone || mayStay(id)))
-  const count = Math.max(0, width - settled.length)
-  const kept = chooseRetained(inSync, settled, count, disksById, isAvailable)
-  const stale = outgoing.filter(id => !current.in_sync.includes(id) && mayStay(id))
-  const holes = Math.max(0, width - members.length - kept.filter(mayStay).length)
-  const keptStale = chooseRetained(stale, [...settled, ...kept], holes, disksById, isAvailable)
-  scan.stuck += keptStale.length + (isDone ? kept.length : 0)
-  const lacksRedundancy = current.in_sync.filter(isAvailable).length < Math.min(2, width)
-  const isFallback = (id: Id) =>
-    lacksRedundancy && scan.mayReturn(id) && !needsFullRebuild(current, id)
-  const stays = (id: Id) => kept.includes(id) || keptStale.includes(id) || scan.isAwaited(id)
-  // Preserve their order, so that a member falling out of sync does not change the row.
-  return outgoing.filter(id => stays(id) || isFallback(id))
-}
-
-/** The fast path for nearly all rows: every member is in sync, and the row equals its target. */
+/** The fast path for nearly all rows: the row equals its target, and is in sync at distinct positions. */
 function isAtTarget(table: PgTable, current: CurrentPg | undefined): boolean {
-  if (current === undefined || current.in_sync.length !== current.members.length) return false
+  if (current === undefined || countInSync(current) !== current.members.length) return false
   const first = current.index * table.width
   for (let position = 0; position < table.width; position++) {
     const disk = table.slots[first + position]
@@ -337,14 +320,11 @@ function targetRow(table: PgTable, index: number): Id[] {
   return row
 }
 
-function isSameRow(
-  current: readonly Id[],
-  members: readonly Id[],
-  leaving: readonly Id[],
-): boolean {
-  if (current.length !== members.length + leaving.length) return false
-  const isKept = members.every((id, at) => current[at] === id)
-  return isKept && leaving.every((id, at) => current[members.length + at] === id)
+/** The order of replicas selects the preferred reader, whereas that of shards means nothing. */
+function isSameRow(current: CurrentPg, row: readonly Id[]): boolean {
+  const { members } = current
+  if (members.length !== row.length) return false
+  return row.every((id, at) => (hasShards(current) ? members.includes(id) : members[at] === id))
 }
 
 /** Counts the fills in progress per disk, per peer and in total, and enforces the limits. */

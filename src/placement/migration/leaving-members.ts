@@ -1,8 +1,132 @@
 // Chooses which outgoing members a PG retains while their replacements are being filled. `batch.ts`
 // calls it for every row that differs from its target.
+
+import {
+  countUsable,
+  memberPosition,
+  needsFullRebuild,
+  type PgMembership,
+} from '../../common/shards.ts'
 import type { Id, TopologyDisk } from '../types.ts'
 
 type DisksById = ReadonlyMap<Id, TopologyDisk>
+type Pg = PgMembership<Id>
+
+/** What is known about the disks while a batch is computed. */
+export interface DiskFacts {
+  readonly disksById: DisksById
+  readonly isAvailable: (disk: Id) => boolean
+  /** The disk was marked `out` only for being absent. */
+  readonly mayReturn: (disk: Id) => boolean
+  /** The disk is still missing after a cluster recovery. */
+  readonly isAwaited: (disk: Id) => boolean
+}
+
+/** The next form of a row on its way to the target. */
+export interface NextRow {
+  readonly members: readonly Id[]
+  /** The outgoing members that stay for now. */
+  readonly leaving: readonly Id[]
+  /** How many of those stay because they have no possible replacement. */
+  readonly stuck: number
+}
+
+/**
+ * Returns the next row of a replicated PG.
+ *
+ * An in-sync member leaves only in exchange for a target member that is in sync and available,
+ * since an unavailable one may never return. This keeps as many replicas as the row is wide, and a
+ * head never writes to many more.
+ *
+ * Out-of-sync members also stay if they have no replacement, because they can resync, whereas a
+ * store deletes the replica of a row that does not list it. Members that may return stay until two
+ * replicas are in sync: should the only in-sync replica be lost, theirs is the best one left.
+ */
+export function nextReplicaRow(
+  current: Pg,
+  members: readonly Id[],
+  width: number,
+  facts: DiskFacts,
+): NextRow {
+  const { isAvailable } = facts
+  const mayStay = (id: Id) => isInService(id, facts)
+  const settled = members.filter(id => current.in_sync.includes(id) && isAvailable(id))
+  const outgoing = current.members.filter(id => !members.includes(id))
+  const isDone = settled.length === members.length
+  const inSync = outgoing.filter(id => current.in_sync.includes(id) && (!isDone || mayStay(id)))
+  const kept = chooseRetained(inSync, settled, Math.max(0, width - settled.length), facts)
+  const stale = outgoing.filter(id => !current.in_sync.includes(id) && mayStay(id))
+  const holes = Math.max(0, width - members.length - kept.filter(mayStay).length)
+  const keptStale = chooseRetained(stale, [...settled, ...kept], holes, facts)
+  const lacksRedundancy = current.in_sync.filter(isAvailable).length < Math.min(2, width)
+  const isFallback = (id: Id) =>
+    lacksRedundancy && facts.mayReturn(id) && !needsFullRebuild(current, id)
+  const stays = (id: Id) => kept.includes(id) || keptStale.includes(id) || facts.isAwaited(id)
+  // Preserve their order, so that a member falling out of sync does not change the row.
+  const leaving = outgoing.filter(id => stays(id) || isFallback(id))
+  return { members, leaving, stuck: keptStale.length + (isDone ? kept.length : 0) }
+}
+
+/**
+ * Returns the next row of an erasure-coded PG. The rules are those of `nextReplicaRow`, but they
+ * apply to each position, because only the successor at its own position can replace a member. The
+ * cluster state assigns the positions of new members.
+ */
+export function nextShardRow(
+  current: Pg,
+  target: readonly Id[],
+  { width, dataShards }: { width: number; dataShards: number },
+  facts: DiskFacts,
+): NextRow {
+  const isInSync = (id: Id) => current.in_sync.includes(id)
+  const isValid = (id: Id) => !needsFullRebuild(current, id)
+  const isUsable = (id: Id) => isInSync(id) && isValid(id) && facts.isAvailable(id)
+  const mayStay = (id: Id) => isInService(id, facts)
+  const members = onePerPosition(current, target, id => Number(isUsable(id)) + Number(isInSync(id)))
+  const settled = members.filter(isUsable)
+  const isDone = settled.length === target.length && settled.length >= dataShards
+  // Without a spare shard, one more failure makes any stale shard worth having.
+  const lacksRedundancy = countUsable(current, facts.isAvailable) <= dataShards
+  const isFallback = (id: Id) =>
+    lacksRedundancy && !isInSync(id) && isValid(id) && (facts.mayReturn(id) || mayStay(id))
+  const kept: Id[] = []
+  let stuck = 0
+  for (const holders of Map.groupBy(current.members, id => memberPosition(current, id)).values()) {
+    const successor = holders.find(id => members.includes(id))
+    if (successor !== undefined && isUsable(successor)) continue
+    const outgoing = holders.filter(id => id !== successor)
+    const inSync = outgoing.filter(id => isInSync(id) && (!isDone || mayStay(id)))
+    const valid = inSync.filter(isValid)
+    const serving = chooseRetained(valid.length > 0 ? valid : inSync, settled, 1, facts)
+    const isHole = successor === undefined && target.length < width && !serving.some(mayStay)
+    const stale = outgoing.filter(id => isHole && !isInSync(id) && mayStay(id))
+    const keptStale = chooseRetained(stale, settled, 1, facts)
+    kept.push(...serving, ...keptStale, ...outgoing.filter(isFallback))
+    stuck += keptStale.length + (isDone ? serving.length : 0)
+  }
+  const leaving = current.members.filter(
+    id => !members.includes(id) && (kept.includes(id) || facts.isAwaited(id)),
+  )
+  return { members, leaving, stuck }
+}
+
+/**
+ * A new plan can want both a leaving member and its successor. Only the one of higher `rank` keeps
+ * the position; the other has to leave the row, and is then added again at a vacant position.
+ */
+function onePerPosition(current: Pg, target: readonly Id[], rank: (disk: Id) => number): Id[] {
+  const holders = new Map<number, Id>()
+  for (const id of current.members.filter(one => target.includes(one))) {
+    const other = holders.get(memberPosition(current, id))
+    if (other === undefined || rank(id) > rank(other)) holders.set(memberPosition(current, id), id)
+  }
+  const isNew = (id: Id) => !current.members.includes(id)
+  return target.filter(id => isNew(id) || holders.get(memberPosition(current, id)) === id)
+}
+
+function isInService(id: Id, { disksById }: DiskFacts): boolean {
+  return (disksById.get(id)?.state ?? 'out') !== 'out'
+}
 
 /**
  * Returns at most `count` of `others` to retain, in their original order. `settled` lists the
@@ -16,8 +140,7 @@ export function chooseRetained(
   others: readonly Id[],
   settled: readonly Id[],
   count: number,
-  disks: DisksById,
-  isAvailable: (disk: Id) => boolean,
+  { disksById: disks, isAvailable }: Pick<DiskFacts, 'disksById' | 'isAvailable'>,
 ): Id[] {
   const kept = others.slice()
   while (kept.length > count) {

@@ -4,7 +4,14 @@ import { ShoalError } from '../../common/errors.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
 import { fullName, type OwnedSnapshot } from '../../data/lookups.ts'
 import { isStrandedReader, readersOf } from '../../data/readers.ts'
-import { type ClusterState, peerName, type SnapshotRecord } from '../../data/state.ts'
+import {
+  type ClusterState,
+  conversionOf,
+  peerName,
+  policyName,
+  type SnapshotRecord,
+  type VolumeRecord,
+} from '../../data/state.ts'
 
 /** Whether the snapshot's lock forbids its deletion at `nowMs`. */
 export function isLocked({ locked_until_ms }: SnapshotRecord, nowMs: number): boolean {
@@ -37,6 +44,16 @@ export function refuseUndeletable(
   throw new ShoalError('busy', `${name} is ${how} on ${holder}`, {
     next: releaseAdvice(state, reader),
     data: { snapshot: name, holder },
+  })
+}
+
+/** @throws ShoalError `busy` while the volume's policy is being changed. */
+export function refuseIfConverting(state: ClusterState, volume: VolumeRecord): void {
+  const ids = conversionOf(volume)
+  if (!ids) return
+  const message = `${volume.name} is being moved to policy ${policyName(state, ids.to)}`
+  throw new ShoalError('busy', message, {
+    next: `wait until that has finished: shoal task show convert-${volume.name}`,
   })
 }
 

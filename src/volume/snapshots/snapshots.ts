@@ -17,7 +17,7 @@ import {
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { measureEach } from '../usage.ts'
 import { cutGroup } from './cut.ts'
-import { refuseRepeated, refuseUndeletable } from './guards.ts'
+import { refuseIfConverting, refuseRepeated, refuseUndeletable } from './guards.ts'
 import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
 import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
 
@@ -169,6 +169,7 @@ function checkNewSnapshot(state: ClusterState, fullName: string) {
   const { volume: volumeName, snapshot: name } = parseSnapshotName(fullName)
   const volume = findVolume(state, volumeName)
   refuseIfReceiving(state, volume)
+  refuseIfConverting(state, volume)
   if (!snapshotsOf(volume).some(one => one.name === name)) return { volume, name }
   throw new ShoalError('exists', `snapshot ${fullName} already exists`, {
     next: `choose another name, or inspect it: shoal snapshot show ${fullName}`,

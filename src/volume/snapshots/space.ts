@@ -13,7 +13,7 @@ export type StoreUsages = DataMethods['store.usage']['result']['disks']
 /** The share of a store's index budget above which no snapshot or clone is created. */
 const indexFillMax = 0.75
 
-/** Returns each snapshot's own bytes in one replica, by snapshot ID; none if no disk responded. */
+/** Returns each snapshot's own bytes without redundancy, by snapshot ID; none if no disk responded. */
 export async function measureSnapshots(
   cluster: ClusterPort,
   state: ClusterState,

@@ -168,7 +168,9 @@ function PolicyRow({ policy }: { policy: Policy }) {
           {available === null ? 'A disk has not reported yet' : `${show.size(available)} available`}
           {limit && `, limited by disk ${limit.disk} on ${limit.peer}`}
         </span>
-        <span class="end">{show.size(policy.provisioned)} provisioned</span>
+        <span class="end">
+          {show.size(policy.stored)} on disks, {show.size(policy.provisioned)} provisioned
+        </span>
       </div>
     </li>
   )

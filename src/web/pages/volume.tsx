@@ -65,15 +65,21 @@ function Sections({ volume }: { volume: Volume }) {
 }
 
 function Properties({ volume }: { volume: Volume }) {
-  const { used, attachments } = volume
+  const { used, stored, attachments, conversion } = volume
+  const space = (bytes: number | null) =>
+    bytes === null ? '–' : `${volume.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
   const labels = Object.entries(volume.labels)
   const uses = attachments.map(
     one => `${one.peer} (${one.via}${one.read_only ? ', read-only' : ''})`,
   )
   const facts = {
     Size: show.size(volume.size),
-    Used: used === null ? '–' : `${volume.used_is_estimate ? 'About ' : ''}${show.size(used)}`,
-    Policy: volume.policy,
+    Used: space(used),
+    'On disks': space(stored),
+    Policy: conversion
+      ? `${conversion.from} to ${conversion.to}, ${conversion.percent} % done`
+      : volume.policy,
+    Redundancy: volume.redundancy,
     ...(volume.parent && { 'Clone of': volume.parent.snapshot }),
     'Block size': show.size(volume.block_size),
     'In use on': uses.join(', ') || '–',

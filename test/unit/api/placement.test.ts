@@ -94,7 +94,7 @@ api('changes to weight, labels, domains and policy are applied', async ({ fixtur
   const policy = await fixture.api.call('policy.show', { params: { name: 'two' } })
   assert.equal(
     [policy.copies, policy.min_in_sync, policy.class, policy.localize],
-    [2, 2, 'ssd', 'peer:p1'],
+    [2, 1, 'ssd', 'peer:p1'],
   )
   assert.equal(
     fixture.data.proposals.map(one => one.type),
@@ -454,6 +454,18 @@ api('the extent counts of a volume layout add up', async ({ fixture }) => {
   const large = await fixture.api.call('volume.layout', { params: { name: 'db' } })
   assert.is(sum(large.groups), 2 ** 21)
 })
+
+api(
+  'fewer replicas lower a default min_in_sync, so that one peer may still fail',
+  async ({ fixture }) => {
+    await fixture.api.call('policy.create', { body: { name: 'less', copies: 3 } as never })
+    const change = { ...unchangedPolicy, copies: 2 }
+    await fixture.api.call('placement.change', {
+      body: { change: { type: 'policy_set', policy: 'less', change } },
+    })
+    assert.is((await fixture.api.call('policy.show', { params: { name: 'less' } })).min_in_sync, 1)
+  },
+)
 
 api('more replicas raise min_in_sync as soon as that blocks no writes', async ({ fixture }) => {
   const grow = async (name: string, from: number, hasVolume: boolean, more = {}) => {

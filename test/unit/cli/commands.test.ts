@@ -145,7 +145,7 @@ cli('df, status and policy show agree on the space, and volume list shows its us
     }),
   )
   await fixture.close()
-  assert.match(df!, /^default +1 replica +1GiB +8KiB +1GiB +0 % +1GiB +disk 1 +loses data$/m)
+  assert.match(df!, /^default +1 replica +1GiB +8KiB +1GiB +0 % +1GiB +8KiB +disk 1 +loses data$/m)
   assert.match(status!, /^io +idle; no figures from p2, p3$/m)
   assert.match(status!, 'default: 1GiB, limited by disk 1 on p1 (0 % full)')
   assert.match(policy!, /^available +1GiB, limited by disk 1 on p1/m)

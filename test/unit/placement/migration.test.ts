@@ -269,7 +269,7 @@ test('out disks are dropped first, then those that share a failure domain', () =
     place('z', 'r3', 'out'),
   ])
   const chosen = (others: Id[], settled: Id[], count: number) =>
-    chooseRetained(others, settled, count, overrides, () => true)
+    chooseRetained(others, settled, count, { disksById: overrides, isAvailable: () => true })
   assert.equal(chosen(['x', 'y', 'z'], ['a'], 2), ['x', 'y'])
   assert.equal(chosen(['x', 'y', 'z'], ['a'], 1), ['x'])
   assert.equal(chosen(['x', 'y', 'gone'], [], 2), ['x', 'y'])

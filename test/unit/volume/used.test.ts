@@ -33,7 +33,7 @@ function fivePeers() {
 
 used('counts each PG once across all replicas', () => {
   const { state, volume, written } = fivePeers()
-  assert.equal(usedBytes(state, volume, written), { bytes: 100, isEstimate: false })
+  assert.equal(usedBytes(state, volume, written), { bytes: 100, stored: 300, isEstimate: false })
 })
 
 used('is an estimate if replicas are missing, and null without any report', () => {

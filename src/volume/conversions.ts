@@ -1,0 +1,189 @@
+// Implements `shoal volume set --policy`. It checks that a volume can move to another policy, and
+// starts the change. The volume's head then copies the data, and resumes after any interruption.
+import { capacityView } from '../cluster/capacity/capacity-view.ts'
+import { type DiskSpaces, movementFullRatio, roomOf } from '../cluster/capacity/disk-space.ts'
+import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
+import { findPolicy } from '../cluster/policies/policies.ts'
+import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
+import { ShoalError } from '../common/errors.ts'
+import { formatSize } from '../common/units.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import { findVolume } from '../data/lookups.ts'
+import { downDisks, type Observations } from '../data/presence.ts'
+import {
+  type ClusterState,
+  conversionOf,
+  dataShards,
+  isActive,
+  overheadOf,
+  type PolicyRecord,
+  policyById,
+  redundancyText,
+  snapshotsOf,
+  type VolumeRecord,
+  width,
+} from '../data/state.ts'
+import { refuseIfReceiving } from '../data/transfer-exports.ts'
+import { refuseIfConverting } from './snapshots/guards.ts'
+import type { MeasureVolumes } from './usage.ts'
+
+/** One side of a policy change. `tolerates` is the number of members that a PG can lose. */
+export interface SchemeView {
+  policy: string
+  redundancy: string
+  tolerates: number
+}
+
+/** The output of `shoal volume set --policy`. */
+export interface ConversionView {
+  volume: string
+  from: SchemeView
+  to: SchemeView
+  /** `planned` is the result of a dry run, and `done` means that the volume has the policy. */
+  state: 'planned' | 'running' | 'done'
+  /** The bytes to copy, and the room for them under the new policy; null once it has started. */
+  space: { needed: number; available: number } | null
+}
+
+/** The sources of the figures that the cluster state does not contain. */
+export interface ConversionSources {
+  spaces: () => Promise<DiskSpaces>
+  seen: () => Promise<Observations>
+  usage: MeasureVolumes
+  presenceOf: PresenceOf
+}
+
+/** The service that changes the policy of volumes. */
+export class Conversions {
+  readonly #cluster: ClusterPort
+  readonly #sources: ConversionSources
+
+  constructor(cluster: ClusterPort, sources: ConversionSources) {
+    this.#cluster = cluster
+    this.#sources = sources
+  }
+
+  /**
+   * Starts moving a volume to `policy`, unless it is there or on its way. A dry run only checks.
+   * @throws ShoalError `not_found`; `conflict` for a clone or a volume with snapshots; `busy` during
+   *   another change; `unavailable` unless the old policy is readable and the new one healthy;
+   *   `no_space` if the data would not fit.
+   */
+  async start(name: string, policy: string, isDryRun: boolean): Promise<ConversionView> {
+    const state = await this.#cluster.state()
+    const [volume, target] = [findVolume(state, name), findPolicy(state, policy)]
+    const running = conversionOf(volume)
+    const source = policyById(state, running?.from ?? volume.policy)
+    const view = { volume: name, from: schemeOf(source), to: schemeOf(target) }
+    if (running?.to === target.id) return { ...view, state: 'running', space: null }
+    const command = { type: 'convert_volume', volume: volume.id, policy: target.id } as const
+    if (volume.policy === target.id) {
+      // This cancels a change that has not begun to copy, as when the volume's peer is down.
+      if (running && !isDryRun) await this.#cluster.propose(command)
+      return { ...view, state: running && isDryRun ? 'planned' : 'done', space: null }
+    }
+    refuseIfConverting(state, volume)
+    refuseIfReceiving(state, volume)
+    refuseLayered(volume)
+    refuseUnhealthy(state, source, target, this.#sources.presenceOf)
+    const space = await this.#checkSpace(state, volume, target)
+    if (isDryRun) return { ...view, state: 'planned', space }
+    await this.#cluster.propose(command)
+    return { ...view, state: 'running', space }
+  }
+
+  /** The old data is freed only at the end, so all of the new data must fit beside it. */
+  async #checkSpace(state: ClusterState, volume: VolumeRecord, target: PolicyRecord) {
+    const others = state.volumes.filter(one => isActive(one) && one.conversion)
+    const [spaces, seen, usage] = await Promise.all([
+      this.#sources.spaces(),
+      this.#sources.seen(),
+      this.#sources.usage(state, [volume, ...others]),
+    ])
+    const [needed, room] = [usage.get(volume.id)?.bytes, roomUnder(state, target, spaces, seen)]
+    if (needed === undefined || room === null) {
+      throw new ShoalError('unavailable', `cannot determine whether ${volume.name} would fit`, {
+        why: 'some disks have not reported their usage',
+        next: 'retry when shoal df shows the space of all disks',
+      })
+    }
+    let promised = 0
+    for (const other of others) {
+      const to = policyById(state, conversionOf(other)!.to)
+      const left = (usage.get(other.id)?.bytes ?? 0) * (1 - (other.sweep?.percent ?? 0) / 100)
+      if (sharesDisks(to, target)) promised += (left * overheadOf(to)) / overheadOf(target)
+    }
+    const available = Math.max(0, Math.floor(room - promised))
+    if (needed <= available) return { needed, available }
+    throw new ShoalError('no_space', `${volume.name} does not fit into policy ${target.name}`, {
+      why:
+        `it needs ${formatSize(needed)} until its old data is freed, and ${formatSize(available)} ` +
+        `fit before a disk is ${100 * movementFullRatio} % full` +
+        (promised > 0 ? ', counting the policy changes in progress' : ''),
+      next: 'add disks, or delete or discard unneeded data: shoal df',
+      data: { needed, available },
+    })
+  }
+}
+
+function schemeOf(policy: PolicyRecord): SchemeView {
+  const tolerates = width(policy) - dataShards(policy)
+  return { policy: policy.name, redundancy: redundancyText(policy), tolerates }
+}
+
+/** Returns the bytes that fit below the threshold for data movement; null if that is unknown. */
+function roomUnder(
+  state: ClusterState,
+  policy: PolicyRecord,
+  spaces: DiskSpaces,
+  seen: Observations,
+): number | null {
+  const limited = new Map(
+    [...spaces].map(([disk, space]) => [disk, { ...space, free: Math.max(0, roomOf(space)) }]),
+  )
+  return capacityView(state, limited, seen).policies[state.policies.indexOf(policy)]!.available
+}
+
+function sharesDisks(one: PolicyRecord, other: PolicyRecord): boolean {
+  const disks = new Set(one.pgs.flatMap(pg => pg.members))
+  return other.pgs.some(pg => pg.members.some(disk => disks.has(disk)))
+}
+
+function refuseLayered(volume: VolumeRecord): void {
+  const { name, parent, tree } = volume
+  const refusal = (why: string, next: string) =>
+    new ShoalError('conflict', `the policy of ${name} cannot be changed`, { why, next })
+  if (parent) throw refusal('it is a clone', `first: shoal volume flatten ${name} --wait`)
+  if (snapshotsOf(volume).length > 0) {
+    throw refusal(
+      'it has snapshots',
+      `delete them first, or clone one: shoal volume clone ${name}@SNAPSHOT NEW --policy POLICY`,
+    )
+  }
+  if (tree.snapshots.length > 0) {
+    throw refusal(
+      'it keeps a deleted snapshot for its clones, or a snapshot is being taken',
+      `flatten or delete the clones first: shoal snapshot list ${name} --all`,
+    )
+  }
+  if (tree.layers.length > 1)
+    throw refusal('its deleted snapshots are still being merged', 'wait for that: shoal task list')
+}
+
+function refuseUnhealthy(
+  state: ClusterState,
+  source: PolicyRecord,
+  target: PolicyRecord,
+  presenceOf: PresenceOf,
+): void {
+  const next = 'resolve that first: shoal status'
+  const found = effectivePolicyState(state, target, presenceOf)
+  if (found !== 'ok') {
+    const why = 'a volume is moved only to a policy that has all of its redundancy'
+    throw new ShoalError('unavailable', `policy ${target.name} is ${found}`, { why, next })
+  }
+  const { unreadable } = availabilityOf(source, downDisks(state))
+  if (unreadable === 0) return
+  const message = `${unreadable} placement groups of policy ${source.name} cannot be read`
+  throw new ShoalError('unavailable', message, { next })
+}
