@@ -1,5 +1,5 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
-// also updates docs/internals/performance.md. `--part io`, `--part ublk` or `--part snapshots`
+// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots` or `erasure`
 // measures and updates only that part.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,6 +11,7 @@ import type { BenchView } from '../../../src/volume/bench.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
+import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, performancePage, withKept } from './page.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
@@ -173,7 +174,7 @@ const { values } = parseArgs({
   options: {
     seconds: { type: 'string', default: '10' },
     doc: { type: 'boolean', default: false },
-    /** `all`, `io`, `ublk` or `snapshots`. The sections of a part that is not measured are preserved. */
+    /** `all`, or one part. The sections of a part that is not measured are preserved. */
     part: { type: 'string', default: 'all' },
   },
 })
@@ -182,12 +183,14 @@ const seconds = Number(values.seconds)
 const wants = (part: string) => values.part === 'all' || values.part === part
 const io = wants('io') ? await bench(seconds) : undefined
 const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefined
+const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
-process.stdout.write(`${JSON.stringify({ ...io, snapshots, ublk }, null, 2)}\n`)
+process.stdout.write(`${JSON.stringify({ ...io, snapshots, erasure, ublk }, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
-  const kept = [snapshotHeading, ublkHeading, causesHeading]
+  const kept = [snapshotHeading, erasureHeading, ublkHeading, causesHeading]
   if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)
   if (snapshots) page = withSnapshotSection(page, snapshots)
+  if (erasure) page = withErasureSection(page, erasure)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
 }
