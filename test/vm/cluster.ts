@@ -25,20 +25,24 @@ export interface GuestShape {
   disks: number
   /** Size of the volume `vol`. XFS needs at least 300 MiB. */
   volumeSize?: string
+  /** The erasure code of `vol`, as `K+M`. Without one, it has the default policy. */
+  ec?: string
 }
 
 /** Creates a cluster with the volume `vol`, stops it and packs it. */
 export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
-  const { peers, disks, volumeSize = '384MiB' } = shape
+  const { peers, disks, volumeSize = '384MiB', ec } = shape
   const dir = mkdtempSync(join(tmpdir(), 'shoal-guest-'))
   const demo = ['--dir', dir]
   const sizes = ['--peers', String(peers), '--disks', String(disks), '--disk-size', diskSize]
   succeeded(await runShoal(['demo', 'up', ...demo, ...sizes, '--no-volume']))
   const server = `unix:${join(dir, 'p1/run/shoal.sock')}`
   const create = ['volume', 'create', 'vol', '--size', volumeSize, '--server', server]
-  const created = await runShoal(create)
+  const policy = ['policy', 'create', 'ec', '--ec', `${ec}`, '--groups', '8', '--server', server]
+  const results = ec ? [await runShoal(policy)] : []
+  results.push(await runShoal(ec ? [...create, '--policy', 'ec'] : create))
   succeeded(await runShoal(['demo', 'down', ...demo, '--keep']))
-  succeeded(created)
+  results.forEach(succeeded)
   const names = Array.from({ length: peers }, (_, index) => `p${index + 1}`)
   // Turn zeros into holes, which tar skips, because copying is slow in an emulated guest.
   for (const disk of disksBelow(dir, names)) execFileSync('fallocate', ['--dig-holes', disk])

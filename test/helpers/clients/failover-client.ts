@@ -8,8 +8,8 @@ import { sleep, within } from '../sleep.ts'
 import type { BlockClient, History } from './history.ts'
 import { NbdSocket } from './nbd-socket.ts'
 
-/** The client uses only the first blocks of its volume, so that its requests conflict often. */
-const blockCount = 24
+/** By default the client uses only the first blocks, so that its requests conflict often. */
+const firstBlocks = Array.from({ length: 24 }, (_, block) => block)
 const connections = 3
 const thinkTimeMs = 4
 const retryDelayMs = 200
@@ -20,6 +20,8 @@ export interface FailoverClientInit {
   volume: string
   /** The history's block number for block 0 of this volume. */
   base: number
+  /** The numbers of the blocks to use. */
+  blocks?: readonly number[]
   /** The peers to use, in round-robin order. */
   peers: () => readonly ApiClient[]
   /** Time without a reply after which the client fails over; 6 s by default. */
@@ -134,8 +136,9 @@ export class FailoverClient {
   }
 
   async #work(client: BlockClient, isDone: () => boolean): Promise<void> {
+    const { blocks = firstBlocks } = this.#init
     while (!isDone()) {
-      const block = this.#randomBelow(blockCount)
+      const block = blocks[this.#randomBelow(blocks.length)]!
       const isFine =
         this.#randomBelow(2) === 0 ? await client.write(block) : (await client.read(block)) !== null
       if (isFine) this.#recordReply()

@@ -1,14 +1,29 @@
 // Calls the REST API of a test cluster's peer directly. This is much faster than starting the CLI
 // for each command.
 import { ApiClient } from '../../../src/api/client.ts'
+import type { Contract } from '../../../src/api/contract.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { sleep } from '../sleep.ts'
+
+type NewPolicy = Contract['policy.create']['body']
 
 const retryMs = 50
 
 /** Returns a client for a server address of the form `unix:PATH`. */
 export function apiOf(server: string): ApiClient {
   return new ApiClient(server.replace(/^unix:/, ''))
+}
+
+/** Creates a policy. The fields that `settings` omits have their defaults. */
+export function createPolicy(api: ApiClient, name: string, settings: Partial<NewPolicy>) {
+  const unset = { copies: null, min_in_sync: null, class: null, pg_count: null, dry_run: false }
+  const body = { name, failure_domain: 'peer', ...unset, ...settings } as const
+  return api.call('policy.create', { body })
+}
+
+/** Creates a volume of `size` bytes. */
+export function createVolume(api: ApiClient, name: string, size: number, policy = 'default') {
+  return api.call('volume.create', { body: { name, size, policy, block_size: 512 } })
 }
 
 /**

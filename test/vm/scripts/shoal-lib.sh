@@ -78,9 +78,11 @@ probe_read() { timeout 240 dd if="$1" of=/dev/null bs=4k count=1 iflag=direct st
 # call PEER METHOD JSON: sends one control protocol request.
 call() { "$peer_program" call "$cluster/$1/run/data.sock" "$2" "$3" 2>/run/call.err; }
 
-# Stands in for the control process by rejoining members that are out of sync.
+# Stands in for the control process by rejoining members that are out of sync. It cannot tell which
+# peers are down, so a script suspends it by creating /run/no-joins.
 keep_joined() {
   while sleep 5; do
+    [ ! -e /run/no-joins ] || continue
     for peer in $peers; do
       "$peer_program" join "$cluster/$peer/run/data.sock" && break
     done
