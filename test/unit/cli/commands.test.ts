@@ -240,9 +240,10 @@ cli('with --json an error is an object on stdout', async ({ fixture }) => {
 cli('every command accepts --json, including daemon run', async () => {
   const { commands } = await loadCommands(packageRoot, true)
   const without = commands.filter(command => !('json' in command.flags))
+  // The fence agent API defines the options and the output of fence_shoal.
   assert.equal(
     without.map(command => command.id),
-    [],
+    ['fence-agent'],
   )
   const ran = await runShoal(['daemon', 'run', '--json', '--dir', '/dev/null/none'])
   assert.is(JSON.parse(ran.stdout).error.code, 'config_invalid')

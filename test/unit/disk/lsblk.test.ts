@@ -81,6 +81,7 @@ disks('counts the PGs that a removal would lose, degrade or leave degraded', () 
   const state = threePeers()
   assert.equal(lossOf(state, 3), {
     lost: 0,
+    lost_coded: 0,
     degraded: 4,
     stuck: 4,
     policies: ['default'],
