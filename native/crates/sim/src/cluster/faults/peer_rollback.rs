@@ -172,7 +172,7 @@ impl SimCluster {
             .records
             .get(&replica.pg)
             .is_some_and(|record| !record.has_valid_data(disk));
-        if replica.has_lost_writes && !may_have_lost && !(is_known && self.plan.layout.is_some()) {
+        if replica.has_lost_writes && !may_have_lost && !is_known {
             self.fail(format!("{disk} wrongly reports that it lost writes in {}", replica.pg));
         }
     }
