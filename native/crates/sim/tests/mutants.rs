@@ -60,7 +60,6 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     // These need a peer that is restored from a snapshot.
     (Mutant::ReplicaNotVerified, 43),
     (Mutant::VersionsNotCompared, 1005),
-    (Mutant::CurrentReplicaIgnored, 1044),
     // These need a clone of a running peer.
     (Mutant::CloneAccepted, 1),
     (Mutant::SilenceNotAwaited, 417),
@@ -99,7 +98,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::OneSourceListed, FIRST_ERASURE_SEED + 12),
     (Mutant::PendingHiddenFromJoiner, FIRST_ERASURE_SEED),
     (Mutant::PendingNotCopied, FIRST_ERASURE_SEED),
-    (Mutant::SourceWatermarkIgnored, FIRST_ERASURE_SEED + 4),
+    (Mutant::SourceWatermarkIgnored, FIRST_ERASURE_SEED + 27),
     (Mutant::JoinerForgetsWatermark, FIRST_ERASURE_SEED + 1508),
     (Mutant::LeftoversKept, FIRST_ERASURE_SEED),
     (Mutant::LeftoversForgotten, FIRST_ERASURE_SEED + 15),
@@ -146,6 +145,7 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 /// Mutants that tests of the engine detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
+    Mutant::CurrentReplicaIgnored,
     Mutant::PartialReplicaTrusted,
     Mutant::RestoredJoinResumed,
     Mutant::AuditOverwritesWrite,

@@ -199,7 +199,8 @@ fn an_image_from_before_the_first_resync_takes_part_in_an_incremental_one() {
 #[test]
 fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 2] = [
+    let cases: [(Mutant, fn()); 3] = [
+        (Mutant::CurrentReplicaIgnored, a_replica_serves_only_if_no_other_member_may_have_more),
         (Mutant::RestoredJoinResumed, a_join_from_before_the_start_is_restarted),
         (
             Mutant::PartialReplicaTrusted,
