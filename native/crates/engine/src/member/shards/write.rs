@@ -180,7 +180,7 @@ impl Member {
         }
     }
 
-    /// Returns the watermark for the store. It stands still until a resync is clean (rule 21).
+    /// Returns the watermark to store. It does not advance until a resync is clean (rule 21).
     fn durable_watermark(&self, pg: PgId, volume: VolumeId) -> Option<Version> {
         let watermark = self.marks.get(&(pg, volume))?.watermark;
         (watermark != Version::ZERO).then_some(watermark)
