@@ -79,7 +79,7 @@ impl PgRecord {
             } else if before.contains(&member.disk) {
                 (member.full, member.out_at) = (true, epoch);
             } else if is_alone {
-                // Nothing tells which of its rows still fit those of `disk`.
+                // It is unknown which of its rows still match those of `disk`.
                 member.full = true;
             }
         }
