@@ -38,6 +38,8 @@ pub enum Mutant {
     RowsGoWithLayer,
     /// A cluster recovery ignores the layers that the survivor does not know.
     RecoveryForgetsLayer,
+    /// A disk that reports late after a cluster recovery removes a layer that is in use again.
+    LateDiskDropsLayer,
     /// A forwarded write gives up its lock when it is answered, not when it is confirmed.
     UnlockBeforeConfirm,
     /// The head of a shared volume serves before all forwarders have resent their writes.
@@ -245,7 +247,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 116] = [
+    pub const ALL: [Self; 117] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -261,6 +263,7 @@ impl Mutant {
         Self::MergeWithoutRedirect,
         Self::RowsGoWithLayer,
         Self::RecoveryForgetsLayer,
+        Self::LateDiskDropsLayer,
         Self::UnlockBeforeConfirm,
         Self::ServeBeforeResend,
         Self::OldHeadTrusted,

@@ -77,6 +77,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 2),
     (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED + 18),
+    (Mutant::LateDiskDropsLayer, FIRST_SNAPSHOT_SEED + 402_860),
     (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 9),
     (Mutant::ServeBeforeResend, FIRST_SHARED_SEED + 8),
     (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 15),

@@ -217,7 +217,8 @@ pub enum StoreOp {
         /// Maximum number of entries.
         limit: u32,
     },
-    /// Durably creates a layer. Idempotent.
+    /// Durably creates a layer. Idempotent. A deleted layer is refused until it is forgotten, and then
+    /// starts empty.
     OpenLayer {
         /// The volume that owns the layer.
         volume: VolumeId,

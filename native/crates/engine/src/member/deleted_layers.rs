@@ -51,14 +51,17 @@ impl DeletedLayers {
     pub fn forget(&mut self, layer: LayerId) -> Option<VolumeId> {
         let volume = self.deleted.remove(&layer);
         self.forgotten.entry(layer).or_insert(volume);
-        if self.forgotten.len() > FORGOTTEN_MAX {
-            self.drop_oldest();
+        if self.forgotten.len() > FORGOTTEN_MAX
+            && let Some(&oldest) = self.forgotten.keys().next()
+        {
+            self.remove_forgotten(oldest);
         }
         volume.filter(|volume| !self.deleted.values().any(|other| other == volume))
     }
 
-    fn drop_oldest(&mut self) {
-        let Some((_, Some(volume))) = self.forgotten.pop_first() else { return };
+    /// Stops rejecting a layer that is forgotten.
+    pub fn remove_forgotten(&mut self, layer: LayerId) {
+        let Some(Some(volume)) = self.forgotten.remove(&layer) else { return };
         let layers = self.volumes.get_mut(&volume).expect("counted with its layers");
         *layers -= 1;
         if *layers == 0 {

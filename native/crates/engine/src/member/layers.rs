@@ -85,6 +85,12 @@ impl Member {
         self.submit(Job::Background, op);
     }
 
+    /// Frees the blocks of `layer` and keeps no record of it, so that a head or a resync can open it.
+    pub(super) fn on_reset_layer(&mut self, layer: LayerId) {
+        self.on_forget_layer(layer);
+        self.deleted_layers.remove_forgotten(layer);
+    }
+
     /// Drops the head epoch of a volume that has no layer here, because the store stopped before
     /// the layer was opened.
     ///

@@ -193,6 +193,7 @@ impl Member {
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
             MemberEvent::RemovedFromPg { pg, epoch } => self.on_removed_from_pg(pg, epoch),
             MemberEvent::ForgetLayer { layer } => self.on_forget_layer(layer),
+            MemberEvent::ResetLayer { layer } => self.on_reset_layer(layer),
             MemberEvent::ForgetVolume { volume } => self.on_forget_volume(volume),
             MemberEvent::Repair { pg, layer, block } => {
                 self.start_repair(BlockAt { pg, layer, block }, None);

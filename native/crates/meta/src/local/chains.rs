@@ -1,14 +1,14 @@
 //! Derives from the cluster state the layers that each head serves, and what the stores must know
 //! about them. Rule numbers refer to `docs/internals/snapshots.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
 use shoal_engine::member::VolumeChains;
-use shoal_types::{HeadEpoch, LayerSet, LineageId, PgView, PolicyId, VolumeId};
+use shoal_types::{HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId};
 
 use super::views_of;
-use crate::state::{ClusterState, Conversion, Parent, Policy, Volume};
+use crate::state::{ClusterState, Conversion, HeldLayers, Parent, Policy, Volume};
 
 /// Returns the chain that the head of `volume` must serve, or `None` if a record is missing.
 pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
@@ -76,6 +76,27 @@ pub fn volume_chains(state: &ClusterState) -> VolumeChains {
     let row = |volume: &Volume| Some((volume.id, (volume.tree.epoch, volume.tree.root()?)));
     let newest = VolumeId(state.counters().volume);
     VolumeChains { newest, volumes: readable.filter_map(row).collect() }
+}
+
+/// Returns the layers that a store must reset before it serves, because the cluster uses them although
+/// the store has deleted them or holds them for another volume (rule S16).
+///
+/// `state` must include the store's announcement. A deleted root is never reset: the volume's data
+/// is gone, and must not read as zeros.
+pub fn layers_to_reset(state: &ClusterState, store: &HeldLayers) -> Vec<LayerId> {
+    if state.incarnation() == 1 {
+        return Vec::new();
+    }
+    let trees = state.volumes().values().filter(|volume| !volume.is_tombstone());
+    let owners: BTreeMap<LayerId, &Volume> =
+        trees.flat_map(|volume| volume.tree.live().map(move |layer| (layer, volume))).collect();
+    let live = store.live.iter().map(|held| (held, false));
+    let held = live.chain(store.deleted.iter().map(|held| (held, true)));
+    held.filter_map(|(&(volume, layer), is_deleted)| {
+        let owner = owners.get(&layer)?;
+        (owner.id != volume || is_deleted && owner.tree.root() != Some(layer)).then_some(layer)
+    })
+    .collect()
 }
 
 /// Keeps the chain of one head up to date.

@@ -101,6 +101,11 @@ impl Tables {
         self.layers.get(&local)
     }
 
+    /// Returns the row of a layer that is live, or deleted but not forgotten.
+    pub fn remembered_layer(&self, layer: LayerId) -> Option<&LayerRow> {
+        self.layer(self.layer_number(layer)?).filter(|row| !row.forget)
+    }
+
     pub fn live_layer(&self, layer: LayerId) -> Option<u32> {
         self.layer_number(layer).filter(|n| !self.layers[n].deleted)
     }
@@ -170,7 +175,9 @@ impl Tables {
         // Replaying an older record must not undo a deletion.
         row.deleted |= old.is_some_and(|o| o.deleted);
         row.forget |= old.is_some_and(|o| o.forget);
-        self.layer_numbers.insert(row.layer, local);
+        // A forgotten layer that is opened again has two numbers until the older one is purged.
+        let number = self.layer_numbers.entry(row.layer).or_insert(local);
+        *number = local.max(*number);
         self.next_layer = self.next_layer.max(local + 1);
         self.changed.extend([RowKey::Layer(local), RowKey::Next]);
     }
@@ -353,7 +360,7 @@ impl Tables {
                 let watermarks = watermarks.map(|(v, pg, _)| self.pair_growth(*v, *pg));
                 volumes.chain(pgs).chain(watermarks).sum()
             }
-            Change::OpenLayer { volume, layer } => match self.layer_number(*layer) {
+            Change::OpenLayer { volume, layer } => match self.remembered_layer(*layer) {
                 Some(_) => 0,
                 None => LAYER_BYTES + self.volume_growth(*volume),
             },

@@ -273,7 +273,7 @@ impl Store {
         draft: &mut Draft,
     ) -> Result<(), StoreError> {
         let tables = &mut self.state.tables;
-        if let Some(row) = tables.layer_number(layer).and_then(|n| tables.layer(n)) {
+        if let Some(row) = tables.remembered_layer(layer) {
             let is_same = !row.deleted && row.volume == volume;
             return if is_same { Ok(()) } else { Err(StoreError::NoLayer) };
         }

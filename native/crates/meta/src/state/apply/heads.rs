@@ -39,6 +39,7 @@ impl ClusterState {
         let head_epoch = head.epoch;
         self.fix_read_mode(*id);
         self.abort_for_new_head(*id);
+        self.history.inventory.resume(*id);
         if let Some(old) = fenced {
             let message =
                 format!("head of {name} moved from peer {} to peer {}", old.peer.0, peer.0);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::ReplicaState;
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
 
 use crate::codec::codec_struct;
 
@@ -28,6 +28,9 @@ pub struct RecoveryInventory {
     /// The highest layer ID that the survivor knew to be committed. The lost voters may have
     /// assigned higher ones.
     pub newest_layer: LayerId,
+    /// The volumes that have had a head since the recovery. A disk that reports late must not take
+    /// a layer from them (rule S16).
+    pub resumed: BTreeSet<VolumeId>,
 }
 
 /// The report of one disk.
@@ -78,6 +81,14 @@ impl RecoveryInventory {
     pub fn end_adoption(&mut self) {
         if !self.is_open && self.unreported.is_empty() {
             self.newest_layer = LayerId::default();
+            self.resumed.clear();
+        }
+    }
+
+    /// Records that `volume` has a head, if a disk may still report layers.
+    pub fn resume(&mut self, volume: VolumeId) {
+        if self.newest_layer != LayerId::default() {
+            self.resumed.insert(volume);
         }
     }
 
@@ -100,4 +111,4 @@ impl RecoveryInventory {
 }
 
 codec_struct!(DiskReport { is_reset, replicas });
-codec_struct!(RecoveryInventory { is_open, unreported, reports, waiting, newest_layer });
+codec_struct!(RecoveryInventory { is_open, unreported, reports, waiting, newest_layer, resumed });

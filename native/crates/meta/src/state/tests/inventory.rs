@@ -3,8 +3,9 @@
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
 
+use super::snapshots::{self, record, take_head};
 use crate::hex::Hex;
-use crate::local::views_to_publish;
+use crate::local::{layers_to_reset, views_to_publish};
 use crate::state::fixture;
 use crate::state::fixture::{Cluster, POLICY};
 use crate::state::*;
@@ -159,4 +160,54 @@ fn a_missed_layer_is_adopted_although_an_uncommitted_command_took_its_id() {
         assert_eq!(state.volumes()[&volume].tree.top, missed, "case {case}");
         assert!(!state.volumes()[&other].tree.stores(missed), "case {case}");
     }
+}
+
+/// Recovers a cluster whose volume has one snapshot. Returns it with the report of a disk on which
+/// the lost voters had the top layer merged and deleted. The other two disks have reported.
+fn recovered_before_a_merge() -> (Cluster, HeldLayers) {
+    let (mut before, volume) = (Cluster::new(3), VolumeId(1));
+    snapshots::serve(&mut before, volume);
+    let group = before.begin_snapshot(&[volume], "a");
+    snapshots::report(&mut before, volume, LayerReport::Cut { group });
+    let mut after = Cluster::empty();
+    let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
+    after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
+    after.ok(report(1, 100, 5));
+    after.ok(report(2, 100, 5));
+    let tree = &record(&after, volume).tree;
+    let (live, deleted) = (vec![(volume, tree.root().unwrap())], vec![(volume, tree.top)]);
+    (after, HeldLayers { live, deleted })
+}
+
+fn report_layers(disk: u64, held: &HeldLayers) -> Command {
+    let mut command = report(disk, 100, 5);
+    if let Command::ReportReplicas { layers, .. } = &mut command {
+        layers.clone_from(held);
+    }
+    command
+}
+
+#[test]
+fn a_layer_that_a_disk_has_deleted_leaves_the_tree_before_the_first_head() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, layer) = held.deleted[0];
+    cluster.ok(Command::CloseInventory {});
+    cluster.ok(report_layers(3, &held));
+    assert_eq!(record(&cluster, volume).tree.layer(layer), None);
+    assert_eq!(layers_to_reset(&cluster.state, &held), []);
+}
+
+/// Rule S16.
+#[test]
+fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, layer) = held.deleted[0];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.ok(report_layers(3, &held));
+    assert_eq!(record(&cluster, volume).tree.top, layer);
+    assert_eq!(layers_to_reset(&cluster.state, &held), [layer]);
+
+    let misassigned = HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live };
+    assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer], "but never a root");
 }

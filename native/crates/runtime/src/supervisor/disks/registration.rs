@@ -21,7 +21,7 @@ use shoal_meta::hex::StoreUuid;
 use shoal_meta::local;
 use shoal_meta::state::{ClusterState, Command, HeldLayers, Rejection, Severity};
 use shoal_store::MapOrder;
-use shoal_types::{DiskId, PgEpoch, PgId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 use shoal_wire::hello::Purpose;
 
 use super::discovery::{Duplicates, identity_of};
@@ -53,6 +53,26 @@ pub enum Verdict {
     HasNewerState,
     /// The cluster was recovered, and first needs to know which replicas the store holds.
     NeedsInventory,
+}
+
+/// The parts of an announced store that it must not serve as they are.
+pub struct Restrictions {
+    /// The PGs whose replicas on this store must not be used.
+    pub unfit_pgs: Vec<PgId>,
+    /// The layers that a recovered cluster uses differently (docs/internals/snapshots.md, rule S16).
+    pub layers_to_reset: Vec<LayerId>,
+}
+
+/// A store that has made its first write, and waits for its [`Restrictions`].
+pub struct Announcement {
+    pub disk: DiskId,
+    pub uuid: StoreUuid,
+    /// The end of its data log.
+    pub position: u64,
+    /// Whether its verdict was [`Verdict::Fit`].
+    pub is_fit: bool,
+    pub layers: HeldLayers,
+    pub reply: Reply<Restrictions>,
 }
 
 /// Why a store could not be registered. The attempt is repeated later.
@@ -128,9 +148,8 @@ pub enum RegistrationEvent {
     },
     /// Request: propose `command`, which lists the store's replicas after a cluster recovery.
     ReportInventory { command: Command, reply: Reply<()> },
-    /// Request: record the log position after the store's first write. The reply lists the PGs
-    /// whose replicas on this store must not be used.
-    Announce { disk: DiskId, uuid: StoreUuid, position: u64, is_fit: bool, reply: Reply<Vec<PgId>> },
+    /// Request: record the log position after the store's first write.
+    Announce(Announcement),
     /// Request: reformat a damaged store if no data is lost by that.
     Damaged(Reformat),
     /// Request: reformat a store after [`Verdict::NeedsReformat`]. Only a new log that starts
@@ -147,13 +166,7 @@ pub enum RegistrationEvent {
     /// The proposal for `ReportInventory` has completed.
     InventoryReported { reply: Reply<()>, result: ProposalResult },
     /// The proposal for `Announce` has completed.
-    Announced {
-        disk: DiskId,
-        position: u64,
-        is_fit: bool,
-        reply: Reply<Vec<PgId>>,
-        result: ProposalResult,
-    },
+    Announced { store: Announcement, result: ProposalResult },
     /// Step 1 has completed.
     DuplicatesSearched { suspect: Suspect, duplicates: Option<Duplicates> },
     /// Step 2 has completed.
@@ -214,13 +227,16 @@ pub(super) fn handle(
             Ok(Ok(_)) => answer(&reply, Ok(())),
             other => answer(&reply, Err(RegistrationError::proposal("report its replicas", other))),
         },
-        E::Announce { disk, uuid, position, is_fit, reply } => {
-            let command = Command::AnnounceStore { disk, store: uuid, log_position: position };
-            let done = move |result| E::Announced { disk, position, is_fit, reply, result };
-            context.propose(command, done);
+        E::Announce(store) => {
+            let command = Command::AnnounceStore {
+                disk: store.disk,
+                store: store.uuid,
+                log_position: store.position,
+            };
+            context.propose(command, move |result| E::Announced { store, result });
         }
-        E::Announced { disk, position, is_fit, reply, result } => {
-            answer(&reply, registrar.unfit_pgs(disk, position, is_fit, result));
+        E::Announced { store, result } => {
+            answer(&store.reply, registrar.restrictions(&store, result))
         }
         E::NewerState { disk, state } => context.meta.send(MetaMessage::StaleLog { disk, state }),
         E::Damaged(reformat) => registrar.search_duplicates(Suspect::Damaged(reformat)),
@@ -308,21 +324,22 @@ impl Registrar<'_> {
     }
 
     /// Turns the result of an announcement into its reply.
-    fn unfit_pgs(
+    fn restrictions(
         &self,
-        disk: DiskId,
-        position: u64,
-        is_fit: bool,
+        store: &Announcement,
         result: ProposalResult,
-    ) -> Result<Vec<PgId>, RegistrationError> {
+    ) -> Result<Restrictions, RegistrationError> {
         match result {
-            Ok(outcome) if local::is_announced(&outcome, position) => {}
+            Ok(outcome) if local::is_announced(&outcome, store.position) => {}
             // For a store that lost writes, the cluster has recorded a later position.
-            Ok(Err(Rejection::Stale { .. })) if !is_fit => {}
+            Ok(Err(Rejection::Stale { .. })) if !store.is_fit => {}
             other => return Err(RegistrationError::proposal("announce the store", other)),
         }
-        let untrusted = self.context.meta.read(|state| local::invalid_replicas(state, disk));
-        untrusted.ok_or(RegistrationError::NoCluster)
+        let restrictions = self.context.meta.read(|state| Restrictions {
+            unfit_pgs: local::invalid_replicas(state, store.disk),
+            layers_to_reset: local::layers_to_reset(state, &store.layers),
+        });
+        restrictions.ok_or(RegistrationError::NoCluster)
     }
 
     /// Step 1. The operator may choose to continue from the last replica, so a store must not be

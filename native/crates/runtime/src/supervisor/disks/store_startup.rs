@@ -22,7 +22,9 @@ use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 
 use super::DiskEvent;
 use super::discovery::DiskSearch;
-use super::registration::{Candidate, Reformat, RegistrationEvent, Reply, Verdict};
+use super::registration::{
+    Announcement, Candidate, Reformat, RegistrationEvent, Reply, Restrictions, Verdict,
+};
 use super::rollback_detection::LogMarks;
 use super::state_backup;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving};
@@ -86,8 +88,7 @@ struct RegisteredStore {
     figures: RecoveryStats,
     reactor: Reactor<Tag>,
     is_fit: bool,
-    /// The PGs whose replicas on this store must not be used.
-    unfit_pgs: Vec<PgId>,
+    restrictions: Restrictions,
 }
 
 /// Why a store could not be recovered from its disk.
@@ -178,9 +179,18 @@ impl StoreStartup {
         let store = begun.ok()?.map_err(|error| unwritable(&error)).ok()?;
 
         let (uuid, position) = (Hex(store.identity().store_uuid), store.log_position());
-        let announce = |reply| RegistrationEvent::Announce { disk, uuid, position, is_fit, reply };
-        let unfit_pgs = self.call(announce)?;
-        Some(RegisteredStore { file, store, figures, reactor, is_fit, unfit_pgs })
+        let layers = HeldLayers::of(&member_state(&store, vec![]));
+        let restrictions = self.call(|reply| {
+            RegistrationEvent::Announce(Announcement {
+                disk,
+                uuid,
+                position,
+                is_fit,
+                layers,
+                reply,
+            })
+        })?;
+        Some(RegisteredStore { file, store, figures, reactor, is_fit, restrictions })
     }
 
     /// Asks the cluster whether the store can be trusted. After a cluster recovery, the store first
@@ -230,8 +240,15 @@ impl StoreStartup {
         sender: Sender<StoreMessage>,
         inbox: Mailbox<StoreMessage>,
     ) {
-        let RegisteredStore { file, store, figures, reactor, is_fit, unfit_pgs } = registered;
+        let RegisteredStore { file, store, figures, reactor, is_fit, restrictions } = registered;
+        let Restrictions { unfit_pgs, layers_to_reset } = restrictions;
         let (disk, state) = (self.disk, member_state(&store, unfit_pgs));
+        let mut deleted_layers: HashSet<_> =
+            state.deleted_layers.iter().map(|(_, layer)| *layer).collect();
+        for layer in layers_to_reset {
+            deleted_layers.remove(&layer);
+            sender.send(StoreMessage::ResetLayer(layer));
+        }
         let position = Arc::new(AtomicU64::new(store.log_position()));
         let pgs = state.pgs.iter().map(|(pg, _)| *pg).collect();
         let file = Arc::new(file);
@@ -244,7 +261,7 @@ impl StoreStartup {
             size_bytes,
             log_position: position.clone(),
             serving: Serving { sender: sender.clone(), medium, figures, is_fit, pgs },
-            deleted_layers: state.deleted_layers.iter().map(|(_, layer)| *layer).collect(),
+            deleted_layers,
             contents: DeletedVolumes::on_disk(
                 state.heads.iter().map(|(volume, _)| *volume),
                 state.layers.iter().map(|(_, layer)| *layer),

@@ -52,6 +52,8 @@ pub enum StoreMessage {
     PgMovedAway { pg: PgId, epoch: PgEpoch },
     /// Drops what the member still records about a deleted layer.
     ForgetLayer(LayerId),
+    /// Empties a layer that a recovered cluster uses differently, so that it can be opened again.
+    ResetLayer(LayerId),
     /// Drops what the member still records about a deleted volume.
     ForgetVolume(VolumeId),
     /// A message for the links through which this store reads from other stores.

@@ -319,6 +319,9 @@ impl StoreThread {
             StoreMessage::ForgetLayer(layer) => {
                 self.member_events.push(MemberEvent::ForgetLayer { layer });
             }
+            StoreMessage::ResetLayer(layer) => {
+                self.member_events.push(MemberEvent::ResetLayer { layer });
+            }
             StoreMessage::ForgetVolume(volume) => {
                 self.member_events.push(MemberEvent::ForgetVolume { volume });
             }

@@ -3,7 +3,9 @@
 
 use shoal_types::message::Body;
 use shoal_types::rng::SeededRng;
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId};
+use shoal_types::{
+    HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, StoreOp, StoreReply, Version, VolumeId,
+};
 
 use crate::background::Job;
 use crate::background::purge::STEP_ENTRIES;
@@ -127,6 +129,46 @@ fn deleted_volume_leaves_only_small_rows() {
     rig.submit(StoreOp::ForgetLayer { layer: LayerId(100) });
     rig.settle(&mut rng);
     assert_eq!(rig.store.layers().len() as u64, volumes - 1);
+}
+
+/// After a cluster recovery, a member forgets a layer and opens it again at once.
+#[test]
+fn a_forgotten_layer_reopens_empty_wherever_the_power_fails() {
+    let upper = LayerId(11);
+    let held = |rig: &mut Rig, rng: &mut SeededRng| {
+        let layers = LayerSet::single(upper);
+        let op = StoreOp::Resolve { volume: VOLUME, pg: PG, layers, block: 0, blocks: 2 };
+        let Ok(StoreReply::Resolved(found)) = rig.read(op, rng) else { panic!("not resolved") };
+        found.iter().map(|(_, presence)| *presence != Presence::Absent).collect::<Vec<_>>()
+    };
+    for steps in 0.. {
+        let mut rng = SeededRng::new(steps);
+        let mut rig = Rig::fresh(&mut rng);
+        rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
+        rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: upper });
+        write(&mut rig, upper, 0, 1);
+        rig.settle(&mut rng);
+        rig.store.fold();
+        rig.settle(&mut rng);
+
+        rig.submit(StoreOp::ForgetLayer { layer: upper });
+        rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: upper });
+        write(&mut rig, upper, 1, 2);
+        let is_finished = !(0..steps).all(|_| rig.step(&mut rng));
+        let is_acknowledged = rig.outstanding() == 0;
+        for _ in 0..2 {
+            rig = restarted(rig, &mut rng);
+            let found = held(&mut rig, &mut rng);
+            assert!(found == [false, true] || !is_acknowledged && !found[1], "{steps}: {found:?}");
+            rig.store.fold();
+            rig.settle(&mut rng);
+        }
+        if is_finished {
+            assert_eq!(rig.store.state.tables.deleted_layers().count(), 0);
+            assert!(is_acknowledged && entries(&rig) == 1);
+            break;
+        }
+    }
 }
 
 fn restarted(rig: Rig, rng: &mut SeededRng) -> Rig {

@@ -44,7 +44,7 @@ impl ClusterState {
 
     /// Removes the layer from any volume but `id`, and returns `false` if one has to keep it. The
     /// survivor's log may have ended with commands that were never committed, whose IDs the lost
-    /// voters assigned again. No head has written to such a layer while the inventory is open.
+    /// voters assigned again.
     fn take_from_other_volume(&mut self, id: VolumeId, layer: LayerId) -> bool {
         if self.volumes.get(&id).is_some_and(|own| own.tree.stores(layer)) {
             return true;
@@ -53,11 +53,11 @@ impl ClusterState {
             return true;
         };
         let (base, is_unused) =
-            (other.tree.layer(layer).map(|layer| layer.base), self.inventory().is_open);
+            (other.tree.layer(layer).map(|layer| layer.base), !self.has_resumed(other.id));
         let (other, has_snapshots) = (other.id, !other.tree.snapshots.is_empty());
         match base {
             None => self.volume_mut(other).tree.dropped.retain(|dropped| dropped.id != layer),
-            Some(Some(base)) if is_unused || self.writable(id).is_ok() => {
+            Some(Some(base)) if is_unused => {
                 self.remove_layer(other, (layer, base), &BTreeSet::new());
             }
             Some(None) if is_unused && !has_snapshots => {
@@ -74,9 +74,17 @@ impl ClusterState {
     /// Removes a layer that the lost voters have merged into its base, or discarded in a rollback.
     fn drop_deleted_layer(&mut self, id: VolumeId, layer: LayerId) {
         let base = self.writable(id).ok().and_then(|volume| volume.tree.layer(layer)?.base);
-        if let Some(base) = base {
-            self.remove_layer(id, (layer, base), &self.disks_of_volume(id));
+        match base {
+            Some(_) if self.has_resumed(id) => self.report_missed_snapshots(id),
+            Some(base) => self.remove_layer(id, (layer, base), &self.disks_of_volume(id)),
+            None => {}
         }
+    }
+
+    /// Returns whether a head may have written to the volume's layers since the recovery (rule S16).
+    fn has_resumed(&self, id: VolumeId) -> bool {
+        mutant!(LateDiskDropsLayer => return false);
+        self.inventory().resumed.contains(&id)
     }
 
     fn remove_layer(
@@ -96,6 +104,10 @@ impl ClusterState {
 
     fn on_tree_corrected(&mut self, id: VolumeId) {
         self.update_job(id);
+        self.report_missed_snapshots(id);
+    }
+
+    fn report_missed_snapshots(&mut self, id: VolumeId) {
         let (subject, name) = (format!("volume {}", id.0), &self.volumes[&id].name);
         let code = "snapshots_missed";
         if !self.events.back().is_some_and(|event| event.code == code && event.subject == subject) {

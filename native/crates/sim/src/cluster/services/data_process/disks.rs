@@ -2,7 +2,7 @@
 //! `docs/internals/protocol.md`, rule 30 and "Damaged stores".
 
 use shoal_engine::insync::PgRecord;
-use shoal_engine::member::{Member, MemberConfig};
+use shoal_engine::member::{Member, MemberConfig, MemberEvent};
 use shoal_meta::local::{self, DeletedVolumes, StoreViewTracker};
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{ClusterState, Command, HeldLayers, Outcome, Rejection};
@@ -247,6 +247,9 @@ impl SimCluster {
         let peer = self.plan.peer_of(disk);
         let unfit_pgs =
             self.read(peer, |state| local::invalid_replicas(state, disk)).unwrap_or_default();
+        let Some(held) = self.disks[&disk].opened.as_ref().map(HeldLayers::of) else { return };
+        let reset =
+            self.read(peer, |state| local::layers_to_reset(state, &held)).unwrap_or_default();
         let verify_replicas = self.plan.verify_replicas;
         let state = self.disk(disk);
         let Some(mut recovered) = state.opened.take() else { return };
@@ -254,7 +257,8 @@ impl SimCluster {
         state.view_tracker =
             StoreViewTracker::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
         state.original = None;
-        state.dropped = recovered.deleted_layers.iter().map(|(_, layer)| *layer).collect();
+        let deleted = recovered.deleted_layers.iter().map(|(_, layer)| *layer);
+        state.dropped = deleted.filter(|layer| !reset.contains(layer)).collect();
         state.found = DeletedVolumes::on_disk(
             recovered.heads.iter().map(|(volume, _)| *volume),
             recovered.layers.iter().map(|(_, layer)| *layer),
@@ -264,6 +268,9 @@ impl SimCluster {
         let mut member = Member::new(config, recovered);
         member.set_free_blocks(state.store.free_blocks());
         state.member = Some(member);
+        for layer in reset {
+            self.member_event(disk, MemberEvent::ResetLayer { layer });
+        }
         self.process(peer).deleting.retain(|(of, _)| *of != disk);
         self.counts.recoveries += u64::from(self.meta.services().is_some_and(|s| s.is_set_up));
         self.send_all_views_to_disk(peer, disk);
