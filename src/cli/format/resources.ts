@@ -111,9 +111,9 @@ function formatFenced({ name, fenced, attachments }: Volume): string {
 /** Describes the replicas that a disk or peer holds, for the confirmation of its removal. */
 export function describeReplicas(holder: { groups: number; only_copies: number }): string {
   if (holder.groups === 0) return 'it holds no data'
-  const replicas = `it holds replicas of ${holder.groups} placement groups`
-  if (holder.only_copies === 0) return `${replicas}, all of which have another in-sync replica`
-  return `${replicas}, and the only in-sync replica of ${holder.only_copies} of them`
+  const held = `it holds replicas or shards of ${holder.groups} placement groups`
+  if (holder.only_copies === 0) return `${held}, all of which have enough others in sync`
+  return `${held}, ${holder.only_copies} of which cannot be read without it`
 }
 
 /** The columns of `disk list`. `isExact` prints sizes in bytes. */

@@ -3,6 +3,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { PolicyChange } from '../../../src/cli/change-command.ts'
+import { describeReplicas } from '../../../src/cli/format/resources.ts'
 import { createPolicy, createVolume } from '../../helpers/cluster/api.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -123,6 +124,17 @@ test('a change of policy needs room, a healthy target and a single layer', async
   await fixture.mutate(({ volumes }) => volumes[1]!.tree.layers.push({ id: 99, base: 2 }))
   await failure(move(fixture, 'b', 'ec'), 'conflict')
   assert.is(fixture.data.proposals.filter(one => one.type === 'convert_volume').length, 1)
+})
+
+test('a removal does not call a shard that decoding needs the only replica', async ({
+  fixture,
+}) => {
+  await prepare(fixture)
+  await fixture.mutate(state => {
+    for (const pg of state.policies[1]!.pgs) pg.in_sync = pg.in_sync.filter(disk => disk !== 3)
+  })
+  const disk = await fixture.api.call('disk.show', { params: { id: 1 } })
+  assert.match(describeReplicas(disk), '4 of which cannot be read without it')
 })
 
 test('a volume is blank only if k shards of every PG report no data', async ({ fixture }) => {
