@@ -149,9 +149,13 @@ export class Policies {
     const policy = findPolicy(state, name)
     const used = volumesOf(state, policy.id)
     if (used.length > 0) {
+      const first = used.find(volume => !volume.conversion) ?? used[0]!
       throw new ShoalError('busy', `policy ${name} is in use by volumes`, {
         why: used.map(volume => volume.name).join(', '),
-        next: `delete them first: shoal volume delete ${used[0]!.name}`,
+        next: first.conversion
+          ? `their policy is changing; wait for that: shoal task show convert-${first.name}`
+          : `move them first: shoal volume set ${first.name} --policy POLICY; ` +
+            `or delete them: shoal volume delete ${first.name}`,
       })
     }
     const retained = state.volumes.find(one => one.policy === policy.id && one.state === 'retained')

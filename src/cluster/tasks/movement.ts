@@ -218,6 +218,12 @@ function emptyTask(id: MovementId, message: string): Omit<TaskView, 'state'> {
  */
 export function requireRebalanceTask(id: string): void {
   if (id === rebalanceId) return
+  if (/^(convert|flatten|merge|scrub)-/.test(id)) {
+    throw new ShoalError('unsupported', `${id} cannot be paused or throttled`, {
+      why: `only the task ${rebalanceId} has such controls, and they do not affect this one`,
+      next: `wait until it has finished: shoal task show ${id}`,
+    })
+  }
   throw new ShoalError('unsupported', `${id} cannot be paused or throttled individually`, {
     why: 'all movement of healthy data is a single task, and rebuilds are never paused',
     next: `shoal task pause ${rebalanceId}`,

@@ -105,11 +105,18 @@ test('a change of policy is a task, and excludes snapshots and other changes', a
   await failure(move(fixture, 'db', 'other'), 'busy')
   const body = { snapshots: ['db@s'], keep_ms: null, lock_ms: null, freeze: false }
   await failure(api.call('snapshot.create', { body }), 'busy')
-  await failure(api.call('policy.delete', { params: { name: 'ec' } }), 'busy')
+  for (const name of ['default', 'ec']) {
+    const { next } = await failure(api.call('policy.delete', { params: { name } }), 'busy')
+    assert.match(next!, 'shoal task show convert-db')
+  }
+  const pause = api.call('task.pause', { params: { id: 'convert-db' } })
+  assert.not.match((await failure(pause, 'unsupported')).next!, 'pause rebalance')
   setWritten(fixture.data, 0)
   await failure(api.call('volume.blank', { params: { name: 'db' } }), 'unavailable')
   assert.is((await move(fixture, 'db', 'default')).state, 'done')
   assert.is(fixture.data.state!.volumes[0]!.conversion, null)
+  const inUse = await failure(api.call('policy.delete', { params: { name: 'default' } }), 'busy')
+  assert.match(inUse.next!, 'shoal volume set db --policy')
 })
 
 test('a change of policy needs room, a healthy target and a single layer', async ({ fixture }) => {
