@@ -8,6 +8,7 @@ import {
   createPolicy,
   createVolume,
   exportAt,
+  retry,
   waitUntilServed,
 } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -80,6 +81,14 @@ class ErasureBench {
     }
   }
 
+  /** Deletes the replicated policies, whose PGs would otherwise compete in the rebuild. */
+  async deleteReplicas(): Promise<void> {
+    await this.#demo.json('p1', 'export', 'delete', 'replicated', '--force')
+    await this.#api.call('volume.delete', { params: { name: 'replicated' } })
+    for (const name of ['default', 'replicated'])
+      await retry(hangGuardMs, () => this.#api.call('policy.delete', { params: { name } }))
+  }
+
   /** Kills `peer`, which stays down. */
   async degradedReads(peer: string): Promise<void> {
     const reads = shapes.filter(shape => shape.rw === 'randread')
@@ -102,16 +111,16 @@ class ErasureBench {
 
   /** Removes `peer`, which must be down, and times the rebuild of its shards on a spare peer. */
   async rebuild(peer: string): Promise<void> {
-    const { disks } = await this.#api.call('volume.layout', { params: { name: 'coded' } })
-    await this.#demo.json('p1', 'export', 'delete', 'replicated', '--force')
-    await this.#api.call('volume.delete', { params: { name: 'replicated' } })
-    const extents = disks.find(one => one.peer === peer)!.extents
-    const lostBytes = (extents * 4 * MiB) / parseErasureCode(this.#code).data
-    await this.#demo.json('p1', 'peer', 'remove', peer, '--force', '--confirm', peer)
+    const layout = () => this.#api.call('volume.layout', { params: { name: 'coded' } })
+    const { data, parity } = parseErasureCode(this.#code)
+    const { disk, extents } = (await layout()).disks.find(one => one.peer === peer)!
+    const lostBytes = (extents * 4 * MiB) / data
     const startMs = performance.now()
+    await this.#api.call('peer.remove', { params: { name: peer }, query: { force: true } })
+    // The policy's state does not suffice: it is "ok" from the removal until the disk's eviction.
+    const isWhole = (inSync: number[]) => inSync.filter(id => id !== disk).length >= data + parity
     const isRebuilt = async () =>
-      (await this.#api.call('policy.list')).find(one => one.name === 'coded')!.state === 'ok' ||
-      undefined
+      (await layout()).groups.every(pg => isWhole(pg.in_sync)) || undefined
     if (!(await poll(hangGuardMs, 50, isRebuilt))) throw new Error('the rebuild did not finish')
     const value = lostBytes / MiB / ((performance.now() - startMs) / 1000)
     this.#add({ name: 'Rebuild of a peer', value, unit: 'MiB/s of shards', aim: '' })
@@ -152,6 +161,7 @@ async function measureCode(code: string, peers: number, seconds: number): Promis
     const bench = new ErasureBench(demo, code, seconds)
     await bench.fill()
     await bench.againstReplicas()
+    await bench.deleteReplicas()
     await bench.degradedReads(`p${peers}`)
     const { data, parity } = parseErasureCode(code)
     if (peers > data + parity) await bench.rebuild(`p${peers}`)
