@@ -140,6 +140,9 @@ test('whole rows take (k+m)/k of their size, and a lone block takes 1+m blocks',
   assert.is((await waitForStored('v', 24 * MiB)).used, 16 * MiB)
   await change('v', 'write -P 2 20M 4k')
   await waitForStored('v', 24 * MiB + 3 * 4096)
+  // The operator's guide derives the excess of sparse rows from this figure.
+  const totals = await tool('nbdinfo', '--map', '--totals', await uriOf('v'))
+  assert.match(totals, new RegExp(`^ *${16 * MiB + 4096} .* data$`, 'm'))
   await change('v', 'discard 8M 16M')
   await waitForStored('v', 12 * MiB)
 })
