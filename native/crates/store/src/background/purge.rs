@@ -146,6 +146,7 @@ impl Store {
     fn end_purge(&mut self, purge: &Purge) {
         for pg in &purge.pgs {
             self.state.tables.remove_pg(*pg);
+            self.state.lookaheads.remove_pg(*pg);
         }
         self.state.tables.remove_watermarks(&purge.layers);
         self.state.tables.remove_layers(&purge.forgotten);

@@ -3,17 +3,18 @@
 //!
 //! Lists are built from the dirty map and the index, without disk I/O.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
 use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
+use super::lookahead::{Filter, KEYS_PER_PAGE, ListKey, Lookahead};
 use crate::index::entry::bits;
-use crate::index::{ChunkKey, Entry, Page, Place, Stamp};
+use crate::index::{ChunkKey, Entry, Place, Stamp};
 use crate::state::dirty::Content;
 use crate::state::tables::LayerRow;
-use crate::state::{BlockAt, CHUNK};
+use crate::state::{BlockAt, CHUNK, State};
 use crate::store::Store;
 
 /// Collects one page of a list: the `limit` smallest keys after the cursor.
@@ -60,17 +61,11 @@ impl Store {
                 self.unsettled(volume, pg, ListPage::new(after, limit))
             }
             StoreOp::Changed { pg, since, after, limit } => {
-                let may_have = |page: &Page| page.epoch_max() >= since;
-                let is_wanted = |_, stamp: Stamp| stamp.epoch >= since;
-                self.chunks(pg, may_have, is_wanted, ListPage::new(after, limit))
+                self.chunks(pg, Filter::Since(since), ListPage::new(after, limit))
             }
             StoreOp::Recent { pg, until, above, after, limit } => {
-                let above: HashMap<VolumeId, Version> = above.into_iter().collect();
-                let is_wanted = |volume, stamp: Stamp| {
-                    let is_above = |version: &Version| stamp.version > *version;
-                    stamp.epoch <= until && above.get(&volume).is_some_and(is_above)
-                };
-                self.chunks(pg, |_| true, is_wanted, ListPage::new(after, limit))
+                let filter = Filter::Recent { until, above: above.into_iter().collect() };
+                self.chunks(pg, filter, ListPage::new(after, limit))
             }
             StoreOp::ListAreas { pg, after, limit } => self.areas(pg, ListPage::new(after, limit)),
             _ => unreachable!("not a listing op"),
@@ -130,30 +125,77 @@ impl Store {
         }
     }
 
-    /// Lists the chunks with a stamp that satisfies `is_wanted`, skipping pages that fail
-    /// `may_have`.
-    fn chunks(
-        &self,
-        pg: PgId,
-        may_have: impl Fn(&Page) -> bool,
-        is_wanted: impl Fn(VolumeId, Stamp) -> bool,
-        mut list: ListPage<CopyEntry>,
-    ) -> StoreReply {
-        if let Some(pg) = self.state.tables.pg_number(pg) {
-            for page in self.state.index.pages_of(pg).filter(|page| may_have(page)) {
-                self.list_page(page, &is_wanted, &mut list);
-            }
-            for (key, chunk) in self.state.dirty.chunks_of_pg(pg) {
-                let Some(row) = self.state.tables.layer(key.chunk.layer) else { continue };
-                let wanted = chunk.iter().filter(|(_, b)| is_wanted(row.volume, b.stamp));
-                let (mask, stamp) = wanted.fold((0, PgEpoch::ZERO), |(mask, stamp), (bit, b)| {
-                    (mask | 1 << bit, stamp.max(b.stamp.epoch))
-                });
-                list_chunk(row, key.chunk, mask, stamp, &mut list);
-            }
+    /// Lists the chunks with a block that `filter` accepts.
+    fn chunks(&mut self, pg: PgId, filter: Filter, mut list: ListPage<CopyEntry>) -> StoreReply {
+        let Some(pg) = self.state.tables.pg_number(pg) else {
+            return StoreReply::Changed { entries: Vec::new(), more: false };
+        };
+        for (key, chunk) in self.state.dirty.chunks_of_pg(pg) {
+            let Some(row) = self.state.tables.layer(key.chunk.layer) else { continue };
+            let wanted = chunk.iter().filter(|(_, b)| filter.accepts(row.volume, b.stamp));
+            let (mask, stamp) = wanted.fold((0, PgEpoch::ZERO), |(mask, stamp), (bit, b)| {
+                (mask | 1 << bit, stamp.max(b.stamp.epoch))
+            });
+            list_chunk(row, key.chunk, mask, stamp, &mut list);
+        }
+        let kept = list.after.and_then(|after| self.state.lookaheads.take(pg, &filter, after));
+        let mut ahead = kept.unwrap_or_else(|| self.scan(pg, filter, list.after, list.limit));
+        while let Some(until) = self.list_candidates(pg, &ahead, &mut list) {
+            ahead = self.scan(pg, ahead.into_filter(), Some(until), list.limit);
         }
         let (entries, more) = list.finish();
+        if more {
+            self.state.lookaheads.keep(pg, ahead);
+        }
         StoreReply::Changed { entries, more }
+    }
+
+    /// Lists index entries until the page is full. If the candidates run out first, it returns the
+    /// key after which the index must be scanned again.
+    fn list_candidates(
+        &self,
+        pg: u32,
+        ahead: &Lookahead,
+        list: &mut ListPage<CopyEntry>,
+    ) -> Option<ListKey> {
+        let State { tables, index, .. } = &self.state;
+        for (layer, block) in ahead.keys() {
+            if !list.wants((layer, block)) {
+                return None;
+            }
+            let Some(number) = tables.live_layer(layer) else { continue };
+            let key = ChunkKey { layer: number, chunk: (block / CHUNK) as u32 };
+            if let Some((row, entry)) = tables.layer(number).zip(index.entry(pg, key)) {
+                let is_wanted = |stamp| ahead.filter().accepts(row.volume, stamp);
+                let (mask, stamp) = wanted_mask(&entry, is_wanted);
+                list_chunk(row, key, mask, stamp, list);
+            }
+        }
+        ahead.until()
+    }
+
+    /// Finds the candidates that follow `after`, for at least one page of `limit` chunks. It does not
+    /// decode the entries, because a PG may have millions.
+    fn scan(&mut self, pg: u32, filter: Filter, after: Option<ListKey>, limit: usize) -> Lookahead {
+        let State { tables, index, lookaheads, .. } = &mut self.state;
+        lookaheads.scans += 1;
+        let capacity = (index.pages_of(pg).count() * KEYS_PER_PAGE).max(limit + 2);
+        Lookahead::collect(filter, after, capacity, |filter, add| {
+            for page in index.pages_of(pg).filter(|page| filter.may_accept(page)) {
+                for at in 0..page.len() {
+                    let chunk = page.key_at(at);
+                    let Some(row) = tables.layer(chunk.layer).filter(|row| !row.deleted) else {
+                        continue;
+                    };
+                    let key = (row.layer, first_block(chunk));
+                    if Some(key) > after
+                        && page.stamps_at(at).any(|stamp| filter.accepts(row.volume, stamp))
+                    {
+                        add(key);
+                    }
+                }
+            }
+        })
     }
 
     /// Lists the chunks with entries beyond the addresses of ordinary blocks.
@@ -171,25 +213,6 @@ impl Store {
         }
         let (entries, more) = list.finish();
         StoreReply::Changed { entries, more }
-    }
-
-    /// Lists the matching chunks of one page. It filters before decoding, because a list may scan
-    /// millions of entries.
-    fn list_page(
-        &self,
-        page: &Page,
-        is_wanted: &impl Fn(VolumeId, Stamp) -> bool,
-        list: &mut ListPage<CopyEntry>,
-    ) {
-        for i in 0..page.len() {
-            let key = page.key_at(i);
-            let Some(row) = self.state.tables.layer(key.layer) else { continue };
-            let wanted = |stamp: Stamp| is_wanted(row.volume, stamp);
-            if page.stamps_at(i).any(wanted) && list.wants((row.layer, first_block(key))) {
-                let (mask, stamp) = wanted_mask(&page.entry_at(i), wanted);
-                list_chunk(row, key, mask, stamp, list);
-            }
-        }
     }
 }
 

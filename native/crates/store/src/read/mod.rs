@@ -9,6 +9,7 @@
 
 mod failed_cells;
 mod list;
+pub(crate) mod lookahead;
 mod resolve;
 
 use std::collections::BTreeMap;

@@ -100,6 +100,7 @@ pub(super) async fn load_pages(
         unsettled: Unsettled::default(),
         layer_blocks: Default::default(),
         overlays: Default::default(),
+        lookaheads: Default::default(),
     };
     Ok(Replay::new(state, root.data))
 }

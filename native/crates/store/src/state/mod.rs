@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use shoal_types::VolumeId;
 
 use crate::index::{ChunkKey, Entry, Index, IndexedBlock, Place, Stamp};
+use crate::read::lookahead::Lookaheads;
 use crate::space::Space;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock, DirtyKey};
@@ -32,6 +33,7 @@ pub struct State {
     pub dirty: Dirty,
     pub unsettled: Unsettled,
     pub overlays: Overlays,
+    pub lookaheads: Lookaheads,
     /// Number of data cells in the index, per local layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
 }
@@ -148,6 +150,11 @@ impl State {
     pub fn set_entry(&mut self, pg: u32, entry: &Entry) {
         let before = self.index.entry(pg, entry.key).map_or(0, |e| e.cells().count() as u64);
         self.index.set(pg, entry);
+        if self.lookaheads.has_pg(pg)
+            && let Some(row) = self.tables.layer(entry.key.layer)
+        {
+            self.lookaheads.note_change(pg, (row.layer, u64::from(entry.key.chunk) * CHUNK));
+        }
         let count = self.layer_blocks.entry(entry.key.layer).or_default();
         *count = *count + entry.cells().count() as u64 - before;
     }

@@ -1,5 +1,7 @@
 //! Tests the granularity of the `Changed` and `Recent` lists, which determine what a resync copies.
 
+use std::collections::BTreeSet;
+
 use shoal_types::message::Body;
 use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, Raise, StoreOp, StoreReply, Version, VolumeId};
@@ -99,4 +101,48 @@ fn older_epochs_of_a_chunk_are_merged() {
     chunk.write(4, 0, 32);
     chunk.write(5, 1, 1);
     assert_eq!(chunk.changed(5), 1 << 1, "a full overwrite resets the groups");
+}
+
+/// A list returns what is there when each page is requested, although it scans only a few times.
+#[test]
+fn a_long_list_scans_the_index_a_few_times_and_sees_later_writes() {
+    let mut chunk = Chunk::new();
+    let mut written: BTreeSet<u64> = (0..2000).map(|n| n * 64).collect();
+    let (volume, pg, layer, stamp) = (VOLUME, PG, LAYER, PgEpoch(1));
+    for block in written.iter().copied() {
+        chunk.seq += 1;
+        let (version, watermark) = (Version::new(1, chunk.seq), None);
+        let body = Body::Zero { blocks: 1 };
+        chunk.rig.submit(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+        });
+    }
+    chunk.put(1, 0, Body::Zero { blocks: 1 });
+
+    let (mut listed, mut after) = (Vec::new(), None);
+    loop {
+        let op = StoreOp::Changed { pg, since: stamp, after, limit: 8 };
+        let reply = chunk.rig.read(op, &mut chunk.rng).expect("listed");
+        let StoreReply::Changed { entries, more } = reply else { panic!("{reply:?}") };
+        listed.extend(entries.iter().map(|entry| entry.block));
+        after = entries.last().map(|entry| (entry.layer, entry.block));
+        if !more {
+            break;
+        }
+        if listed.len().is_multiple_of(80) {
+            let ahead = listed[listed.len() - 1] + 32;
+            chunk.put(1, ahead, Body::Zero { blocks: 1 });
+            written.insert(ahead);
+        }
+    }
+    assert_eq!(listed, Vec::from_iter(written));
+    let scans = chunk.rig.store.state.lookaheads.scans;
+    assert!((2..30).contains(&scans), "{scans} scans for 250 pages");
 }
