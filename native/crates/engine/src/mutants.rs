@@ -134,7 +134,7 @@ pub enum Mutant {
     CorruptionUnderStaleView,
     /// Zeros leave no tombstones even while a member is out of sync or joining.
     TombstonesSkipped,
-    /// A fenced device resumes under a later attachment of its peer.
+    /// The device of an earlier attachment is not fenced, and reaches the head of a later one.
     FencedDeviceReattached,
     /// The head of a fenced device is not released.
     FencedHeadNotReleased,

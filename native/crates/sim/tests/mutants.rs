@@ -43,12 +43,12 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::OrphanedHeadsKept, 182),
     (Mutant::DeletedLayerKept, 9),
     // These need faults that target the leader, the head or a running resync.
-    (Mutant::FencedDeviceReattached, 65),
+    (Mutant::FencedDeviceReattached, 1),
     (Mutant::LeaseUnconfirmed, 705),
-    (Mutant::FencedHeadNotReleased, 14),
+    (Mutant::FencedHeadNotReleased, 385),
     (Mutant::GenerationUnchecked, 109),
     (Mutant::OlderLeasesForgotten, 33),
-    (Mutant::LostLogVotes, 36),
+    (Mutant::LostLogVotes, 68),
     (Mutant::JoinRestartedOnce, 189),
     // This needs the last good replica of a block to be down.
     (Mutant::LostBlockOverwritesData, 126),
@@ -62,33 +62,31 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::VersionsNotCompared, 1005),
     // These need a clone of a running peer.
     (Mutant::CloneAccepted, 1),
-    (Mutant::SilenceNotAwaited, 417),
+    (Mutant::SilenceNotAwaited, 129),
     // These need snapshots.
     (Mutant::AbsentRolledAsZero, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::ClearOverBase, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::ExtentsOfTopOnly, FIRST_SNAPSHOT_SEED + 4),
-    (Mutant::BadFallsThrough, FIRST_SNAPSHOT_SEED + 22),
+    (Mutant::BadFallsThrough, FIRST_SNAPSHOT_SEED + 4),
     (Mutant::SealBeforeDrain, FIRST_SNAPSHOT_SEED + 20),
     (Mutant::SealAcrossHeads, FIRST_SNAPSHOT_SEED + 5),
-    (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 26),
-    (Mutant::UncleanCountsClean, FIRST_SNAPSHOT_SEED + 4),
-    (Mutant::DeletedSnapshotServed, FIRST_SNAPSHOT_SEED + 1),
+    (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 21),
+    (Mutant::UncleanCountsClean, FIRST_SNAPSHOT_SEED + 1),
+    (Mutant::DeletedSnapshotServed, FIRST_SNAPSHOT_SEED + 19),
     (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 11),
-    (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED),
+    (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 2),
-    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED + 18),
-    (Mutant::LateDiskDropsLayer, FIRST_SNAPSHOT_SEED + 402_860),
-    (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 9),
+    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED),
+    (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 1),
     (Mutant::ServeBeforeResend, FIRST_SHARED_SEED + 8),
-    (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 15),
-    (Mutant::DuplicateApplied, FIRST_SHARED_SEED + 4),
-    (Mutant::FenceBeforeDrain, FIRST_SHARED_SEED + 7),
-    (Mutant::SealBeforeConfirm, FIRST_SHARED_SEED + 38),
+    (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 10),
+    (Mutant::DuplicateApplied, FIRST_SHARED_SEED + 1),
+    (Mutant::FenceBeforeDrain, FIRST_SHARED_SEED + 8),
+    (Mutant::SealBeforeConfirm, FIRST_SHARED_SEED + 16),
     // These need erasure coding.
     (Mutant::CommittedAtOnce, FIRST_ERASURE_SEED + 1),
-    (Mutant::CommitAfterNextWrite, FIRST_ERASURE_SEED + 320),
     (Mutant::RowWrittenBeforeCommit, FIRST_ERASURE_SEED),
-    (Mutant::RowSpansLayers, FIRST_ERASURE_SEED + 1),
+    (Mutant::RowSpansLayers, FIRST_ERASURE_SEED + 4),
     (Mutant::VoidNotSent, FIRST_ERASURE_SEED + 1),
     (Mutant::VoidWithoutTrace, FIRST_ERASURE_SEED + 1),
     (Mutant::PendingNotRead, FIRST_ERASURE_SEED),
@@ -104,7 +102,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::LeftoversKept, FIRST_ERASURE_SEED),
     (Mutant::LeftoversForgotten, FIRST_ERASURE_SEED + 15),
     (Mutant::EvictedBelowK, FIRST_ERASURE_SEED),
-    (Mutant::WritesDuringDrain, FIRST_ERASURE_SEED + 91),
+    (Mutant::WritesDuringDrain, FIRST_ERASURE_SEED + 106),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -112,7 +110,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
 const DETECTED_WITHOUT_VERIFICATION: &[(Mutant, u64)] = &[
     (Mutant::H15OutAtOfJoiner, 58),
     (Mutant::RefusedWriteAccepted, 956),
-    (Mutant::GrantBeforeState, 302),
+    (Mutant::GrantBeforeState, 750),
     (Mutant::StaleReplicaTrusted, 17),
     (Mutant::EvictionWithoutProbe, 374),
     (Mutant::ReformattedStoreAdmitted, 2),
@@ -143,7 +141,7 @@ const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::TombstonesSkipped,
 ];
 
-/// Mutants that tests of the engine detect.
+/// Mutants that tests of the engine or the metadata service detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
     Mutant::CurrentReplicaIgnored,
@@ -160,6 +158,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::CopiedUnderOtherWatermark,
     Mutant::RebuildOutlivesEpoch,
     Mutant::ParityNotChecked,
+    Mutant::CommitAfterNextWrite,
+    Mutant::LateDiskDropsLayer,
 ];
 
 #[test]

@@ -205,11 +205,48 @@ fn a_source_lists_a_pending_write_that_the_list_of_its_store_has_missed() {
     assert_eq!(entries.iter().map(|entry| (entry.block, entry.mask)).collect::<Vec<_>>(), [(4, 1)]);
 }
 
+/// A commit frees the pending shard of its row, so it must not follow the next write of that row.
+#[test]
+fn a_write_that_is_still_being_staged_is_committed_before_the_next_one() {
+    let layout = record().layout;
+    let record =
+        PgRecord { epoch: PgEpoch(8), ..PgRecord::new(PG, &[S, T, ME]).with_layout(layout) };
+    let Joiner { mut harness, .. } = Joiner::start(&record);
+    let (first, second) = (Version::new(3, 10), Version::new(3, 11));
+    for (version, watermark) in [(first, OLD), (second, first)] {
+        harness.request(Request::WriteShard(ShardWrite {
+            volume: V,
+            pg: PG,
+            layer: LAYER,
+            row: 4,
+            rows: 1,
+            head_epoch: HeadEpoch(3),
+            version,
+            pg_epoch: record.epoch,
+            watermark,
+            chain_epoch: ChainEpoch::ZERO,
+            role: Role::InSync,
+            body: Some(Body::Zero { blocks: 1 }),
+        }));
+    }
+    let mut assigned = Vec::new();
+    while !harness.ops.is_empty() {
+        if let StoreOp::Assign(op) = harness.store(Ok(StoreReply::Done)) {
+            assigned.push(op.version);
+        }
+    }
+    assert_eq!(assigned, [first, first, second]);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 4] = [
+    let cases: [(Mutant, fn()); 5] = [
+        (
+            Mutant::CommitAfterNextWrite,
+            a_write_that_is_still_being_staged_is_committed_before_the_next_one,
+        ),
         (
             Mutant::PendingNotListed,
             a_source_lists_a_pending_write_that_the_list_of_its_store_has_missed,

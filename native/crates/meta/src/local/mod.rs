@@ -8,6 +8,7 @@ mod heads;
 mod integrity;
 mod process_gate;
 mod resync_backoff;
+mod sequencer;
 mod shared;
 mod sources;
 mod store_views;
@@ -17,16 +18,17 @@ mod views;
 
 pub use chains::{ChainTracker, chain_of, layers_to_reset, volume_chains};
 pub use disks::{new_disk, resize, set_initial_weight};
-pub use heads::{
-    attached_to, detach_missing_devices, head_config, head_reads, is_fenced, is_taken_over,
-    orphaned_heads,
-};
+pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{
     lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,
 };
 pub use process_gate::{Admission, ProcessGate};
 pub use resync_backoff::ResyncBackoff;
-pub use shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences};
+pub use sequencer::{
+    Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,
+    SequencerTiming, VolumeInput,
+};
+pub use shared::Ticket;
 pub use sources::{Sources, alternative_sources};
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
+use super::heads::orphaned_heads;
 use super::*;
 use crate::hex::{Hex, ProcessNonce};
 use crate::state::fixture::{Cluster, attach};

@@ -41,8 +41,8 @@ use std::time::Duration;
 use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
 use shoal_engine::member::JoinFailure;
-use shoal_meta::local;
-use shoal_meta::state::{Command, InSyncItem};
+use shoal_meta::local::{self, VolumeInput};
+use shoal_meta::state::InSyncItem;
 use shoal_types::{DiskId, MapEpoch, StoreError};
 use shoal_wire::hello::Duplicate;
 use tracing::warn;
@@ -59,7 +59,7 @@ use membership::{Membership, StartupSync};
 pub use peer_files::PeerFiles;
 use rpc::{LivenessEvents, PeerQueries, Reporter, StateQueries};
 use shutdown::Shutdown;
-use volumes::Heads;
+use volumes::{Heads, VolumeEvent};
 
 use crate::os::clock;
 use crate::threads::io::{HeadNotice, IoMessage};
@@ -327,8 +327,6 @@ impl Supervisor {
         if !self.heads.has_key(volume, key) {
             return;
         }
-        let command = self.heads.on_shared_head_command(volume, command, &mut self.devices);
-        let Some(command) = command else { return };
         match command {
             // A full disk is not a failed one. In-sync members refuse writes at admission, and a
             // joining member has to wait for space.
@@ -347,17 +345,12 @@ impl Supervisor {
             HeadCommand::BadBlock { disk, pg, layer, block } => {
                 self.integrity.on_corrupt_block(disk, pg, layer, block);
             }
-            HeadCommand::Report { head_epoch, report } => {
-                let report = report.into();
-                self.context.propose_best_effort(Command::ReportLayers {
-                    volume,
-                    head_epoch,
-                    report,
-                });
+            HeadCommand::Active { .. }
+            | HeadCommand::Report { .. }
+            | HeadCommand::Released
+            | HeadCommand::Fenced { .. } => {
+                self.dispatch(VolumeEvent::Input(volume, VolumeInput::Head(key, command)).into());
             }
-            HeadCommand::Active { .. } => self.heads.on_active(volume, &mut self.devices),
-            HeadCommand::Released => self.heads.on_drained(volume),
-            HeadCommand::Fenced { .. } => self.heads.on_stopped(volume, &mut self.devices),
             HeadCommand::Send { .. } | HeadCommand::Complete { .. } => {
                 unreachable!("the I/O thread executes these commands")
             }

@@ -3,7 +3,7 @@
 
 use std::mem::{Discriminant, discriminant};
 
-use shoal_engine::head::{ChainReport, HeadEvent, ReportReason};
+use shoal_engine::head::{HeadEvent, ReportReason};
 use shoal_engine::member::{JoinFailure, MemberEvent, ResyncNeeded};
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Reply, Request, VolumeId};
 
@@ -165,12 +165,6 @@ pub enum ToCluster {
     LayerPurged {
         disk: DiskId,
         layer: LayerId,
-    },
-    /// A head's progress with a snapshot, a merge or a flatten.
-    Chain {
-        volume: VolumeId,
-        head_epoch: HeadEpoch,
-        report: ChainReport,
     },
     Released {
         volume: VolumeId,

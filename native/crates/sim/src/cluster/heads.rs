@@ -80,10 +80,12 @@ impl SimCluster {
                 used,
                 valid_until_us,
             },
+            Vec::new(),
         );
     }
 
-    pub fn launch_head(&mut self, config: HeadConfig, launch: Launch) -> u64 {
+    /// Starts a head, and passes it the `earlier` events and then its grant.
+    pub fn launch_head(&mut self, config: HeadConfig, launch: Launch, earlier: Vec<HeadEvent>) {
         let Launch { peer, generation, is_job, head_epoch, reads, views, used, valid_until_us } =
             launch;
         let (id, volume) = (self.next_head, config.volume);
@@ -101,8 +103,8 @@ impl SimCluster {
         };
         self.heads.insert(id, process);
         self.head_event(id, HeadEvent::Lease { valid_until_us });
+        earlier.into_iter().for_each(|event| self.head_event(id, event));
         self.head_event(id, HeadEvent::Granted { head_epoch, reads, views });
-        id
     }
 
     pub fn head_event(&mut self, id: u64, event: HeadEvent) {
@@ -112,6 +114,10 @@ impl SimCluster {
         }
         let local_us = self.peers[peer as usize].clock.local_us(self.now_us);
         let mut commands = Vec::new();
+        if let HeadEvent::Resize { size_bytes } = event {
+            let used = self.used_blocks(size_bytes);
+            self.heads.get_mut(&id).expect("checked above").used = used;
+        }
         let process = self.heads.get_mut(&id).expect("checked above");
         process.head.handle(local_us, event, &mut commands);
         for command in commands {
@@ -169,39 +175,31 @@ impl SimCluster {
                     self.fail(reason);
                 }
             }
-            HeadCommand::Report { head_epoch, report } => {
-                if let Some(volume) = self.heads.get(&id).map(|process| process.volume) {
-                    self.send_to_cluster(peer, ToCluster::Chain { volume, head_epoch, report });
-                }
+            HeadCommand::Active { .. }
+            | HeadCommand::Report { .. }
+            | HeadCommand::Released
+            | HeadCommand::Fenced { .. } => {
+                self.on_life_cycle_command(id, peer, command);
             }
+        }
+    }
+
+    fn on_life_cycle_command(&mut self, id: u64, peer: u64, command: HeadCommand) {
+        let Some(process) = self.heads.get_mut(&id) else { return };
+        let HeadProcess { volume, head_epoch, generation, .. } = *process;
+        match command {
             HeadCommand::Active { .. } => {
-                if let Some(process) = self.heads.get_mut(&id) {
-                    process.active = true;
-                    let (volume, head_epoch) = (process.volume, process.head_epoch);
-                    let generation = process.generation;
-                    self.clients.served(volume, head_epoch);
-                    self.on_head_active(volume, generation, head_epoch);
-                }
+                process.active = true;
+                self.clients.served(volume, head_epoch);
+                self.on_head_active(volume, generation, head_epoch);
             }
-            HeadCommand::Released => {
-                if let Some(process) = self.drop_head(id) {
-                    let (volume, head_epoch) = (process.volume, process.head_epoch);
-                    match self.has_services() {
-                        true => self.head_released(peer, id, volume, head_epoch),
-                        false => {
-                            self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
-                        }
-                    }
-                }
-            }
-            HeadCommand::Fenced { .. } => {
-                if let Some(process) = self.drop_head(id) {
-                    let (volume, head_epoch) = (process.volume, process.head_epoch);
-                    if self.has_services() {
-                        self.head_fenced(peer, id, volume, head_epoch);
-                    }
-                }
-            }
+            HeadCommand::Released | HeadCommand::Fenced { .. } => _ = self.drop_head(id),
+            _ => {}
+        }
+        if self.has_services() {
+            self.report_head(peer, id, volume, command);
+        } else if matches!(command, HeadCommand::Released) {
+            self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
         }
     }
 

@@ -153,7 +153,6 @@ impl SimCluster {
             ToCluster::LayerPurged { disk, layer } => {
                 self.on_layer_purged(disk, self.plan.volume_of(layer))
             }
-            ToCluster::Chain { .. } => unreachable!("snapshots need metadata services"),
             ToCluster::Released { volume, head_epoch } => {
                 let Some(record) = self.committed.volumes.get_mut(&volume) else { return };
                 if record.head_epoch == head_epoch {

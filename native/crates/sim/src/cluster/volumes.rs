@@ -113,9 +113,8 @@ impl SimCluster {
     pub fn resize_heads(&mut self, peer: u64, volume: VolumeId, used: u64) {
         let size_bytes = self.plan.blocks_spanned(used) * 4096;
         for id in self.heads_on(peer) {
-            let head = self.heads.get_mut(&id).expect("listed");
+            let head = &self.heads[&id];
             if head.volume == volume && head.used < used {
-                head.used = used;
                 self.head_event(id, HeadEvent::Resize { size_bytes });
             }
         }

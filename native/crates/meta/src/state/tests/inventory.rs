@@ -211,3 +211,13 @@ fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
     let misassigned = HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live };
     assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer], "but never a root");
 }
+
+#[test]
+fn the_mutant_of_rule_s16_is_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    enable(Some(Mutant::LateDiskDropsLayer));
+    let test = a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery;
+    let result = std::panic::catch_unwind(test);
+    enable(None);
+    assert!(result.is_err());
+}

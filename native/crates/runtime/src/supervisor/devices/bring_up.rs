@@ -118,7 +118,7 @@ impl Devices {
             self.on_up(volume);
             return self.disconnect_fenced_nbd(volume);
         };
-        let (key, thread) = (head.key, head.thread);
+        let (key, thread) = (head.key, self.context.io_thread_of(volume));
         let (kernel_end, server_end) = match UnixStream::pair() {
             Ok(pair) => pair,
             Err(error) => return self.on_bring_up_failed(volume, error.to_string(), heads),

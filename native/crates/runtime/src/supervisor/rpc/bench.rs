@@ -5,9 +5,10 @@ use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_engine::head::ClientError;
 use shoal_meta::state::{ClusterState, Via};
 use shoal_types::BLOCK_BYTES;
+use shoal_types::VolumeId;
 
 use crate::supervisor::Context;
-use crate::supervisor::volumes::{HeadEntry, HeadState, Heads};
+use crate::supervisor::volumes::{HeadEntry, HeadState, Heads, serve_state};
 use crate::threads::io::{IoMessage, Load, LoadError, LoadReport, LoadRequest};
 
 const BLOCK_BYTES_MAX: u32 = 4 << 20;
@@ -22,7 +23,7 @@ pub(super) fn start(
     responder: Responder<reply::BenchResult>,
     heads: &Heads,
 ) {
-    let (head, load) = match prepare(context, request, heads) {
+    let (volume, head, load) = match prepare(context, request, heads) {
         Ok(prepared) => prepared,
         Err(error) => return responder.answer(Err(error)),
     };
@@ -31,14 +32,14 @@ pub(super) fn start(
         responder.answer(result.map(bench_result).map_err(|error| load_error(&name, error)));
     };
     let order = Box::new(LoadRequest::new(head.key, load, is_disconnected, reply));
-    context.io_threads[head.thread].send(IoMessage::Load(order));
+    context.io_threads[context.io_thread_of(volume)].send(IoMessage::Load(order));
 }
 
 fn prepare<'a>(
     context: &Context,
     request: &params::BenchParams,
     heads: &'a Heads,
-) -> Result<(&'a HeadEntry, Load), ControlError> {
+) -> Result<(VolumeId, &'a HeadEntry, Load), ControlError> {
     let name = &request.volume;
     let volume = context.find_volume(name)?;
     let Some(head) = heads.get(volume) else {
@@ -46,7 +47,7 @@ fn prepare<'a>(
         return Err(ControlError::new(ErrorCode::Conflict, message));
     };
     if !matches!(head.state, HeadState::Granted { is_active: true, .. }) {
-        let state = format!("{:?}", head.state.serve_state()).to_lowercase();
+        let state = format!("{:?}", serve_state(&head.state)).to_lowercase();
         let message = format!("{name} is not served yet: {state}");
         return Err(ControlError::unavailable(message));
     }
@@ -58,7 +59,7 @@ fn prepare<'a>(
     if request.writes && context.meta.read(via).flatten() != Some(Via::Export) {
         return Err(load_error(name, LoadError::InUse));
     }
-    Ok((head, validate(request, head.size_bytes)?))
+    Ok((volume, head, validate(request, head.size_bytes)?))
 }
 
 fn validate(request: &params::BenchParams, size_bytes: u64) -> Result<Load, ControlError> {

@@ -15,7 +15,7 @@ use crate::metrics::Exposition;
 use crate::supervisor::Context;
 use crate::supervisor::disks::{Disks, StoreEntry, Stores};
 use crate::supervisor::integrity::Integrity;
-use crate::supervisor::volumes::{HeadEntry, Heads};
+use crate::supervisor::volumes::{HeadEntry, Heads, serve_state};
 use crate::threads::io::HeadReport;
 use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
 
@@ -96,7 +96,7 @@ impl<'a> Reporter<'a> {
                 path: Some(socket.clone()),
                 exported,
                 kind: Via::Export,
-                state: entry.state.serve_state(),
+                state: serve_state(&entry.state),
                 head_epoch: report.map(|r| r.status.head_epoch),
                 generation: entry.generation,
                 reason: entry.state.reason().map(str::to_owned),
@@ -142,7 +142,9 @@ impl<'a> Reporter<'a> {
     pub fn metrics_text(&self) -> String {
         let mut out = Exposition::default();
         for (_, entry) in self.heads.iter() {
-            entry.metrics.render(&mut out, &entry.name);
+            if let Some(metrics) = self.heads.metrics(entry) {
+                metrics.render(&mut out, &entry.name);
+            }
         }
         for (volume, report) in self.heads.reports() {
             if let Some(entry) = self.heads.get(volume) {

@@ -42,8 +42,7 @@ use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor, Sender};
 
-/// Identifies a head. A process never reuses a key.
-pub type HeadKey = u64;
+pub use shoal_meta::local::HeadKey;
 
 /// Delivers the heads' notices to the supervisor. It must not block.
 pub type HeadSink = Arc<dyn Fn(HeadNotice) + Send + Sync>;

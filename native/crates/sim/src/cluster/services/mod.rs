@@ -1,9 +1,9 @@
 //! Runs in which the cluster state is kept as in production: each peer has a `MetaService`, the
 //! voters run Raft over a simulated directory, and messages use the simulated network.
 //!
-//! Peers interpret the state with the production functions in `shoal_meta::local`. The code around
-//! these is a model: `data_process` mirrors the supervisor, `control_plane` mirrors the TypeScript
-//! reconciler, and `operator` issues the commands that a user would.
+//! Peers interpret the state and sequence their heads with the production code in
+//! `shoal_meta::local`. The code around it is a model: `data_process` mirrors the supervisor,
+//! `control_plane` mirrors the TypeScript reconciler, and `operator` issues a user's commands.
 
 mod bootstrap;
 mod clones;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_meta::hex::{Hex, ProcessNonce, ProposalId};
-use shoal_meta::local::{DeletedVolumes, ProcessGate, ResyncBackoff, SharedInput, Ticket};
+use shoal_meta::local::{DeletedVolumes, ProcessGate, Purpose, ResyncBackoff, VolumeInput};
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::service::{MetaService, Unavailable};
 use shoal_meta::state::{ClusterState, InSyncItem, Outcome, Voters};
@@ -13,7 +13,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, MapEpoch, PgEpoch, PgId, VolumeId};
 
 use super::data_process::handshake::Handshake;
-use super::data_process::heads::Entry;
+use super::data_process::heads::LocalHeads;
 use super::data_process::shutdown::Closing;
 
 pub type Service = MetaService<DirLog<MemDir>>;
@@ -57,10 +57,7 @@ pub struct Process {
     pub notifications_due: bool,
     /// Until this time, notifications are not handled.
     pub stalled_until_us: u64,
-    pub heads: BTreeMap<VolumeId, Entry>,
-    pub next_key: u64,
-    /// Number of releases in flight for heads that this peer owns but does not run.
-    pub releases_in_flight: u32,
+    pub heads: LocalHeads,
     /// Disks for which a change between down and in is being proposed.
     pub disk_states_in_flight: BTreeSet<DiskId>,
     /// Layers that members were instructed to delete.
@@ -81,7 +78,7 @@ pub struct Process {
 pub enum Continuation {
     Nothing,
     Admitted,
-    Taken { volume: VolumeId, key: u64 },
+    Volume(VolumeId, Purpose),
     Joined(InSyncItem),
     ReplicasReported { disk: DiskId, boot_id: u64 },
     PositionQueried { disk: DiskId, boot_id: u64 },
@@ -89,13 +86,11 @@ pub enum Continuation {
     Unfit { disk: DiskId, boot_id: u64 },
     Purged { disk: DiskId, layer: LayerId },
     Restarted { disk: DiskId, pg: PgId, join_at: PgEpoch },
-    OrphanReleased,
     DiskStateSet { disk: DiskId },
     Cancelled { disk: DiskId, pg: PgId, join_at: PgEpoch },
     Left,
     Returned,
     DiskRemoved { disk: DiskId },
-    Shared { endpoint: u64, ticket: Ticket },
 }
 
 /// The reason for a read barrier, which waits until the local state is current.
@@ -118,7 +113,7 @@ pub enum Notification {
     Lease { until_ms: u64 },
     ProposalDone { continuation: Continuation, result: Result<Outcome, Unavailable> },
     BarrierDone { purpose: BarrierPurpose, is_newest: bool },
-    Shared { endpoint: u64, input: SharedInput },
+    Volume(VolumeId, VolumeInput),
 }
 
 impl SimPeer {
@@ -145,10 +140,10 @@ impl SimPeer {
 
 impl Process {
     pub fn new(rng: &mut SeededRng) -> Self {
-        let nonce = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+        let nonce = Hex::from_u128(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
         Self {
             service: None,
-            nonce: Hex::from_u128(nonce),
+            nonce,
             handshake: Handshake::from_config(1),
             gate: ProcessGate::default(),
             call_at_ms: 0,
@@ -164,9 +159,7 @@ impl Process {
             notifications: VecDeque::new(),
             notifications_due: false,
             stalled_until_us: 0,
-            heads: BTreeMap::new(),
-            next_key: 1,
-            releases_in_flight: 0,
+            heads: LocalHeads::new(nonce),
             disk_states_in_flight: BTreeSet::new(),
             deleting: BTreeSet::new(),
             in_backoff: BTreeSet::new(),

@@ -1,198 +1,280 @@
-//! Takes, starts, fences and releases the heads of the volumes that are attached to a peer, as the
-//! supervisor does. It also checks that heads never serve under an older attachment.
+//! Delivers the inputs of a peer's production `HeadSequencer` and executes its actions, as the
+//! supervisor does. It also checks that no head or device serves under an older attachment.
 
-use shoal_engine::head::{Chain, HeadEvent, HeadTiming};
-use shoal_meta::local::{self, ChainTracker};
-use shoal_meta::service::Unavailable;
-use shoal_meta::state::{Applied, ClusterState, Outcome, Rejection};
-use shoal_types::{HeadEpoch, PolicyId, VolumeId, mutant};
+use std::collections::{BTreeMap, VecDeque};
+
+use shoal_engine::head::{HeadCommand, HeadConfig, HeadEvent, HeadTiming};
+use shoal_meta::hex::ProcessNonce;
+use shoal_meta::local::{
+    Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,
+    SequencerTiming, VolumeInput,
+};
+use shoal_meta::state::Outcome;
+use shoal_types::{HeadEpoch, PgView, VolumeId};
 
 use crate::cluster::SimCluster;
-use crate::cluster::event::ToCluster;
 use crate::cluster::heads::Launch;
-use crate::cluster::services::ServiceEvent;
-use crate::cluster::services::sim_peer::Continuation;
+use crate::cluster::services::sim_peer::{Continuation, Notification};
+use crate::cluster::services::{ServiceEvent, id_of};
 
-/// The head of one attachment, as the peer's current process tracks it.
-#[derive(Clone, Debug)]
-pub struct Entry {
-    /// Distinguishes this entry from earlier ones of the same volume, whose replies may arrive
-    /// late.
-    pub key: u64,
-    pub generation: u64,
-    /// The attachment generation that the last take named.
-    pub requested_generation: u64,
-    pub state: EntryState,
-    /// The running head, from its grant until it ends.
-    pub head: Option<u64>,
-    /// The volume is detached, so the head only cuts snapshots and sweeps layers.
-    pub is_job: bool,
-    pub tracker: ChainTracker,
-    /// The chain with which the head starts, or `None` if it was revoked before its grant.
-    chain: Option<Chain>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EntryState {
-    /// A take is in flight.
-    Taking,
-    /// The take was not granted and will be retried.
-    Refused,
-    Granted,
-    /// The head is being released gracefully.
-    Closing,
-    /// Another attachment took over. The device serves nothing until it is detached.
-    Fenced,
-}
-
+/// A refused head is due at the next tick, which [`RETRY_PER_LEASE`] schedules.
+const TIMING: SequencerTiming = SequencerTiming { retry_us: 0, drain_us: 500_000 };
 /// Retries of a refused take per lease duration.
 const RETRY_PER_LEASE: u64 = 8;
 
+/// The sequencer of one process, and what its actions have created.
+pub struct LocalHeads {
+    sequencer: HeadSequencer,
+    /// The heads that have no grant yet. They have no clients, so they only run once it arrives.
+    waiting: BTreeMap<HeadKey, WaitingHead>,
+    /// The ID of each head that has been granted and has not stopped.
+    running: BTreeMap<HeadKey, u64>,
+    /// The attachment generation of each device that is not fenced.
+    devices: BTreeMap<VolumeId, u64>,
+    /// The actions that are being executed, in order.
+    actions: VecDeque<(VolumeId, Action)>,
+    is_executing: bool,
+    must_reconcile: bool,
+}
+
+struct WaitingHead {
+    config: Box<HeadConfig>,
+    /// The events that preceded the grant.
+    events: Vec<HeadEvent>,
+    /// The forwarder of a shared volume.
+    forwarder: Option<HeadKey>,
+}
+
+impl LocalHeads {
+    pub fn new(process: ProcessNonce) -> Self {
+        Self {
+            sequencer: HeadSequencer::new(process, TIMING),
+            waiting: BTreeMap::new(),
+            running: BTreeMap::new(),
+            devices: BTreeMap::new(),
+            actions: VecDeque::new(),
+            is_executing: false,
+            must_reconcile: false,
+        }
+    }
+
+    pub fn entries(&self) -> &BTreeMap<VolumeId, HeadEntry> {
+        self.sequencer.entries()
+    }
+
+    /// Returns the ID of a running head.
+    pub fn id_of(&self, key: HeadKey) -> Option<u64> {
+        self.running.get(&key).copied()
+    }
+
+    /// Returns the key of a running head.
+    pub fn key_of(&self, id: u64) -> Option<HeadKey> {
+        self.running.iter().find(|(_, running)| **running == id).map(|(key, _)| *key)
+    }
+}
+
 impl SimCluster {
-    pub fn want_head(&mut self, peer: u64, volume: VolumeId, generation: u64) {
-        if self.process(peer).heads.contains_key(&volume) {
+    fn local_heads(&mut self, peer: u64) -> &mut LocalHeads {
+        &mut self.process(peer).heads
+    }
+
+    fn entry(&self, peer: u64, volume: VolumeId) -> Option<&HeadEntry> {
+        self.meta.services()?.sim_peers[peer as usize].process.heads.entries().get(&volume)
+    }
+
+    pub fn is_fenced_at(&self, peer: u64, volume: VolumeId) -> bool {
+        self.entry(peer, volume).is_some_and(|e| e.state == HeadState::Fenced && !e.is_job)
+    }
+
+    // Inputs.
+
+    /// Passes an input to the peer's sequencer, and executes its actions.
+    pub fn sequence(&mut self, peer: u64, input: Input) {
+        if let Input::Volume(volume, input) = &input
+            && !matches!(input, VolumeInput::Answered(..) | VolumeInput::ViewBarrier { .. })
+        {
+            self.note(|| format!("peer {peer}, volume {volume}: {input:?}"));
+        }
+        let now_us = self.peers[peer as usize].clock.local_us(self.now_us);
+        let process = self.process(peer);
+        let state = process.service.as_ref().and_then(|service| service.state());
+        let heads = &mut process.heads;
+        let view = PeerView { me: Some(id_of(peer)), state, now_us };
+        heads.actions.extend(heads.sequencer.handle(view, input));
+        // An action may cause further inputs, whose actions must not overtake the remaining ones.
+        if std::mem::replace(&mut heads.is_executing, true) {
             return;
         }
-        let start = |state: &ClusterState| {
-            let record = state.volumes().get(&volume)?;
-            let chain = local::chain_of(state, record)?;
-            Some((
-                record.job.is_some(),
-                ChainTracker::new(record, generation, chain.clone()),
-                Some(chain),
-            ))
-        };
-        let Some(Some((is_job, tracker, chain))) = self.read(peer, start) else { return };
-        let process = self.process(peer);
-        let key = process.next_key;
-        process.next_key += 1;
-        let entry = Entry {
-            key,
-            generation,
-            requested_generation: generation,
-            state: EntryState::Taking,
-            head: None,
-            is_job,
-            tracker,
-            chain,
-        };
-        process.heads.insert(volume, entry);
-        self.take(peer, volume);
+        while let Some((volume, action)) = self.local_heads(peer).actions.pop_front() {
+            self.execute_action(peer, volume, action);
+        }
+        let heads = self.local_heads(peer);
+        heads.is_executing = false;
+        // A device is taken down with the last entry of its volume.
+        heads.devices.retain(|volume, _| heads.sequencer.entries().contains_key(volume));
+        if std::mem::take(&mut heads.must_reconcile) {
+            self.sync_state(peer);
+        }
     }
 
-    pub fn take(&mut self, peer: u64, volume: VolumeId) {
-        let expected = |state: &ClusterState| Some(state.volumes().get(&volume)?.head.epoch);
-        let Some(Some(expected)) = self.read(peer, expected) else { return };
-        let id = self.services().fresh_id();
-        let newest = |s: &ClusterState| s.volumes().get(&volume).map(|v| v.generation);
-        let newest = self.read(peer, newest).flatten();
-        let Some(entry) = self.process(peer).heads.get_mut(&volume) else { return };
-        let generation = entry.generation;
-        mutant!(FencedDeviceReattached => let generation = newest.unwrap_or(generation));
-        (entry.state, entry.requested_generation) = (EntryState::Taking, generation);
-        let key = entry.key;
-        self.process(peer).proposals.insert(id, Continuation::Taken { volume, key });
-        self.drive(peer, |service, now| service.take_head(id, volume, generation, expected, now));
+    /// Queues an input behind the notifications that the peer has yet to handle.
+    pub fn sequence_later(&mut self, peer: u64, volume: VolumeId, input: VolumeInput) {
+        self.notify(peer, Notification::Volume(volume, input));
     }
 
-    pub fn on_taken(
+    pub fn on_answered(
         &mut self,
         peer: u64,
         volume: VolumeId,
-        key: u64,
-        result: Result<Outcome, Unavailable>,
+        purpose: Purpose,
+        result: Result<Outcome, String>,
     ) {
-        let is_current =
-            self.process(peer).heads.get(&volume).is_some_and(|entry| entry.key == key);
-        match result {
-            Ok(Ok(Applied::Head { head_epoch })) if is_current => {
-                return self.on_granted(peer, volume, head_epoch);
-            }
-            // The grant arrived after the entry was dropped, so release the head again.
-            Ok(Ok(Applied::Head { head_epoch })) => {
-                return self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
-            }
-            Ok(Err(Rejection::NotAttached { .. })) if is_current => {
-                return self.on_fenced(peer, volume);
-            }
-            _ => {}
-        }
-        let entry = self.process(peer).heads.get_mut(&volume).filter(|_| is_current);
-        if let Some(entry) = entry.filter(|entry| entry.state == EntryState::Taking) {
-            entry.state = EntryState::Refused;
+        self.sequence(peer, Input::Volume(volume, VolumeInput::Answered(purpose, result)));
+        let is_refused = |entry: &HeadEntry| {
+            purpose == Purpose::Take(entry.key) && matches!(entry.state, HeadState::Refused { .. })
+        };
+        if self.entry(peer, volume).is_some_and(is_refused) {
             let wait = self.plan.lease_ms * 1000 / RETRY_PER_LEASE;
             self.schedule_service_event(peer, wait, ServiceEvent::Retry);
         }
     }
 
-    pub fn retry_heads(&mut self, peer: u64) {
-        let heads = self.process(peer).heads.iter();
-        let refused = heads.filter(|(_, entry)| entry.state == EntryState::Refused);
-        for volume in refused.map(|(volume, _)| *volume).collect::<Vec<_>>() {
-            self.take(peer, volume);
+    /// Passes a command about a head's life cycle or its layers to the sequencer.
+    pub fn report_head(&mut self, peer: u64, id: u64, volume: VolumeId, command: HeadCommand) {
+        let Some(key) = self.local_heads(peer).key_of(id) else {
+            return;
+        };
+        if matches!(command, HeadCommand::Released | HeadCommand::Fenced { .. }) {
+            self.local_heads(peer).running.remove(&key);
+        }
+        let input = VolumeInput::Head(key, command);
+        match self.entry(peer, volume).is_some_and(HeadEntry::is_shared) {
+            // It must not overtake the notices of the forwarder.
+            true => self.sequence_later(peer, volume, input),
+            false => self.sequence(peer, Input::Volume(volume, input)),
         }
     }
 
-    /// Starts a granted head. The views are read after the grant was applied locally (rule 12).
-    fn on_granted(&mut self, peer: u64, volume: VolumeId, head_epoch: HeadEpoch) {
-        self.send_chains(peer);
-        let local_disks = self.plan.disks_of(peer);
-        let timing = HeadTiming {
-            report_after_us: 400_000,
-            read_retry_us: 150_000,
-            ..HeadTiming::default()
-        };
-        let settings = self.read(peer, |state| {
-            let record = state.volumes().get(&volume)?;
-            let config = local::head_config(state, record, local_disks, timing)?;
-            let reads = local::head_reads(state, volume, head_epoch);
-            Some((config, reads, local::views_of(state, PolicyId(1))))
-        });
-        let Some(Some((mut config, reads, views))) = settings else { return };
-        let valid_until_us = self.process(peer).lease_until_ms * 1000;
-        let Some(entry) = self.process(peer).heads.get_mut(&volume) else { return };
-        let Some(chain) = entry.chain.clone().filter(|_| entry.state != EntryState::Fenced) else {
-            entry.state = EntryState::Fenced;
-            return self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
-        };
-        config.chain = chain;
-        entry.state = EntryState::Granted;
-        let (generation, old, is_job) = (entry.generation, entry.head, entry.is_job);
-        // Revoke this peer's previous head of the volume, if it still runs.
-        if let Some(old) = old {
-            self.head_event(old, HeadEvent::Revoked);
+    /// Sends a view to the peer's heads that use its policy.
+    pub fn send_view_to_heads(&mut self, peer: u64, view: &PgView) {
+        for id in self.heads_on(peer) {
+            let entry = self.heads.get(&id).and_then(|head| self.entry(peer, head.volume));
+            if entry.is_some_and(|entry| entry.uses(view.pg.policy)) {
+                self.head_event(id, HeadEvent::View(view.clone()));
+            }
         }
+    }
+
+    // Actions.
+
+    fn execute_action(&mut self, peer: u64, volume: VolumeId, action: Action) {
+        match action {
+            Action::StartHead(key, config) => {
+                self.connect_device(peer, volume);
+                let head = WaitingHead { config, events: Vec::new(), forwarder: None };
+                self.local_heads(peer).waiting.insert(key, head);
+            }
+            Action::StartForwarder(key) => {
+                self.connect_device(peer, volume);
+                self.start_endpoint(peer, volume, key);
+            }
+            Action::StartSharedHead { forwarder, key, config } => {
+                let head = WaitingHead { config, events: Vec::new(), forwarder: Some(forwarder) };
+                self.local_heads(peer).waiting.insert(key, head);
+            }
+            Action::DropSharedHead { forwarder, .. } => self.set_shared_head(peer, forwarder, None),
+            Action::Head(key, event) => self.send_to_local_head(peer, volume, key, event),
+            Action::Forwarder(key, event) => {
+                if let Some(id) = self.endpoint_at(peer, key) {
+                    self.shared_event(id, event);
+                }
+            }
+            Action::Ended(key) => {
+                self.end_endpoint(peer, key);
+                self.sequence_later(peer, volume, VolumeInput::Ended(key));
+            }
+            Action::Remove(key) => {
+                self.local_heads(peer).waiting.remove(&key);
+                if let Some(id) = self.local_heads(peer).running.remove(&key) {
+                    self.drop_head(id);
+                }
+            }
+            Action::TakeHead { purpose, generation, expected } => {
+                let id = self.services().fresh_id();
+                self.process(peer).proposals.insert(id, Continuation::Volume(volume, purpose));
+                self.drive(peer, |s, now| s.take_head(id, volume, generation, expected, now));
+            }
+            Action::Propose(purpose, command) => {
+                self.propose(peer, command, Continuation::Volume(volume, purpose));
+            }
+            Action::FenceDevice(_) => _ = self.local_heads(peer).devices.remove(&volume),
+            Action::Closed(_) | Action::Reconcile => self.local_heads(peer).must_reconcile = true,
+            // The simulator has no front ends.
+            Action::Export(_)
+            | Action::Unexport(_)
+            | Action::Disconnect(_)
+            | Action::Rename(..)
+            | Action::Changed(..)
+            | Action::Ready => {}
+        }
+    }
+
+    fn send_to_local_head(&mut self, peer: u64, volume: VolumeId, key: HeadKey, event: HeadEvent) {
+        let heads = self.local_heads(peer);
+        if let Some(id) = heads.id_of(key) {
+            return self.head_event(id, event);
+        }
+        let Some(mut head) = heads.waiting.remove(&key) else { return };
+        match event {
+            HeadEvent::Granted { .. } => self.launch_local_head(peer, key, head, event),
+            HeadEvent::Revoked => {
+                let fenced = HeadCommand::Fenced { installed: HeadEpoch::ZERO };
+                self.sequence(peer, Input::Volume(volume, VolumeInput::Head(key, fenced)));
+            }
+            _ => {
+                head.events.push(event);
+                heads.waiting.insert(key, head);
+            }
+        }
+    }
+
+    fn launch_local_head(&mut self, peer: u64, key: HeadKey, head: WaitingHead, grant: HeadEvent) {
+        let HeadEvent::Granted { head_epoch, reads, views } = grant else { return };
+        let WaitingHead { config, events, forwarder } = head;
+        let Some(&HeadEntry { generation, is_job, .. }) = self.entry(peer, config.volume) else {
+            return;
+        };
+        let id = self.next_head;
+        self.local_heads(peer).running.insert(key, id);
+        if let Some(forwarder) = forwarder {
+            self.set_shared_head(peer, forwarder, Some(id));
+        }
+        let timing =
+            HeadTiming { report_after_us: 400_000, read_retry_us: 150_000, ..config.timing };
+        let config = HeadConfig { local_disks: self.plan.disks_of(peer), timing, ..*config };
         let used = self.used_blocks(config.size_bytes);
+        let valid_until_us = self.process(peer).lease_until_ms * 1000;
         let launch =
             Launch { peer, generation, is_job, head_epoch, reads, views, used, valid_until_us };
-        let head = self.launch_head(config, launch);
-        if let Some(entry) = self.process(peer).heads.get_mut(&volume) {
-            entry.head = Some(head);
-        }
+        self.launch_head(config, launch, events);
     }
 
-    /// Sends each head the layers of the peer's current state (`docs/internals/snapshots.md`, rule S9).
-    pub fn send_chains(&mut self, peer: u64) {
-        self.reconcile_shared(peer);
-        if self.plan.snapshots.is_none() {
-            return;
-        }
-        for volume in self.process(peer).heads.keys().copied().collect::<Vec<_>>() {
-            let services = self.meta.services_mut().expect("the run has metadata services");
-            let process = &mut services.sim_peers[peer as usize].process;
-            let state = process.service.as_ref().and_then(|service| service.state());
-            let (Some(state), Some(entry)) = (state, process.heads.get_mut(&volume)) else {
-                continue;
-            };
-            let granted = entry.head.and_then(|id| self.heads.get(&id)).map(|head| head.head_epoch);
-            match (entry.tracker.update(state, granted), entry.head) {
-                (None, _) => {}
-                (Some(event), Some(head)) => self.head_event(head, event),
-                (Some(HeadEvent::Chain { chain, .. }), None) => {
-                    entry.chain = entry.chain.as_ref().and(Some(*chain));
-                }
-                (Some(_), None) => entry.chain = None,
-            }
+    /// Returns the number of used blocks in a volume of this size.
+    pub fn used_blocks(&self, size_bytes: u64) -> u64 {
+        (size_bytes / 4096 - 1) / self.plan.stride + 1
+    }
+
+    // Checkers.
+
+    /// A new head or forwarder gets the requests of the volume's device, unless that is fenced.
+    fn connect_device(&mut self, peer: u64, volume: VolumeId) {
+        let Some(entry) = self.entry(peer, volume).filter(|entry| !entry.is_job) else { return };
+        let generation = entry.generation;
+        let device = self.local_heads(peer).devices.insert(volume, generation);
+        if let Some(old) = device.filter(|old| *old != generation) {
+            self.fail(format!(
+                "volume {volume}: the device of attachment {old} reaches a new head"
+            ));
         }
     }
 
@@ -213,76 +295,5 @@ impl SimCluster {
             return self.fail(reason);
         }
         *newest = (head_epoch, generation);
-    }
-
-    /// Fences the volume's entry and revokes its head. The take may still be in flight.
-    pub fn on_fenced(&mut self, peer: u64, volume: VolumeId) {
-        let Some(entry) = self.process(peer).heads.get_mut(&volume) else { return };
-        if entry.state != EntryState::Closing {
-            entry.state = EntryState::Fenced;
-        }
-        if let Some(head) = entry.head {
-            self.head_event(head, HeadEvent::Revoked);
-        }
-    }
-
-    pub fn close_head(&mut self, peer: u64, volume: VolumeId, for_us: u64) {
-        let local_us = self.peers[peer as usize].clock.local_us(self.now_us);
-        let process = self.meta.services_mut().expect("the run has metadata services");
-        let process = &mut process.sim_peers[peer as usize].process;
-        let Some(entry) = process.heads.get_mut(&volume) else { return };
-        match (entry.state, entry.head) {
-            (EntryState::Closing, _) => {}
-            (EntryState::Granted, Some(head)) => {
-                entry.state = EntryState::Closing;
-                self.head_event(head, HeadEvent::Close { deadline_us: local_us + for_us });
-            }
-            _ => drop(process.heads.remove(&volume)),
-        }
-    }
-
-    /// Handles a head that has closed. Its reads have stopped before the release is proposed.
-    pub fn head_released(&mut self, peer: u64, id: u64, volume: VolumeId, head_epoch: HeadEpoch) {
-        if let Some(process) = self.own_entry(peer, id, volume) {
-            process.heads.remove(&volume);
-        }
-        self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
-    }
-
-    /// Handles a head that a member or its own peer has fenced. It is released now that it serves
-    /// nothing; otherwise its successor would wait for as long as this peer runs.
-    pub fn head_fenced(&mut self, peer: u64, id: u64, volume: VolumeId, head_epoch: HeadEpoch) {
-        let Some(process) = self.own_entry(peer, id, volume) else { return };
-        let entry = process.heads.get_mut(&volume).expect("checked above");
-        entry.head = None;
-        match entry.state {
-            EntryState::Closing => drop(process.heads.remove(&volume)),
-            _ => entry.state = EntryState::Fenced,
-        }
-        mutant!(FencedHeadNotReleased => return);
-        self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
-    }
-
-    fn own_entry(
-        &mut self,
-        peer: u64,
-        id: u64,
-        volume: VolumeId,
-    ) -> Option<&mut crate::cluster::services::sim_peer::Process> {
-        let services = self.meta.services_mut()?;
-        let process = &mut services.sim_peers[peer as usize].process;
-        let own = process.heads.get(&volume).is_some_and(|entry| entry.head == Some(id));
-        own.then_some(process)
-    }
-
-    /// Returns the number of used blocks in a volume of this size.
-    pub fn used_blocks(&self, size_bytes: u64) -> u64 {
-        (size_bytes / 4096 - 1) / self.plan.stride + 1
-    }
-
-    pub fn is_fenced_at(&self, peer: u64, volume: VolumeId) -> bool {
-        let services = self.meta.services().expect("the run has metadata services");
-        let entry = services.sim_peers[peer as usize].process.heads.get(&volume);
-        entry.is_some_and(|entry| entry.state == EntryState::Fenced && !entry.is_job)
     }
 }

@@ -12,6 +12,7 @@ mod state_sync;
 
 use shoal_engine::insync::Probe;
 use shoal_meta::hex::ProcessNonce;
+use shoal_meta::local::Input;
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::raft::Fatal;
 use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit};
@@ -152,7 +153,7 @@ impl SimCluster {
             }
             ServiceEvent::Open { disk } => self.open_disk(disk),
             ServiceEvent::BackoffEnded { disk } => self.end_backoff(peer, disk),
-            ServiceEvent::Retry => self.retry_heads(peer),
+            ServiceEvent::Retry => self.sequence(peer, Input::Tick),
             ServiceEvent::LoseLog { voter } => self.lose_log_and_leader(peer, voter),
             ServiceEvent::Shutdown => self.advance_shutdown(peer),
             ServiceEvent::Recover => self.recover(peer),

@@ -2,7 +2,7 @@
 //! and the replies to proposals and read barriers.
 
 use shoal_engine::head::HeadEvent;
-use shoal_meta::local::{self, SharedInput};
+use shoal_meta::local::{self, Input, VolumeInput};
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{ClusterState, Command, InSyncItem, Outcome};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, mutant};
@@ -28,7 +28,9 @@ impl SimCluster {
                 Notification::ProposalDone { continuation, result } => {
                     self.run_continuation(peer, continuation, result)
                 }
-                Notification::Shared { endpoint, input } => self.shared_input(endpoint, input),
+                Notification::Volume(volume, input) => {
+                    self.sequence(peer, Input::Volume(volume, input))
+                }
                 Notification::BarrierDone { purpose, is_newest } => {
                     self.on_barrier_done(peer, purpose, is_newest)
                 }
@@ -44,7 +46,10 @@ impl SimCluster {
     ) {
         match continuation {
             Continuation::Nothing | Continuation::Admitted => {}
-            Continuation::Taken { volume, key } => self.on_taken(peer, volume, key, result),
+            Continuation::Volume(volume, purpose) => {
+                let result = result.map_err(|error| format!("{error:?}"));
+                self.on_answered(peer, volume, purpose, result);
+            }
             Continuation::Joined(item) => self.on_joined(peer, item, result),
             // The member has restarted since the proposal.
             Continuation::ReplicasReported { disk, boot_id }
@@ -57,10 +62,6 @@ impl SimCluster {
             Continuation::Announced { disk, .. } => self.on_announced(disk, result),
             Continuation::Unfit { disk, .. } => self.on_unfit(disk, result),
             Continuation::Purged { disk, layer } => self.on_purged(peer, disk, layer),
-            Continuation::OrphanReleased => {
-                self.process(peer).releases_in_flight -= 1;
-                self.release_orphaned_heads(peer);
-            }
             Continuation::DiskStateSet { disk } => {
                 self.process(peer).disk_states_in_flight.remove(&disk);
                 if result.is_err() {
@@ -73,9 +74,6 @@ impl SimCluster {
             }
             Continuation::Cancelled { disk, pg, join_at } => {
                 self.cancel_join(peer, disk, pg, join_at)
-            }
-            Continuation::Shared { endpoint, ticket } => {
-                self.shared_input(endpoint, SharedInput::Proposed(ticket, result.ok()))
             }
             Continuation::Left => self.on_left(peer),
             Continuation::DiskRemoved { disk } => self.on_disk_removed(disk, result),
@@ -92,10 +90,10 @@ impl SimCluster {
             BarrierPurpose::Recover if is_newest => {}
             BarrierPurpose::Recover => self.schedule_service_event(peer, 0, ServiceEvent::Recover),
             BarrierPurpose::View { head, pg, refresh_id } => {
-                let view = self.read(peer, |state| state.pg(pg).map(|record| record.view()));
-                if let (true, Some(Some(view))) = (is_newest, view) {
-                    self.send_chains(peer);
-                    self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id });
+                let volume = self.heads.get(&head).map(|head| head.volume).filter(|_| is_newest);
+                if let (Some(volume), Some(key)) = (volume, self.process(peer).heads.key_of(head)) {
+                    let passed = VolumeInput::ViewBarrier { key, pg, refresh_id };
+                    self.sequence(peer, Input::Volume(volume, passed));
                 }
             }
         }

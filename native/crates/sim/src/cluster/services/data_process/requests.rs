@@ -8,8 +8,8 @@ use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 
 use crate::cluster::SimCluster;
 use crate::cluster::event::ToCluster;
+use crate::cluster::services::ServiceEvent;
 use crate::cluster::services::sim_peer::{BarrierPurpose, Continuation};
-use crate::cluster::services::{ServiceEvent, id_of};
 
 impl SimCluster {
     pub fn submit_to_service(&mut self, peer: u64, message: ToCluster) {
@@ -48,16 +48,7 @@ impl SimCluster {
                 }
             }
             ToCluster::LayerPurged { disk, layer } => self.purged(peer, disk, layer),
-            ToCluster::Chain { volume, head_epoch, report } => {
-                let command = Command::ReportLayers { volume, head_epoch, report: report.into() };
-                self.propose(peer, command, Continuation::Nothing);
-            }
-            ToCluster::Released { volume, head_epoch } => {
-                let process = self.process(peer).nonce;
-                let peer_id = id_of(peer);
-                let command = Command::ReleaseHead { volume, peer: peer_id, process, head_epoch };
-                self.propose(peer, command, Continuation::Nothing);
-            }
+            ToCluster::Released { .. } => unreachable!("the sequencer releases heads"),
             ToCluster::DiskOut { disk, for_us } => self.evict_own_disk(peer, disk, for_us),
             ToCluster::Renew { .. } => unreachable!("a metadata service renews its own lease"),
         }

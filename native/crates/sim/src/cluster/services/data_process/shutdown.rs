@@ -1,7 +1,7 @@
 //! A peer's graceful shutdown and its return, in the same steps as the supervisor. This module also
 //! drains disks, and drops the data of PGs that a disk has left.
 
-use shoal_meta::local;
+use shoal_meta::local::{self, Input, VolumeInput};
 use shoal_meta::state::{Command, MemberState};
 
 use crate::cluster::SimCluster;
@@ -46,11 +46,14 @@ impl SimCluster {
             return false;
         }
         self.close_stage(peer, Stage::Heads, HEADS_US);
-        let volumes: Vec<_> = self.process(peer).heads.keys().copied().collect();
-        volumes.into_iter().for_each(|volume| self.close_head(peer, volume, HEADS_US / 2));
-        self.endpoints_on(peer)
-            .into_iter()
-            .for_each(|id| self.stop_endpoint(id, Some(HEADS_US / 2)));
+        self.excuse_endpoints(peer);
+        self.sequence(peer, Input::BeginShutdown);
+        for volume in self.process(peer).heads.entries().keys().copied().collect::<Vec<_>>() {
+            self.sequence(
+                peer,
+                Input::Volume(volume, VolumeInput::Close { drain_us: HEADS_US / 2 }),
+            );
+        }
         self.schedule_service_event(peer, 0, ServiceEvent::Shutdown);
         true
     }
@@ -63,7 +66,7 @@ impl SimCluster {
     pub fn advance_shutdown(&mut self, peer: u64) {
         let Some(Closing { stage, until_us }) = self.process(peer).closing else { return };
         let is_over = until_us <= self.now_us;
-        let is_drained = self.process(peer).heads.is_empty() && self.endpoints_on(peer).is_empty();
+        let is_drained = self.process(peer).heads.entries().is_empty();
         match stage {
             Stage::Heads if is_over || is_drained => {
                 self.close_stage(peer, Stage::Proposed, PROPOSE_US);

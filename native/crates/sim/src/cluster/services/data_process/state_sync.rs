@@ -1,19 +1,13 @@
 //! Applies a new cluster state to a peer's views, heads and deleted volumes. Each step is
 //! idempotent, and the steps run in the same order as in the supervisor.
 
-use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
-use shoal_meta::local::{self, DeletedVolumes, StoreUpdate};
+use shoal_meta::local::{self, DeletedVolumes, Input, StoreUpdate};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, VolumeId, mutant};
+use shoal_types::{DiskId, LayerId, PgView};
 
-use super::heads::EntryState;
 use crate::cluster::SimCluster;
-use crate::cluster::services::id_of;
-use crate::cluster::services::sim_peer::{BarrierPurpose, Continuation};
-
-/// Time for which a head that is no longer wanted may finish its I/O.
-const CLOSE_US: u64 = 500_000;
+use crate::cluster::services::sim_peer::BarrierPurpose;
 
 impl SimCluster {
     pub fn sync_state(&mut self, peer: u64) {
@@ -25,9 +19,8 @@ impl SimCluster {
         // once.
         let published_epoch = self.read(peer, ClusterState::map_epoch);
         self.reopen_disks(peer);
-        self.reconcile_shared(peer);
         let published = self.sync_views(peer);
-        self.sync_heads(peer);
+        self.sequence(peer, Input::Reconcile);
         self.sync_deletions(peer);
         self.sync_disk_states(peer);
         self.process(peer).published_epoch = published_epoch.filter(|_| published);
@@ -57,11 +50,11 @@ impl SimCluster {
         let views =
             self.read(peer, |state| local::views_to_publish(state, published_epoch)).flatten();
         let Some(views) = views else { return false };
-        self.send_chains(peer);
+        self.sequence(peer, Input::SendChains);
         for disk in self.plan.disks_of(peer) {
             self.send_views_to_disk(peer, disk, &views);
         }
-        views.into_iter().for_each(|view| self.send_to_heads(peer, HeadEvent::View(view)));
+        views.iter().for_each(|view| self.send_view_to_heads(peer, view));
         true
     }
 
@@ -88,124 +81,6 @@ impl SimCluster {
         if self.process(peer).is_current {
             let views = self.read(peer, |state| local::views_to_publish(state, None)).flatten();
             self.send_views_to_disk(peer, disk, &views.unwrap_or_default());
-        }
-    }
-
-    fn sync_heads(&mut self, peer: u64) {
-        if self.process(peer).closing.is_some() {
-            return;
-        }
-        let attached = self.read(peer, |s| local::attached_to(s, id_of(peer))).unwrap_or_default();
-        for (volume, generation) in &attached {
-            self.retire_for_job(peer, *volume, *generation);
-            if self.sync_shared(peer, *volume, *generation) {
-                continue;
-            }
-            self.want_head(peer, *volume, *generation);
-            self.sync_head(peer, *volume, *generation);
-        }
-        let heads = self.process(peer).heads.keys().copied();
-        let unwanted = heads.filter(|v| attached.iter().all(|(other, _)| other != v));
-        for volume in unwanted.collect::<Vec<_>>() {
-            self.drop_attachment(peer, volume);
-        }
-        self.release_orphaned_heads(peer);
-        self.take_free_heads(peer);
-    }
-
-    /// Removes an ended head that no operator detaches: that of a job, or one that a job replaces.
-    fn retire_for_job(&mut self, peer: u64, volume: VolumeId, generation: u64) {
-        let needs_job =
-            self.read(peer, |s| s.volumes().get(&volume).is_some_and(|v| v.job.is_some()));
-        let Some(entry) = self.process(peer).heads.get(&volume) else { return };
-        let is_stale = entry.generation != generation || entry.state == EntryState::Fenced;
-        if is_stale && (entry.is_job || needs_job == Some(true)) {
-            self.on_fenced(peer, volume);
-            let heads = &mut self.process(peer).heads;
-            if heads.get(&volume).is_some_and(|entry| entry.head.is_none()) {
-                heads.remove(&volume);
-            }
-        }
-    }
-
-    /// Releases heads that the state assigns to this peer but that it does not run. It repeats
-    /// until the state agrees.
-    pub fn release_orphaned_heads(&mut self, peer: u64) {
-        mutant!(OrphanedHeadsKept => return);
-        let (nonce, releases) = (self.process(peer).nonce, self.process(peer).releases_in_flight);
-        if releases > 0 {
-            return;
-        }
-        let services = self.meta.services().expect("the run has metadata services");
-        let entries = &services.sim_peers[peer as usize].process.heads;
-        let has = |volume: VolumeId, head_epoch: HeadEpoch| {
-            mutant!(FencedHeadNotReleased => return true);
-            let epoch_of = |id: u64| self.heads.get(&id).map(|head| head.head_epoch);
-            self.may_hold_shared(peer, volume, head_epoch)
-                || entries.get(&volume).is_some_and(|entry| {
-                    entry.state == EntryState::Taking
-                        || entry.head.and_then(epoch_of) == Some(head_epoch)
-                })
-        };
-        let orphans = self.read(peer, |s| local::orphaned_heads(s, id_of(peer), nonce, has));
-        for command in orphans.unwrap_or_default() {
-            self.process(peer).releases_in_flight += 1;
-            self.propose(peer, command, Continuation::OrphanReleased);
-        }
-    }
-
-    fn sync_head(&mut self, peer: u64, volume: VolumeId, generation: u64) {
-        let Some(entry) = self.process(peer).heads.get(&volume).cloned() else { return };
-        if entry.generation != generation {
-            self.fence_old_attachment(peer, volume, generation);
-        }
-        let size = self.read(peer, |s| s.volumes().get(&volume).map(|v| v.size_bytes));
-        if let Some(Some(size)) = size {
-            let used = self.used_blocks(size);
-            self.resize_heads(peer, volume, used);
-        }
-    }
-
-    /// Fences the device of an earlier attachment. It must never serve under the new `generation`.
-    fn fence_old_attachment(&mut self, peer: u64, volume: VolumeId, generation: u64) {
-        mutant!(FencedDeviceReattached => return self.reattach_device(peer, volume, generation));
-        self.on_fenced(peer, volume);
-    }
-
-    /// Implements the mutant `FencedDeviceReattached`.
-    fn reattach_device(&mut self, peer: u64, volume: VolumeId, generation: u64) {
-        let entry = &self.process(peer).heads[&volume];
-        match (entry.requested_generation == generation, entry.head) {
-            (true, _) => {}
-            (false, None) => self.take(peer, volume),
-            (false, Some(_)) => self.on_fenced(peer, volume),
-        }
-    }
-
-    fn drop_attachment(&mut self, peer: u64, volume: VolumeId) {
-        let generation = self.process(peer).heads[&volume].generation;
-        let me = Some(id_of(peer));
-        let lost = self.read(peer, |state| {
-            let volume = state.volumes().get(&volume)?;
-            let over = local::is_taken_over(volume, me, generation);
-            Some((over, local::is_fenced(volume, me, generation)))
-        });
-        match lost.flatten() {
-            Some((true, true)) => self.on_fenced(peer, volume),
-            Some((true, false)) => self.close_head(peer, volume, 0),
-            _ => self.close_head(peer, volume, CLOSE_US),
-        }
-    }
-
-    /// Retries the refused takes whose previous owner has released the head.
-    fn take_free_heads(&mut self, peer: u64) {
-        let heads = self.process(peer).heads.iter();
-        let waiting = heads.filter(|(_, entry)| entry.state == EntryState::Refused);
-        for volume in waiting.map(|(volume, _)| *volume).collect::<Vec<_>>() {
-            let free = |s: &ClusterState| Some(s.volumes().get(&volume)?.head.owner.is_none());
-            if self.read(peer, free).flatten() == Some(true) {
-                self.take(peer, volume);
-            }
         }
     }
 

@@ -54,8 +54,7 @@ impl SimCluster {
     /// Keeps a volume attached and served, and detaches its fenced devices.
     fn keep_attached(&mut self, volume: VolumeId, status: &VolumeStatus) {
         for fenced in &status.fenced {
-            // A volume that is reattached to the same peer cannot serve until the old device is
-            // gone.
+            // The operator takes the old device down where the volume is attached again.
             let stays = self.plan.scenario.keep_fenced_devices
                 && status.attachment.is_none_or(|held| held.peer != fenced.peer);
             if !(self.healing && stays) && (self.healing || self.rng.percent(5)) {
@@ -67,7 +66,7 @@ impl SimCluster {
                 let peer = self.random_peer();
                 self.attach(volume, peer, None);
             }
-            // The peer still has the fenced device of an earlier attachment.
+            // The head of this attachment, or still that of an earlier one, is fenced.
             Some(held)
                 if self.is_fenced_at(number_of(held.peer), volume)
                     && (self.healing || self.rng.percent(5)) =>

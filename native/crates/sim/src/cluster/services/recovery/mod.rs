@@ -6,11 +6,11 @@ pub mod guarantees;
 
 use std::collections::BTreeSet;
 
+use shoal_meta::local::Input;
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::service::MetaService;
 use shoal_meta::state::{ClusterState, Command, RemovalReason, Target};
-use shoal_types::VolumeId;
 
 use super::bootstrap::key;
 use super::data_process::handshake::Handshake;
@@ -204,9 +204,8 @@ impl SimCluster {
     }
 
     pub fn fence_all_heads(&mut self, peer: u64) {
-        let volumes: Vec<VolumeId> = self.process(peer).heads.keys().copied().collect();
-        volumes.into_iter().for_each(|volume| self.on_fenced(peer, volume));
-        self.endpoints_on(peer).into_iter().for_each(|id| self.stop_endpoint(id, None));
+        self.excuse_endpoints(peer);
+        self.sequence(peer, Input::FenceAll);
     }
 
     /// Checks that the recovery reuses no PG epoch, including those that the survivor never saw.

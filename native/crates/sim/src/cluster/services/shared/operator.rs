@@ -1,5 +1,6 @@
 //! The operator of shared volumes, and the faults that concern only them.
 
+use shoal_meta::local::{Input, VolumeInput};
 use shoal_meta::state::{Command, FenceReason, Volume};
 use shoal_types::VolumeId;
 
@@ -105,9 +106,11 @@ impl SimCluster {
     /// Detaches in an orderly way, as the attachment's own peer does.
     fn fault_detach(&mut self) -> Option<()> {
         let running = self.endpoints_where(|one| self.remaining_pause_us(one.peer).is_none());
-        let (id, for_us) = (*self.rng.pick(&running)?, self.rng.below(1_000_000));
-        self.endpoint_mut(id)?.detaches = true;
-        self.stop_endpoint(id, Some(for_us));
+        let (id, drain_us) = (*self.rng.pick(&running)?, self.rng.below(1_000_000));
+        let endpoint = self.endpoint_mut(id)?;
+        (endpoint.detaches, endpoint.is_stopping) = (true, true);
+        let (peer, volume) = (endpoint.peer, endpoint.volume);
+        self.sequence(peer, Input::Volume(volume, VolumeInput::Close { drain_us }));
         Some(())
     }
 
