@@ -162,6 +162,10 @@ impl Member {
         if self.fenced {
             return self.refuse(to, Refusal::Fenced);
         }
+        // The volume may have been deleted. Nothing would remove a watermark without a head epoch.
+        if !self.heads.contains_key(&volume) {
+            return self.reply(to, Reply::Settled);
+        }
         let mut watermarks = Vec::new();
         for (pg, pg_epoch, watermark) in pgs {
             let current = self.check_fit(pg).and_then(|()| self.check_pg(pg, pg_epoch)).is_ok();

@@ -90,3 +90,12 @@ fn a_deleted_layer_can_be_opened_after_a_reset() {
     harness.request(open);
     assert_eq!(harness.store(Ok(StoreReply::Done)), StoreOp::OpenLayer { volume: V, layer });
 }
+
+/// A head of a deleted volume may reach a member that has forgotten the volume and restarted.
+#[test]
+fn a_watermark_of_an_unknown_volume_is_not_stored() {
+    let mut harness = Harness::new(true);
+    let pgs = vec![(PG, PgEpoch(9), Version::new(1, 1))];
+    harness.request(Request::Settle { volume: VolumeId(7), head_epoch: HeadEpoch(1), pgs });
+    assert_eq!(harness.replies, [Reply::Settled]);
+}
