@@ -76,7 +76,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 11),
     (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 2),
-    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED),
+    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED + 69),
     (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 1),
     (Mutant::ServeBeforeResend, FIRST_SHARED_SEED + 8),
     (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 10),

@@ -15,10 +15,10 @@ mod queue;
 mod services;
 mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::rng::SeededRng;
-use shoal_types::{DiskId, VolumeId};
+use shoal_types::{DiskId, PgId, VolumeId};
 
 use crate::OPS_COUNTED;
 use crate::plan::Plan;
@@ -71,6 +71,8 @@ pub struct SimCluster {
     eio_allowed_until_us: u64,
     /// A block whose last good replica is on a disk that was taken down.
     last_replica_block: Option<BlockKey>,
+    /// The members of erasure-coded PGs whose corruption was reverted, because their shards were needed.
+    reverted_shards: BTreeSet<(DiskId, PgId)>,
     rollback: PeerRollback,
     clones: Clones,
     /// A replica was made to lose a chunk, so that audits may find a difference.
@@ -151,6 +153,7 @@ impl SimCluster {
             idling: false,
             eio_allowed_until_us: 0,
             last_replica_block: None,
+            reverted_shards: BTreeSet::new(),
             rollback: PeerRollback::default(),
             clones: Clones::new(seed),
             has_erased_chunk: false,
@@ -210,6 +213,10 @@ impl SimCluster {
         let deadline = self.now_us + HEAL_US;
         while self.is_running() && !self.poll_converged() {
             if self.now_us > deadline {
+                self.end_if_reverted_too_late();
+                if self.has_ended_early() {
+                    break;
+                }
                 let reason = self.describe_divergence();
                 return self.fail(format!("no convergence after the faults ended: {reason}"));
             }

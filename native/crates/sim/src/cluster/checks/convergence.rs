@@ -110,7 +110,11 @@ impl SimCluster {
             && self.are_snapshots_settled()
             && self.committed.deleted.all_forgotten()
             && self.find_deleted_volume_metadata().is_none();
-        is_served && is_tidy && (self.plan.can_run_full() || is_settled)
+        // On a full disk, a merge may continue at any time, and its writes must reach all replicas.
+        let is_sweeping = self.plan.snapshots.is_some()
+            && self.plan.can_run_full()
+            && self.heads.values().any(|head| head.head.status().sub_requests_in_flight > 0);
+        is_served && is_tidy && !is_sweeping && (self.plan.can_run_full() || is_settled)
     }
 
     fn has_heads(&self) -> bool {
@@ -270,6 +274,7 @@ impl SimCluster {
         }
         let read = self.read_stored(disk, (pg, layer, block));
         let Err(StoreError::BadBlock { .. }) = read else { return read.is_ok() };
+
         self.member_event(disk, MemberEvent::Repair { pg, layer, block });
         false
     }

@@ -154,7 +154,23 @@ impl SimCluster {
         for disk in candidates {
             self.note(|| format!("reverting the faults of {disk}, which {pg} needs"));
             self.eio_allowed_until_us = self.now_us + EIO_GRACE_US;
+            if needed > 1 {
+                self.reverted_shards.insert((disk, pg));
+            }
             self.disk(disk).store.undo_damage();
+        }
+    }
+
+    /// Ends the run if corruption was reverted after the member had loaded the corrupt shard as a
+    /// pending one. It has then committed the shard as lost, while only k members were in sync.
+    pub fn end_if_reverted_too_late(&mut self) {
+        let has_lost = |disk: DiskId| self.disks[&disk].store.has_lost_blocks();
+        let is_too_late = |(disk, pg): &(DiskId, PgId)| {
+            let record = &self.committed.records[pg];
+            has_lost(*disk) && record.count_in_sync(|one| !has_lost(one)) < record.needed()
+        };
+        if self.reverted_shards.iter().any(is_too_late) {
+            self.early_end_us = self.early_end_us.min(self.now_us);
         }
     }
 

@@ -10,7 +10,7 @@ mod reads;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{ClusterState, SnapshotState};
+use shoal_meta::state::{ClusterState, MemberState, SnapshotState, Volume};
 use shoal_types::{LayerId, SnapshotId, VolumeId};
 
 use crate::check::Action;
@@ -218,8 +218,15 @@ fn is_idle(state: &ClusterState, may_lack_space: bool) -> bool {
             let is_swept = may_lack_space || !volume.is_active() || volume.next_sweep().is_none();
             is_swept
                 && volume.conversion.is_none()
-                && volume.reader.is_none()
+                && !is_open_reader(state, volume)
                 && !volume.is_tombstone()
                 && volume.tree.dropped.is_empty()
         })
+}
+
+/// Returns whether the volume is a reader that is attached, or can be. A peer that is out attaches
+/// nothing, so its unused reader stays until the snapshot or the peer is removed.
+fn is_open_reader(state: &ClusterState, volume: &Volume) -> bool {
+    let is_usable = |peer| state.peers()[&peer].state != MemberState::Out;
+    volume.reader.is_some_and(|peer| !volume.attachments.is_empty() || is_usable(peer))
 }

@@ -182,7 +182,7 @@ impl SimCluster {
 
     fn readers(&self) -> Vec<Volume> {
         let of = |state: &ClusterState| {
-            state.volumes().values().filter(|v| v.reader.is_some()).cloned().collect()
+            state.volumes().values().filter(|v| super::is_open_reader(state, v)).cloned().collect()
         };
         self.newest(of).unwrap_or_default()
     }
