@@ -94,6 +94,18 @@ impl PgRecord {
         }
     }
 
+    /// Withdraws the `full` mark with which an earlier [`Self::compare`] blocked this member, so that
+    /// the next comparison uses its report again.
+    pub fn unblock(&mut self, disk: DiskId) {
+        let is_in_sync = self.is_in_sync(disk);
+        if let Some(member) =
+            self.members.iter_mut().find(|m| m.disk == disk && m.full && is_in_sync)
+        {
+            member.full = false;
+            self.advance();
+        }
+    }
+
     /// Orders the `out_at` of stale replicas by how recent their data is.
     ///
     /// The operator recovers from the stale replica with the highest `out_at`, but the surviving

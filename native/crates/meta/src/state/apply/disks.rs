@@ -137,6 +137,7 @@ impl ClusterState {
             results.push(PgResult { pg: record.pg, outcome });
         }
         self.touch_pgs(results.iter().map(|r| r.pg));
+        self.history.inventory.blocked.remove(&id);
         self.await_purges_again(id);
         let message = "the store lost writes and will be rebuilt".to_owned();
         self.push_event(Severity::Error, "store_unfit", message, format!("disk {}", id.0));

@@ -121,6 +121,7 @@ impl ClusterState {
         let results = vec![result];
         self.touch_changed(&results);
         if matches!(results[0].outcome, PgOutcome::Changed { .. }) {
+            self.history.inventory.stop_waiting(pg);
             let message =
                 format!("{pg} continues from an outdated replica on disk {} ({name})", disk.0);
             self.push_event(Severity::Error, "copy_promoted", message, format!("disk {}", disk.0));

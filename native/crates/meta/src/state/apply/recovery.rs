@@ -1,7 +1,7 @@
 //! Applies the commands of cluster recovery: the inventory of replicas after `cluster recover`, and
 //! the return of disks after `cluster recover --from-disks`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{CompareOutcome, ReplicaState};
 use shoal_types::pg::HeldReplica;
@@ -71,12 +71,23 @@ impl ClusterState {
     }
 
     fn compare_replicas(&mut self, pgs: BTreeSet<PgId>) {
+        let was_blocked = std::mem::take(&mut self.history.inventory.blocked);
+        let mut blocked = BTreeMap::<DiskId, BTreeSet<PgId>>::new();
         let (inventory, mut changed, mut waiting) =
             (&self.history.inventory, vec![], BTreeSet::new());
         for pg in pgs {
             let table = self.tables.get_mut(&pg.policy);
             let Some(record) = table.and_then(|table| table.get_mut(pg.index)) else { continue };
             let before = record.epoch;
+            for (disk, _) in was_blocked.iter().filter(|(_, pgs)| pgs.contains(&pg)) {
+                record.unblock(*disk);
+            }
+            let valid: Vec<DiskId> = record
+                .in_sync
+                .iter()
+                .copied()
+                .filter(|disk| record.has_valid_data(*disk))
+                .collect();
             let state = |disk| inventory.replica_state(disk, pg);
             let may_hold = |disk| {
                 !matches!(
@@ -91,10 +102,19 @@ impl ClusterState {
                 record.layout.map_or(0, |_| self.disks.keys().filter(is_outsider).count());
             if record.compare(state, outsiders) == CompareOutcome::Pending {
                 waiting.insert(pg);
+                let is_marked = |disk: &DiskId| {
+                    record.layout.is_some()
+                        && record.is_in_sync(*disk)
+                        && !record.has_valid_data(*disk)
+                };
+                for disk in valid.into_iter().filter(is_marked) {
+                    blocked.entry(disk).or_default().insert(pg);
+                }
             }
             changed.extend((record.epoch != before).then_some(pg));
         }
         self.record_comparison(changed.len(), waiting.len());
+        self.history.inventory.blocked = blocked;
         self.history.inventory.wait_for(waiting);
         self.touch_pgs(changed.into_iter());
     }

@@ -25,6 +25,9 @@ pub struct RecoveryInventory {
     pub reports: BTreeMap<DiskId, DiskReport>,
     /// PGs whose data can only be on disks that have not reported.
     pub waiting: BTreeSet<PgId>,
+    /// For each disk, the waiting PGs in which the comparison has marked its shards `full`. A later
+    /// report may show that no write was acknowledged without them.
+    pub blocked: BTreeMap<DiskId, BTreeSet<PgId>>,
     /// The highest layer ID that the survivor knew to be committed. The lost voters may have
     /// assigned higher ones.
     pub newest_layer: LayerId,
@@ -96,6 +99,19 @@ impl RecoveryInventory {
     pub fn forget_disk(&mut self, disk: DiskId) {
         self.unreported.remove(&disk);
         self.reports.remove(&disk);
+        self.blocked.remove(&disk);
+    }
+
+    /// Ends the comparison of a PG whose replicas the operator has chosen. The reports describe them
+    /// as they were before, and would discard the writes that follow.
+    pub fn stop_waiting(&mut self, pg: PgId) {
+        self.blocked.retain(|_, pgs| {
+            pgs.remove(&pg);
+            !pgs.is_empty()
+        });
+        if self.waiting.remove(&pg) {
+            self.wait_for(self.waiting.clone());
+        }
     }
 
     /// Records the PGs that remain undecided, and discards the reports about all others.
@@ -111,4 +127,12 @@ impl RecoveryInventory {
 }
 
 codec_struct!(DiskReport { is_reset, replicas });
-codec_struct!(RecoveryInventory { is_open, unreported, reports, waiting, newest_layer, resumed });
+codec_struct!(RecoveryInventory {
+    is_open,
+    unreported,
+    reports,
+    waiting,
+    blocked,
+    newest_layer,
+    resumed
+});

@@ -44,6 +44,7 @@ impl ClusterState {
         self.index += JUMP;
         self.time_ms = self.time_ms.max(time_ms);
         self.history.branch = Branch::new(self.time_ms, survivor);
+        self.unblock_shards();
         let newest_layer = self.newest_known_layer();
         // A restore from disks needs no inventory, because each disk reports its epochs when it
         // returns.
@@ -95,6 +96,19 @@ impl ClusterState {
     pub(crate) fn distrust_layers_after(&mut self, committed: LayerId) {
         if self.newest_known_layer() != committed {
             self.history.inventory.newest_layer = committed;
+        }
+    }
+
+    /// Withdraws the marks of an unfinished comparison, because the next one repeats it.
+    fn unblock_shards(&mut self) {
+        for (disk, pgs) in std::mem::take(&mut self.history.inventory.blocked) {
+            for pg in pgs {
+                let record =
+                    self.tables.get_mut(&pg.policy).and_then(|table| table.get_mut(pg.index));
+                if let Some(record) = record {
+                    record.unblock(disk);
+                }
+            }
         }
     }
 

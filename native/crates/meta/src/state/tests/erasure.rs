@@ -2,11 +2,13 @@
 
 use shoal_engine::head::SweepTask;
 use shoal_engine::insync::PgRecord;
-use shoal_types::{DiskId, PgId, PolicyId, VolumeId};
+use shoal_types::pg::HeldReplica;
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
 use super::snapshots::{record, report, serve, take_head};
+use crate::hex::Hex;
 use crate::local;
-use crate::state::fixture::{Cluster, POLICY, begin_snapshots, new_policy};
+use crate::state::fixture::{self, Cluster, POLICY, begin_snapshots, new_policy};
 use crate::state::*;
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -207,4 +209,34 @@ fn a_volume_with_snapshots_keeps_its_policy() {
     let mut cluster = cluster();
     cluster.begin_snapshot(&[VOLUME], "a");
     assert_eq!(fault(cluster.refused(convert(CODED))), Fault::Layered);
+}
+
+/// Disk 1 was sent a write that disk 2 did not get. Any absent disk may have acknowledged it instead.
+#[test]
+fn a_late_report_unblocks_a_pg_that_has_only_k_shards() {
+    let mut before = cluster();
+    assert!(evict(&mut before, 3));
+    let newest = pg(&before).epoch.0;
+    let mut cluster = Cluster::empty();
+    let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
+    cluster.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
+    let report = |disk: u64, epoch: u32| {
+        let (until, newest) = (PgEpoch(epoch), PgEpoch(epoch));
+        Command::ReportReplicas {
+            disk: DiskId(disk),
+            store: Hex::from_u128(disk.into()),
+            log_position: 100,
+            lost_writes: false,
+            replicas: vec![HeldReplica { pg: PG, until, newest, is_partial: false }],
+            layers: HeldLayers::default(),
+        }
+    };
+    for (disk, epoch) in [(1, newest), (2, newest - 1), (3, newest - 1), (4, 0)] {
+        cluster.ok(report(disk, epoch));
+    }
+    cluster.ok(Command::CloseInventory {});
+    assert!(!pg(&cluster).has_valid_data(DiskId(2)));
+    cluster.ok(report(5, 0));
+    assert!(pg(&cluster).has_valid_data(DiskId(2)));
+    assert_eq!(pg(&cluster).in_sync, [DiskId(1), DiskId(2)]);
 }

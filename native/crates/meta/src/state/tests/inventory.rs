@@ -221,3 +221,19 @@ fn the_mutant_of_rule_s16_is_detected() {
     enable(None);
     assert!(result.is_err());
 }
+
+#[test]
+fn a_late_report_does_not_overrule_the_replica_that_the_operator_chose() {
+    let mut cluster = recovered();
+    let (target, reason) = (Target::Disk(DiskId(1)), RemovalReason::Ordered);
+    cluster.ok(Command::PgRemove { target, reason, only: None });
+    cluster.ok(report(1, 100, 1));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [2, 3], "both are awaited");
+    let expected = cluster.state.pg(pg(0)).unwrap().epoch;
+    cluster.ok(Command::PgPromote { pg: pg(0), disk: DiskId(1), expected });
+    assert_eq!(in_sync(&cluster), [1]);
+    cluster.ok(report(2, 100, 5));
+    assert_eq!(in_sync(&cluster), [1]);
+    assert!(cluster.state.pg(pg(0)).unwrap().has_valid_data(DiskId(1)));
+}
