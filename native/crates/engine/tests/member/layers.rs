@@ -80,9 +80,7 @@ fn a_deleted_layer_can_be_opened_after_a_reset() {
     let mut harness = Harness::new(true);
     let layer = LayerId(99);
     let open = Request::OpenLayer { volume: V, layer, head_epoch: HeadEpoch(3) };
-    harness.event(MemberEvent::DeleteLayer { volume: V, layer });
-    harness.store(Ok(StoreReply::Done));
-    harness.store(Ok(StoreReply::Done));
+
     assert_eq!(harness.refused(open.clone()), Refusal::Deleted);
 
     harness.event(MemberEvent::ResetLayer { layer });
