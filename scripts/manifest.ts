@@ -6,5 +6,5 @@ import { loadCommands } from '../src/cli/main.ts'
 import { getManifest } from '../src/cli/manifest-cache.ts'
 
 const root = process.argv[2] ?? join(import.meta.dirname, '..')
-const config = await loadCommands(root, false)
+const config = await loadCommands(root, 'compiled')
 writeFileSync(join(root, 'dist/oclif.manifest.json'), `${JSON.stringify(getManifest(config))}\n`)

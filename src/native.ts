@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { type ErrorCode, ShoalError } from './common/errors.ts'
-import { programVersion } from './common/version.ts'
+import { packageRoot, programVersion } from './common/version.ts'
 
 /** An NBD export of this peer. */
 export interface TransferExport {
@@ -93,7 +93,7 @@ interface Addon {
   dryRun(json: string): string
 }
 
-const addonPath = join(import.meta.dirname, '../native/shoal.node')
+const addonPath = join(packageRoot, 'native/shoal.node')
 let loaded: Addon | undefined
 
 /**

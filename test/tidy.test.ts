@@ -243,7 +243,7 @@ tidy('the committed man pages match the commands', async () => {
 })
 
 tidy('every command that a message suggests is valid', async () => {
-  const { commands } = await loadCommands(root, true)
+  const { commands } = await loadCommands(root, 'source')
   const sources = product.filter(file => !/generated|tests/.test(file.path))
   none(sources.flatMap(file => invalidCommands(file, commands)))
   const wrong = ['disk grow 1', 'disk drain', 'disk list --all', 'volume create db']

@@ -11,7 +11,7 @@ import { argument, display, list, renderPage, section, sentences } from './mdoc.
 
 /** Returns the mdoc source of every page of the checkout at `root`, by file name. */
 export async function manPages(root: string): Promise<Map<string, string>> {
-  const config = await loadCommands(root, true)
+  const config = await loadCommands(root, 'source')
   const visible = config.commands.filter(command => !command.hidden)
   const pages = new Map<string, string>()
   pages.set('shoal.1', overview(visible, config.version))

@@ -1,6 +1,6 @@
 // Opens the HTTP requests of `ApiClient`, over a unix socket or over TLS, and explains why a
 // connection failed.
-import { request as httpRequest, type IncomingMessage, type RequestOptions } from 'node:http'
+import type { IncomingMessage, RequestOptions } from 'node:http'
 import type { TLSSocket } from 'node:tls'
 import { systemClock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -16,6 +16,9 @@ export interface RemoteServer {
 
 /** The path of a unix socket, or a remote API. */
 export type Server = string | RemoteServer
+
+// An import statement would also load the module's WebSocket client, which takes 40 ms.
+const { request: httpRequest } = process.getBuiltinModule('node:http')
 
 const connectMs = 10_000
 
@@ -36,7 +39,9 @@ export async function openRequest(
 ): Promise<IncomingMessage> {
   if (typeof server !== 'string') return openRemote(server, options, payload)
   return new Promise((resolve, reject) => {
-    httpRequest({ ...options, socketPath: server }, resolve)
+    // Deriving the server name, which only TLS needs, would compile a large pattern for 10 ms.
+    const local = { ...options, socketPath: server, servername: '' }
+    httpRequest(local, resolve)
       .on('error', error => reject(connectionError(server, error)))
       .end(payload)
   })

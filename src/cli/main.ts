@@ -1,23 +1,25 @@
-// The entry point of the CLI, called by bin/run.js. It loads the commands, rejects unknown ones
+// The entry point of the CLI, called by bin/run.cjs. It loads the commands, rejects unknown ones
 // with a suggestion, runs the selected command and turns its errors into an exit code.
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Config, type Interfaces, run, settings } from '@oclif/core'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { reportError, wantsJson } from './errors/report.ts'
 import { suggestForUnknownCommand } from './errors/unknown-command.ts'
-import { loadCheckout } from './manifest-cache.ts'
 
-/**
- * Runs the command in `process.argv` and sets `process.exitCode`. `root` is the package directory;
- * `isSource` is true in a checkout and false in a built package.
- */
-export async function main(root: string, isSource: boolean): Promise<void> {
+/** Where the commands are: in `src/`, compiled into `dist/`, or in `dist/bundle/`. */
+export type Layout = 'source' | 'compiled' | 'bundle'
+
+const bundleDir = 'dist/bundle'
+
+/** Runs the command in `process.argv` and sets `process.exitCode`. `root` is the package directory. */
+export async function main(root: string, layout: Layout): Promise<void> {
   const argv = rewriteHelpCommand(process.argv.slice(2))
   process.once('SIGINT', exitUnlessHandled)
   try {
-    const config = await loadCommands(root, isSource)
+    const named = layout === 'bundle' ? await loadNamedCommand(root, argv) : undefined
+    const config = named ?? (await loadCommands(root, layout))
     if (argv[0] === '__complete') return await printCompletions(config, argv.slice(1))
     rejectUnknownCommand(config, argv)
     await run(argv, config)
@@ -46,13 +48,37 @@ function rewriteHelpCommand(argv: string[]): string[] {
 }
 
 /** Loads the oclif configuration with all commands. The arguments are those of `main`. */
-export async function loadCommands(root: string, isSource: boolean): Promise<Config> {
+export async function loadCommands(root: string, layout: Layout): Promise<Config> {
+  const pjson = prepareOclif(root)
+  if (layout === 'source') return (await import('./manifest-cache.ts')).loadCheckout(root, pjson)
+  pjson.oclif.commands = { strategy: 'pattern', target: './commands' }
+  return Config.load({ root: join(root, layout === 'bundle' ? bundleDir : 'dist'), pjson })
+}
+
+/**
+ * Loads only the bundled command that `argv` names, which saves oclif from indexing all others.
+ * Returns undefined if `argv` names none, or asks for help, which lists related commands.
+ */
+async function loadNamedCommand(root: string, argv: string[]): Promise<Config | undefined> {
+  if (argv.includes('--help') || argv.includes('-h')) return undefined
+  const dir = join(root, bundleDir)
+  let path = './commands'
+  for (const word of argv) {
+    if (!/^[a-z][a-z-]*$/.test(word)) break
+    path += `/${word}`
+    if (!existsSync(join(dir, `${path}.cjs`))) continue
+    const pjson = prepareOclif(root)
+    pjson.oclif.commands = { strategy: 'explicit', target: `${path}.cjs`, identifier: 'commands' }
+    return Config.load({ root: dir, pjson, ignoreManifest: true })
+  }
+  return undefined
+}
+
+/** Configures oclif, and returns the contents of package.json. */
+function prepareOclif(root: string): Interfaces.PJSON {
   // Node strips types natively, so oclif need not search for a transpiler.
   settings.enableAutoTranspile = false
-  const pjson = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as Interfaces.PJSON
-  if (isSource) return loadCheckout(root, pjson)
-  pjson.oclif.commands = { strategy: 'pattern', target: './commands' }
-  return Config.load({ root: join(root, 'dist'), pjson })
+  return JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 }
 
 function rejectUnknownCommand(config: Config, argv: string[]): void {

@@ -3,7 +3,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /**
- * The directory that holds package.json. This also works in a package, where dist/ replaces src/.
+ * The directory that holds package.json. This also works in a package, where dist/ replaces src/,
+ * and in the bundle of the CLI, which is at the same depth.
  */
 export const packageRoot = join(import.meta.dirname, '../..')
 

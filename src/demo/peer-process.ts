@@ -72,7 +72,7 @@ function spawnControl(peer: DemoPeer): void {
   const log = openSync(paths.controlLog, 'a')
   const argv = [
     ...process.execArgv,
-    join(packageRoot, 'bin/run.js'),
+    join(packageRoot, 'bin/run.cjs'),
     'daemon',
     'run',
     '--dir',

@@ -27,5 +27,6 @@ export function makeProgram(): GuestProgram {
   cpSync(join(root, 'native/shoal.node'), join(dir, 'native/shoal.node'))
   symlinkSync(join(root, 'node_modules'), join(dir, 'node_modules'))
   node(join(root, 'scripts/manifest.ts'), dir)
+  node(join(root, 'scripts/bundle-cli.ts'), dir)
   return { dir, remove: () => rmSync(dir, { recursive: true, force: true }) }
 }

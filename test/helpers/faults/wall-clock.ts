@@ -18,7 +18,7 @@ export class WallClock {
     const preload = pathToFileURL(join(import.meta.dirname, 'faketime-preload.ts'))
     preload.searchParams.set('file', file)
     // This replaces bin/shoal, which does not accept Node options.
-    const start = `shift; exec ${bin}/with-node '--import=${preload}' ${bin}/run.js "$@"`
+    const start = `shift; exec ${bin}/with-node '--import=${preload}' ${bin}/run.cjs "$@"`
     this.prefix = ['sh', '-c', start, 'sh']
   }
 

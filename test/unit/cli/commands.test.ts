@@ -238,7 +238,7 @@ cli('with --json an error is an object on stdout', async ({ fixture }) => {
 })
 
 cli('every command accepts --json, including daemon run', async () => {
-  const { commands } = await loadCommands(packageRoot, true)
+  const { commands } = await loadCommands(packageRoot, 'source')
   const without = commands.filter(command => !('json' in command.flags))
   // The fence agent API defines the options and the output of fence_shoal.
   assert.equal(

@@ -7,7 +7,7 @@ import { packageRoot } from '../../../src/common/version.ts'
 
 test('commands, flags and choices are completed, also without a daemon', async () => {
   process.env.SHOAL_SERVER = 'unix:/nowhere'
-  const config = await loadCommands(packageRoot, true)
+  const config = await loadCommands(packageRoot, 'source')
   const offered = async (line: string) =>
     (await complete(config, line.split(' '))).map(([word]) => word).join(' ')
   assert.is(await offered('vol'), 'volume')

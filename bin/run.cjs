@@ -1,0 +1,37 @@
+// Starts the CLI from its bundle (scripts/bundle-cli.ts). The daemon, and a checkout whose sources
+// have changed since it was built, run from the modules instead: `src/` in a checkout, and `dist/`
+// in a package. This file is CommonJS, so that the bundle starts without the ES module loader.
+const { existsSync, readFileSync, statSync } = require('node:fs')
+const { enableCompileCache } = require('node:module')
+const { homedir } = require('node:os')
+const { join } = require('node:path')
+
+// A closed pipe, as in `shoal volume list | head`, is not an error.
+process.stdout.on('error', error => {
+  if (error.code === 'EPIPE') process.exit(0)
+  const why = error.message.replace(/^E\w+: (.*), write$/, '$1')
+  process.stderr.write(`error: cannot write the output: ${why}\n`)
+  process.exit(1)
+})
+
+const root = join(__dirname, '..')
+const isSource = existsSync(join(root, 'src'))
+
+function hasCurrentBundle() {
+  const path = join(root, 'dist/bundle/inputs.json')
+  if (!existsSync(path)) return false
+  const isUnchanged = ([name, mtimeMs]) =>
+    statSync(`${root}/${name}`, { throwIfNoEntry: false })?.mtimeMs === mtimeMs
+  return !isSource || Object.entries(JSON.parse(readFileSync(path, 'utf8'))).every(isUnchanged)
+}
+
+// The cache is in the user's own directory. Write access to it already implies control of the
+// account.
+enableCompileCache(join(process.env.XDG_CACHE_HOME || join(homedir(), '.cache'), 'shoal'))
+if (!/^daemon\b/.test(process.argv[2] ?? '') && hasCurrentBundle()) {
+  const { cli } = require('./bundle.cjs').loadBundle(join(root, 'dist/bundle'))
+  cli.main(root, 'bundle')
+} else {
+  const entry = isSource ? '../src/cli/main.ts' : '../dist/cli/main.js'
+  import(entry).then(({ main }) => main(root, isSource ? 'source' : 'compiled'))
+}
