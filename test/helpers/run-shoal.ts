@@ -19,6 +19,8 @@ export interface RunOptions {
   limitMs?: number
   /** The text to send to standard input. */
   input?: string
+  /** The path of another build's CLI. */
+  program?: string
 }
 
 // Tests fail the same peer repeatedly, which would raise its resync backoff to minutes.
@@ -26,7 +28,7 @@ process.env.SHOAL_RECONCILE_HOLD_BACK_MAX ??= '5s'
 
 /** Runs `shoal` with `args`. A non-zero exit code is returned, not thrown. */
 export function runShoal(args: string[], options: RunOptions = {}): Promise<CommandResult> {
-  const child = spawn(shoalPath, args, {
+  const child = spawn(options.program ?? shoalPath, args, {
     stdio: ['pipe', 'pipe', 'pipe'],
     env: { ...process.env, NO_COLOR: '1', ...options.env },
     timeout: options.limitMs ?? hangGuardMs,

@@ -13,14 +13,19 @@ export interface Costs {
 }
 
 export async function readCosts(peers: readonly PeerInfo[]): Promise<Costs> {
-  const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
   const texts = await Promise.all(
     peers.map(peer => new ApiClient(peer.server.slice('unix:'.length)).text('/metrics')),
   )
   return {
-    cpu_s: pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0),
+    cpu_s: clusterCpuSeconds(peers),
     disk_bytes: texts.reduce((sum, text) => sum + writtenBytes(text), 0),
   }
+}
+
+/** Returns the CPU time that both processes of the peers have used. */
+export function clusterCpuSeconds(peers: readonly Pick<PeerInfo, 'pid' | 'data_pid'>[]): number {
+  const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
+  return pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0)
 }
 
 function cpuSeconds(pid: number): number {

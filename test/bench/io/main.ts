@@ -13,7 +13,7 @@ import { sleep } from '../../helpers/sleep.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
-import { causesHeading, performancePage, withKept } from './page.ts'
+import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
 import { measureStore, type StoreReport } from './store-alone.ts'
 import { measureUblk, type UblkRow, ublkHeading, withUblkSection } from './ublk.ts'
@@ -188,7 +188,7 @@ const ublk = wants('ublk') ? await measureUblk() : undefined
 process.stdout.write(`${JSON.stringify({ ...io, snapshots, erasure, ublk }, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
-  const kept = [snapshotHeading, erasureHeading, ublkHeading, causesHeading]
+  const kept = [snapshotHeading, erasureHeading, ublkHeading, causesHeading, comparisonHeading]
   if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)
   if (snapshots) page = withSnapshotSection(page, snapshots)
   if (erasure) page = withErasureSection(page, erasure)

@@ -3,6 +3,9 @@
 import type { Report, Row } from './main.ts'
 import type { StartRow, StoreRow } from './store-alone.ts'
 
+/** The section that `npm run bench -- --against REV --doc` writes. */
+export const comparisonHeading = '## Against an earlier revision'
+
 export function performancePage(report: Report): string {
   return `# Performance
 

@@ -15,7 +15,7 @@ import { startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/demo/plan.ts'
 import { unmountBelow } from '../faults/faulty-disk.ts'
 import { hangGuardMs } from '../hang-guard.ts'
-import { type CommandResult, runShoal } from '../run-shoal.ts'
+import { type CommandResult, runShoal, shoalPath } from '../run-shoal.ts'
 import { apiOf } from './api.ts'
 import { isHealthy } from './health.ts'
 
@@ -71,7 +71,11 @@ export class DemoCluster {
   uri = ''
   private readonly nonMembers: DemoPeer[] = []
 
-  constructor() {
+  private readonly program: string
+
+  /** `program` is the CLI that starts and controls the cluster. */
+  constructor(program = shoalPath) {
+    this.program = program
     this.dir = mkdtempSync(join(tmpdir(), 'shoal-e2e-'))
   }
 
@@ -79,7 +83,7 @@ export class DemoCluster {
   async up(...args: string[]): Promise<UpResult> {
     const size = args.includes('--disk-size') ? [] : ['--disk-size', diskSize]
     const all = ['demo', 'up', '--dir', this.dir, ...size, ...args, '--json']
-    const result = parseOutput(await runShoal(all)) as UpResult
+    const result = parseOutput(await runShoal(all, { program: this.program })) as UpResult
     this.peers = result.peers
     this.uri = result.volume?.uri ?? ''
     return result
@@ -93,7 +97,7 @@ export class DemoCluster {
 
   /** Runs a CLI command against one peer. */
   shoal(peer: string, ...args: string[]): Promise<CommandResult> {
-    return runShoal(args, { env: { SHOAL_SERVER: this.peer(peer).server } })
+    return runShoal(args, { program: this.program, env: { SHOAL_SERVER: this.peer(peer).server } })
   }
 
   /** Runs a CLI command with `--json` and returns the parsed output. Throws if it fails. */
@@ -104,7 +108,7 @@ export class DemoCluster {
   /** Starts, stops or kills a peer, and refreshes `peers`. */
   async act(action: 'start' | 'stop' | 'kill', peer: string): Promise<void> {
     const args = ['demo', action, peer, '--dir', this.dir, '--json']
-    const result = parseOutput(await runShoal(args)) as UpResult
+    const result = parseOutput(await runShoal(args, { program: this.program })) as UpResult
     this.peers = result.peers
   }
 
@@ -198,7 +202,7 @@ export class DemoCluster {
   async down(): Promise<void> {
     await Promise.all(this.nonMembers.map(stopPeer))
     for (const { dir } of this.nonMembers) rmSync(dir, { recursive: true, force: true })
-    await runShoal(['demo', 'down', '--dir', this.dir])
+    await runShoal(['demo', 'down', '--dir', this.dir], { program: this.program })
     // `demo down` leaves the files and mounts that tests have added.
     unmountBelow(this.dir)
     rmSync(this.dir, { recursive: true, force: true })

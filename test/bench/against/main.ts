@@ -1,0 +1,122 @@
+// `npm run bench -- --against REV`: builds another revision, runs the same workloads on it and on
+// the current build in turns, and prints the median of the ratios.
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpus, release, tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { envName } from '../../../src/common/config.ts'
+import { formatSize, parseSize } from '../../../src/common/units.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+import { comparisonHeading, withSection } from '../io/page.ts'
+import { buildRevision, resolveCommit } from './revision.ts'
+import { compare, type Round, renderComparison } from './table.ts'
+import { runWorkloads, type Sizes, type Workload, workloads } from './workloads.ts'
+
+const allRows = Object.keys(workloads) as Workload[]
+const usage = `usage: npm run bench -- --against REV [OPTION...]
+  --build-dir DIR  build REV in DIR and keep it, or reuse the build there (default: a temporary folder)
+  --rows A,B       measure only some of: ${allRows.join(', ')}
+  --rounds N       the number of ratios whose median is taken (default: 3)
+  --size SIZE      the size of the filled volume (default: 2GiB)
+  --seconds N      the duration of each fio run, at most 150 (default: 60 for write-32, otherwise 10)
+  --volumes N      the number of volumes beside which creation is measured (default: 2000)
+  --json           print every round as JSON instead of the table
+  --doc            also write the table to docs/internals/performance.md`
+
+function readOptions() {
+  const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const
+  const sizeOptions = { rounds: text, size: text, seconds: text, volumes: text }
+  const { values } = parseArgs({
+    options: {
+      against: text,
+      'build-dir': text,
+      rows: text,
+      ...sizeOptions,
+      json: flag,
+      doc: flag,
+    },
+  })
+  const count = (name: 'rounds' | 'seconds' | 'volumes', fallback: number, max = Infinity) => {
+    const value = Number(values[name] ?? fallback)
+    if (Number.isInteger(value) && value >= 1 && value <= max) return value
+    throw new Error(`${values[name]} is not valid for --${name}`)
+  }
+  const wanted = values.rows?.split(',') ?? allRows
+  const unknown = wanted.find(name => !(name in workloads))
+  if (unknown !== undefined) throw new Error(`there is no row "${unknown}"`)
+  const sizes: Sizes = {
+    volumeBytes: parseSize(values.size ?? '2GiB'),
+    sustainedSeconds: count('seconds', 60, 150),
+    seconds: count('seconds', 10),
+    volumes: count('volumes', 2_000),
+  }
+  const [commit, rounds] = [resolveCommit(values.against ?? ''), count('rounds', 3)]
+  return { ...values, commit, rounds, sizes, rows: allRows.filter(name => wanted.includes(name)) }
+}
+
+type Options = ReturnType<typeof readOptions>
+
+async function runRounds(baseline: string, { rounds, rows, sizes }: Options): Promise<Round[]> {
+  // The demo would otherwise use less than the default memory budget.
+  process.env[envName('data.memory')] = '512MiB'
+  process.env[envName('reconcile.hold_back_max')] = '0s'
+  const roots = { baseline, current: packageRoot }
+  const results: Round[] = []
+  while (results.length < rounds) {
+    const round: Round = { baseline: {}, current: {} }
+    // The order alternates, so that a drift of the machine's speed favours neither build.
+    const sides = ['baseline', 'current'] as const
+    for (const side of results.length % 2 === 0 ? sides : sides.toReversed()) {
+      process.stderr.write(`round ${results.length + 1} of ${rounds}: ${side}\n`)
+      round[side] = await runWorkloads(roots[side], rows, sizes)
+    }
+    results.push(round)
+  }
+  return results
+}
+
+function writeSection(table: string, { commit, rounds, sizes }: Options): void {
+  const path = join(packageRoot, 'docs/internals/performance.md')
+  const section = `${comparisonHeading}
+
+\`npm run bench -- --against ${commit.slice(0, 8)} --doc\` generates this section.
+Both builds ran in turns on one machine with ${cpus().length} cores (${cpus()[0]?.model}, Linux ${release()}):
+three peers, three replicas, and fio through NBD on a filled volume of ${formatSize(sizes.volumeBytes)}.
+The writes at QD 32 ran for ${sizes.sustainedSeconds} s and the other fio workloads for ${sizes.seconds} s.
+"Many" volumes are ${sizes.volumes}.
+Each column is the median of ${rounds} rounds.
+
+${table}
+`
+  writeFileSync(path, withSection(readFileSync(path, 'utf8'), comparisonHeading, section))
+}
+
+async function main(options: Options): Promise<void> {
+  const kept = options['build-dir']
+  // npm starts a script in the repository, and not where the user is.
+  const dir = kept
+    ? resolve(process.env.INIT_CWD ?? '', kept)
+    : mkdtempSync(join(tmpdir(), 'shoal-'))
+  try {
+    buildRevision(options.commit, dir)
+    const rounds = await runRounds(dir, options)
+    const comparisons = compare(rounds)
+    const table = renderComparison(options.commit.slice(0, 8), comparisons)
+    const { commit, sizes } = options
+    console.log(
+      options.json ? JSON.stringify({ commit, sizes, comparisons, rounds }, null, 2) : table,
+    )
+    if (options.doc) writeSection(table, options)
+  } finally {
+    if (!kept) rmSync(dir, { recursive: true, force: true })
+  }
+}
+
+let options: Options
+try {
+  options = readOptions()
+} catch (thrown) {
+  console.error(`error: ${(thrown as Error).message}\n${usage}`)
+  process.exit(2)
+}
+await main(options)

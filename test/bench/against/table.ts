@@ -1,0 +1,58 @@
+// Reduces the rounds of a comparison to one row per figure, and renders them as Markdown.
+import { median, type Sample } from './workloads.ts'
+
+/** The figures of both builds, which were measured one after the other. */
+export interface Round {
+  baseline: Sample
+  current: Sample
+}
+
+/** A figure's medians over all rounds. `ratio` is the median of current divided by baseline. */
+export interface Comparison {
+  key: string
+  name: string
+  baseline: number
+  current: number
+  ratio: number
+}
+
+const rows: Record<string, string> = {
+  'write-32.iops': '4 KiB random write, QD 32: IOPS',
+  'write-32.p99_us': '4 KiB random write, QD 32: p99 in µs',
+  'write-32.cpu_us': '4 KiB random write, QD 32: µs of CPU per write',
+  'write-1.iops': '4 KiB random write, QD 1: IOPS',
+  'read-1.iops': '4 KiB random read, QD 1: IOPS',
+  'read-32.iops': '4 KiB random read, QD 32: IOPS',
+  'rebuild.mib_s': 'rebuild of a wiped disk: MiB/s',
+  'scrub.mib_s': 'scrub: MiB/s of each replica',
+  'create.first_ms': 'creating a volume in an empty cluster: ms',
+  'create.last_ms': 'creating a volume beside many: ms',
+  'create.last_cpu_ms': 'creating a volume beside many: ms of CPU',
+  'create.growth': 'creating a volume: beside many ÷ empty',
+  'create.cpu_growth': 'creating a volume: beside many ÷ empty, CPU time',
+  'version.times': '`shoal version` ÷ `node -e 0`',
+  'version.cpu_times': '`shoal version` ÷ `node -e 0`, CPU time',
+}
+
+/** Returns a comparison for each figure that the rounds have measured. */
+export function compare(rounds: readonly Round[]): Comparison[] {
+  return Object.entries(rows)
+    .filter(([key]) => key in rounds[0]!.current)
+    .map(([key, name]) => ({
+      key,
+      name,
+      baseline: median(rounds.map(round => round.baseline[key]!)),
+      current: median(rounds.map(round => round.current[key]!)),
+      ratio: median(rounds.map(round => round.current[key]! / round.baseline[key]!)),
+    }))
+}
+
+/** `revision` is the heading of the baseline's column. */
+export function renderComparison(revision: string, comparisons: readonly Comparison[]): string {
+  const figure = (value: number) => (value >= 100 ? value.toFixed(0) : value.toPrecision(3))
+  const lines = comparisons.map(
+    ({ name, baseline, current, ratio }) =>
+      `| ${name} | ${figure(baseline)} | ${figure(current)} | ${ratio.toFixed(2)} |`,
+  )
+  return [`| | ${revision} | current | ratio |`, '|---|--:|--:|--:|', ...lines].join('\n')
+}

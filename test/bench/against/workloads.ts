@@ -1,0 +1,185 @@
+// Runs the workloads of the comparison on a new cluster of one build. It uses only the commands and
+// API routes that every revision since 7fc13e11 has.
+import { execFileSync } from 'node:child_process'
+import { readFileSync, statSync, truncateSync } from 'node:fs'
+import { join } from 'node:path'
+import { poll } from '../../../src/common/clock.ts'
+import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { isHealthy } from '../../helpers/cluster/health.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { clusterCpuSeconds } from '../io/costs.ts'
+import { measure, type Shape } from '../io/fio-result.ts'
+
+/** The sizes of a run. */
+export interface Sizes {
+  volumeBytes: number
+  /** The duration of the writes at depth 32. */
+  sustainedSeconds: number
+  /** The duration of the other fio workloads. */
+  seconds: number
+  /** The number of volumes beside which creation is measured again. */
+  volumes: number
+}
+
+/** The figures of one build in one round, by the keys that `rows` in ./table.ts uses. */
+export type Sample = Record<string, number>
+
+interface Setup {
+  demo: DemoCluster
+  /** The checkout that is measured. */
+  root: string
+  /** The NBD export of the filled volume. */
+  uri: string
+  sizes: Sizes
+}
+
+const volumeName = 'bench'
+/** The longest time that a scrub or a rebuild may take. */
+const limitMs = 3_600_000
+const pollMs = 100
+const creationsMax = 200
+const versionRuns = 15
+
+/** The workloads in the order in which they run. */
+export const workloads = {
+  version: measureVersion,
+  'read-1': (setup: Setup) => measureIo(setup, 'randread', 1),
+  'read-32': (setup: Setup) => measureIo(setup, 'randread', 32),
+  scrub: measureScrub,
+  'write-1': (setup: Setup) => measureIo(setup, 'randwrite', 1),
+  'write-32': (setup: Setup) => measureIo(setup, 'randwrite', 32),
+  rebuild: measureRebuild,
+  create: measureCreation,
+}
+
+export type Workload = keyof typeof workloads
+
+/** Starts three peers of the checkout at `root`, runs the workloads and removes the cluster. */
+export async function runWorkloads(root: string, names: Workload[], sizes: Sizes): Promise<Sample> {
+  const demo = new DemoCluster(join(root, 'bin/shoal'))
+  const needsData = names.some(name => name !== 'version' && name !== 'create')
+  const sample: Sample = {}
+  try {
+    const diskBytes = Math.max(2 ** 29, 2 * sizes.volumeBytes)
+    const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
+    await demo.up('--patience', '100s', ...disks)
+    const uri = needsData ? await createFilled(demo, sizes.volumeBytes) : ''
+    for (const name of names) {
+      process.stderr.write(`  ${name}\n`)
+      await demo.waitForFold()
+      const figures: Sample = await workloads[name]({ demo, root, uri, sizes })
+      for (const [key, value] of Object.entries(figures)) sample[`${name}.${key}`] = value
+    }
+    return sample
+  } finally {
+    await demo.down()
+  }
+}
+
+async function createFilled(demo: DemoCluster, bytes: number): Promise<string> {
+  const api = apiOf(demo.peer('p1').server)
+  await createVolume(api, volumeName, bytes)
+  const { uri } = await exportAt(api, volumeName, { limitMs: hangGuardMs })
+  const job = ['--name=fill', '--rw=write', '--bs=1M', '--iodepth=4', `--size=${bytes}`]
+  await tool('fio', ...job, '--ioengine=nbd', `--uri=${uri}`)
+  return uri
+}
+
+async function measureIo({ demo, uri, sizes }: Setup, rw: Shape['rw'], depth: number) {
+  const seconds = rw === 'randwrite' && depth > 1 ? sizes.sustainedSeconds : sizes.seconds
+  const shape = { name: rw, rw, blockBytes: 4096, depth }
+  const before = clusterCpuSeconds(demo.peers)
+  const target = ['--ioengine=nbd', `--uri=${uri}`]
+  const { iops, p99_us, ops } = await measure(shape, target, seconds, sizes.volumeBytes)
+  return { iops, p99_us, cpu_us: ((clusterCpuSeconds(demo.peers) - before) * 1e6) / ops }
+}
+
+/** Returns the rate in MiB/s at which the volume is processed until `isDone` returns true. */
+async function rateUntil({ volumeBytes }: Sizes, isDone: () => Promise<boolean>) {
+  const startMs = performance.now()
+  if (!(await poll(limitMs, pollMs, async () => (await isDone()) || undefined)))
+    throw new Error(`the task did not finish within ${limitMs / 60_000} minutes`)
+  return { mib_s: volumeBytes / 2 ** 20 / ((performance.now() - startMs) / 1000) }
+}
+
+async function measureScrub({ demo, sizes }: Setup) {
+  const [api, params] = [apiOf(demo.peer('p1').server), { name: volumeName }]
+  const query = { id: (await api.call('volume.scrub', { params })).id }
+  const isDone = async () => (await api.call('volume.scrubbed', { params, query }))!.is_done
+  return rateUntil(sizes, isDone)
+}
+
+/** The time runs from when the peer has started, and includes formatting the wiped disk. */
+async function measureRebuild({ demo, sizes }: Setup) {
+  const ownDisk = async () =>
+    (await apiOf(demo.peer('p3').server).call('disk.list')).find(disk => disk.peer === 'p3')!
+  const { path } = await ownDisk()
+  await demo.act('kill', 'p3')
+  await demo.waitFor('p3 down', ({ peers }) => peers.some(peer => peer.state === 'down'))
+  const { size } = statSync(path)
+  truncateSync(path, 0)
+  truncateSync(path, size)
+  await demo.act('start', 'p3')
+  // The cluster appears healthy until it notices that the disk is blank.
+  const isFilled = async () => ((await ownDisk()).used ?? 0) >= 0.9 * sizes.volumeBytes
+  const status = () => apiOf(demo.peer('p1').server).call('status.show')
+  return rateUntil(sizes, async () => (await isFilled()) && isHealthy(await status()))
+}
+
+async function measureCreation({ demo, sizes }: Setup) {
+  const api = apiOf(demo.peer('p1').server)
+  const count = Math.min(creationsMax, 10 + Math.ceil(sizes.volumes / 10))
+  let next = 0
+  const create = async (volumes: number) => {
+    const [times, cpuBefore] = [[] as number[], clusterCpuSeconds(demo.peers)]
+    while (times.length < volumes) {
+      const startMs = performance.now()
+      await createVolume(api, `v${next++}`, 2 ** 30)
+      times.push(performance.now() - startMs)
+    }
+    const cpu_ms = ((clusterCpuSeconds(demo.peers) - cpuBefore) * 1000) / volumes
+    return { ms: median(times), cpu_ms }
+  }
+  // Without a warm-up, compiling the JavaScript would make the first volumes seem expensive.
+  await create(count)
+  while (next > 0) await api.call('volume.delete', { params: { name: `v${--next}` } })
+  const isPurged = async () => (await api.call('volume.list')).length <= 2 || undefined
+  await poll(hangGuardMs, pollMs, isPurged)
+  const first = await create(count)
+  await create(Math.max(0, sizes.volumes - count))
+  const last = await create(count)
+  const growth = { growth: last.ms / first.ms, cpu_growth: last.cpu_ms / first.cpu_ms }
+  return { first_ms: first.ms, last_ms: last.ms, last_cpu_ms: last.cpu_ms, ...growth }
+}
+
+async function measureVersion({ demo, root }: Setup) {
+  const node = (await tool(join(root, 'bin/with-node'), '-p', 'process.execPath')).trim()
+  const shoal = () => timeCommand(join(root, 'bin/shoal'), 'version', '--server', server)
+  const { server } = demo.peer('p1')
+  // The first run fills the caches.
+  shoal()
+  const runs = Array.from({ length: versionRuns }, () => ({
+    node: timeCommand(node, '-e', '0'),
+    shoal: shoal(),
+  }))
+  const ms = (side: 'node' | 'shoal') => median(runs.map(run => run[side].ms))
+  const ticks = (side: 'node' | 'shoal') => runs.reduce((sum, run) => sum + run[side].ticks, 0)
+  return { times: ms('shoal') / ms('node'), cpu_times: ticks('shoal') / ticks('node') }
+}
+
+/** Returns the elapsed time of a command, and its CPU time in clock ticks. */
+function timeCommand(command: string, ...args: string[]): { ms: number; ticks: number } {
+  const childTicks = () => {
+    const fields = readFileSync('/proc/self/stat', 'utf8').split(') ').at(-1)!.split(' ')
+    return Number(fields[13]) + Number(fields[14])
+  }
+  const [before, startMs] = [childTicks(), performance.now()]
+  execFileSync(command, args)
+  return { ms: performance.now() - startMs, ticks: childTicks() - before }
+}
+
+export function median(values: readonly number[]): number {
+  const sorted = values.toSorted((a, b) => a - b)
+  return (sorted[(sorted.length - 1) >> 1]! + sorted[sorted.length >> 1]!) / 2
+}
