@@ -1,7 +1,15 @@
 // Provides the programs that only long tests need, from Debian packages. `scripts/setup` leaves them
 // out, so that `npm test` does not pay for their download.
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+} from 'node:fs'
 import { machine } from 'node:os'
 import { join } from 'node:path'
 import { packageRoot } from '../../src/common/version.ts'
@@ -33,6 +41,17 @@ export function unpackedCommand(debianPackage: string, path: string): string[] {
   return [`LD_LIBRARY_PATH=${[...dirs, ...more].join(':')}`, join(tree, path)]
 }
 
+/**
+ * Returns a directory with `usr`, `etc` and so on, which holds `packages` and the dependencies that
+ * this machine lacks. It is meant to be overlaid on the root of a guest or of a mount namespace.
+ */
+export function unpackedTree(...packages: string[]): string {
+  return unpack(packages.join('+'), () => {
+    const plan = aptGet(['install', '--simulate', '--no-install-recommends', ...packages])
+    return [...new Set([...packages, ...(plan.match(/(?<=^Inst )\S+/gm) ?? [])])]
+  })
+}
+
 /** Returns the directory `name` of the cache, into which `packages` are unpacked on first use. */
 function unpack(name: string, packages: () => string[]): string {
   const tree = join(cache, name)
@@ -40,7 +59,15 @@ function unpack(name: string, packages: () => string[]): string {
   mkdirSync(cache, { recursive: true })
   const work = mkdtempSync(`${tree}.`)
   aptGet(['download', '-o', 'APT::Sandbox::User=root', ...packages()], work)
-  for (const file of readdirSync(work)) execFileSync('dpkg', ['-x', file, 'tree'], { cwd: work })
+  const files = readdirSync(work)
+  // Packages still use both /lib and /usr/lib, which are one directory in an installed system.
+  for (const dir of ['bin', 'sbin', 'lib']) {
+    mkdirSync(join(work, 'tree/usr', dir), { recursive: true })
+    symlinkSync(join('usr', dir), join(work, 'tree', dir))
+  }
+  const extract = 'dpkg-deb --fsys-tarfile "$0" | tar -x -C tree --keep-directory-symlink'
+  for (const file of files)
+    execFileSync('bash', ['-o', 'pipefail', '-c', extract, file], { cwd: work })
   renameSync(join(work, 'tree'), tree)
   rmSync(work, { recursive: true })
   return tree

@@ -1,0 +1,12 @@
+// Reads the commands of the operator's guide, so that the tests run exactly what it recommends.
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { packageRoot } from '../../src/common/version.ts'
+
+/** Returns the code blocks under a second-level heading of a page in docs/operating, in order. */
+export function codeBlocks(page: string, heading: string): string[] {
+  const sections = readFileSync(join(packageRoot, 'docs/operating', page), 'utf8').split(/^## /m)
+  const section = sections.find(one => one.startsWith(`${heading}\n`))
+  if (!section) throw new Error(`${page} has no section ${heading}`)
+  return [...section.matchAll(/^```\w*\n([\s\S]*?)^```$/gm)].map(match => match[1]!)
+}
