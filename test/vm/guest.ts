@@ -12,6 +12,9 @@ const skipExitCode = 77
 /** The repository's top directory. */
 export const root = join(import.meta.dirname, '..', '..')
 
+/** The program that starts a guest. */
+export const runPath = join(root, 'test', 'vm', 'run')
+
 /** Skips the test file unless this machine can start a guest. */
 export function requireGuest(): void {
   const reason = whyNoGuest()
@@ -79,6 +82,19 @@ export function runInGuest(
   env: Record<string, string>,
   options: GuestOptions = {},
 ): string {
+  const stdio = options.isVerbose ? 'inherit' : 'pipe'
+  const result = spawnSync(runPath, runArguments(script, env, options), { encoding: 'utf8', stdio })
+  const output = `${result.stdout ?? ''}${result.stderr ?? ''}`
+  if (result.status !== 0) throw new Error(`${script} ended with ${result.status}\n${output}`)
+  return output
+}
+
+/** Returns the arguments with which `runPath` runs a script in a new guest with `env` set. */
+export function runArguments(
+  script: string,
+  env: Record<string, string>,
+  options: GuestOptions,
+): string[] {
   const { limitSeconds = guestLimitSeconds, memoryMib = 2048, cpus = 2, args = [] } = options
   const pairs = Object.entries(env).flatMap(([name, value]) => ['--env', `${name}=${value}`])
   const sizes = [
@@ -92,10 +108,5 @@ export function runInGuest(
   const clock = options.countsInstructions ? ['--icount'] : []
   const devices = (options.devices ?? []).flatMap(device => ['--qemu', device])
   const kept = options.keptImage ? ['--keep', options.keptImage] : []
-  const command = [script, ...sizes, ...clock, ...kept, ...devices, ...pairs, '--', ...args]
-  const stdio = options.isVerbose ? 'inherit' : 'pipe'
-  const result = spawnSync(join(root, 'test', 'vm', 'run'), command, { encoding: 'utf8', stdio })
-  const output = `${result.stdout ?? ''}${result.stderr ?? ''}`
-  if (result.status !== 0) throw new Error(`${script} ended with ${result.status}\n${output}`)
-  return output
+  return [script, ...sizes, ...clock, ...kept, ...devices, ...pairs, '--', ...args]
 }

@@ -62,6 +62,7 @@ export class NetCluster {
   readonly dir = mkdtempSync(join(tmpdir(), `shoal-net-${process.pid}-`))
   readonly peers: NetPeer[] = []
   readonly #tag = tagOf(process.pid)
+  readonly #taps: string[] = []
   readonly #prefix: string[]
   readonly #options: NetOptions
 
@@ -103,6 +104,15 @@ export class NetCluster {
     writeFileSync(peerPaths(dir).config, settings(peer))
     await this.start(name)
     return peer
+  }
+
+  /** Connects a tap device for a guest to the bridge, and returns its name. */
+  addTap(): string {
+    const tap = `${this.#tag}t${this.#taps.length}`
+    this.#taps.push(tap)
+    ip('tuntap', 'add', 'dev', tap, 'mode', 'tap')
+    ip('link', 'set', tap, 'master', this.#tag, 'up')
+    return tap
   }
 
   /** Kills a peer and deletes its namespace and directory, without removing it from the cluster. */
@@ -300,7 +310,7 @@ export class NetCluster {
     }
     for (const { namespace } of this.peers.splice(0))
       ignoreErrors(() => ip('netns', 'del', namespace))
-    ignoreErrors(() => ip('link', 'del', this.#tag))
+    for (const link of [...this.#taps, this.#tag]) ignoreErrors(() => ip('link', 'del', link))
     rmSync(this.dir, { recursive: true, force: true })
   }
 }
