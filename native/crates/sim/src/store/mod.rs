@@ -287,4 +287,13 @@ impl SimStore {
             Self::Production(disk) => disk.read_block(pg, layer, block),
         }
     }
+
+    /// Returns whether the store has a write of the volume above its watermark in the PG.
+    pub fn has_unsettled_writes(&self, pg: PgId, volume: VolumeId) -> bool {
+        let marks = match self {
+            Self::Model(model) => model.durable().marks.get(&(pg, volume)).copied(),
+            Self::Production(disk) => disk.marks(pg, volume),
+        };
+        marks.is_some_and(|(watermark, newest)| newest > watermark)
+    }
 }

@@ -13,7 +13,7 @@ use shoal_store::{
 use shoal_types::rng::SeededRng;
 use shoal_types::{
     BlockState, Body, CopyItem, DiskId, LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply,
-    VolumeId,
+    Version, VolumeId,
 };
 
 use super::image::BlockKey;
@@ -203,6 +203,12 @@ impl ProductionStore {
 
     pub fn has_lost_blocks(&self) -> bool {
         !self.lost.is_empty()
+    }
+
+    /// Returns the watermark and the newest version of the volume in the PG, if the store is open.
+    pub fn marks(&self, pg: PgId, volume: VolumeId) -> Option<(Version, Version)> {
+        let mut rows = self.store.as_ref()?.watermarks().into_iter();
+        rows.find(|row| (row.0, row.1) == (volume, pg)).map(|row| (row.2, row.3))
     }
 
     pub fn is_block_lost(&self, key: &BlockKey) -> bool {

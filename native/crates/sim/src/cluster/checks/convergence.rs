@@ -219,6 +219,13 @@ impl SimCluster {
         if let Some(layout) = self.committed.records[&pg].layout {
             return self.check_row(layout, volume, (pg, layer, layout.row_of(block)));
         }
+        // No head resolves a merge that the deletion of its volume interrupted. Readers see the same
+        // data with and without its last writes.
+        let is_unsettled = |disk: &DiskId| self.disks[disk].store.has_unsettled_writes(pg, volume);
+        let is_deleted = !self.committed.volumes.contains_key(&volume);
+        if is_deleted && self.committed.records[&pg].in_sync.iter().any(is_unsettled) {
+            return;
+        }
         let mut first = None;
         for disk in self.committed.records[&pg].in_sync.clone() {
             let content = match self.read_stored(disk, (pg, layer, block)) {
