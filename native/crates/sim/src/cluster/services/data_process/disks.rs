@@ -187,8 +187,8 @@ impl SimCluster {
     /// be opened is retried later.
     fn open_unfit(&mut self, disk: DiskId) {
         let is_alone = |record: &PgRecord| {
-            let others = record.in_sync.iter().filter(|one| **one != disk);
-            record.is_in_sync(disk) && !others.into_iter().any(|one| record.has_valid_data(*one))
+            let others = record.count_in_sync(|one| one != disk && record.has_valid_data(one));
+            record.is_in_sync(disk) && others < record.needed()
         };
         if self.committed.records.values().any(is_alone) {
             self.end_run_early(disk);
