@@ -91,12 +91,16 @@ impl Member {
         self.deleted_layers.remove_forgotten(layer);
     }
 
-    /// Drops the head epoch of a volume that has no layer here, because the store stopped before
-    /// the layer was opened.
+    /// Drops what is left of a volume that the cluster has forgotten, which would otherwise stay
+    /// and spread to joiners.
     ///
-    /// The epoch would otherwise stay forever and spread to joiners. A store forgets a volume only
-    /// with its last layer, so this creates a placeholder layer and forgets that.
+    /// That may be a layer which a late request has reopened, or only a head epoch. A store forgets
+    /// a volume with its last layer, so the second case creates a placeholder layer and forgets that.
     pub(super) fn on_forget_volume(&mut self, volume: VolumeId) {
+        let mut reopened: Vec<LayerId> =
+            self.layers.iter().filter(|(_, of)| **of == volume).map(|(layer, _)| *layer).collect();
+        reopened.sort_unstable();
+        reopened.into_iter().for_each(|layer| self.on_forget_layer(layer));
         if !self.heads.contains_key(&volume) || self.has_layer_of(volume) {
             return;
         }

@@ -97,3 +97,10 @@ fn a_watermark_of_an_unknown_volume_is_not_stored() {
     harness.request(Request::Settle { volume: VolumeId(7), head_epoch: HeadEpoch(1), pgs });
     assert_eq!(harness.replies, [Reply::Settled]);
 }
+
+#[test]
+fn a_layer_that_the_cluster_no_longer_lists_is_forgotten_with_its_volume() {
+    let mut harness = Harness::new(true);
+    harness.event(MemberEvent::ForgetVolume { volume: V });
+    assert_eq!(harness.store(Ok(StoreReply::Done)), StoreOp::ForgetLayer { layer: LAYER });
+}
