@@ -237,3 +237,14 @@ fn a_late_report_does_not_overrule_the_replica_that_the_operator_chose() {
     assert_eq!(in_sync(&cluster), [1]);
     assert!(cluster.state.pg(pg(0)).unwrap().has_valid_data(DiskId(1)));
 }
+
+#[test]
+fn a_volume_that_has_resumed_adopts_no_deleted_layer() {
+    let (mut cluster, mut held) = recovered_before_a_merge();
+    let (volume, top) = held.deleted[0];
+    held.deleted = vec![(volume, LayerId(top.0 + 1))];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.ok(report_layers(3, &held));
+    assert_eq!(record(&cluster, volume).tree.top, top);
+}

@@ -23,7 +23,9 @@ impl ClusterState {
     /// Applies the report that a disk makes before it first serves in a recovered cluster.
     pub(in crate::state::apply) fn adopt_layers(&mut self, held: &HeldLayers) {
         mutant!(RecoveryForgetsLayer => return);
-        for &(volume, layer) in held.live.iter().chain(&held.deleted) {
+        // A deleted layer is adopted only to be dropped, so that the other disks purge it too.
+        let deleted = held.deleted.iter().filter(|(volume, _)| !self.has_resumed(*volume));
+        for (volume, layer) in held.live.iter().chain(deleted).copied().collect::<Vec<_>>() {
             self.adopt_layer(volume, layer);
         }
         held.deleted.iter().for_each(|&(volume, layer)| self.drop_deleted_layer(volume, layer));
