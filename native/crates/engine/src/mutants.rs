@@ -40,6 +40,8 @@ pub enum Mutant {
     RecoveryForgetsLayer,
     /// A disk that reports late after a cluster recovery removes a layer that is in use again.
     LateDiskDropsLayer,
+    /// The head of a reader whose record was removed receives newer views, and continues to read.
+    RemovedReaderContinues,
     /// A forwarded write gives up its lock when it is answered, not when it is confirmed.
     UnlockBeforeConfirm,
     /// The head of a shared volume serves before all forwarders have resent their writes.
@@ -247,7 +249,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 117] = [
+    pub const ALL: [Self; 118] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -264,6 +266,7 @@ impl Mutant {
         Self::RowsGoWithLayer,
         Self::RecoveryForgetsLayer,
         Self::LateDiskDropsLayer,
+        Self::RemovedReaderContinues,
         Self::UnlockBeforeConfirm,
         Self::ServeBeforeResend,
         Self::OldHeadTrusted,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
 use shoal_engine::member::VolumeChains;
-use shoal_types::{HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId};
+use shoal_types::{HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant};
 
 use super::views_of;
 use crate::state::{ClusterState, Conversion, HeldLayers, Parent, Policy, Volume};
@@ -137,8 +137,17 @@ impl ChainTracker {
         state: &ClusterState,
         granted: Option<HeadEpoch>,
     ) -> Option<HeadEvent> {
-        let volume = state.volumes().get(&self.volume)?;
-        let chain = chain_of(state, volume).filter(|chain| *chain != self.sent)?;
+        let volume = state.volumes().get(&self.volume);
+        let Some((volume, chain)) = volume.and_then(|one| Some((one, chain_of(state, one)?)))
+        else {
+            // Its snapshot may be deleted too, and a replica that has resynced since then lacks it.
+            mutant!(RemovedReaderContinues => return None);
+            let has_ancestors = !std::mem::take(&mut self.sent.ancestors).is_empty();
+            return has_ancestors.then_some(HeadEvent::Revoked);
+        };
+        if chain == self.sent {
+            return None;
+        }
         let is_attached = volume.attachments.iter().any(|a| a.generation == self.generation);
         let is_current = (is_attached || volume.generation == self.generation)
             && granted.is_none_or(|epoch| epoch == volume.head.epoch);
