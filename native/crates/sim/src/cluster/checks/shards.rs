@@ -78,6 +78,10 @@ impl SimCluster {
             }
             match current_shard(row, read) {
                 Ok(state) => held.push((disk, state)),
+                // The final scrub does not repair a pending shard, which the member also has in memory.
+                Err(StoreError::BadBlock { block }) if block == Area::Pending.address(row) => {
+                    return;
+                }
                 Err(error) => {
                     return self.fail(format!("{disk} cannot read {layer} row {row}: {error:?}"));
                 }
