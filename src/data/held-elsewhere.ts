@@ -45,7 +45,9 @@ export function attachedElsewhereError(
 export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): void {
   const held = findHolder(state, volume)
   if (!held) return
+  const peers = volume.attachments.map(one => peerName(state, one.peer))
   throw new ShoalError('busy', `${volume.name} is ${held.how} on ${held.holder}`, {
+    ...(peers.length > 1 && { why: `all its users must release it: ${peers.join(', ')}` }),
     next: formatAdvice(volume, held),
     data: { holder: held.holder },
   })
