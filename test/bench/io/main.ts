@@ -1,6 +1,6 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
-// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots` or `erasure`
-// measures and updates only that part.
+// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure` or
+// `shared` measures and updates only that part.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -14,6 +14,7 @@ import { dataMemoryPeak, readCosts } from './costs.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
+import { measureShared, sharedHeading, withSharedSection } from './shared.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
 import { measureStore, type StoreReport } from './store-alone.ts'
 import { measureUblk, type UblkRow, ublkHeading, withUblkSection } from './ublk.ts'
@@ -184,13 +185,22 @@ const wants = (part: string) => values.part === 'all' || values.part === part
 const io = wants('io') ? await bench(seconds) : undefined
 const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefined
 const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
+const shared = wants('shared') ? await measureShared(seconds) : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
-process.stdout.write(`${JSON.stringify({ ...io, snapshots, erasure, ublk }, null, 2)}\n`)
+process.stdout.write(`${JSON.stringify({ ...io, snapshots, erasure, shared, ublk }, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
-  const kept = [snapshotHeading, erasureHeading, ublkHeading, causesHeading, comparisonHeading]
+  const kept = [
+    snapshotHeading,
+    erasureHeading,
+    sharedHeading,
+    ublkHeading,
+    causesHeading,
+    comparisonHeading,
+  ]
   if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)
   if (snapshots) page = withSnapshotSection(page, snapshots)
   if (erasure) page = withErasureSection(page, erasure)
+  if (shared) page = withSharedSection(page, shared)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
 }
