@@ -1,6 +1,6 @@
 // The interface through which services read the cluster state, propose commands and call the local
-// data process. It owns a short-lived cache of the state, and translates rejected commands into
-// errors for the operator.
+// data process. It owns a copy of the state, which it updates with deltas, and translates rejected
+// commands into errors for the operator.
 
 import type { Clock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
@@ -8,6 +8,7 @@ import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
 import type { ClusterState } from './state.ts'
+import { applyDelta } from './state-delta.ts'
 
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
 const defaultMaxAgeMs = 250
@@ -109,7 +110,8 @@ export class ClusterPort {
   async #fetch(): Promise<ClusterState> {
     const last = this.#last
     const found = await this.data.request('state.get', last ? { known: last.tag } : {})
-    const state = 'unchanged' in found ? last! : found
+    const state =
+      'unchanged' in found ? last! : 'changes' in found ? applyDelta(last!, found) : found
     this.#last = state
     return state
   }

@@ -4,12 +4,12 @@ import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import {
   type ClusterState,
-  isActive,
   placementsOf,
   type SnapshotRecord,
   snapshotsOf,
   type VolumeRecord,
 } from './state.ts'
+import { volumeNamed } from './state-delta.ts'
 
 /** A snapshot with the volume that owns it. */
 export interface OwnedSnapshot {
@@ -27,7 +27,7 @@ export function fullName({ volume, snapshot }: OwnedSnapshot): string {
  * @throws ShoalError `not_found`; `usage` for the name of a snapshot.
  */
 export function findVolume(state: ClusterState, name: string): VolumeRecord {
-  const volume = state.volumes.find(one => isActive(one) && one.name === name)
+  const volume = volumeNamed(state, name)
   if (volume) return volume
   if (isSnapshotName(name)) {
     throw new ShoalError('usage', `${name} names a snapshot, but a volume is required`, {

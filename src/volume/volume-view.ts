@@ -171,7 +171,8 @@ function viewOf(
     head: volume.head.owner && peerName(state, volume.head.owner.peer),
     fencing: volume.fencing.map(one => peerName(state, one.peer)),
     fenced: volume.fenced.map(one => peerName(state, one.peer)),
-    exports: state.exports
+    // Only an attached volume has exports.
+    exports: (attachments.length > 0 ? state.exports : [])
       .filter(one => one.volume === volume.id)
       .map(one => exportView(state, one)),
     parent: parent && {

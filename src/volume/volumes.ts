@@ -27,6 +27,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
+import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
@@ -275,7 +276,7 @@ export class Volumes {
 }
 
 function refuseTaken(state: ClusterState, name: string): void {
-  if (!state.volumes.some(volume => isActive(volume) && volume.name === name)) return
+  if (!volumeNamed(state, name)) return
   throw new ShoalError('exists', `volume ${name} already exists`, {
     next: `choose another name, or inspect it: shoal volume show ${name}`,
   })

@@ -8,9 +8,13 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../src/common/clock.ts'
+import { systemRandom } from '../../src/common/random.ts'
 import { DataClient } from '../../src/data/client.ts'
+import { ClusterPort } from '../../src/data/cluster-port.ts'
 import type { Command, NewPolicyRecord } from '../../src/data/command.ts'
 import type { DataEvent } from '../../src/data/protocol.ts'
+import type { ClusterState } from '../../src/data/state.ts'
+import { volumeNamed } from '../../src/data/state-delta.ts'
 import { detachWithoutDaemon } from '../../src/ublk/force-detach.ts'
 import { dataConfig } from '../helpers/fixtures/data-config.ts'
 
@@ -98,7 +102,7 @@ data('state.get omits an unchanged state, and a new leader triggers an event', a
       assert.ok(isLeader, 'the peer became the leader')
       const leads = async () => {
         const state = await client.request('state.get', {})
-        return 'unchanged' in state || !state.is_leader || !state.reachable ? undefined : state
+        return !('volumes' in state) || !state.is_leader || !state.reachable ? undefined : state
       }
       const first = (await poll(30_000, 20, leads))!
       const known = first.tag
@@ -106,11 +110,59 @@ data('state.get omits an unchanged state, and a new leader triggers an event', a
       const settings = { type: 'set_settings' as const, settings: first.settings }
       await client.request('propose', { command: settings, proposal_id: 'ab'.repeat(16) })
       const next = await client.request('state.get', { known })
-      assert.ok(!('unchanged' in next) && next.index > first.index && next.tag !== known)
+      assert.ok('changes' in next && next.changes.index > first.index && next.status.tag !== known)
     } finally {
       await end()
     }
   } finally {
+    rmSync(dir, { recursive: true })
+  }
+})
+
+/** Returns commands that change every part of the state that a delta treats separately. */
+function changingCommands(): ((state: ClusterState) => object)[] {
+  const volume = { type: 'create_volume', size_bytes: 2 ** 30, block_size: 4096, policy: 1 }
+  const disk = { peer: 2, store: 'cd'.repeat(16), path: '/d', size_bytes: 2 ** 31, class: 'ssd' }
+  const other = { name: 'q', public_key: 'ab'.repeat(32), addresses: initParams.addresses }
+  const setPg = (index: number) => (state: ClusterState) => ({
+    ...{ type: 'set_pg_table', policy: 1, expected_map_epoch: state.map_epoch },
+    ...{ algorithm_version: 1, changes: [{ index, members: [1], leaving: [] }] },
+  })
+  return [
+    () => ({ type: 'add_peer', peer: other }),
+    () => ({ type: 'add_disk', disk: { ...disk, weight: 1, reserve_bytes: 0 } }),
+    () => ({ type: 'create_policy', policy: { ...policy, pg_count: 2 } }),
+    setPg(1),
+    setPg(0),
+    ...['a', 'b', 'c'].map(name => () => ({ ...volume, name, labels: {} })),
+    () => ({ type: 'rename_volume', volume: 1, name: 'd' }),
+    () => ({ type: 'delete_volume', volume: 2 }),
+    () => ({ ...volume, name: 'b', labels: {} }),
+    () => ({ type: 'purge_done', volume: 2, disks: [1] }),
+    () => ({ type: 'record_event', severity: 'info', code: 'c', message: 'm', subject: 's' }),
+  ]
+}
+
+data('a state that is updated by deltas equals the whole state', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
+  const { client, end } = await startDataProcess(join(dir, 'run'))
+  try {
+    await client.request('cluster.init', initParams)
+    const cluster = new ClusterPort(client, { clock: systemClock, random: systemRandom })
+    for (const command of changingCommands()) {
+      await cluster.propose(command(await cluster.state(0)) as Command)
+      // The data process may commit a command of its own between the two reads.
+      const pair = await poll(30_000, 20, async () => {
+        const merged = await cluster.state(0)
+        const whole = (await client.request('state.get', {})) as ClusterState
+        return merged.tag === whole.tag ? { merged, whole } : undefined
+      })
+      assert.equal(pair!.merged, pair!.whole)
+      for (const name of ['a', 'b', 'c', 'd'])
+        assert.equal(volumeNamed(pair!.merged, name), volumeNamed(pair!.whole, name))
+    }
+  } finally {
+    await end()
     rmSync(dir, { recursive: true })
   }
 })
@@ -142,7 +194,7 @@ data('forgets a fenced attachment without a device and keeps the current one', a
       await attach(1, 2)
       const settled = await poll(30_000, 20, async () => {
         const state = await client.request('state.get', {})
-        if ('unchanged' in state) return undefined
+        if (!('volumes' in state)) return undefined
         const { attachments, fenced } = state.volumes[0]!
         return fenced.length === 1 ? { attachments, fenced } : undefined
       })

@@ -14,6 +14,7 @@ import type {
   Domains,
   DownDisk,
   DownPeer,
+  DuplicatePeer,
   EventRecord,
   ExportKind,
   ExportRecord,
@@ -24,8 +25,10 @@ import type {
   PeerId,
   PeerRecord,
   PgEpoch,
+  PgRecord,
   PolicyId,
   PolicyRecord,
+  RivalPeer,
   ScrubRecord,
   SettingsRecord,
   Severity,
@@ -120,6 +123,14 @@ export type BenchResult = {
   p999_us: number
   /** The highest latency. */
   max_us: number
+}
+
+/** The changed PGs of one policy. */
+export type ChangedPgs = {
+  /** The ID of the policy. */
+  policy: PolicyId
+  /** The PGs, in order of their index. */
+  pgs: Array<PgRecord>
 }
 
 /** The reason why a request failed. */
@@ -255,7 +266,7 @@ export type DataMethods = {
   'cluster.recover': { params: RecoverClusterParams; result: RecoveredCluster }
   /** Restores a cluster from the state backups on its disks. */
   'cluster.recover_from_disks': { params: RestoreClusterParams; result: RestoredCluster }
-  /** Returns the cluster state as this peer has applied it. */
+  /** Returns the cluster state as this peer has applied it, or its changes since an earlier reply. */
   'state.get': { params: GetStateParams; result: StateReply }
   /** Proposes a command, and replies after this peer has applied it. */
   propose: { params: ProposeParams; result: Proposed }
@@ -523,6 +534,30 @@ export type LocalDisk = {
   checks: Array<number>
   /** What the store read when it was opened. */
   recovery: StartupStats | null
+}
+
+/** This peer's view of the consensus group. */
+export type LocalStatus = {
+  /** An opaque value that changes whenever the status or the replicated state does. */
+  tag: string
+  /** The leader, if this peer knows of one. */
+  leader: PeerId | null
+  /** Whether this peer is the leader. */
+  is_leader: boolean
+  /** Whether this peer is in contact with a leader. */
+  reachable: boolean
+  /** The error that prevents this peer from writing its consensus log, and thus from voting. */
+  log_fault: string | null
+  /** Whether this peer has voted and its consensus log was since lost or rolled back. */
+  lost_log: boolean
+  /** A peer that continues from a different recovery of the cluster. */
+  rival: RivalPeer | null
+  /** Whether the cluster has removed this peer. The state is then the last one that it received. */
+  removed: boolean
+  /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
+  duplicate: DuplicatePeer | null
+  /** The highest cluster level that this peer supports. */
+  level_newest: number
 }
 
 /** The place of this peer in the cluster that it created or joined. */
@@ -945,8 +980,39 @@ export type StartupStats = {
   dirty_blocks: number
 }
 
+/** The difference between two cluster states. */
+export type StateChanges = {
+  /** The log index of the last applied entry. */
+  index: number
+  /** The cluster time, in ms since the Unix epoch. */
+  time_ms: number
+  /**
+   * The new state with empty lists of volumes, readers, events and PGs. It is null if the only
+   * changes are new volumes.
+   */
+  outline: StateView | null
+  /** The volumes and readers that were added or changed, by ascending ID. */
+  volumes: Array<VolumeRecord>
+  /** The volumes and readers that no longer exist. */
+  removed_volumes: Array<VolumeId>
+  /** The PGs that were added or changed, for each policy that has any. */
+  pgs: Array<ChangedPgs>
+  /** The new events, oldest first. */
+  events: Array<EventRecord>
+  /** The number of events that the state retains. */
+  event_count: number
+}
+
+/** The changes since the state whose tag the client sent. */
+export type StateDelta = {
+  /** This peer's current view of the consensus group. */
+  status: LocalStatus
+  /** The changes of the replicated state. */
+  changes: StateChanges
+}
+
 /** The result of `state.get`. */
-export type StateReply = ClusterState | UnchangedState
+export type StateReply = ClusterState | StateDelta | UnchangedState
 
 /** A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time. */
 export type StateView = {

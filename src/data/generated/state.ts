@@ -68,7 +68,7 @@ export type ChainEpoch = number
 
 /** The cluster state as this peer has applied it, and this peer's view of the consensus group. */
 export type ClusterState = {
-  /** An opaque value that changes whenever any other field does. */
+  /** An opaque value that changes whenever the status or the replicated state does. */
   tag: string
   /** The leader, if this peer knows of one. */
   leader: PeerId | null

@@ -46,7 +46,7 @@ async function backgroundResult(peer: string, disk: number): Promise<ScrubResult
   const { client } = await DataClient.connect(init)
   return poll(hangGuardMs, 200, async () => {
     const state = await client.request('state.get', {})
-    const results = 'unchanged' in state ? [] : state.disk_checks
+    const results = 'disk_checks' in state ? state.disk_checks : []
     return results.find(one => one.scrub === 0 && one.disk === disk)?.result
   }).finally(() => client.close())
 }

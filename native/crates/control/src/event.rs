@@ -14,7 +14,7 @@ use crate::reply::{ServeState, StoreStatus};
 #[serde(tag = "event", content = "data")]
 #[ts(rename = "DataEvent")]
 pub enum Event {
-    /// This peer has applied new entries to the cluster state. Sent at most once per 50 ms.
+    /// This peer has applied new entries to the cluster state.
     #[serde(rename = "state.changed")]
     StateChanged {
         /// The log index of the last applied entry.

@@ -66,7 +66,7 @@ methods! {
     "cluster.recover" => RecoverCluster(RecoverClusterParams) -> RecoveredCluster;
     /// Restores a cluster from the state backups on its disks.
     "cluster.recover_from_disks" => RestoreCluster(RestoreClusterParams) -> RestoredCluster;
-    /// Returns the cluster state as this peer has applied it.
+    /// Returns the cluster state as this peer has applied it, or its changes since an earlier reply.
     "state.get" => GetState(GetStateParams) -> StateReply;
     /// Proposes a command, and replies after this peer has applied it.
     "propose" => Propose(ProposeParams) -> Proposed;

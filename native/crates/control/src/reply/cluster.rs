@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_meta::hex::ClusterId;
-use shoal_meta::state::{OutcomeView, StateView};
+use shoal_meta::state::{OutcomeView, StateChanges, StateView};
 use shoal_types::{DiskId, MapEpoch, PeerId};
 use ts_rs::TS;
 
@@ -96,8 +96,10 @@ pub struct RestoredDisk {
 #[derive(Clone, Debug, Serialize, TS)]
 #[serde(untagged)]
 pub enum StateReply {
-    /// The client does not have this state yet.
-    Changed(Box<LocalState>),
+    /// The whole state, because the client's is absent, unknown or too old.
+    Whole(Box<LocalState>),
+    /// The changes since the client's state.
+    Delta(Box<StateDelta>),
     /// The client's state is current.
     Unchanged(UnchangedState),
 }
@@ -106,7 +108,27 @@ pub enum StateReply {
 #[derive(Clone, Debug, Serialize, TS)]
 #[ts(rename = "ClusterState")]
 pub struct LocalState {
-    /// An opaque value that changes whenever any other field does.
+    /// This peer's view of the consensus group.
+    #[serde(flatten)]
+    pub status: LocalStatus,
+    /// The replicated state.
+    #[serde(flatten)]
+    pub state: StateView,
+}
+
+/// The changes since the state whose tag the client sent.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct StateDelta {
+    /// This peer's current view of the consensus group.
+    pub status: LocalStatus,
+    /// The changes of the replicated state.
+    pub changes: StateChanges,
+}
+
+/// This peer's view of the consensus group.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct LocalStatus {
+    /// An opaque value that changes whenever the status or the replicated state does.
     pub tag: String,
     /// The leader, if this peer knows of one.
     pub leader: Option<PeerId>,
@@ -126,9 +148,6 @@ pub struct LocalState {
     pub duplicate: Option<DuplicatePeer>,
     /// The highest cluster level that this peer supports.
     pub level_newest: u32,
-    /// The replicated state.
-    #[serde(flatten)]
-    pub state: StateView,
 }
 
 /// The addresses of two processes with this peer's identity, as the refusing peer saw them.

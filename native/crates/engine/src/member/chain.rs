@@ -30,7 +30,47 @@ pub struct VolumeChains {
     /// The highest volume ID that was assigned. A lower ID that is not listed was deleted.
     pub newest: VolumeId,
     /// The chain epoch and the root layer of each volume that has layers.
-    pub volumes: BTreeMap<VolumeId, (ChainEpoch, LayerId)>,
+    pub volumes: ChainTable,
+}
+
+/// The chain epoch and the root layer of a volume.
+type ChainRow = (ChainEpoch, LayerId);
+
+/// The chain epoch and the root layer by volume. Clones share the pages that neither has changed,
+/// so that a new version for the stores does not copy the rows of all volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChainTable {
+    pages: BTreeMap<u64, Arc<BTreeMap<VolumeId, ChainRow>>>,
+}
+
+impl ChainTable {
+    /// The number of consecutive volume IDs in a page.
+    const PAGE_VOLUMES: u64 = 256;
+
+    /// Replaces or removes the row of a volume.
+    pub fn set(&mut self, volume: VolumeId, row: Option<ChainRow>) {
+        let number = volume.0 / Self::PAGE_VOLUMES;
+        let page = Arc::make_mut(self.pages.entry(number).or_default());
+        match row {
+            Some(row) => page.insert(volume, row),
+            None => page.remove(&volume),
+        };
+        if page.is_empty() {
+            self.pages.remove(&number);
+        }
+    }
+
+    fn get(&self, volume: &VolumeId) -> Option<&ChainRow> {
+        self.pages.get(&(volume.0 / Self::PAGE_VOLUMES))?.get(volume)
+    }
+}
+
+impl FromIterator<(VolumeId, ChainRow)> for ChainTable {
+    fn from_iter<I: IntoIterator<Item = (VolumeId, ChainRow)>>(rows: I) -> Self {
+        let mut table = Self::default();
+        rows.into_iter().for_each(|(volume, row)| table.set(volume, Some(row)));
+        table
+    }
 }
 
 /// The newest chain epochs that a member knows. They need not be durable: a member serves no

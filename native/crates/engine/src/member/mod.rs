@@ -51,7 +51,7 @@ pub use api::{
 pub use audit::AUDIT_BLOCKS;
 pub use verify::COMPARISON_RETRY_US;
 
-pub use chain::VolumeChains;
+pub use chain::{ChainTable, VolumeChains};
 
 use crate::common::{FastMap, FastSet, Key, Slab};
 use audit::{Audit, ChunkAt};

@@ -56,7 +56,7 @@ fn a_volume_with_only_a_head_epoch_is_forgotten_too() {
 #[test]
 fn a_live_volume_keeps_its_head_epoch_when_its_only_local_layer_is_dropped() {
     let mut harness = Harness::new(true);
-    let volumes = [(V, (ChainEpoch(1), LayerId(1)))].into();
+    let volumes = [(V, (ChainEpoch(1), LayerId(1)))].into_iter().collect();
     harness.event(MemberEvent::Chains(VolumeChains { newest: V, volumes }.into()));
     for layer in [LAYER, LayerId(99)] {
         harness.event(MemberEvent::ForgetLayer { layer });

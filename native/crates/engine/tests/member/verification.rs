@@ -90,7 +90,7 @@ fn a_verified_replica_refuses_the_epochs_that_it_may_have_forgotten() {
 #[test]
 fn a_deleted_volume_that_only_one_replica_holds_is_ignored() {
     let (gone, version) = (VolumeId(V.0 + 1), Version::new(1, 5));
-    let volumes = [(V, (ChainEpoch::ZERO, LAYER))].into();
+    let volumes = [(V, (ChainEpoch::ZERO, LAYER))].into_iter().collect();
     let chains = MemberEvent::Chains(VolumeChains { newest: gone, volumes }.into());
 
     let mut good = start(&[]);

@@ -2,13 +2,16 @@
 //! about them. Rule numbers refer to `docs/internals/snapshots.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
 use shoal_engine::member::VolumeChains;
-use shoal_types::{HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant};
+use shoal_types::{
+    ChainEpoch, HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant,
+};
 
 use super::views_of;
-use crate::state::{ClusterState, Conversion, HeldLayers, Parent, Policy, Volume};
+use crate::state::{ClusterState, Conversion, HeldLayers, Parent, Policy, StateCursor, Volume};
 
 /// Returns the chain that the head of `volume` must serve, or `None` if a record is missing.
 pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
@@ -72,10 +75,39 @@ fn placement(policy: &Policy, lineage: LineageId, pg_count: u32) -> Placement {
 
 /// Returns the chain epochs that every store needs before it drops a layer (rule S8).
 pub fn volume_chains(state: &ClusterState) -> VolumeChains {
-    let readable = state.volumes().values().filter(|volume| !volume.is_tombstone());
-    let row = |volume: &Volume| Some((volume.id, (volume.tree.epoch, volume.tree.root()?)));
+    let row = |volume: &Volume| Some((volume.id, chain_row(volume)?));
     let newest = VolumeId(state.counters().volume);
-    VolumeChains { newest, volumes: readable.filter_map(row).collect() }
+    VolumeChains { newest, volumes: state.volumes().values().filter_map(row).collect() }
+}
+
+fn chain_row(volume: &Volume) -> Option<(ChainEpoch, LayerId)> {
+    Some((volume.tree.epoch, volume.tree.root()?)).filter(|_| !volume.is_tombstone())
+}
+
+/// Keeps the result of [`volume_chains`] up to date, by reading only the volumes that changed.
+#[derive(Debug, Default)]
+pub struct ChainCache {
+    chains: Arc<VolumeChains>,
+    cursor: Option<StateCursor>,
+}
+
+impl ChainCache {
+    /// Returns the chains of `state`.
+    pub fn update(&mut self, state: &ClusterState) -> Arc<VolumeChains> {
+        let cursor = self.cursor.replace(state.cursor());
+        match cursor.and_then(|cursor| state.volumes_changed_since(&cursor)) {
+            None => self.chains = Arc::new(volume_chains(state)),
+            Some(changed) if changed.is_empty() => {}
+            Some(changed) => {
+                let chains = Arc::make_mut(&mut self.chains);
+                chains.newest = VolumeId(state.counters().volume);
+                for id in changed {
+                    chains.volumes.set(id, state.volumes().get(&id).and_then(chain_row));
+                }
+            }
+        }
+        self.chains.clone()
+    }
 }
 
 /// Returns the layers that a store must reset before it serves, because the cluster uses them although

@@ -9,7 +9,7 @@ use crate::state::{self, ClusterState, Command, Volume};
 /// Returns the active volumes whose head `me` has to run, for an attachment or a job, each with its
 /// attachment generation.
 pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
-    let active = state.volumes().values().filter(|volume| volume.is_active());
+    let active = state.busy_volumes().filter(|volume| volume.is_active());
     active.filter_map(|volume| Some((volume.id, volume.generation_of(me)?))).collect()
 }
 
@@ -38,7 +38,7 @@ pub fn orphaned_heads(
     process: ProcessNonce,
     has: impl Fn(VolumeId, HeadEpoch) -> bool,
 ) -> Vec<Command> {
-    let orphaned = state.volumes().values().filter_map(|volume| {
+    let orphaned = state.busy_volumes().filter_map(|volume| {
         let owner = volume.head.owner?;
         let elsewhere = volume.generation_of(me).is_none();
         let had = owner.process == process && has(volume.id, volume.head.epoch);
@@ -64,7 +64,7 @@ pub fn detach_missing_devices(
     me: PeerId,
     is_here: impl Fn(VolumeId, u64) -> bool,
 ) -> Vec<Command> {
-    let fenced = state.volumes().values().flat_map(|volume| {
+    let fenced = state.busy_volumes().flat_map(|volume| {
         let mine = volume.fenced.iter().filter(|fenced| fenced.peer == me);
         mine.map(|fenced| (volume.id, fenced.generation))
     });

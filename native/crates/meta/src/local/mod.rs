@@ -16,7 +16,7 @@ mod stores;
 mod tokens;
 mod views;
 
-pub use chains::{ChainTracker, chain_of, layers_to_reset, volume_chains};
+pub use chains::{ChainCache, ChainTracker, chain_of, layers_to_reset, volume_chains};
 pub use disks::{new_disk, resize, set_initial_weight};
 pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{

@@ -12,7 +12,7 @@ use crate::hex::ProcessNonce;
 use crate::service::ReportKind;
 use crate::state::{
     Applied, ClusterState, Command, InSyncItem, JoinItem, MemberState, Outcome, PgOutcome,
-    Rejection, RemovalReason, Target, Volume, VolumeState,
+    Rejection, RemovalReason, StateCursor, Target, Volume, VolumeState,
 };
 
 /// Maps a head's reason for reporting a member to the kind of report that the leader receives.
@@ -160,7 +160,7 @@ pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    state.volumes().values().flat_map(move |volume| {
+    state.busy_volumes().flat_map(move |volume| {
         let whole = awaits_purge_on(volume, disk).then(|| volume.tree.stored().rev());
         let dropped = volume
             .tree
@@ -180,7 +180,7 @@ pub fn must_purge_layer(state: &ClusterState, disk: DiskId, layer: LayerId) -> b
 /// Returns the command which reports that `disks` have purged `layer`, or `None` if the cluster
 /// expects no report about that layer.
 pub fn purge_report(state: &ClusterState, layer: LayerId, disks: Vec<DiskId>) -> Option<Command> {
-    state.volumes().values().find_map(|volume| match volume.is_tombstone() {
+    state.busy_volumes().find_map(|volume| match volume.is_tombstone() {
         true if volume.tree.root() == Some(layer) => {
             Some(Command::PurgeDone { volume: volume.id, disks: disks.clone() })
         }
@@ -205,6 +205,8 @@ pub struct DeletedVolumes {
     /// The number of layers and the highest layer ID. If both are unchanged, no volume or layer was
     /// created or removed.
     seen: (usize, u64),
+    /// The state of the previous call.
+    cursor: Option<StateCursor>,
     volumes: BTreeSet<VolumeId>,
     layers: BTreeSet<LayerId>,
 }
@@ -224,8 +226,12 @@ impl DeletedVolumes {
         dropped: impl IntoIterator<Item = LayerId>,
     ) -> Self {
         let (incarnation, newest) = (state.incarnation(), state.counters().volume);
+        let is_complete = self.add_created(state);
         let count = |volume: &Volume| volume.stored_layers().count();
-        let seen = (state.volumes().values().map(count).sum(), state.counters().layer);
+        let seen = match is_complete {
+            true => self.seen,
+            false => (state.volumes().values().map(count).sum(), state.counters().layer),
+        };
         let mut dropped = dropped.into_iter().peekable();
         let is_same = self.incarnation == incarnation && self.seen == seen;
         if is_same && found.is_empty() && dropped.peek().is_none() {
@@ -235,16 +241,36 @@ impl DeletedVolumes {
             found = Self::default();
         }
         found.volumes.retain(|volume| volume.0 <= newest);
-        if self.incarnation == incarnation {
-            found.extend(std::mem::take(self));
-        }
         found.layers.extend(dropped);
-        let layers = state.volumes().values().flat_map(Volume::stored_layers);
-        let volumes = state.volumes().keys().copied().collect();
-        *self = Self { incarnation, seen, volumes, layers: layers.collect() };
+        if !is_complete {
+            if self.incarnation == incarnation {
+                found.extend(std::mem::take(self));
+            }
+            let layers = state.volumes().values().flat_map(Volume::stored_layers).collect();
+            let volumes = state.volumes().keys().copied().collect();
+            *self = Self { incarnation, seen, cursor: Some(state.cursor()), volumes, layers };
+        }
         found.volumes.retain(|volume| !self.volumes.contains(volume));
         found.layers.retain(|layer| !self.layers.contains(layer));
         found
+    }
+
+    /// Remembers the volumes that were created since the previous call, provided that no other
+    /// volume has changed. Returns whether `self` then holds exactly what `state` does.
+    fn add_created(&mut self, state: &ClusterState) -> bool {
+        let cursor = self.cursor.replace(state.cursor());
+        let Some(changed) = cursor.and_then(|cursor| state.volumes_changed_since(&cursor)) else {
+            return false;
+        };
+        let is_new = |id| !self.volumes.contains(id) && state.volumes().contains_key(id);
+        let has_no_others = self.volumes.len() + changed.len() == state.volumes().len();
+        if !has_no_others || !changed.iter().all(is_new) {
+            return false;
+        }
+        self.layers.extend(changed.iter().flat_map(|id| state.volumes()[id].stored_layers()));
+        self.volumes.extend(changed);
+        self.seen = (self.layers.len(), state.counters().layer);
+        true
     }
 
     /// Builds the set of volumes and layers that were found on a local disk.

@@ -2,6 +2,7 @@
 //! contains the mutations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
@@ -15,7 +16,7 @@ use crate::state::{
     ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Conversion, Counters, Disk, Event, Export,
     FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache,
     Peer, PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
-    RestoreProgress, SnapshotGroup, Token, Touched, Volume, Voters, check_name,
+    RestoreProgress, SnapshotGroup, Token, Touched, Volume, VolumeTable, Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -52,7 +53,7 @@ pub struct ClusterState {
     pub(super) disks: BTreeMap<DiskId, Disk>,
     pub(super) policies: BTreeMap<PolicyId, Policy>,
     pub(super) tables: BTreeMap<PolicyId, PgTable>,
-    pub(super) volumes: BTreeMap<VolumeId, Volume>,
+    pub(super) volumes: VolumeTable,
     pub(super) snapshot_groups: BTreeMap<SnapshotId, SnapshotGroup>,
     pub(super) exports: BTreeMap<u64, Export>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
@@ -80,6 +81,10 @@ pub(super) struct Derived {
     pub(super) changes: ChangeLog,
     /// The parts of the map that the current command has changed.
     pub(super) touched: BTreeSet<Touched>,
+    /// Identifies this copy of the state and its clones, by address.
+    pub(super) origin: Arc<()>,
+    /// The number of most recent log entries that were all requests to create a volume.
+    pub(super) trailing_creations: u64,
 }
 
 impl ClusterState {
@@ -111,7 +116,7 @@ impl ClusterState {
             disks: BTreeMap::new(),
             policies: BTreeMap::new(),
             tables: BTreeMap::new(),
-            volumes: BTreeMap::new(),
+            volumes: VolumeTable::default(),
             snapshot_groups: BTreeMap::new(),
             exports: BTreeMap::new(),
             tokens: BTreeMap::new(),
@@ -274,15 +279,20 @@ impl ClusterState {
         &self.volumes
     }
 
+    /// Iterates over the volumes that are not [idle](Volume::is_idle), in ID order.
+    pub fn busy_volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.busy()
+    }
+
     /// Finds an active volume. The name of a deleted volume can be reused immediately.
     pub fn volume_by_name(&self, name: &str) -> Option<&Volume> {
-        self.volumes.values().find(|v| v.is_active() && v.reader.is_none() && v.name == name)
+        self.volumes.named(name).find(|volume| volume.is_active() && volume.reader.is_none())
     }
 
     /// Finds what `peer` attaches under this name: an active volume, or its reader of a snapshot.
     pub fn volume_at(&self, name: &str, peer: PeerId) -> Option<&Volume> {
         let is_usable = |v: &&Volume| v.is_active() && v.reader.is_none_or(|reader| reader == peer);
-        self.volumes.values().filter(is_usable).find(|volume| volume.name == name)
+        self.volumes.named(name).find(is_usable)
     }
 
     /// Returns all exports by ID.

@@ -37,7 +37,7 @@ impl ClusterState {
             disks: index(disks, |one| (one.disk.id, one.disk.clone())),
             policies: index(policies, |one| (one.policy.id, one.policy.clone())),
             tables: index(policies, |one| (one.policy.id, table(one))),
-            volumes: index(volumes, |one| (one.volume.id, one.volume.clone())),
+            volumes: index(volumes, |one| (one.volume.id, one.volume.clone())).into(),
             peers: index(&view.peers, |peer| (peer.id, peer.clone())),
             snapshot_groups: index(&view.snapshot_groups, |group| (group.id, group.clone())),
             exports: index(&view.exports, |export| (export.id, export.clone())),

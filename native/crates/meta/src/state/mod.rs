@@ -5,6 +5,7 @@
 
 mod apply;
 mod change_log;
+mod changes;
 mod cluster;
 mod command;
 mod command_arguments;
@@ -21,6 +22,7 @@ mod validate;
 mod view;
 
 pub use change_log::Touched;
+pub use changes::{StateChanges, StateCursor};
 pub use cluster::{ClusterState, Genesis};
 pub use command::{COMMANDS, Command};
 pub use command_arguments::{InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
@@ -72,6 +74,7 @@ use records::placement::{
     AutoGrowPolicies, FACTOR_MAX, FACTOR_MIN, FillFactors, Growth, PlacementSettings, check_labels,
 };
 use records::policy::check_min_in_sync;
+use records::volume_table::VolumeTable;
 use recovery::history::RecoveryHistory;
 use recovery::inventory::DiskReport;
 use validate::{check_name, check_text, is_name};

@@ -171,11 +171,22 @@ pub struct DownDisk {
 impl ClusterState {
     /// Copies the state into the form that the control process receives.
     pub fn view(&self) -> StateView {
+        let mut view = self.outline();
+        let volumes = self.volumes.values().map(|volume| self.volume_view(volume));
+        (view.volumes, view.readers) = volumes.partition(|view| view.volume.reader.is_none());
+        view.events = self.events.iter().cloned().collect();
+        for one in &mut view.policies {
+            let records = self.table(one.policy.id).into_iter().flat_map(|table| table.records());
+            one.pgs = records.map(PgJson::from).collect();
+        }
+        view
+    }
+
+    /// Returns the view with empty lists of volumes, readers, events and PGs.
+    pub(super) fn outline(&self) -> StateView {
         let (maintenance, inventory) = (&self.maintenance, self.inventory());
         let down_peer = |(&peer, &since_ms)| DownPeer { peer, since_ms };
         let down_disk = |(&disk, &since_ms)| DownDisk { disk, since_ms };
-        let volumes = self.volumes.values().map(|volume| self.volume_view(volume));
-        let (volumes, readers) = volumes.partition(|view| view.volume.reader.is_none());
         StateView {
             cluster_id: self.cluster_id,
             name: self.name.clone(),
@@ -191,8 +202,8 @@ impl ClusterState {
             peers: self.peers.values().cloned().collect(),
             disks: self.disks.values().map(|disk| self.disk_view(disk)).collect(),
             policies: self.policies.values().map(|policy| self.policy_view(policy)).collect(),
-            volumes,
-            readers,
+            volumes: Vec::new(),
+            readers: Vec::new(),
             snapshot_groups: self.snapshot_groups.values().cloned().collect(),
             exports: self.exports.values().cloned().collect(),
             tokens: self.tokens.values().cloned().collect(),
@@ -209,7 +220,7 @@ impl ClusterState {
             never_vote: maintenance.never_vote.clone(),
             missing: self.restored.missing.clone(),
             unreported: inventory.is_open.then(|| inventory.unreported.clone()),
-            events: self.events.iter().cloned().collect(),
+            events: Vec::new(),
             scrubs: self.integrity.scrubs.clone(),
             disk_checks: self.integrity.disk_checks.clone(),
             damage: self.integrity.damage.values().cloned().collect(),
@@ -222,17 +233,16 @@ impl ClusterState {
     }
 
     fn policy_view(&self, policy: &Policy) -> PolicyView {
-        let records = self.table(policy.id).into_iter().flat_map(|table| table.records());
         PolicyView {
             policy: policy.clone(),
             rules: self.rules(policy.id),
             follows_disks: self.follows_disks(policy.id),
             deferred_min_in_sync: self.deferred_min_in_sync.get(&policy.id).copied(),
-            pgs: records.map(PgJson::from).collect(),
+            pgs: Vec::new(),
         }
     }
 
-    fn volume_view(&self, volume: &Volume) -> VolumeView {
+    pub(super) fn volume_view(&self, volume: &Volume) -> VolumeView {
         let pg_count = self.volume_pg_count(volume.id).expect("a volume has a policy");
         VolumeView { volume: volume.clone(), pg_count }
     }

@@ -42,7 +42,7 @@ use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
 use shoal_engine::member::JoinFailure;
 use shoal_meta::local::{self, VolumeInput};
-use shoal_meta::state::InSyncItem;
+use shoal_meta::state::{ClusterState, InSyncItem, StateCursor};
 use shoal_types::{DiskId, MapEpoch, StoreError};
 use shoal_wire::hello::Duplicate;
 use tracing::warn;
@@ -89,6 +89,8 @@ pub struct Supervisor {
     liveness: LivenessEvents,
     /// The map epoch whose PG views the stores and heads have received.
     distributed_epoch: Option<MapEpoch>,
+    /// The state that every component has been brought into agreement with.
+    reconciled: Option<StateCursor>,
     must_exit: bool,
 }
 
@@ -109,6 +111,7 @@ impl Supervisor {
             peer_queries: PeerQueries::new(context.clone()),
             liveness: LivenessEvents::new(context.clone()),
             distributed_epoch: None,
+            reconciled: None,
             must_exit: false,
             context,
         }
@@ -220,10 +223,25 @@ impl Supervisor {
         self.membership.update_join_gate();
     }
 
+    /// Reconciles after a change. New volumes concern only the stores' lists of volumes, so their
+    /// cost does not depend on the number of heads and devices.
+    fn on_state_changed(&mut self) {
+        let read = |state: &ClusterState| {
+            let since = self.reconciled.as_ref()?;
+            state.has_only_new_volumes(since).then(|| (state.index(), state.map_epoch()))
+        };
+        let Some(Some((index, map_epoch))) = self.context.meta.read(read) else {
+            return self.reconcile();
+        };
+        self.disks.reconcile_purges();
+        self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
+    }
+
     /// Brings every component into agreement with the cluster state. Idempotent.
     fn reconcile(&mut self) {
-        let version = self.context.meta.read(|state| (state.index(), state.map_epoch()));
-        let Some((index, map_epoch)) = version else { return };
+        self.reconciled = None;
+        let version = self.context.meta.read(|s| (s.index(), s.map_epoch(), s.cursor()));
+        let Some((index, map_epoch, cursor)) = version else { return };
         membership::update_incarnation(&self.context);
         let is_current = self.startup.poll();
         // Keys and addresses are applied even from a stale state, because this peer may need them
@@ -247,6 +265,7 @@ impl Supervisor {
         self.integrity.reconcile(self.disks.stores());
         self.disks.reconcile_health();
         self.distributed_epoch = has_views.then_some(map_epoch);
+        self.reconciled = Some(cursor);
         self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
     }
 
@@ -305,7 +324,7 @@ impl Supervisor {
 
     fn on_meta_notice(&mut self, notice: MetaNotice) {
         match notice {
-            MetaNotice::StateChanged => self.reconcile(),
+            MetaNotice::StateChanged => self.on_state_changed(),
             MetaNotice::Lease { valid_until_us } => {
                 self.context.send_to_io_threads(|| IoMessage::Lease { valid_until_us });
             }

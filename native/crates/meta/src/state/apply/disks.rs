@@ -10,7 +10,8 @@ use crate::hex::StoreUuid;
 use crate::state::limits::DISKS_MAX;
 use crate::state::{
     Applied, ClusterState, Command, Disk, Fault, Kind, MemberState, NewDisk, Outcome, PgOutcome,
-    PgRefused, PgResult, Rejection, Severity, Touched, VolumeState, check_text, check_weight,
+    PgRefused, PgResult, Rejection, Severity, Touched, Volume, VolumeState, check_text,
+    check_weight,
 };
 
 /// Two positions of the same log differ by fewer cells than this. A reformatted store starts its
@@ -170,7 +171,7 @@ impl ClusterState {
     /// Makes deleted volumes wait for the disk again. A reformatted store has forgotten the
     /// deletions, and may be rebuilt from a source that has not purged them yet.
     fn await_purges_again(&mut self, id: DiskId) {
-        for volume in self.volumes.values_mut() {
+        for volume in self.volumes.select_mut(Volume::awaits_purge) {
             let table = self.tables.get(&volume.policy);
             let is_member = table.is_some_and(|t| t.records().any(|r| r.member(id).is_some()));
             volume.update_purges(|purge| purge.extend(is_member.then_some(id)));
@@ -179,10 +180,12 @@ impl ClusterState {
 
     /// Stops waiting for a removed disk to purge deleted volumes.
     fn forget_purges_of(&mut self, id: DiskId) {
-        self.volumes.retain(|_, volume| {
+        for volume in self.volumes.select_mut(Volume::awaits_purge) {
             volume.update_purges(|purge| _ = purge.remove(&id));
-            !matches!(&volume.state, VolumeState::Deleting { purge } if purge.is_empty())
-        });
+        }
+        self.volumes.remove_where(
+            |volume| matches!(&volume.state, VolumeState::Deleting { purge } if purge.is_empty()),
+        );
     }
 
     pub(super) fn touch_pgs(&mut self, pgs: impl Iterator<Item = PgId>) {

@@ -37,13 +37,18 @@ impl ClusterState {
     /// # Panics
     /// If `index` does not directly follow [`Self::index`].
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        let creations = self.derived.trailing_creations;
         self.step_to(index);
+        if matches!(proposal.command, Command::CreateVolume { .. }) {
+            self.derived.trailing_creations = creations + 1;
+        }
         self.time_ms = self.time_ms.max(proposal.time_ms);
         if let Some(outcome) = self.outcomes.get(proposal.id) {
             return outcome;
         }
         let outcome = self.run(&proposal.command);
         self.close_epoch();
+        self.volumes.commit(index);
         self.outcomes.remember(proposal.id, &outcome);
         outcome
     }
@@ -80,6 +85,7 @@ impl ClusterState {
     fn step_to(&mut self, index: u64) {
         assert_eq!(index, self.index + 1, "entries are applied in order, each once");
         self.index = index;
+        self.derived.trailing_creations = 0;
     }
 
     fn run(&mut self, command: &Command) -> Outcome {

@@ -79,8 +79,8 @@ impl ClusterState {
         self.history.remove(id, key);
         self.maintenance.forget_peer(id);
         self.restored.lost_peers.remove(&id);
-        self.volumes.retain(|_, volume| volume.reader != Some(id));
-        for volume in self.volumes.values_mut() {
+        self.volumes.remove_where(|volume| volume.reader == Some(id));
+        for volume in self.volumes.select_mut(|volume| !volume.fenced.is_empty()) {
             volume.fenced.retain(|fenced| fenced.peer != id);
         }
         self.touch(Touched::Peer(id));

@@ -217,6 +217,8 @@ impl ClusterState {
         {
             self.growth.volume_pg_counts.entry(volume.id).or_insert(current);
         }
+        // The view of any other record shows the PG count of its policy.
+        self.volumes.mark_where(|v| v.policy == id && (v.reader.is_some() || v.is_tombstone()));
         self.tables.get_mut(&id).expect("a policy has a table").grow(pg_count);
         self.policies.get_mut(&id).expect("found above").pg_count = pg_count;
         self.touch(Touched::Policy(id));

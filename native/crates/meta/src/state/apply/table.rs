@@ -158,14 +158,13 @@ impl ClusterState {
     /// blocks from a source that has not purged them yet.
     fn await_purges_by_new_members(&mut self, policy: PolicyId) {
         let table = &self.tables[&policy];
-        let deleting =
-            |v: &Volume| v.policy == policy && (v.is_tombstone() || !v.tree.dropped.is_empty());
-        if !self.volumes.values().any(deleting) {
+        let deleting = |v: &Volume| v.policy == policy && v.awaits_purge();
+        if !self.volumes.busy().any(deleting) {
             return;
         }
         let members: BTreeSet<DiskId> =
             table.records().flat_map(|r| r.members.iter().map(|m| m.disk)).collect();
-        for volume in self.volumes.values_mut().filter(|v| v.policy == policy) {
+        for volume in self.volumes.select_mut(deleting) {
             volume.update_purges(|purge| purge.extend(&members));
         }
     }

@@ -102,7 +102,7 @@ impl ClusterState {
             fenced: Vec::new(),
             labels: BTreeMap::new(),
         };
-        self.volumes.entry(id).or_insert(volume)
+        self.volumes.add(volume)
     }
 
     pub(in crate::state) fn resize_volume(

@@ -17,4 +17,5 @@ pub(super) mod sharing;
 pub(super) mod snapshot_work;
 pub mod token;
 pub mod volume;
+pub mod volume_table;
 pub mod voters;

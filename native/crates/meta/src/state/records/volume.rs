@@ -221,6 +221,19 @@ impl Volume {
         matches!(self.state, VolumeState::Deleting { .. })
     }
 
+    /// Returns whether no peer has anything to do for the volume: it has no attachment, job, head
+    /// or fenced device, and nothing to purge.
+    pub fn is_idle(&self) -> bool {
+        let is_used = !self.attachments.is_empty() || self.job.is_some();
+        let has_remnants = self.head.owner.is_some() || !self.fenced.is_empty();
+        !is_used && !has_remnants && !self.awaits_purge()
+    }
+
+    /// Returns whether the volume is a tombstone or has dropped layers.
+    pub fn awaits_purge(&self) -> bool {
+        self.is_tombstone() || !self.tree.dropped.is_empty()
+    }
+
     /// Changes the disks that must purge the volume, or those of each dropped layer.
     pub(in crate::state) fn update_purges(
         &mut self,

@@ -126,7 +126,7 @@ impl ClusterState {
         for record in self.tables.values_mut().flat_map(|table| table.records_mut()) {
             record.skip_epochs();
         }
-        for volume in self.volumes.values_mut() {
+        for volume in self.volumes.select_mut(|_| true) {
             volume.generation += u64::from(EPOCH_JUMP);
             volume.tree.epoch.0 =
                 volume.tree.epoch.0.checked_add(EPOCH_JUMP).expect("epochs exhausted");

@@ -136,9 +136,9 @@ impl ClusterState {
     fn end_all_attachments(&mut self) {
         self.exports.clear();
         self.tokens.clear();
-        self.volumes.retain(|_, volume| volume.reader.is_none());
+        self.volumes.remove_where(|volume| volume.reader.is_some());
         self.leases.confirmed.clear();
-        for volume in self.volumes.values_mut() {
+        for volume in self.volumes.select_mut(|_| true) {
             volume.attachments.clear();
             volume.forwarders.clear();
             volume.fenced.clear();

@@ -1,6 +1,7 @@
 //! Tests of the state machine, by subject.
 
 mod api_access;
+mod changes;
 mod commands;
 mod erasure;
 mod growth;

@@ -17,7 +17,7 @@ use crate::state::fixture::{
 use crate::state::*;
 
 #[rustfmt::skip] // One line per command, so that the match reads as a table.
-fn random_command(random: &mut SeededRng, state: &ClusterState) -> Command {
+pub(super) fn random_command(random: &mut SeededRng, state: &ClusterState) -> Command {
     let peer = PeerId(1 + random.below(7));
     let disk = DiskId(1 + random.below(9));
     let volume = VolumeId(1 + random.below(5));

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use shoal_engine::member::VolumeChains;
-use shoal_meta::local::{self, DeletedVolumes};
+use shoal_meta::local::{self, ChainCache, DeletedVolumes};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, LayerId};
 
@@ -33,12 +33,13 @@ pub(super) struct Purges {
     reports: ReportQueue,
     /// Finds the volumes and layers that the cluster no longer knows.
     forgotten: DeletedVolumes,
+    chains: ChainCache,
 }
 
 impl Purges {
     pub fn new(context: Rc<Context>) -> Self {
-        let (reports, forgotten) = Default::default();
-        Self { context, by_store: HashMap::new(), reports, forgotten }
+        let (reports, forgotten, chains) = Default::default();
+        Self { context, by_store: HashMap::new(), reports, forgotten, chains }
     }
 
     /// `deleted` are the store's tombstones, and `contents` are its volumes and live layers.
@@ -74,7 +75,7 @@ impl Purges {
     /// Sends the current chains to the stores that lack them. A store needs them before its first
     /// view, so that it does not compare deleted volumes (`docs/internals/protocol.md`, rule 34).
     pub fn send_chains(&mut self, stores: &Stores) {
-        let Some(chains) = self.context.meta.read(local::volume_chains).map(Arc::new) else {
+        let Some(chains) = self.context.meta.read(|state| self.chains.update(state)) else {
             return;
         };
         for (&disk, store) in

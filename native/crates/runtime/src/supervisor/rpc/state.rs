@@ -1,11 +1,13 @@
 //! `state.get`, which returns this peer's copy of the cluster state. After a start, a request waits
 //! briefly for the copy to become current. If no leader answers, it gets the possibly stale copy.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
+use shoal_control::reply::StateReply;
 use shoal_control::{ControlError, Responder, params, reply};
-use shoal_meta::state::ClusterState;
 use shoal_meta::state::limits::LEVEL_NEWEST;
+use shoal_meta::state::{ClusterState, StateChanges, StateCursor, StateView};
 
 use crate::os::clock;
 use crate::supervisor::Context;
@@ -14,28 +16,31 @@ use crate::supervisor::membership::StartupSync;
 
 /// How long a request waits for the current state. This is enough for an election.
 const WAIT_MS: u64 = 4_000;
+/// The number of replies on which a later delta can be based.
+const SENT_STATES_MAX: usize = 16;
 
 /// The requests that wait for the startup sync.
 pub struct StateQueries {
     context: Rc<Context>,
     /// Each request with its arrival time.
-    waiting: Vec<(u64, params::GetStateParams, Responder<reply::StateReply>)>,
+    waiting: Vec<(u64, params::GetStateParams, Responder<StateReply>)>,
+    sent: SentStates,
 }
 
 impl StateQueries {
     pub fn new(context: Rc<Context>) -> Self {
-        Self { context, waiting: Vec::new() }
+        Self { context, waiting: Vec::new(), sent: SentStates::default() }
     }
 
     /// Handles `state.get`.
     pub fn get(
         &mut self,
         query: params::GetStateParams,
-        responder: Responder<reply::StateReply>,
+        responder: Responder<StateReply>,
         startup: &mut StartupSync,
     ) {
         if self.context.peer_id().is_none() || self.context.is_excluded() || startup.poll() {
-            return responder.answer(read_state(&self.context, &query));
+            return responder.answer(self.sent.read(&self.context, &query));
         }
         self.waiting.push((clock::now_ms(), query, responder));
     }
@@ -55,57 +60,92 @@ impl StateQueries {
     fn answer_until(&mut self, arrived_ms: u64) {
         let unreachable = |_| ControlError::unavailable("no voter of the cluster can be reached");
         for (_, query, responder) in self.waiting.extract_if(.., |(at, ..)| *at <= arrived_ms) {
-            responder.answer(read_state(&self.context, &query).map_err(unreachable));
+            responder.answer(self.sent.read(&self.context, &query).map_err(unreachable));
         }
     }
 }
 
-/// The control process polls every few seconds, and a large state is expensive for both sides. A
-/// caller that already has the current tag therefore only gets `unchanged`.
-///
-/// The state is cloned under the lock and serialized outside of it. Leases and consensus wait for
-/// that lock, and serializing takes many times longer than cloning.
-fn read_state(
-    context: &Context,
-    query: &params::GetStateParams,
-) -> Result<reply::StateReply, ControlError> {
+/// The part of a reply that is copied under the lock of the state.
+enum Copied {
+    Nothing,
+    Changes(StateChanges),
+    Whole(StateView),
+}
+
+/// The tags of the most recent replies, each with the moment in the state's history that it names.
+#[derive(Default)]
+struct SentStates(VecDeque<(String, StateCursor)>);
+
+impl SentStates {
+    /// Builds the reply to `query`. A large state is expensive for both sides, so a caller that has
+    /// a recent one gets only the changes, or `unchanged`.
+    ///
+    /// The reply is serialized outside the lock. Leases and consensus wait for that lock, and
+    /// serializing takes many times longer than copying.
+    fn read(
+        &mut self,
+        context: &Context,
+        query: &params::GetStateParams,
+    ) -> Result<StateReply, ControlError> {
+        let (shared, mut status) = (context.meta.shared(), local_status(context));
+        let known = self.0.iter().find(|(tag, _)| Some(tag) == query.known.as_ref());
+        let copy = |state: &ClusterState| {
+            let tag = tag_of(state, &status);
+            let copied = match query.known.as_ref() == Some(&tag) {
+                true => Copied::Nothing,
+                false => known
+                    .and_then(|(_, cursor)| state.changes_since(cursor))
+                    .map_or_else(|| Copied::Whole(state.view()), Copied::Changes),
+            };
+            (tag, state.cursor(), copied)
+        };
+        let read = shared.read(copy).or_else(|| shared.read_final_state(copy));
+        let (tag, cursor, copied) = read.ok_or_else(no_cluster)?;
+        self.0.retain(|(sent, _)| *sent != tag);
+        self.0.push_front((tag.clone(), cursor));
+        self.0.truncate(SENT_STATES_MAX);
+        status.tag.clone_from(&tag);
+        Ok(match copied {
+            Copied::Nothing => {
+                StateReply::Unchanged(reply::UnchangedState { tag, unchanged: true })
+            }
+            Copied::Changes(changes) => {
+                StateReply::Delta(Box::new(reply::StateDelta { status, changes }))
+            }
+            Copied::Whole(state) => {
+                StateReply::Whole(Box::new(reply::LocalState { status, state }))
+            }
+        })
+    }
+}
+
+fn tag_of(state: &ClusterState, status: &reply::LocalStatus) -> String {
+    let (cluster, incarnation, index) = (state.cluster_id(), state.incarnation(), state.index());
+    let reply::LocalStatus { leader, is_leader, reachable, log_fault, lost_log, .. } = status;
+    let reply::LocalStatus { rival, removed, duplicate, .. } = status;
+    format!(
+        "{cluster}.{incarnation}.{index}.{leader:?}.{is_leader}.{reachable}.{log_fault:?}.\
+         {lost_log}.{rival:?}.{removed}.{duplicate:?}"
+    )
+}
+
+/// Returns the status with an empty tag.
+fn local_status(context: &Context) -> reply::LocalStatus {
     let shared = context.meta.shared();
-    let leader = shared.leader();
-    let (is_leader, reachable) = (shared.is_leader(), shared.is_reachable());
-    let (log_fault, rival) = (shared.log_fault(), shared.rival());
-    let (is_removed, duplicate) = (context.is_removed(), shared.duplicate());
-    let lost_log = shared.lost_log();
-    let snapshot = |state: &ClusterState| {
-        let (cluster, incarnation) = (state.cluster_id(), state.incarnation());
-        let index = state.index();
-        let tag = format!(
-            "{cluster}.{incarnation}.{index}.{leader:?}.{is_leader}.{reachable}.{log_fault:?}.\
-             {lost_log}.{rival:?}.{is_removed}.{duplicate:?}"
-        );
-        let has_changed = query.known.as_ref() != Some(&tag);
-        (tag, has_changed.then(|| state.clone()))
-    };
-    let read = shared.read(snapshot).or_else(|| shared.read_final_state(snapshot));
-    let (tag, changed) = read.ok_or_else(no_cluster)?;
-    let Some(state) = changed else {
-        return Ok(reply::StateReply::Unchanged(reply::UnchangedState { tag, unchanged: true }));
-    };
-    let rival =
-        rival.map(|rival| reply::RivalPeer { peer: rival.peer, yields: rival.has_stepped_down });
-    Ok(reply::StateReply::Changed(Box::new(reply::LocalState {
-        tag,
-        leader,
-        is_leader,
-        reachable,
-        log_fault,
-        lost_log,
-        rival,
-        removed: is_removed,
-        duplicate: duplicate.map(|both| reply::DuplicatePeer {
+    let rival = shared.rival();
+    reply::LocalStatus {
+        tag: String::new(),
+        leader: shared.leader(),
+        is_leader: shared.is_leader(),
+        reachable: shared.is_reachable(),
+        log_fault: shared.log_fault(),
+        lost_log: shared.lost_log(),
+        rival: rival.map(|one| reply::RivalPeer { peer: one.peer, yields: one.has_stepped_down }),
+        removed: context.is_removed(),
+        duplicate: shared.duplicate().map(|both| reply::DuplicatePeer {
             running: both.running.to_string(),
             refused: both.refused.to_string(),
         }),
         level_newest: LEVEL_NEWEST,
-        state: state.view(),
-    })))
+    }
 }

@@ -53,7 +53,8 @@ impl ClusterState {
         if names.is_empty() || distinct.len() < names.len() {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Count });
         }
-        match self.volumes.values().find(|v| v.is_active() && distinct.contains(&v.name)) {
+        let taken = names.iter().flat_map(|name| self.volumes.named(name));
+        match taken.filter(|other| other.is_active()).min_by_key(|other| other.id) {
             Some(other) => Err(Rejection::Exists { what: Kind::Volume, id: other.id.0 }),
             None => self.check_room_for_volumes(names.len()),
         }
@@ -101,8 +102,10 @@ impl ClusterState {
 
     /// Updates the names of the readers of a volume's snapshots, after the volume was renamed.
     pub(in crate::state::apply) fn rename_readers(&mut self, id: VolumeId, name: &str) {
-        let readers = self.volumes.values_mut().filter(|volume| volume.reader.is_some());
-        for reader in readers.filter(|reader| reader.parent.is_some_and(|p| p.volume == id)) {
+        let readers = self
+            .volumes
+            .select_mut(|v| v.reader.is_some() && v.parent.is_some_and(|p| p.volume == id));
+        for reader in readers {
             let at = reader.name.find('@').unwrap_or_default();
             reader.name.replace_range(..at, name);
         }

@@ -7,7 +7,8 @@ use shoal_types::{DiskId, LayerId, SnapshotId, VolumeId};
 
 use super::check_room_for_layer;
 use crate::state::{
-    Applied, ClusterState, Kind, Outcome, Parent, Rejection, Snapshot, SnapshotState, VolumeState,
+    Applied, ClusterState, Kind, Outcome, Parent, Rejection, Snapshot, SnapshotState, Volume,
+    VolumeState,
 };
 
 impl ClusterState {
@@ -47,8 +48,10 @@ impl ClusterState {
     /// Frees the names of the snapshots, and removes their readers, which are not attached.
     fn mark_deleted(&mut self, ids: &BTreeSet<SnapshotId>) {
         let is_deleted = |parent: Parent| ids.contains(&parent.snapshot);
-        self.volumes.retain(|_, v| v.reader.is_none() || !v.parent.is_some_and(is_deleted));
-        let snapshots = self.volumes.values_mut().flat_map(|volume| &mut volume.tree.snapshots);
+        self.volumes.remove_where(|v| v.reader.is_some() && v.parent.is_some_and(is_deleted));
+        let is_owner = |v: &Volume| v.tree.snapshots.iter().any(|one| ids.contains(&one.id));
+        let snapshots =
+            self.volumes.select_mut(is_owner).flat_map(|volume| &mut volume.tree.snapshots);
         let deleted = snapshots.filter(|snapshot| ids.contains(&snapshot.id));
         deleted.for_each(|snapshot| snapshot.state = SnapshotState::Deleted);
     }

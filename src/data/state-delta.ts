@@ -1,0 +1,88 @@
+// Applies the deltas of `state.get` to the control process's copy of the cluster state, and indexes
+// its volumes by name. A state is never modified: the next one shares the records that did not
+// change. `ClusterPort` applies the deltas.
+import type { StateChanges, StateDelta } from './protocol.ts'
+import { type ClusterState, isActive, type PolicyRecord, type VolumeRecord } from './state.ts'
+
+type NameIndex = Map<string, VolumeRecord>
+
+/**
+ * The active volumes by name, for a list that a delta has produced. The next delta takes the index
+ * over instead of copying it, so that older lists have none.
+ */
+const nameIndexes = new WeakMap<readonly VolumeRecord[], NameIndex>()
+
+/** Returns the active volume with this name, if there is one. */
+export function volumeNamed({ volumes }: ClusterState, name: string): VolumeRecord | undefined {
+  const index = nameIndexes.get(volumes)
+  return index ? index.get(name) : volumes.find(one => isActive(one) && one.name === name)
+}
+
+/** Returns the state that results from `delta`, which must be based on the tag of `base`. */
+export function applyDelta(base: ClusterState, { status, changes }: StateDelta): ClusterState {
+  const { index, time_ms, outline, removed_volumes: removed, event_count } = changes
+  const readers = changes.volumes.filter(one => one.reader !== null)
+  const volumes = changes.volumes.filter(one => one.reader === null)
+  const events = changes.events.length > 0 ? base.events.concat(changes.events) : base.events
+  return {
+    ...base,
+    ...outline,
+    ...status,
+    index,
+    time_ms,
+    policies: (outline ?? base).policies.map(policy => withPgs(policy, base, changes)),
+    volumes: mergeVolumes(base.volumes, volumes, removed),
+    readers: merge(base.readers, idOf, readers, removed),
+    events: events.length > event_count ? events.slice(events.length - event_count) : events,
+  }
+}
+
+function withPgs(policy: PolicyRecord, base: ClusterState, changes: StateChanges): PolicyRecord {
+  const known = base.policies.find(one => one.id === policy.id)?.pgs ?? []
+  const changed = changes.pgs.find(one => one.policy === policy.id)?.pgs ?? []
+  return { ...policy, pgs: merge(known, pg => pg.index, changed, []) }
+}
+
+function mergeVolumes(known: VolumeRecord[], changed: VolumeRecord[], removed: number[]) {
+  const names: NameIndex =
+    nameIndexes.get(known) ?? new Map(known.filter(isActive).map(one => [one.name, one]))
+  nameIndexes.delete(known)
+  // The old names go first, because another volume may have taken one of them.
+  for (const id of [...changed.map(idOf), ...removed]) {
+    const old = known[lowerBound(known, idOf, id)]
+    if (old?.id === id && isActive(old)) names.delete(old.name)
+  }
+  for (const volume of changed.filter(isActive)) names.set(volume.name, volume)
+  const merged = merge(known, idOf, changed, removed)
+  nameIndexes.set(merged, names)
+  return merged
+}
+
+function idOf(volume: VolumeRecord): number {
+  return volume.id
+}
+
+/** Returns the list `known`, which is sorted by `keyOf`, with items replaced, added and removed. */
+function merge<T>(known: T[], keyOf: (item: T) => number, changed: T[], removed: number[]): T[] {
+  if (changed.length + removed.length === 0) return known
+  const merged = known.slice()
+  const put = (key: number, ...items: T[]) => {
+    const at = lowerBound(merged, keyOf, key)
+    const isPresent = at < merged.length && keyOf(merged[at]!) === key
+    merged.splice(at, isPresent ? 1 : 0, ...items)
+  }
+  for (const item of changed) put(keyOf(item), item)
+  for (const key of removed) put(key)
+  return merged
+}
+
+/** Returns the position of the first item whose key is at least `key`. */
+function lowerBound<T>(sorted: readonly T[], keyOf: (item: T) => number, key: number): number {
+  let [low, high] = [0, sorted.length]
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (keyOf(sorted[middle]!) < key) low = middle + 1
+    else high = middle
+  }
+  return low
+}
