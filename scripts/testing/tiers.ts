@@ -31,6 +31,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     random_restarts_and_lost_logs: 'standard',
     'raft::tests::churn': 'long',
     in_4_mib: 'long',
+    with_500_peers: 'long',
   },
   nbd: { a_hundred_thousand_hostile_streams: 'long' },
   runtime: {

@@ -106,8 +106,8 @@ export const configKeys = {
     kind: 'flag',
     default: true,
     doc:
-      'Distribute peer status and map epochs by gossip. If disabled, peers learn of changes ' +
-      'from the data process.',
+      'Distribute peer status and changes of the cluster state by gossip. If disabled, this ' +
+      'peer polls a voter for changes.',
   },
   'gossip.digest_interval': {
     kind: 'duration',

@@ -35,6 +35,7 @@ import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
 import { removeDevices } from './directory/remove-devices.ts'
 import { type DockerPlugin, startDockerPlugin } from './docker-plugin.ts'
 import { GossipFeed } from './gossip/feed.ts'
+import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
 import { PeerState } from './peer-state.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
@@ -75,6 +76,7 @@ export class Control {
   #loop: ReconcileLoop | undefined
   #scheduler: SnapshotScheduler | undefined
   #feed: GossipFeed | undefined
+  #relay: LogRelay | undefined
   #stopAddressWatch: () => void = () => undefined
 
   constructor(init: ControlInit) {
@@ -239,8 +241,7 @@ export class Control {
   #feedGossip(cluster: ClusterPort): GossipFeed {
     const { config, clock, log, gossip } = this.#init
     gossip.onDigest((peer, digest) => this.peer.recordDigest(peer, digest))
-    // This is only a hint: the data process follows the map itself, but our cached state is stale.
-    gossip.onMapEpoch(() => cluster.invalidate())
+    this.#relay = new LogRelay({ gossip, data: cluster.data, clock, log })
     gossip.onEvent((peer, event) => log.info({ ...event, peer }, event.message))
     gossip.onPresence(() => {
       this.peer.presences = new Map(gossip.peers().map(one => [one.peer, one.presence]))
@@ -258,6 +259,7 @@ export class Control {
       log.info(event.data, event.data.message)
       gossip.publishEvent({ kind: 'event', time_ms: clock.nowMs(), ...event.data })
     } else {
+      if (event.event === 'state.changed') this.#relay?.wake()
       cluster.invalidate()
       this.peer.changed()
     }

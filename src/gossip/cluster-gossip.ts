@@ -10,10 +10,10 @@ import { FailureDetector, type Presence, silenceMsMax } from './membership/failu
 import type { Identity } from './membership/identity.ts'
 import { signerOf } from './membership/keys.ts'
 import { type Member, MemberTable } from './membership/member-table.ts'
-import { GossipNode } from './network/node.ts'
+import { GossipNode, type OnDelta } from './network/node.ts'
 import type { MeasureIo } from './network/stats-stream.ts'
 import { RecordExchange } from './records/record-exchange.ts'
-import type { Body, DigestBody, EventBody, GossipRecord } from './records/types.ts'
+import type { DigestBody, EventBody, GossipRecord } from './records/types.ts'
 
 /** The settings `gossip.digest_interval`, `gossip.sync_interval` and `gossip.down_after`. */
 export interface GossipTimes {
@@ -35,7 +35,7 @@ export interface ClusterGossipInit {
   random: Random
   log: Log
   onDigest: (peer: number, digest: DigestBody) => void
-  onMapEpoch: (epoch: number) => void
+  onDelta: OnDelta
   onEvent: (peer: number, event: EventBody) => void
   /** Called when the presence of any member changes. */
   onPresence: () => void
@@ -68,7 +68,6 @@ export class ClusterGossip {
   #cancelTick: () => void = () => undefined
   #tickDueMs = Number.POSITIVE_INFINITY
   #nextSyncMs = 0
-  #mapEpoch = 0
   #lastPresence = ''
   readonly #refusedPeers = new Set<string>()
 
@@ -104,6 +103,7 @@ export class ClusterGossip {
       isMember: peerId => this.#members.peerOf(peerId) !== undefined,
       onNonMember: peerId => this.#logRefusal(peerId),
       onRecord: (bytes, sender) => this.#records.receive(bytes, sender),
+      onDelta: this.#init.onDelta,
       onConnect: (peerId, isDialler) => this.#onConnect(peerId, isDialler),
       onDisconnect: peerId => this.#onDisconnect(peerId),
       source: this.#records,
@@ -137,11 +137,8 @@ export class ClusterGossip {
     await node?.stop()
   }
 
-  /**
-   * Applies the members and the map epoch from the cluster state. Only the leader sets `announces`:
-   * all peers learn a new epoch at about the same time, and would otherwise all broadcast it.
-   */
-  update(members: readonly Member[], mapEpoch: number, announces: boolean): void {
+  /** Applies the members from the cluster state. */
+  update(members: readonly Member[]): void {
     const changed = this.#members.replace(members)
     const isMember = (peer: number) => this.#members.has(peer)
     this.#records.pruneNonMembers()
@@ -150,10 +147,6 @@ export class ClusterGossip {
     const nowMs = this.#init.clock.monotonicMs()
     for (const peer of changed) this.#dials.resetBackoff(peer, nowMs)
     this.#node?.disconnectNonMembers()
-    if (mapEpoch > this.#mapEpoch) {
-      this.#mapEpoch = mapEpoch
-      if (announces) this.#publish({ kind: 'map', map_epoch: mapEpoch })
-    }
     this.#dial()
     if (changed.length > 0) this.#tickIn(tickMs)
   }
@@ -164,6 +157,11 @@ export class ClusterGossip {
 
   publishEvent(event: EventBody): void {
     this.#publish(event)
+  }
+
+  /** Publishes a signed delta of the log. A peer that misses it polls a voter. */
+  publishDelta(bytes: Uint8Array): void {
+    this.#node?.publish('log', bytes).catch(() => undefined)
   }
 
   /**
@@ -194,7 +192,7 @@ export class ClusterGossip {
       }))
   }
 
-  #publish(body: Body): void {
+  #publish(body: DigestBody | EventBody): void {
     const bytes = this.#records.create(body)
     // A peer that misses the record receives it in a later sync.
     this.#node?.publish(body.kind, bytes).catch(() => undefined)
@@ -210,13 +208,6 @@ export class ClusterGossip {
       this.#detector.digestReceived(origin.peer, body.state === 'leaving', clock.monotonicMs())
       onDigest(origin.peer, body)
     }
-    this.#observeMapEpoch(body.map_epoch)
-  }
-
-  #observeMapEpoch(epoch: number): void {
-    if (epoch <= this.#mapEpoch) return
-    this.#mapEpoch = epoch
-    this.#init.onMapEpoch(epoch)
   }
 
   #onConnect(peerId: string, isDialler: boolean): void {

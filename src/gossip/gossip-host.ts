@@ -8,6 +8,7 @@ import type { ClusterGossip, GossipTimes, PeerPresence } from './cluster-gossip.
 import { loadIdentity } from './membership/identity.ts'
 import type { Member } from './membership/member-table.ts'
 import { toMultiaddr } from './network/multiaddr.ts'
+import type { OnDelta } from './network/node.ts'
 import type { MeasureIo } from './network/stats-stream.ts'
 import type { DigestBody, EventBody } from './records/types.ts'
 
@@ -15,8 +16,7 @@ import type { DigestBody, EventBody } from './records/types.ts'
 export interface GossipView {
   clusterId: string
   self: number
-  mapEpoch: number
-  /** Whether this peer is the leader, which announces new map epochs. */
+  /** Whether this peer is the leader, which publishes the log. */
   isLeader: boolean
   members: readonly Member[]
 }
@@ -48,7 +48,7 @@ export class GossipHost {
   #notBeforeMs = 0
   #restarting: Promise<void> = Promise.resolve()
   #onDigest: (peer: number, digest: DigestBody) => void = () => undefined
-  #onMapEpoch: (epoch: number) => void = () => undefined
+  #onDelta: OnDelta = async () => 'ignore'
   #onEvent: (peer: number, event: EventBody) => void = () => undefined
   #onPresence: () => void = () => undefined
   #onMeasureIo: MeasureIo = async () => null
@@ -61,8 +61,8 @@ export class GossipHost {
     this.#onDigest = call
   }
 
-  onMapEpoch(call: (epoch: number) => void): void {
-    this.#onMapEpoch = call
+  onDelta(call: OnDelta): void {
+    this.#onDelta = call
   }
 
   onEvent(call: (peer: number, event: EventBody) => void): void {
@@ -85,7 +85,7 @@ export class GossipHost {
   update(view: GossipView | null): void {
     this.#view = view
     if (this.#matchesView()) {
-      if (view) this.#running?.gossip.update(view.members, view.mapEpoch, view.isLeader)
+      if (view) this.#running?.gossip.update(view.members)
       return
     }
     if (this.#isRestarting || this.#init.clock.monotonicMs() < this.#notBeforeMs) return
@@ -101,6 +101,15 @@ export class GossipHost {
 
   publishEvent(event: EventBody): void {
     this.#running?.gossip.publishEvent(event)
+  }
+
+  publishDelta(bytes: Uint8Array): void {
+    this.#running?.gossip.publishDelta(bytes)
+  }
+
+  /** Whether gossip is running, and this peer leads according to the last view. */
+  isLeader(): boolean {
+    return this.#running !== undefined && this.#view?.isLeader === true
   }
 
   /** See `ClusterGossip.measureIo`. It also rejects while gossip is not running. */
@@ -150,18 +159,17 @@ export class GossipHost {
     const gossip = new ClusterGossip({
       ...{ identity, clusterId, self, listen, version, times, clock, random, log },
       onDigest: (peer, digest) => this.#onDigest(peer, digest),
-      onMapEpoch: epoch => this.#onMapEpoch(epoch),
+      onDelta: bytes => this.#onDelta(bytes),
       onEvent: (peer, event) => this.#onEvent(peer, event),
       onPresence: () => this.#onPresence(),
       onMeasureIo: windowMs => this.#onMeasureIo(windowMs),
     })
-    gossip.update(view.members, view.mapEpoch, view.isLeader)
+    gossip.update(view.members)
     await gossip.start()
     this.#running = { clusterId, self, gossip }
     // Apply any view that arrived during startup.
     const latest = this.#view
-    if (latest && this.#matchesView())
-      gossip.update(latest.members, latest.mapEpoch, latest.isLeader)
+    if (latest && this.#matchesView()) gossip.update(latest.members)
     this.#onPresence()
   }
 

@@ -74,6 +74,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'net.check_mtu': {},
   shutdown: { deadline_ms: 30_000 },
   'store.usage': { volume: 'v' },
+  'log.take': {},
+  'log.offer': { delta: 'AQID' },
 }
 
 const headerBytes = 4

@@ -163,6 +163,8 @@ export class PretendData {
       this.proposals.push(command)
       return { outcome: this.apply(command), index: this.state!.index }
     },
+    'log.take': () => ({ deltas: [] }),
+    'log.offer': () => 'ignore',
     'disk.probe': () => ({ size: 2 ** 31, kind: 'file', found: null, refusal: null }),
     'disk.add': ({ path }) => {
       const disk_id = addDisk(this.#requireState(), this.selfId!)

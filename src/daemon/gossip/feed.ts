@@ -161,13 +161,13 @@ export function gossipViewOf(state: ClusterState, self: number) {
   const isMember = members.some(member => member.peer === self)
   // The digests of a clone would replace those of the original.
   if (!isMember || state.duplicate) return null
-  const { cluster_id: clusterId, map_epoch: mapEpoch, is_leader: isLeader } = state
-  return { clusterId, self, mapEpoch, isLeader, members }
+  const { cluster_id: clusterId, is_leader: isLeader } = state
+  return { clusterId, self, isLeader, members }
 }
 
 /**
  * Summarizes the fields whose change justifies an early digest. The map epoch is excluded, because
- * it is announced separately.
+ * the log carries it.
  */
 function changeKeyOf(digest: Digest): string {
   const disks = digest.disks.map(({ id, size_bytes, used_bytes, state, full }) => {

@@ -1,8 +1,9 @@
 // The daemon's interface to gossip, with a no-op implementation for when gossip is disabled. Gossip
-// spreads information and suspects failures, but never decides anything. A peer without it learns
-// of changes only from its data process.
+// spreads information and suspects failures, but never decides anything. A peer without it polls a
+// voter for changes.
 import type { PeerPresence } from '../../gossip/cluster-gossip.ts'
 import { GossipHost, type GossipHostInit, type GossipView } from '../../gossip/gossip-host.ts'
+import type { OnDelta } from '../../gossip/network/node.ts'
 import type { MeasureIo } from '../../gossip/network/stats-stream.ts'
 import type { DigestBody, EventBody } from '../../gossip/records/types.ts'
 
@@ -15,8 +16,13 @@ export interface Gossip {
   update(view: GossipView | null): void
   publishDigest(digest: Digest): void
   publishEvent(event: EventBody): void
+  /** Publishes a signed delta of the log. */
+  publishDelta(bytes: Uint8Array): void
+  /** Whether gossip is running, and this peer leads according to the last view. */
+  isLeader(): boolean
   onDigest(call: (peer: number, digest: Digest) => void): void
-  onMapEpoch(call: (epoch: number) => void): void
+  /** Sets the function that validates and consumes the deltas of the log. */
+  onDelta(call: OnDelta): void
   onEvent(call: (peer: number, event: EventBody) => void): void
   /** Registers a callback for when a peer appears, leaves or stops responding. */
   onPresence(call: () => void): void
@@ -33,8 +39,10 @@ export const noGossip: Gossip = {
   update: () => undefined,
   publishDigest: () => undefined,
   publishEvent: () => undefined,
+  publishDelta: () => undefined,
+  isLeader: () => false,
   onDigest: () => undefined,
-  onMapEpoch: () => undefined,
+  onDelta: () => undefined,
   onEvent: () => undefined,
   onPresence: () => undefined,
   onMeasureIo: () => undefined,

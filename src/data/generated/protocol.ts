@@ -270,6 +270,10 @@ export type DataMethods = {
   'state.get': { params: GetStateParams; result: StateReply }
   /** Proposes a command, and replies after this peer has applied it. */
   propose: { params: ProposeParams; result: Proposed }
+  /** Returns the signed deltas of the log that this peer has to publish as the leader. */
+  'log.take': { params: Empty; result: LogDeltas }
+  /** Verifies a delta that gossip has received, and applies it if it continues the state. */
+  'log.offer': { params: OfferDeltaParams; result: DeltaVerdict }
   /** Reports what a block device or file contains, without changing it. */
   'disk.probe': { params: ProbeDiskParams; result: DiskProbe }
   /** Formats, registers and opens a disk. Sends `task` events while it writes a file. */
@@ -342,6 +346,9 @@ export type DeleteExportParams = {
   /** Whether to delete it even while NBD clients are connected. */
   force: boolean
 }
+
+/** What gossip does with a delta that it has received. */
+export type DeltaVerdict = 'accept' | 'ignore' | 'reject'
 
 /** The parameters of `volume.detach`. */
 export type DetachParams = {
@@ -560,6 +567,12 @@ export type LocalStatus = {
   level_newest: number
 }
 
+/** The result of `log.take`. */
+export type LogDeltas = {
+  /** The gossip messages in log order, each in base64. */
+  deltas: Array<string>
+}
+
 /** The place of this peer in the cluster that it created or joined. */
 export type Membership = {
   /** The ID of the cluster. */
@@ -588,6 +601,12 @@ export type NarrowPath = {
   peer: PeerId
   /** A packet size that passes, in bytes. */
   mtu: number
+}
+
+/** The parameters of `log.offer`. */
+export type OfferDeltaParams = {
+  /** The bytes of the gossip message, in base64. */
+  delta: string
 }
 
 /** A message for the operator. Programs must not parse `message` or `subject`. */

@@ -3,6 +3,7 @@
 // reason.
 import { hash } from 'node:crypto'
 import { type GossipSub, type GossipSubComponents, gossipsub } from '@libp2p/gossipsub'
+import type { PublishOpts } from '@libp2p/gossipsub/types'
 import { type Identify, identify } from '@libp2p/identify'
 import type { ConnectionGater, PrivateKey } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
@@ -13,17 +14,20 @@ import type { Libp2pOptions } from 'libp2p'
 import { inboundBytesMax } from '../limits.ts'
 import { topicsOf } from './topics.ts'
 
+/** The published interface of gossipsub omits the options that `publish` accepts. */
+type Publisher = { publish(topic: string, data: Uint8Array, opts: PublishOpts): Promise<unknown> }
+
 /** The libp2p services that a node runs. */
-export type NodeServices = { identify: Identify; ping: Ping; gossip: GossipSub }
+export type NodeServices = { identify: Identify; ping: Ping; gossip: GossipSub & Publisher }
 
 const connectionsMax = 2_048
 const pendingInboundMax = 200
 const dialTimeoutMs = 5_000
 /**
- * The mesh is only a fallback: publishers send to every connected peer, and syncs fill the gaps.
- * For the same reason, `noLazyGossip` stops heartbeats from advertising recent messages.
+ * The mesh carries the log. With at least three neighbours each, it is almost surely connected.
+ * Syncs and polls fill the gaps, so `noLazyGossip` stops heartbeats from advertising messages.
  */
-const mesh = { D: 2, Dlo: 1, Dhi: 3, Dout: 0, Dscore: 1, heartbeatInterval: 5_000 }
+const mesh = { D: 4, Dlo: 3, Dhi: 8, Dout: 0, Dscore: 1, heartbeatInterval: 5_000 }
 const noLazyGossip = { Dlazy: 0, gossipFactor: 0 }
 /** The message ID is a hash of all bytes, so a forgery cannot suppress a genuine record. */
 const contentHash = ({ data }: { data: Uint8Array }) => hash('sha256', data, 'buffer')
@@ -82,8 +86,6 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
         // Records are signed by their origin. A second signature on each message would cost an idle
         // peer more CPU than all its other gossip work.
         globalSignaturePolicy: 'StrictNoSign',
-        // Publish to every connected peer, so that delivery takes one hop regardless of the mesh.
-        floodPublish: true,
         fallbackToFloodsub: false,
         doPX: false,
         allowedTopics: topicsOf(setup.clusterId),

@@ -15,13 +15,15 @@ import {
 } from '../anti-entropy/sync-stream.ts'
 import { recordBytesMax, requestTimeoutMs, statsGraceMs, statsStreamMsMax } from '../limits.ts'
 import type { Identity } from '../membership/identity.ts'
-import type { Kind } from '../records/types.ts'
 import { type NodeServices, nodeOptions } from './node-options.ts'
 import { type MeasureIo, requestStats, respondWithStats, statsProtocol } from './stats-stream.ts'
-import { kinds, topicOf, topicsOf } from './topics.ts'
+import { type Topic, topicOf, topics, topicsOf } from './topics.ts'
 
 /** The outcome of validating a record: forward it, drop it, or drop it and penalize the sender. */
 export type Verdict = 'accept' | 'ignore' | 'reject'
+
+/** Validates and consumes a delta of the log. It must not reject. */
+export type OnDelta = (bytes: Uint8Array) => Promise<Verdict>
 
 /** Configuration of `GossipNode`. Peers are identified by their libp2p peer ID. */
 export interface NodeInit {
@@ -36,6 +38,7 @@ export interface NodeInit {
   onNonMember: (peerId: string) => void
   /** Validates and consumes a received record. `sender` may be a forwarder and not the origin. */
   onRecord: (bytes: Uint8Array, sender: string) => Verdict
+  onDelta: OnDelta
   onConnect: (peerId: string, isDialler: boolean) => void
   onDisconnect: (peerId: string) => void
   source: SyncSource
@@ -43,7 +46,7 @@ export interface NodeInit {
   /**
    * Whether to forward records of this kind. It is unnecessary if the origin reaches every peer.
    */
-  shouldForward: (kind: Kind) => boolean
+  shouldForward: (kind: Topic) => boolean
 }
 
 const results = {
@@ -92,8 +95,13 @@ export class GossipNode {
     })
   }
 
-  async publish(kind: Kind, bytes: Uint8Array): Promise<void> {
-    await this.#libp2p.services.gossip.publish(topicOf(this.#init.clusterId, kind), bytes)
+  /**
+   * Sends a record to every connected peer, so that it arrives in one hop. A delta of the log goes
+   * only to the mesh, so that its cost for the leader does not grow with the cluster.
+   */
+  async publish(topic: Topic, bytes: Uint8Array): Promise<void> {
+    const options = { floodPublish: topic !== 'log' }
+    await this.#libp2p.services.gossip.publish(topicOf(this.#init.clusterId, topic), bytes, options)
   }
 
   async dial(peerId: string, multiaddrs: readonly string[]): Promise<void> {
@@ -158,7 +166,7 @@ export class GossipNode {
 
   async #listen(): Promise<void> {
     const { gossip } = this.#libp2p.services
-    for (const kind of kinds) {
+    for (const kind of topics) {
       const validate = (sender: PeerId, message: Message) => this.#validate(kind, sender, message)
       gossip.topicValidators.set(topicOf(this.#init.clusterId, kind), validate)
     }
@@ -181,7 +189,8 @@ export class GossipNode {
   }
 
   /** Validates and delivers a message. `ignore` stops forwarding without penalizing the sender. */
-  #validate(kind: Kind, sender: PeerId, message: Message): TopicValidatorResult {
+  async #validate(kind: Topic, sender: PeerId, message: Message): Promise<TopicValidatorResult> {
+    if (kind === 'log') return results[await this.#init.onDelta(message.data)]
     if (message.data.length > recordBytesMax) return results.reject
     const verdict = this.#init.onRecord(message.data, sender.toString())
     return results[verdict === 'accept' && !this.#init.shouldForward(kind) ? 'ignore' : verdict]

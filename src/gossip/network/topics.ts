@@ -1,16 +1,17 @@
-// The names of the gossipsub topics. Each cluster has one topic per record kind
-// (docs/internals/formats/gossip.md, section 3).
-import type { Kind } from '../records/types.ts'
+// The names of the gossipsub topics of a cluster (docs/internals/formats/gossip.md, section 3).
 
-/** All record kinds. */
-export const kinds: readonly Kind[] = ['map', 'digest', 'event']
+/** The topics. `log` carries deltas of the committed log, and the others records of their kind. */
+export const topics = ['digest', 'event', 'log'] as const
 
-/** Returns the topic of one record kind. */
-export function topicOf(clusterId: string, kind: Kind): string {
-  return `shoal/1/${clusterId}/${kind}`
+/** The short name of a topic. */
+export type Topic = (typeof topics)[number]
+
+/** Returns the full name of one topic. */
+export function topicOf(clusterId: string, topic: Topic): string {
+  return `shoal/1/${clusterId}/${topic}`
 }
 
-/** Returns all topics of a cluster. */
+/** Returns the full names of all topics of a cluster. */
 export function topicsOf(clusterId: string): string[] {
-  return kinds.map(kind => topicOf(clusterId, kind))
+  return topics.map(topic => topicOf(clusterId, topic))
 }

@@ -82,7 +82,7 @@ feed('publishes changes promptly, coalesces bursts, and ignores small changes', 
   cluster.invalidate()
   peer.changed()
   await clock.pass(1_200)
-  assert.is(digests.length, 1, 'only the leader announces a map epoch')
+  assert.is(digests.length, 1, 'the log carries a new map epoch')
   used.bytes = 2 ** 30
   cluster.invalidate()
   for (let change = 0; change < 10; change++) peer.changed()

@@ -61,7 +61,8 @@ export class TestPeer {
   readonly number: number
   readonly gossip: ClusterGossip
   readonly digests = new Map<number, DigestBody>()
-  readonly epochs: number[] = []
+  /** The first byte and the length of each delta of the log that has arrived. */
+  readonly deltas: string[] = []
   readonly events: string[] = []
   readonly warnings: string[] = []
   measure = async (windowMs: number): Promise<unknown> => ({ from: this.number, windowMs })
@@ -81,7 +82,10 @@ export class TestPeer {
         warn: (_: object, message: string) => void this.warnings.push(message),
       }),
       onDigest: (peer, digest) => this.digests.set(peer, digest),
-      onMapEpoch: epoch => this.epochs.push(epoch),
+      onDelta: async bytes => {
+        this.deltas.push(`${bytes[0]} ${bytes.length}`)
+        return 'accept'
+      },
       onEvent: (_, event) => this.events.push(event.message),
       onPresence: () => undefined,
       onMeasureIo: windowMs => this.measure(windowMs),
@@ -113,9 +117,9 @@ export async function startPeers(
   return peers
 }
 
-export function introduce(peers: readonly TestPeer[], mapEpoch = 1): void {
+export function introduce(peers: readonly TestPeer[]): void {
   const members = peers.map(peer => peer.member)
-  for (const peer of peers) peer.gossip.update(members, mapEpoch, peer === peers[0])
+  for (const peer of peers) peer.gossip.update(members)
 }
 
 export async function meshed(peers: readonly TestPeer[]): Promise<void> {

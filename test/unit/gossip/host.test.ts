@@ -57,7 +57,7 @@ function viewOf(self: number, ports: readonly number[]): GossipView {
     publicKey: Buffer.from(identityOf(index + 1).publicKey).toString('hex'),
     addresses: [`127.0.0.1:${port}`],
   }))
-  return { clusterId, self, mapEpoch: 1, isLeader: false, members }
+  return { clusterId, self, isLeader: false, members }
 }
 
 async function inDirectory(work: (dir: string, ports: number[]) => Promise<void>): Promise<void> {

@@ -50,7 +50,6 @@ hostile('forged, stale, oversized and malformed records have no effect', async (
   const junk = Array.from({ length: 20 }, () => Buffer.from(random.hex(200), 'hex'))
   const oversized = new Uint8Array(recordBytesMax + 1)
   for (const bytes of [forged(9), old, oversized, ...junk]) await node.publish('digest', bytes)
-  await node.publish('map', forged(10))
   await node.publish('event', signedBy(1, 2, 1))
   // Once a later record has arrived, the bad ones have been processed.
   first.gossip.publishDigest(digestOf(101))
@@ -67,7 +66,7 @@ hostile('a malformed sync is aborted, and the next sync succeeds', async () => {
   const bad = await rawMember(3)
   const publicKey = Buffer.from(identityOf(3).publicKey).toString('hex')
   const members = [first.member, second.member, { peer: 3, publicKey, addresses: [] }]
-  for (const peer of [first, second]) peer.gossip.update(members, 1, false)
+  for (const peer of [first, second]) peer.gossip.update(members)
   await meshed([first, second])
   const target = first.gossip.node!
   const address = multiaddr(`/ip4/127.0.0.1/tcp/${target.ports[0]}/p2p/${target.peerId}`)

@@ -35,20 +35,16 @@ for (const count of [3, 7]) {
   })
 }
 
-nodes('a new map epoch reaches all peers and is reported once', async () => {
+nodes('a delta of the largest size reaches the mesh of its publisher', async () => {
   const peers = await startPeers(3)
   introduce(peers)
   await meshed(peers)
-  peers[0]!.gossip.update(
-    peers.map(peer => peer.member),
-    7,
-    true,
-  )
-  await eventually('epoch 7', () => peers.slice(1).every(peer => peer.epochs.includes(7)))
-  introduce(peers, 7)
-  peers[1]!.gossip.publishDigest(digestOf(1, { map_epoch: 8 }))
-  await eventually('epoch 8 by a digest', () => peers[0]!.epochs.includes(8))
-  assert.equal(peers[2]!.epochs.filter(epoch => epoch === 7).length, 1)
+  let attempt = 0
+  // A peer receives nothing until the publisher knows of its subscription.
+  await eventually('the delta', () => {
+    peers[0]!.gossip.publishDelta(Buffer.alloc(192 * 1024, `\x01${attempt++}`))
+    return peers.slice(1).some(peer => peer.deltas.includes(`1 ${192 * 1024}`))
+  })
   await stopAll(peers)
 })
 
@@ -80,8 +76,8 @@ nodes('a peer that joins late receives earlier records', async () => {
   // Connect only to the first peer, so that the second one's records must be forwarded.
   const members = peers.map(peer => peer.member)
   const [one, two, three] = members as [TestPeer['member'], TestPeer['member'], TestPeer['member']]
-  first.gossip.update(members, 1, false)
-  late.gossip.update([one, { ...two, addresses: [] }, three], 1, false)
+  first.gossip.update(members)
+  late.gossip.update([one, { ...two, addresses: [] }, three])
   await eventually('digest and events', () => late.digests.size === 1 && late.events.length === 3)
   assert.equal([...late.events].sort(), ['a', 'b', 'c'])
   assert.is(late.connections(), 1)
@@ -118,7 +114,7 @@ nodes('a non-member is refused before any protocol runs, in both directions', as
   first.gossip.publishDigest(digestOf(1))
   // The outsider lists the others as members, but they do not list it.
   const members = peers.map(peer => peer.member)
-  outsider.gossip.update(members, 1, false)
+  outsider.gossip.update(members)
   const target = first.gossip.node!
   const address = `/ip4/127.0.0.1/tcp/${target.ports[0]}`
   for (let round = 0; round < 3; round++) {
@@ -179,7 +175,7 @@ nodes('a silent peer becomes suspect, then down', async () => {
   await meshed(peers)
   // Drop the connection without a `leaving` digest, as a crash would.
   const { member } = first
-  second.gossip.update([{ ...member, publicKey: 'ff'.repeat(32) }, second.member], 1, false)
+  second.gossip.update([{ ...member, publicKey: 'ff'.repeat(32) }, second.member])
   const seen = new Set<string | undefined>()
   await eventually('down', () => {
     seen.add(first.presenceOf(2))

@@ -5,6 +5,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use shoal_meta::log_delta::DeltaVerdict;
 use ts_rs::TS;
 
 use crate::params::*;
@@ -70,6 +71,10 @@ methods! {
     "state.get" => GetState(GetStateParams) -> StateReply;
     /// Proposes a command, and replies after this peer has applied it.
     "propose" => Propose(ProposeParams) -> Proposed;
+    /// Returns the signed deltas of the log that this peer has to publish as the leader.
+    "log.take" => TakeDeltas(Empty) -> LogDeltas;
+    /// Verifies a delta that gossip has received, and applies it if it continues the state.
+    "log.offer" => OfferDelta(OfferDeltaParams) -> DeltaVerdict;
     /// Reports what a block device or file contains, without changing it.
     "disk.probe" => ProbeDisk(ProbeDiskParams) -> DiskProbe;
     /// Formats, registers and opens a disk. Sends `task` events while it writes a file.

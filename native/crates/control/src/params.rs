@@ -98,6 +98,14 @@ pub struct GetStateParams {
     pub known: Option<String>,
 }
 
+/// The parameters of `log.offer`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct OfferDeltaParams {
+    /// The bytes of the gossip message, in base64.
+    pub delta: String,
+}
+
 /// The parameters of `propose`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -376,6 +376,16 @@ fn messages() {
     ];
     check("meta-raft.bin", &joined(kinds.map(|kind| raft(kind).encode())));
     check("meta-service.bin", &joined(services().iter().map(ServiceMessage::encode)));
+    let (cluster_id, incarnation, branch) = (Hex([1; 16]), 2, crate::state::Branch(3));
+    let (signer, last, entries) = (PeerId(4), 8, entries());
+    let delta =
+        crate::log_delta::LogDelta { cluster_id, incarnation, branch, signer, last, entries };
+    let mut signed = Vec::new();
+    let sealed = delta.seal(|message| {
+        signed.extend(message);
+        [5; 64]
+    });
+    check("meta-log-delta.bin", &joined([signed, sealed]));
     for message in services() {
         assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
     }

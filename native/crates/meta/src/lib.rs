@@ -11,6 +11,7 @@
 //! - [`log_store`]: the durable Raft log and its snapshots.
 //! - [`raft`]: a wrapper around raft-rs that validates every incoming message.
 //! - [`follow`]: replication of the state to peers that are not Raft members.
+//! - [`log_delta`]: the signed form in which committed entries travel by gossip.
 //! - [`voting`]: the choice of voters.
 //! - [`service`]: leases, eviction, proposal forwarding and linearizable reads.
 
@@ -20,6 +21,7 @@ pub mod codec;
 pub mod follow;
 pub mod hex;
 pub mod local;
+pub mod log_delta;
 pub mod log_store;
 pub mod map;
 pub mod raft;

@@ -187,3 +187,10 @@ pub struct Proposed {
     /// The log index at which this peer has applied the command.
     pub index: u64,
 }
+
+/// The result of `log.take`.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct LogDeltas {
+    /// The gossip messages in log order, each in base64.
+    pub deltas: Vec<String>,
+}

@@ -1,6 +1,6 @@
 //! Keeps the state current on peers that are not Raft members, by long polling. A follower has one
-//! request outstanding, which a voter holds until the state changes. This module also selects the
-//! peer to contact when the leader is unknown.
+//! request outstanding, which a voter holds until the state changes, unless gossip delivers the
+//! log (see `log_gossip`). This module also selects the peer to contact when the leader is unknown.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ impl Following {
 impl<S: LogStore> MetaService<S> {
     pub(super) fn drive_following(&mut self) {
         self.release_held();
-        if !self.should_follow() {
+        if self.relies_on_gossip() || !self.should_follow() {
             return;
         }
         match self.following.asked {
@@ -105,10 +105,12 @@ impl<S: LogStore> MetaService<S> {
         logged.map(|state| state.index()) == self.state().map(|state| state.index())
     }
 
-    /// Returns whether state changes reach this peer, through Raft or an outstanding request.
+    /// Returns whether state changes reach this peer, through Raft, gossip or a request.
     pub(super) fn receives_updates(&self) -> bool {
         let is_held = |(_, until)| until > self.now.boot_ms;
-        self.node.is_some() || self.following.asked.is_some_and(is_held)
+        self.node.is_some()
+            || self.gossip.is_subscribed()
+            || self.following.asked.is_some_and(is_held)
     }
 
     pub(super) fn record_raft_message(&mut self, from: PeerId) {
@@ -149,7 +151,7 @@ impl<S: LogStore> MetaService<S> {
     /// whereas the peer being polled may be down.
     pub(super) fn follow_granter(&mut self, leader: PeerId) {
         let waits_for_another = self.following.asked.is_some_and(|(asked, _)| asked != leader);
-        if waits_for_another && self.should_follow() {
+        if waits_for_another && !self.relies_on_gossip() && self.should_follow() {
             self.following.restart();
             self.send_follow_request();
         }
@@ -181,6 +183,7 @@ impl<S: LogStore> MetaService<S> {
     }
 
     pub(super) fn on_follow(&mut self, from: PeerId, request: FollowRequest) {
+        self.gossip.traffic.polls_received += 1;
         self.step_down_if_rolled_back(request.applied);
         let node = self.node.as_ref().filter(|node| node.state().is_some());
         let Some(node) = node else {
@@ -238,6 +241,7 @@ impl<S: LogStore> MetaService<S> {
                 if followed.installed {
                     self.finish_known_proposals();
                 }
+                self.apply_early_deltas()?;
                 self.following.asked = None;
                 self.drive_following();
             }

@@ -4,7 +4,7 @@
 //! [`MetaService`] is sans-IO. The runtime and the simulator pass the time with each call and act
 //! on the resulting [`Output`]s.
 //!
-//! - A voter or learner runs Raft. Every other peer follows a voter.
+//! - A voter or learner runs Raft. Every other peer follows a voter, or receives the log by gossip.
 //! - A proposal is sent to the leader and completes when it has been applied locally. A retry with
 //!   the same ID returns the same outcome.
 //! - Decisions that depend on leases or reachability are made by the leader; see
@@ -15,6 +15,7 @@ mod cluster_level;
 mod eviction;
 mod following;
 mod leases;
+mod log_gossip;
 mod message;
 mod proposals;
 mod reads;
@@ -31,6 +32,8 @@ use self::eviction::Eviction;
 pub(crate) use self::eviction::recorded_cut_offs;
 use self::following::Following;
 use self::leases::{LeaseClient, SessionTable};
+use self::log_gossip::LogGossip;
+pub use self::log_gossip::LogTraffic;
 pub use self::message::{ProposeRefused, ReportKind, ServiceMessage};
 use self::proposals::{Pending, Proposals};
 use self::reads::Reads;
@@ -70,6 +73,7 @@ pub struct MetaService<S> {
     // Each of these is private to the submodule that defines its type.
     ticks: Ticks,
     following: Following,
+    gossip: LogGossip,
     proposals: Proposals,
     reads: Reads,
     sessions: SessionTable,
@@ -90,6 +94,7 @@ impl<S: LogStore> MetaService<S> {
             now,
             outputs: vec![],
             node: None,
+            gossip: LogGossip::new(init.state.as_ref().map_or(0, ClusterState::index)),
             follower: Follower::new(init.state),
             leader_hint: None,
             published: Default::default(),
@@ -288,6 +293,7 @@ impl<S: LogStore> MetaService<S> {
         }
         self.sessions.record_disconnect(peer);
         self.following.forget(peer);
+        self.unsubscribe_from(peer);
         self.leader_hint = self.leader_hint.filter(|leader| *leader != peer);
         self.settle()
     }
@@ -314,6 +320,7 @@ impl<S: LogStore> MetaService<S> {
             M::Read { request } => self.on_read(from, request),
             M::ReadAnswer { request, index } => {
                 self.reads.answered(request, index);
+                self.poll_if_needed();
                 Ok(())
             }
             M::Renew { sequence, process, level } => self.on_renew(from, sequence, process, level),

@@ -70,6 +70,7 @@ impl<S: LogStore> MetaService<S> {
         let deadline_ms = self.now.boot_ms + self.config.deadline_ms;
         let waiting = Waiting { pending, deadline_ms, retry_ms: 0 };
         self.proposals.waiting.insert(id, waiting);
+        self.poll_if_needed();
         self.try_pending(id)
     }
 

@@ -54,6 +54,11 @@ impl Reads {
         self.rounds.is_empty() && self.barriers.is_empty()
     }
 
+    /// Returns whether a barrier waits for entries after `applied`.
+    pub fn awaits_index(&self, applied: u64) -> bool {
+        self.barriers.values().any(|barrier| barrier.index.is_some_and(|index| index > applied))
+    }
+
     #[cfg(test)]
     pub fn rounds_begun(&self) -> u64 {
         self.next_round

@@ -54,7 +54,7 @@ impl<S: LogStore> MetaService<S> {
         let regular = self.ticks.raft_ms + ticks * tick_ms;
         // A deadline that had already passed at the last tick is waiting for something other than
         // time.
-        let due = [self.lease.renewal_due_ms(), self.sessions.round_due_ms()];
+        let due = [self.lease.renewal_due_ms(), self.sessions.round_due_ms(), self.gossip.due_ms()];
         let due = due.into_iter().filter(|at_ms| *at_ms > self.ticks.service_ms);
         // While a disk is reported, any message may decide its eviction, so each one warrants a
         // tick.

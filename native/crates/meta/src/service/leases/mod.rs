@@ -83,6 +83,7 @@ impl<S: LogStore> MetaService<S> {
     ) {
         if self.lease.accept_grant(sequence, duration_ms, applied, self.now) {
             self.leader_hint = Some(from).filter(|from| *from != self.config.peer);
+            self.expect_by_gossip(applied, duration_ms);
             self.follow_granter(from);
             self.activate_grants();
         }

@@ -138,7 +138,7 @@ impl TestCluster {
     }
 
     pub fn start(&mut self, id: u64) {
-        self.starts += 1;
+        self.starts = self.starts.wrapping_add(1);
         let mut config = ServiceConfig::new(PeerId(id), Hex([self.starts; 16]), 3);
         config.manages_voters = self.manages_voters;
         config.lease_ms = self.lease_ms.get(&id).copied().unwrap_or(config.lease_ms);

@@ -8,5 +8,6 @@ mod last_replica;
 mod leases;
 mod levels;
 mod log_faults;
+mod log_gossip;
 mod recovery;
 mod voters;

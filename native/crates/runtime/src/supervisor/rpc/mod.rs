@@ -6,6 +6,7 @@ mod bench;
 #[cfg(test)]
 mod golden_tests;
 mod liveness_events;
+mod log_deltas;
 mod path_mtu;
 mod peer_queries;
 mod state;
@@ -49,6 +50,8 @@ impl Supervisor {
             Request::RestoreCluster(params, to) => from_disks::start(context, params, to),
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),
             Request::Propose(params, to) => propose(context, params, to),
+            Request::TakeDeltas(_, to) => to.answer(log_deltas::take(context)),
+            Request::OfferDelta(params, to) => log_deltas::offer(context, &params, to),
             Request::ProbeDisk(params, to) => disks.probe(params, to),
             Request::AddDisk(params, to) => disks.add(params, to),
             Request::ListDisks(_, to) => to.answer(Ok(reporter.disk_list())),

@@ -156,6 +156,12 @@ impl<'a> Reporter<'a> {
                 store_metrics(&mut out, disk, &report);
             }
         }
+        let traffic = self.context.meta.shared().log_traffic();
+        let (polls, published) = (traffic.polls_received, traffic.deltas_published);
+        out.add("shoal_log_polls_received_total", "Requests for log entries.", "", polls);
+        out.add("shoal_log_deltas_published_total", "Log deltas sent by gossip.", "", published);
+        let applied = traffic.deltas_applied;
+        out.add("shoal_log_deltas_applied_total", "Log deltas applied from gossip.", "", applied);
         out.text()
     }
 

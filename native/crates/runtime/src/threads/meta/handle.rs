@@ -6,8 +6,11 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use shoal_engine::head::ReportReason;
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local;
+use shoal_meta::log_delta::LogDelta;
 use shoal_meta::log_store::{DirLog, FsDir};
-use shoal_meta::service::{MetaService, ReportKind, RivalRecovery, SessionState, Unavailable};
+use shoal_meta::service::{
+    LogTraffic, MetaService, ReportKind, RivalRecovery, SessionState, Unavailable,
+};
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
@@ -152,6 +155,16 @@ impl MetaShared {
     /// Returns a peer that descends from a different recovery of the cluster, if one was seen.
     pub fn rival(&self) -> Option<RivalRecovery> {
         self.with(Service::rival).flatten()
+    }
+
+    /// Returns the deltas that this peer has to publish as the leader.
+    pub fn take_deltas(&self) -> Vec<LogDelta> {
+        self.update(|slot| std::iter::from_fn(|| slot.as_deref_mut()?.take_delta()).collect())
+    }
+
+    /// Returns how log entries have reached and left this peer, apart from Raft.
+    pub fn log_traffic(&self) -> LogTraffic {
+        self.with(Service::log_traffic).unwrap_or_default()
     }
 
     /// Returns each peer's session state and remaining milliseconds. Only the leader has them.

@@ -4,6 +4,7 @@
 use std::sync::mpsc::SyncSender;
 
 use shoal_meta::hex::{Hex, ProposalId};
+use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::service::ReportKind;
 use shoal_meta::state::{ClusterState, Command};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
@@ -26,6 +27,8 @@ pub enum MetaMessage {
     TakeHead { volume: VolumeId, generation: u64, expected: HeadEpoch, done: Done<Proposed> },
     /// See [`MetaHandle::barrier`](super::MetaHandle::barrier).
     Barrier { done: Done<()> },
+    /// Gossip has received these bytes as a delta of the log.
+    OfferDelta { bytes: Vec<u8>, done: Done<DeltaVerdict> },
     /// Reports a faulty disk to the leader.
     Report { disk: DiskId, kind: ReportKind },
     /// A local disk holds a newer state than the log of this peer, the sole voter. The thread saves

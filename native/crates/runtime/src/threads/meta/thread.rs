@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use shoal_engine::insync::Probe;
 use shoal_meta::hex::{Hex, ProposalId};
+use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::log_store::{DirLog, FsDir, LogError, LogStore};
 use shoal_meta::raft::{self, Fatal};
 use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit, TickSchedule};
@@ -240,6 +241,7 @@ impl MetaThread {
                 }
             }
             MetaMessage::Barrier { done } => self.barrier(done),
+            MetaMessage::OfferDelta { bytes, done } => done(Ok(self.offer_delta(&bytes))),
             MetaMessage::Report { disk, kind } => {
                 self.drive(|service| service.report(disk, kind, now()));
             }
@@ -383,6 +385,18 @@ impl MetaThread {
         self.next_barrier += 1;
         self.barriers.insert(token, done);
         self.drive(|service| service.barrier(token, now()));
+    }
+
+    fn offer_delta(&mut self, bytes: &[u8]) -> DeltaVerdict {
+        let mut verdict = DeltaVerdict::Ignore;
+        self.drive(|service| {
+            let verify = |key: Hex<32>, message: &[u8], signature: &[u8; 64]| {
+                PublicKey(key.0).verifies(message, signature)
+            };
+            verdict = service.offer_delta(bytes, verify, now())?;
+            Ok(())
+        });
+        verdict
     }
 
     /// Passes connection events to the service and flushes its output, until no events remain.

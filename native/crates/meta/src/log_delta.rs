@@ -1,0 +1,90 @@
+//! A signed run of committed log entries, which the leader publishes by gossip
+//! (`docs/internals/formats/meta.md`, "Log deltas"). The caller supplies the Ed25519 operations.
+
+use shoal_types::PeerId;
+
+use crate::codec::{Codec, codec_struct, decode};
+use crate::hex::{ClusterId, PublicKey};
+use crate::log_store::LogEntry;
+use crate::state::{Branch, ClusterState};
+
+/// The limit on an encoded delta with its signature. It fits into one gossip message.
+pub const DELTA_BYTES_MAX: usize = 192 << 10;
+const VERSION: u8 = 1;
+/// Precedes the signed bytes, so that no other signature of a peer is valid for a delta.
+const CONTEXT: &[u8] = b"shoal log delta 1\0";
+
+/// An Ed25519 signature.
+pub type Signature = [u8; 64];
+
+/// Consecutive committed entries of one incarnation of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDelta {
+    /// The cluster that committed the entries.
+    pub cluster_id: ClusterId,
+    /// The signer's incarnation.
+    pub incarnation: u32,
+    /// The recovery from which the signer descends.
+    pub branch: Branch,
+    /// The voter that has applied the entries and signs them.
+    pub signer: PeerId,
+    /// The log index of the last entry.
+    pub last: u64,
+    /// The entries that end at `last`. Without any, the delta only announces that index.
+    pub entries: Vec<LogEntry>,
+}
+
+codec_struct!(LogDelta { cluster_id, incarnation, branch, signer, last, entries });
+
+/// What gossip does with a delta that it has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, ts_rs::TS)]
+#[serde(rename_all = "snake_case")]
+pub enum DeltaVerdict {
+    /// The delta is authentic and new, and is forwarded.
+    Accept,
+    /// The delta is old, or cannot be checked against this peer's state. It is dropped.
+    Ignore,
+    /// The delta is malformed or forged. It is dropped.
+    Reject,
+}
+
+impl LogDelta {
+    /// Encodes the delta, and appends what `sign` returns for the given message.
+    pub fn seal(&self, sign: impl FnOnce(&[u8]) -> Signature) -> Vec<u8> {
+        let mut bytes = [CONTEXT, &[VERSION]].concat();
+        self.put(&mut bytes);
+        bytes.extend(sign(&bytes));
+        bytes.split_off(CONTEXT.len())
+    }
+
+    /// Decodes the output of [`Self::seal`], provided that a voter of `state` has signed it.
+    /// `verify` returns whether a signature of a message belongs to a key.
+    ///
+    /// # Errors
+    /// The verdict for a delta that must not be used.
+    pub fn open(
+        bytes: &[u8],
+        state: &ClusterState,
+        verify: impl FnOnce(PublicKey, &[u8], &Signature) -> bool,
+    ) -> Result<Self, DeltaVerdict> {
+        let parts = bytes.split_last_chunk().filter(|_| bytes.len() <= DELTA_BYTES_MAX);
+        let (signed, signature) = parts.ok_or(DeltaVerdict::Reject)?;
+        let body = signed.strip_prefix(&[VERSION]).ok_or(DeltaVerdict::Ignore)?;
+        let delta: Self = decode(body).map_err(|_| DeltaVerdict::Reject)?;
+        let key = delta.voter_key(state).ok_or(DeltaVerdict::Ignore)?;
+        let indexes = delta.entries.iter().rev().map(|entry| entry.index);
+        let is_consecutive = indexes.eq((1..=delta.last).rev().take(delta.entries.len()));
+        match is_consecutive && verify(key, &[CONTEXT, signed].concat(), signature) {
+            true => Ok(delta),
+            false => Err(DeltaVerdict::Reject),
+        }
+    }
+
+    /// Returns the signer's key, if it is a voter of `state` and shares that state's history.
+    pub fn voter_key(&self, state: &ClusterState) -> Option<PublicKey> {
+        let history = (state.cluster_id(), state.incarnation(), state.branch());
+        let is_trusted = (self.cluster_id, self.incarnation, self.branch) == history
+            && state.voters().voters.contains(&self.signer);
+        state.peers().get(&self.signer).filter(|_| is_trusted).map(|peer| peer.public_key)
+    }
+}

@@ -1,0 +1,219 @@
+//! Spreads the committed log by gossip, so that the voters need not send each entry to every
+//! follower (decision 0017). This module decides what the leader publishes, which deltas a follower
+//! applies, and when it polls a voter instead. The control process only carries the bytes.
+//!
+//! A follower is *subscribed* while gossip delivers, and then does not poll. It polls again as soon
+//! as it knows of a committed index that gossip has not delivered in time. Every lease grant names
+//! such an index, so no safety rule and no lease depends on gossip.
+
+use std::collections::BTreeMap;
+
+use shoal_types::PeerId;
+
+use crate::codec::encode;
+use crate::follow::FollowReply;
+use crate::hex::PublicKey;
+use crate::log_delta::{DELTA_BYTES_MAX, DeltaVerdict, LogDelta, Signature};
+use crate::log_store::LogStore;
+use crate::raft::Fatal;
+use crate::service::{MetaService, Now};
+use crate::state::ClusterState;
+
+/// With fewer followers, replying to each costs the leader no more than publishing to its mesh.
+const FOLLOWERS_MIN: usize = 5;
+/// A leader whose last delta is older than this many entries starts again with its newest entry.
+const BACKLOG_MAX: u64 = 512;
+/// The limit on the entry data in a delta. It leaves room for the headers of `BACKLOG_MAX` entries.
+const ENTRY_BYTES_MAX: usize = DELTA_BYTES_MAX - (16 << 10);
+/// The number of deltas that may wait for their predecessors.
+const EARLY_MAX: usize = 64;
+/// Gossip must deliver a committed entry within this fraction of a lease. Renewals are 0.4 leases
+/// apart, so a grant that needs a poll still takes effect long before the previous one expires.
+const WAIT_DIVISOR: u64 = 8;
+
+/// How log entries have reached and left this peer, apart from Raft.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogTraffic {
+    /// The polls that this peer has received from followers.
+    pub polls_received: u64,
+    /// The deltas that this peer has published as the leader.
+    pub deltas_published: u64,
+    /// The deltas that have advanced this peer's state.
+    pub deltas_applied: u64,
+}
+
+/// This peer's progress as a publisher and as a subscriber.
+#[derive(Debug, Default)]
+pub struct LogGossip {
+    /// The last index that this peer has published.
+    published: u64,
+    is_subscribed: bool,
+    /// A delta that ends at or below this index does not show that gossip currently delivers.
+    seen: u64,
+    /// Authentic deltas that are ahead of the state, by their last index.
+    early: BTreeMap<u64, LogDelta>,
+    /// Committed indexes that the state lacks, each with the time at which polling resumes.
+    overdue_at: BTreeMap<u64, u64>,
+    pub(super) traffic: LogTraffic,
+}
+
+impl LogGossip {
+    /// Starts unsubscribed, at the log index `applied`.
+    pub fn new(applied: u64) -> Self {
+        Self { seen: applied, ..Self::default() }
+    }
+
+    pub fn is_subscribed(&self) -> bool {
+        self.is_subscribed
+    }
+
+    /// Returns when polling resumes unless gossip delivers first, or `u64::MAX`.
+    pub fn due_ms(&self) -> u64 {
+        self.overdue_at.values().copied().min().unwrap_or(u64::MAX)
+    }
+
+    fn expect(&mut self, index: u64, due_ms: u64) {
+        if self.is_subscribed {
+            self.overdue_at.entry(index).or_insert(due_ms);
+        }
+    }
+}
+
+impl<S: LogStore> MetaService<S> {
+    /// Returns the next delta to sign and publish, if this peer leads a cluster with enough
+    /// followers and has applied entries since the previous call.
+    pub fn take_delta(&mut self) -> Option<LogDelta> {
+        let node = self.node.as_ref().filter(|node| node.is_established_leader())?;
+        let (state, published) = (node.state()?, self.gossip.published);
+        let followers = state.peers().len() - state.voters().voters.len();
+        if followers < FOLLOWERS_MIN || published == state.index() {
+            return None;
+        }
+        let is_recent = state.index().checked_sub(published).is_some_and(|n| n <= BACKLOG_MAX);
+        let after = if is_recent { published } else { state.index() - 1 };
+        let mut entries = node.applied_after(after, ENTRY_BYTES_MAX).unwrap_or_default();
+        let last = entries.last().map_or(state.index(), |entry| entry.index);
+        // The first entry is included whatever its size. Followers must then fetch it.
+        if entries.len() == 1 && encode(&entries).len() > ENTRY_BYTES_MAX {
+            entries.clear();
+        }
+        let (cluster_id, incarnation) = (state.cluster_id(), state.incarnation());
+        let (branch, signer) = (state.branch(), self.config.peer);
+        self.gossip.published = last;
+        self.gossip.traffic.deltas_published += 1;
+        Some(LogDelta { cluster_id, incarnation, branch, signer, last, entries })
+    }
+
+    /// Processes bytes from gossip, which are not trusted. See [`LogDelta::open`] for `verify`.
+    pub fn offer_delta(
+        &mut self,
+        bytes: &[u8],
+        verify: impl FnOnce(PublicKey, &[u8], &Signature) -> bool,
+        now: Now,
+    ) -> Result<DeltaVerdict, Fatal> {
+        self.set_time(now);
+        let Some(state) = self.state().filter(|_| !self.is_superseded()) else {
+            return Ok(DeltaVerdict::Ignore);
+        };
+        let delta = match LogDelta::open(bytes, state, verify) {
+            Ok(delta) => delta,
+            Err(verdict) => return Ok(verdict),
+        };
+        let (last, is_follower) = (delta.last, self.node.is_none());
+        let is_needed = is_follower && last > state.index();
+        let is_waiting = self.gossip.early.contains_key(&last);
+        if last <= self.gossip.seen && (!is_needed || is_waiting) {
+            return Ok(DeltaVerdict::Ignore);
+        }
+        self.gossip.seen = self.gossip.seen.max(last);
+        self.gossip.is_subscribed = is_follower;
+        if is_needed {
+            let wait_ms = if delta.entries.is_empty() { 0 } else { self.config.lease_ms };
+            self.gossip.expect(last, self.now.boot_ms + wait_ms / WAIT_DIVISOR);
+            self.gossip.early.insert(last, delta);
+            if self.gossip.early.len() > EARLY_MAX {
+                self.gossip.early.pop_last();
+            }
+            self.apply_early_deltas()?;
+        }
+        self.poll_if_needed();
+        self.settle()?;
+        Ok(DeltaVerdict::Accept)
+    }
+
+    /// Returns the counters since the service was opened.
+    pub fn log_traffic(&self) -> LogTraffic {
+        self.gossip.traffic
+    }
+
+    /// Applies the waiting deltas that continue the followed state.
+    pub(super) fn apply_early_deltas(&mut self) -> Result<(), Fatal> {
+        while let Some(state) = self.follower.state()
+            && let Some(next) = self.gossip.early.first_entry()
+        {
+            let applied = state.index();
+            let continues = next.get().entries.first().is_some_and(|e| e.index <= applied + 1);
+            if *next.key() > applied && !continues {
+                break;
+            }
+            let delta = next.remove();
+            // The voters or the incarnation may have changed while the delta waited.
+            if delta.last <= applied || delta.voter_key(state).is_none() || self.is_superseded() {
+                continue;
+            }
+            let followed =
+                self.follower.receive(FollowReply::Entries { entries: delta.entries })?;
+            for entry in followed.map(|followed| followed.applied).unwrap_or_default() {
+                self.finish_proposal(entry.proposal, entry.index, entry.outcome);
+            }
+            self.gossip.traffic.deltas_applied += 1;
+        }
+        Ok(())
+    }
+
+    /// Records that a lease of `duration_ms` takes effect once the state has reached `index`.
+    pub(super) fn expect_by_gossip(&mut self, index: u64, duration_ms: u64) {
+        if index > self.applied_index() {
+            self.gossip.expect(index, self.now.boot_ms + duration_ms / WAIT_DIVISOR);
+        }
+    }
+
+    /// Ends the subscription if a voter disconnects. It may return with an older log, which only a
+    /// poll reveals to it.
+    pub(super) fn unsubscribe_from(&mut self, peer: PeerId) {
+        if self.state().is_some_and(|state| state.voters().voters.contains(&peer)) {
+            self.unsubscribe();
+        }
+    }
+
+    /// Lets a subscribed follower poll without waiting for the next tick, if it has a reason to.
+    pub(super) fn poll_if_needed(&mut self) {
+        if self.gossip.is_subscribed {
+            self.drive_following();
+        }
+    }
+
+    /// Returns whether gossip replaces polling for now, and ends a subscription that has failed.
+    /// A peer that waits for its own proposal or barrier polls, because that is faster.
+    pub(super) fn relies_on_gossip(&mut self) -> bool {
+        let (applied, now_ms) = (self.applied_index(), self.now.boot_ms);
+        self.gossip.overdue_at.retain(|index, _| *index > applied);
+        // Without a lease, nothing would reveal that gossip has stopped.
+        let has_lease = self.lease.valid_until_ms() > now_ms;
+        if !has_lease || self.gossip.due_ms() <= now_ms || self.node.is_some() {
+            self.unsubscribe();
+        }
+        self.gossip.is_subscribed && self.proposals.is_empty() && !self.reads.awaits_index(applied)
+    }
+
+    fn unsubscribe(&mut self) {
+        if std::mem::take(&mut self.gossip.is_subscribed) {
+            self.gossip.seen = self.gossip.seen.max(self.applied_index());
+            self.gossip.overdue_at.clear();
+        }
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.state().map_or(0, ClusterState::index)
+    }
+}
