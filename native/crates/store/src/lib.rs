@@ -44,6 +44,7 @@ pub use ondisk::layout;
 pub use ondisk::superblock::Superblock;
 pub use params::{Budget, FormatParams, Identity, Params};
 pub use probe::{PROBE_BYTES, Probe, probe};
+pub use read::{CellRead, ReadPlan};
 pub use recovery::{Opening, RecoveredStore, Recovery};
 pub use state::tables::LayerState;
 pub use state_backup::{MapHeader, MapOrder, MapRefused, SlotHeader};

@@ -44,6 +44,8 @@ pub enum Mutant {
     MovedCellReleased,
     /// A commit takes over a cell that the running fold is moving to the index.
     FoldedCellMoved,
+    /// A planned read ignores the ops on its blocks that are not durable yet.
+    PlannedReadOvertakes,
 }
 
 #[cfg(test)]

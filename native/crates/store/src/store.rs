@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use bytes::Bytes;
+use shoal_types::fast_hash::FastMap;
 use shoal_types::{
     HeadEpoch, LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId,
 };
@@ -27,13 +28,14 @@ use crate::state_backup::StateBackup;
 use crate::stats::{Memory, Stats};
 use crate::write::change::{check_range, prepare};
 use crate::write::commit::Commits;
+use crate::write::direct::DirectWrites;
 
 /// The purpose of a disk command, which determines the handler of its completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IoUse {
     /// Part of the data log batch in flight.
     Commit,
-    /// A direct write of the op with this number.
+    /// A direct write that starts at this cell.
     Direct(u64),
     /// Part of the metadata log batch in flight.
     Meta,
@@ -76,6 +78,7 @@ pub struct Store {
     /// Size of the newest root in bytes, including its header.
     pub(crate) root_len: u64,
     pub(crate) commits: Commits,
+    pub(crate) direct: DirectWrites,
     pub(crate) reads: Reads,
     pub(crate) background: Background,
     pub(crate) check: Option<MetadataCheck>,
@@ -84,7 +87,7 @@ pub struct Store {
     pub(crate) counters: Stats,
     fenced: bool,
     out: VecDeque<Output>,
-    ios: BTreeMap<u64, IoUse>,
+    ios: FastMap<u64, IoUse>,
     next_io: u64,
     now_ms: u64,
 }
@@ -121,6 +124,7 @@ impl Store {
             root_generation: parts.root_generation,
             root_len: parts.root_len,
             commits: Commits::default(),
+            direct: DirectWrites::default(),
             reads: Reads::default(),
             background: Background::default(),
             check: None,
@@ -129,7 +133,7 @@ impl Store {
             counters: Stats::default(),
             fenced: false,
             out: VecDeque::new(),
-            ios: BTreeMap::new(),
+            ios: FastMap::default(),
             next_io: parts.next_io,
             now_ms: 0,
         };
@@ -211,7 +215,7 @@ impl Store {
             // media.
             (_, Err(_)) => self.fence(),
             (IoUse::Commit, Ok(_)) => self.on_commit_io(),
-            (IoUse::Direct(op), Ok(_)) => self.on_direct_io(op),
+            (IoUse::Direct(cell), Ok(_)) => self.on_direct_io(cell),
             (IoUse::Meta, Ok(_)) => self.on_meta_io(),
             (IoUse::Job, Ok(_)) => self.on_job_io(),
             (IoUse::Map, Ok(_)) => self.on_map_io(),

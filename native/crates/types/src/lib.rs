@@ -10,6 +10,7 @@ pub mod chain;
 pub mod checksum;
 pub mod epoch;
 pub mod erasure;
+pub mod fast_hash;
 pub mod geometry;
 pub mod id;
 pub mod message;

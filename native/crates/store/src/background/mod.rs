@@ -76,6 +76,8 @@ pub(crate) struct Background {
     pub in_flight: u32,
     /// The job's writes that are not issued yet, as (byte offset, buffers).
     pub writes: VecDeque<(u64, Vec<Bytes>)>,
+    /// The number of writes that a paced fold may still issue (see `throttle`).
+    quota: u64,
 }
 
 impl Background {
@@ -381,8 +383,9 @@ impl Store {
 
     fn issue_writes(&mut self) -> bool {
         let mut wrote = false;
-        while self.background.in_flight < self.background_depth() {
-            let Some((offset, bufs)) = self.background.writes.pop_front() else { break };
+        while !self.background.writes.is_empty() && self.may_issue_write() {
+            let (offset, bufs) = self.background.writes.pop_front().expect("checked above");
+            self.background.quota = self.background.quota.saturating_sub(1);
             self.background.in_flight += 1;
             self.issue(IoUse::Job, IoKind::Write { offset, bufs, durable: false });
             wrote = true;

@@ -1,8 +1,12 @@
 //! Throttles the writes of background jobs.
 //!
-//! The queue depth stays low while the log and memory have room, so that commits find the disk
-//! nearly idle. It reaches the maximum before client writes would have to wait for a fold.
+//! While clients keep the log busy, a fold issues its writes together with their batches, and in
+//! proportion to them. Every batch then carries about the same share of the fold, which keeps the
+//! latency even. Otherwise the queue depth stays low while the log and memory have room, and reaches
+//! the maximum before client writes would have to wait.
 
+use crate::background::Job;
+use crate::ondisk::layout::CELL_BYTES;
 use crate::store::Store;
 
 /// Fill levels of the log or memory, per mille, between which the depth rises linearly. A fold
@@ -10,9 +14,42 @@ use crate::store::Store;
 const RAMP_START: u64 = 625;
 const RAMP_END: u64 = 875;
 
+/// A paced fold may exceed the maximum queue depth by this factor, because its writes come in bursts.
+const PACED_DEPTH_FACTOR: u32 = 4;
+
+/// The fill level, per mille, at which a paced fold should have written its data.
+const PACED_END: u64 = 900;
+
 impl Store {
-    /// Returns the number of writes that the running job may have in flight.
-    pub(crate) fn background_depth(&self) -> u32 {
+    /// Lets a fold issue its share of writes for a batch of `cells`. The share is such that the last
+    /// write is issued when the log or memory reaches `PACED_END`.
+    pub(crate) fn pace_fold(&mut self, cells: u64) {
+        if !self.fold_is_writing() {
+            return;
+        }
+        let left = |limit: u64, used: u64| (limit * PACED_END / 1000).saturating_sub(used);
+        let in_memory = left(self.budget.dirty_bytes, self.state.dirty.bytes()) / CELL_BYTES;
+        let headroom = in_memory.min(left(self.data_log.cells(), self.data_log.used()));
+        let share = (cells * self.background.writes.len() as u64).div_ceil(headroom.max(1));
+        self.background.quota += share.max(self.budget.gentle_depth.into());
+    }
+
+    /// Returns whether the running job may issue another write.
+    pub(super) fn may_issue_write(&self) -> bool {
+        let (in_flight, max_depth) =
+            (self.background.in_flight, self.budget.background_depth.max(1));
+        match self.fold_is_writing() && self.commits.is_in_flight() {
+            true => self.background.quota > 0 && in_flight < max_depth * PACED_DEPTH_FACTOR,
+            false => in_flight < self.background_depth(),
+        }
+    }
+
+    fn fold_is_writing(&self) -> bool {
+        matches!(&self.background.job, Some(Job::Fold(fold)) if fold.is_writing())
+    }
+
+    /// Returns the number of writes that a job may have in flight while it is not paced.
+    fn background_depth(&self) -> u32 {
         let max_depth = self.budget.background_depth.max(1);
         if self.commits.waits_for_space() || !self.meta_has_room() {
             return max_depth;

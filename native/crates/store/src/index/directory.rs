@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::entry::{ChunkKey, Entry, IndexedBlock};
-use super::page::{EntrySummary, Page};
+use super::entry::{ChunkKey, Entry, IndexedBlock, find_encoded};
+use super::page::{EncodedEntry, EntrySummary, Page};
+use crate::state::ordered_map::OrderedMap;
 
 /// An in-memory page and the location of its last durable image.
 pub struct PageRef {
@@ -23,7 +24,7 @@ pub struct PageRef {
 pub struct Index {
     key: u64,
     /// For each PG, maps the first hash of each page's range to the page ID.
-    pub(super) pgs: BTreeMap<u32, BTreeMap<u64, u32>>,
+    pub(super) pgs: OrderedMap<u32, BTreeMap<u64, u32>>,
     pub(super) pages: Vec<Option<PageRef>>,
     vacant: Vec<u32>,
     dirty: BTreeSet<u32>,
@@ -42,7 +43,7 @@ impl Index {
         let key = u64::from_le_bytes(std::array::from_fn(|i| store_uuid[i] ^ store_uuid[i + 8]));
         Self {
             key,
-            pgs: BTreeMap::new(),
+            pgs: OrderedMap::default(),
             pages: Vec::new(),
             vacant: Vec::new(),
             dirty: BTreeSet::new(),
@@ -53,9 +54,13 @@ impl Index {
 
     pub fn find(&self, pg: u32, layer: u32, block: u64) -> Option<IndexedBlock> {
         let key = ChunkKey { layer, chunk: (block / 32) as u32 };
+        Some(find_encoded(self.encoded(pg, key)?, (block % 32) as usize))
+    }
+
+    /// Returns a chunk's entry in the form that `find_encoded` reads.
+    pub fn encoded(&self, pg: u32, key: ChunkKey) -> Option<&[u8]> {
         let hash = self.hash(key);
-        let page = self.page_of(pg, hash)?;
-        page.find(key, fingerprint(hash, key), (block % 32) as usize)
+        self.page_of(pg, hash)?.encoded(key, fingerprint(hash, key))
     }
 
     pub fn entry(&self, pg: u32, key: ChunkKey) -> Option<Entry> {
@@ -72,14 +77,24 @@ impl Index {
         let mut record = std::mem::take(&mut self.scratch);
         record.clear();
         entry.encode(&mut record);
-        let hash = self.hash(entry.key);
-        let print = fingerprint(hash, entry.key);
+        self.set_encoded(
+            pg,
+            entry.key,
+            EncodedEntry { bytes: &record, summary: EntrySummary::of(entry) },
+        );
+        self.scratch = record;
+    }
+
+    /// Inserts or replaces a chunk's entry.
+    pub fn set_encoded(&mut self, pg: u32, key: ChunkKey, entry: EncodedEntry<'_>) {
+        let hash = self.hash(key);
+        let print = fingerprint(hash, key);
         loop {
             let id = self.page_id_or_first(pg, hash);
             self.mark_dirty(id);
             let page = self.page_mut(id);
             let before = page.used();
-            if page.set(entry.key, print, &record, EntrySummary::of(entry)).is_ok() {
+            if page.set(key, print, entry.bytes, entry.summary).is_ok() {
                 if page.used() < before {
                     self.merge(id);
                 }
@@ -87,7 +102,6 @@ impl Index {
             }
             self.split(id);
         }
-        self.scratch = record;
     }
 
     pub fn remove(&mut self, pg: u32, key: ChunkKey) {
@@ -183,7 +197,7 @@ impl Index {
     pub fn load(&mut self, page: Page, cell: u64, crc: u32) {
         let (pg, start) = (page.pg(), page.start());
         let id = self.add(PageRef { page, stored: Some((cell, crc)), dirty: false });
-        self.pgs.entry(pg).or_default().insert(start, id);
+        self.pgs.get_or_insert(pg, BTreeMap::new()).insert(start, id);
     }
 
     /// Returns a PG whose pages overlap or leave a gap in the hash range, if any.
@@ -229,7 +243,7 @@ impl Index {
         self.page_id(pg, hash).unwrap_or_else(|| {
             let page = Page::new(pg, 0, 0);
             let id = self.add(PageRef { page, stored: None, dirty: true });
-            self.pgs.entry(pg).or_default().insert(0, id);
+            self.pgs.get_or_insert(pg, BTreeMap::new()).insert(0, id);
             id
         })
     }

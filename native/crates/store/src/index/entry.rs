@@ -163,14 +163,20 @@ impl Entry {
         if flags > FLAG_EXACT || usize::from(pieces) > BLOCKS + 1 || usize::from(groups) > BLOCKS {
             return None;
         }
+        let mut present = 0;
         for _ in 0..pieces {
-            entry.add_piece(r.u32()?, r.u40()?, r.u8()?)?;
+            let mask = r.u32()?;
+            if mask == 0 || mask & present != 0 {
+                return None;
+            }
+            present |= mask;
+            entry.add_piece(mask, r.u40()?, r.u8()?)?;
         }
         let mut grouped = 0;
         for _ in 0..groups {
             let mask = r.u32()?;
             let stamp = Stamp { version: r.version()?, epoch: r.pg_epoch()? };
-            if mask == 0 || mask & grouped != 0 || mask & !entry.present_mask() != 0 {
+            if mask == 0 || mask & grouped != 0 || mask & !present != 0 {
                 return None;
             }
             grouped |= mask;
@@ -180,9 +186,6 @@ impl Entry {
     }
 
     fn add_piece(&mut self, mask: u32, cell: u64, enc: u8) -> Option<()> {
-        if mask == 0 || mask & self.present_mask() != 0 {
-            return None;
-        }
         self.is_spaced |= enc == ENC_SPACED;
         let first = mask.trailing_zeros() as usize;
         for (rank, bit) in bits(mask).enumerate() {
@@ -222,14 +225,15 @@ fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) -
 /// Returns the maximal runs of consecutive cells, regardless of gaps between the blocks.
 fn contiguous(places: &[Place; BLOCKS]) -> Pieces {
     let mut pieces = Pieces::new();
+    let (mut mask, mut first, mut next) = (0, 0, 0);
     for (bit, cell) in cells_of(places) {
-        match pieces.last_mut() {
-            Some((mask, first)) if *first + u64::from(mask.count_ones()) == cell => {
-                *mask |= 1 << bit;
-            }
-            _ => pieces.push((1 << bit, cell)),
+        if cell != next || mask == 0 {
+            pieces.extend((mask != 0).then_some((mask, first)));
+            (mask, first) = (0, cell);
         }
+        (mask, next) = (mask | 1 << bit, cell + 1);
     }
+    pieces.extend((mask != 0).then_some((mask, first)));
     pieces
 }
 
@@ -268,7 +272,7 @@ fn mask_of(places: &[Place; BLOCKS], test: impl Fn(Place) -> bool) -> u32 {
 }
 
 /// Returns the positions of the bits set in `mask`, ascending.
-pub fn bits(mask: u32) -> impl Iterator<Item = usize> {
+pub fn bits(mask: u32) -> impl Iterator<Item = usize> + Clone {
     let mut rest = mask;
     std::iter::from_fn(move || {
         let bit = rest.trailing_zeros();

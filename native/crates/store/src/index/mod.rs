@@ -11,3 +11,4 @@ mod page_split;
 pub use directory::Index;
 pub use entry::{ChunkKey, Entry, Group, IndexedBlock, Place, Stamp};
 pub use page::Page;
+pub use page::{EncodedEntry, EntrySummary};

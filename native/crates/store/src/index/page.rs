@@ -10,9 +10,7 @@
 
 use shoal_types::PgEpoch;
 
-use super::entry::{
-    ChunkKey, Entry, GROUP_BYTES, HEAD_BYTES, IndexedBlock, Stamp, find_encoded, le, stamps_encoded,
-};
+use super::entry::{ChunkKey, Entry, GROUP_BYTES, HEAD_BYTES, Stamp, le, stamps_encoded};
 use crate::ondisk::codec::{Reader, Seal};
 
 pub const PAGE_BYTES: usize = 4096;
@@ -98,8 +96,9 @@ impl Page {
         self.get(at::UNSETTLED, 1) != 0
     }
 
-    pub fn find(&self, key: ChunkKey, fingerprint: u8, bit: usize) -> Option<IndexedBlock> {
-        self.position(key, fingerprint).map(|i| find_encoded(self.record(i), bit))
+    /// Returns a chunk's entry in its encoded form.
+    pub fn encoded(&self, key: ChunkKey, fingerprint: u8) -> Option<&[u8]> {
+        self.position(key, fingerprint).map(|i| self.record(i))
     }
 
     pub fn entry(&self, key: ChunkKey, fingerprint: u8) -> Option<Entry> {
@@ -303,6 +302,13 @@ impl Page {
     fn put(&mut self, at: usize, len: usize, value: u64) {
         self.bytes[at..at + len].copy_from_slice(&value.to_le_bytes()[..len]);
     }
+}
+
+/// A non-empty entry in the form in which a page stores it.
+#[derive(Clone, Copy)]
+pub struct EncodedEntry<'a> {
+    pub bytes: &'a [u8],
+    pub summary: EntrySummary,
 }
 
 /// An entry's contribution to the summary fields in the page header.

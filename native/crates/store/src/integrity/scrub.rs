@@ -18,6 +18,8 @@ use crate::store::Store;
 
 /// Maximum number of reads in flight. Each covers at most one chunk.
 const READS_MAX: usize = 4;
+/// The same limit at full speed.
+const FULL_SPEED_READS_MAX: usize = 16;
 /// Maximum number of index pages scanned per step. Millions of pages may hold nothing of the
 /// selected layers.
 pub(crate) const PAGES_PER_STEP: u64 = 16;
@@ -95,6 +97,7 @@ pub struct Scrub {
     layers: Option<BTreeSet<LayerId>>,
     /// Rate limit in bytes per second; 0 for none.
     rate: u64,
+    is_full_speed: bool,
     phase: Phase,
     first_token: u64,
     next_token: u64,
@@ -119,6 +122,7 @@ impl Scrub {
         Self {
             layers,
             rate,
+            is_full_speed: false,
             phase: Phase::Start,
             first_token,
             next_token: first_token,
@@ -146,6 +150,11 @@ impl Scrub {
         unread.map(|run| run.after).min().unwrap_or(self.cursor)
     }
 
+    /// Sets whether the scrub ignores its rate limit and keeps more reads in flight.
+    pub fn set_full_speed(&mut self, is_full_speed: bool) {
+        self.is_full_speed = is_full_speed;
+    }
+
     /// Returns the progress so far.
     pub fn stats(&self) -> ScrubStats {
         self.stats
@@ -157,7 +166,8 @@ impl Scrub {
         if self.phase == Phase::Start {
             return self.start(store);
         }
-        if self.phase == Phase::Metadata || self.reads.len() >= READS_MAX {
+        let reads_max = if self.is_full_speed { FULL_SPEED_READS_MAX } else { READS_MAX };
+        if self.phase == Phase::Metadata || self.reads.len() >= reads_max {
             return ScrubStep::Wait { until_us: None };
         }
         if now_us < self.next_at_us {
@@ -186,7 +196,8 @@ impl Scrub {
     }
 
     fn pause_for(&mut self, now_us: u64, bytes: u64) {
-        let pause_us = (bytes * 1_000_000).checked_div(self.rate).unwrap_or(0);
+        let rate = if self.is_full_speed { 0 } else { self.rate };
+        let pause_us = (bytes * 1_000_000).checked_div(rate).unwrap_or(0);
         self.next_at_us = self.next_at_us.max(now_us) + pause_us;
     }
 

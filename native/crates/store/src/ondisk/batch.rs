@@ -5,6 +5,7 @@
 //! must match, and so must the checksum of every inline block, which `recovery::scan` verifies.
 
 use bytes::{BufMut, Bytes};
+use shoal_types::AlignedBuf;
 
 use crate::ondisk::codec::{Reader, Seal};
 use crate::ondisk::layout::CELL_BYTES;
@@ -76,7 +77,8 @@ impl BatchDraft<'_> {
     pub fn encode(&self, seal: Seal) -> (Bytes, LogPoint) {
         let header_cells = header_cells(self.records.len());
         let cells = header_cells as u32 + self.data_cells;
-        let mut out = Vec::with_capacity(header_cells * CELL_BYTES as usize);
+        let mut header = AlignedBuf::zeroed(header_cells * CELL_BYTES as usize);
+        let mut out = &mut header[..];
         out.put_slice(&MAGIC);
         out.put_u32_le(0);
         out.put_u16_le(self.kind as u16);
@@ -89,13 +91,12 @@ impl BatchDraft<'_> {
         out.put_slice(self.store_uuid);
         out.put_u32_le(self.record_count);
         out.put_u32_le(self.records.len() as u32);
-        debug_assert_eq!(out.len(), FIXED_BYTES);
+        debug_assert_eq!(out.len() + FIXED_BYTES, header_cells * CELL_BYTES as usize);
         out.put_slice(self.records);
-        out.resize(header_cells * CELL_BYTES as usize, 0);
-        let crc = seal.sum(&out);
-        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        let crc = seal.sum(&header);
+        header[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
         let next = LogPoint { lsn: self.at.lsn + u64::from(cells), chain: crc };
-        (Bytes::from(out), next)
+        (header.freeze(), next)
     }
 }
 

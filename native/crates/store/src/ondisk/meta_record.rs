@@ -4,6 +4,8 @@
 //! Each is the complete new value of an index entry, a table row or the data log's tail, so replay
 //! is idempotent. The root stores table rows in the same encoding.
 
+use std::ops::Range;
+
 use bytes::BufMut;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
 
@@ -93,18 +95,29 @@ mod tag {
 }
 
 impl MetaRecord {
+    /// Appends a `Set` record. Returns the position of the encoded entry within `out`.
+    pub fn encode_set(
+        pg: u32,
+        entry: &Entry,
+        crcs: &[(u64, u32)],
+        out: &mut Vec<u8>,
+    ) -> Range<usize> {
+        out.put_u8(tag::SET);
+        out.put_u32_le(pg);
+        let start = out.len();
+        entry.encode(out);
+        let encoded = start..out.len();
+        out.put_u8(crcs.len() as u8);
+        for (cell, crc) in crcs {
+            out.put_u40(*cell);
+            out.put_u32_le(*crc);
+        }
+        encoded
+    }
+
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Set { pg, entry, crcs } => {
-                out.put_u8(tag::SET);
-                out.put_u32_le(*pg);
-                entry.encode(out);
-                out.put_u8(crcs.len() as u8);
-                for (cell, crc) in crcs {
-                    out.put_u40(*cell);
-                    out.put_u32_le(*crc);
-                }
-            }
+            Self::Set { pg, entry, crcs } => _ = Self::encode_set(*pg, entry, crcs, out),
             Self::Delete { pg, key } => {
                 out.put_u8(tag::DELETE);
                 out.put_u32_le(*pg);

@@ -83,20 +83,24 @@ impl Store {
     }
 
     fn unsettled_dirty(&self, volume: VolumeId, pg: u32, list: &mut ListPage<EntryInfo>) {
-        for (number, block) in self.state.unsettled.of(volume, pg) {
-            let Some(row) = self.state.tables.layer(number).filter(|l| !l.deleted) else {
-                continue;
-            };
-            let at = BlockAt { pg, layer: number, block };
-            let Some(dirty) = self.state.dirty.get(at.key(), at.bit()) else { continue };
-            let kind = match dirty.content {
-                Content::Inline { .. } | Content::Direct { .. } => EntryKind::Data,
-                Content::Zero => EntryKind::Zero,
-                Content::Pass => EntryKind::Pass,
-                Content::Absent => continue,
-            };
-            let info = info(row.layer, block, dirty.stamp, kind);
-            list.insert((row.layer, block), info, |_, _| {});
+        let watermark = self.state.tables.watermark_row(volume, pg).watermark;
+        for (key, chunk) in self.state.dirty.chunks_of_pg(pg) {
+            let row = self.state.tables.layer(key.chunk.layer);
+            let Some(row) = row.filter(|l| !l.deleted && l.volume == volume) else { continue };
+            for (bit, dirty) in chunk.iter().filter(|(_, dirty)| dirty.stamp.version > watermark) {
+                let kind = match dirty.content {
+                    Content::Inline { .. } | Content::Direct { .. } => EntryKind::Data,
+                    Content::Zero => EntryKind::Zero,
+                    Content::Pass => EntryKind::Pass,
+                    Content::Absent => continue,
+                };
+                let block = u64::from(key.chunk.chunk) * CHUNK + bit as u64;
+                list.insert(
+                    (row.layer, block),
+                    info(row.layer, block, dirty.stamp, kind),
+                    |_, _| {},
+                );
+            }
         }
     }
 

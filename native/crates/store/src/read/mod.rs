@@ -10,15 +10,20 @@
 mod failed_cells;
 mod list;
 pub(crate) mod lookahead;
+mod plan;
 mod resolve;
+
+pub use plan::{CellRead, ReadPlan};
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+
 use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
+use crate::index::entry::find_encoded;
 use crate::index::{Place, Stamp};
 use crate::integrity::repair::{CorruptBlock, Replacement};
 use crate::io::IoKind;
@@ -26,7 +31,7 @@ use crate::ondisk::layout::{CELL_BYTES, SLOT_CELLS};
 use crate::read::failed_cells::FailedCells;
 use crate::state::crc_table::{CrcTable, UNKNOWN};
 use crate::state::dirty::Content;
-use crate::state::{BlockAt, Newest};
+use crate::state::{BlockAt, Newest, State};
 use crate::store::{IoUse, Store};
 use crate::write::change::{LOST_MARKER, check_range};
 
@@ -237,41 +242,38 @@ impl Store {
             left: 0,
             bad: None,
         };
-        for block in request.block..request.block + request.blocks {
-            let (stamp, fetch) = match pg {
-                Some(pg) => self.look_up(BlockAt { pg, layer, block }),
-                None => (Stamp::default(), Fetch::State(BlockState::Absent)),
-            };
+        let mut add = |stamp, fetch| {
             read.blocks.push(fetch);
-            if request.is_versioned() {
-                read.stamps.push(stamp);
+            read.stamps.extend(request.is_versioned().then_some(stamp));
+        };
+        match pg {
+            Some(pg) => {
+                self.look_up_run(BlockAt { pg, layer, block: request.block }, request.blocks, add)
+            }
+            None => {
+                (0..count).for_each(|_| add(Stamp::default(), Fetch::State(BlockState::Absent)))
             }
         }
         self.fetch(read);
     }
 
-    fn look_up(&mut self, at: BlockAt) -> (Stamp, Fetch) {
-        let (stamp, cell, crc) = match self.state.newest(at) {
-            Newest::Dirty(block) => match &block.content {
-                Content::Inline { data, crc } => {
-                    let state = BlockState::Data { data: data.clone(), crc: *crc };
-                    return (block.stamp, Fetch::State(state));
-                }
-                Content::Direct { cell, crc } => (block.stamp, *cell, Some(*crc)),
-                Content::Zero => return (block.stamp, Fetch::State(BlockState::Zero)),
-                Content::Pass => return (block.stamp, Fetch::State(BlockState::Pass)),
-                Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
-            },
-            Newest::Indexed(found) => match found.place {
-                Place::Cell(cell) => (found.stamp, cell, None),
-                Place::Zero => return (found.stamp, Fetch::State(BlockState::Zero)),
-                Place::Pass => return (found.stamp, Fetch::State(BlockState::Pass)),
-                Place::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
-            },
-            Newest::Nothing => return (Stamp::default(), Fetch::State(BlockState::Absent)),
-        };
-        let crc = crc.or_else(|| self.state.crcs.get(cell));
-        (stamp, Fetch::Cell { cell, crc })
+    /// Passes the stamp and the location of `count` consecutive blocks to `found`, in order.
+    fn look_up_run(&mut self, first: BlockAt, count: u64, mut found: impl FnMut(Stamp, Fetch)) {
+        let State { dirty, index, crcs, .. } = &mut self.state;
+        let (mut chunk, mut entry) = (None, None);
+        for at in (first.block..first.block + count).map(|block| BlockAt { block, ..first }) {
+            if at == first || at.bit() == 0 {
+                (chunk, entry) = (dirty.chunk(at.key()), index.encoded(at.pg, at.key().chunk));
+            }
+            let indexed = || {
+                entry
+                    .map_or(Newest::Nothing, |entry| Newest::Indexed(find_encoded(entry, at.bit())))
+            };
+            let newest =
+                chunk.and_then(|chunk| chunk.get(at.bit())).map_or_else(indexed, Newest::Dirty);
+            let (stamp, fetch) = locate(newest, crcs);
+            found(stamp, fetch);
+        }
     }
 
     /// Issues one read per range of consecutive cells, and one per checksum page that is needed.
@@ -406,11 +408,16 @@ impl Store {
         let Some((pg, layer)) = numbers else { return true };
         let used = &read.blocks[(block - read.request.block) as usize];
         let Fetch::Cell { cell, crc } = *used else { return true };
-        match self.look_up(BlockAt { pg, layer, block }).1 {
-            // A checksum that was unavailable may have been set since by a newer write.
-            Fetch::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
-            Fetch::State(_) => true,
-        }
+
+        let mut moved = true;
+        self.look_up_run(BlockAt { pg, layer, block }, 1, |_, fetch| {
+            moved = match fetch {
+                // A checksum that was unavailable may have been set since by a newer write.
+                Fetch::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
+                Fetch::State(_) => true,
+            }
+        });
+        moved
     }
 }
 
@@ -428,6 +435,31 @@ impl Read {
             part.data.as_ref().map(|data| &data[from..from + BLOCK_BYTES])
         })
     }
+}
+
+/// Returns the stamp of a block and where its content is.
+fn locate(newest: Newest<'_>, crcs: &mut CrcTable) -> (Stamp, Fetch) {
+    let (stamp, cell, crc) = match newest {
+        Newest::Dirty(block) => match &block.content {
+            Content::Inline { data, crc } => {
+                let state = BlockState::Data { data: data.clone(), crc: *crc };
+                return (block.stamp, Fetch::State(state));
+            }
+            Content::Direct { cell, crc } => (block.stamp, *cell, Some(*crc)),
+            Content::Zero => return (block.stamp, Fetch::State(BlockState::Zero)),
+            Content::Pass => return (block.stamp, Fetch::State(BlockState::Pass)),
+            Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+        },
+        Newest::Indexed(found) => match found.place {
+            Place::Cell(cell) => (found.stamp, cell, None),
+            Place::Zero => return (found.stamp, Fetch::State(BlockState::Zero)),
+            Place::Pass => return (found.stamp, Fetch::State(BlockState::Pass)),
+            Place::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+        },
+        Newest::Nothing => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+    };
+    let crc = crc.or_else(|| crcs.get(cell));
+    (stamp, Fetch::Cell { cell, crc })
 }
 
 /// Describes the corrupt block that a repair's read found.

@@ -13,7 +13,6 @@ use crate::state::State;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::Dirty;
 use crate::state::tables::Tables;
-use crate::state::unsettled::Unsettled;
 use crate::stats::RecoveryStats;
 use crate::task::Disk;
 
@@ -97,7 +96,6 @@ pub(super) async fn load_pages(
         crcs,
         space,
         dirty: Dirty::default(),
-        unsettled: Unsettled::default(),
         layer_blocks: Default::default(),
         overlays: Default::default(),
         lookaheads: Default::default(),

@@ -63,11 +63,7 @@ impl Replay {
         let state = &mut self.state;
         state.space.quarantine_orphans();
         stats.dirty_blocks = state.dirty.blocks();
-        // Remove the blocks that a later watermark has settled.
-        let watermarks: Vec<_> = state.tables.watermarks().collect();
-        for (volume, pg, row) in watermarks {
-            state.unsettled.settle(volume, pg, row.watermark);
-        }
+
         Ok(self.state)
     }
 
@@ -197,7 +193,7 @@ impl Replay {
                 matches!(content, Content::Direct { cell, .. } if place == Place::Cell(cell));
             mutant!(ReplayOwned => let is_folded = false);
             match content {
-                Content::Direct { .. } if is_folded => self.state.clean(key, bit),
+                Content::Direct { .. } if is_folded => drop(self.state.dirty.remove(key, bit)),
                 Content::Direct { cell, .. } => self.claim(cell)?,
                 Content::Inline { .. } => {
                     let reserves = !matches!(place, Place::Cell(_));

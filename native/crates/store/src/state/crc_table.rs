@@ -4,7 +4,9 @@
 //! that are newer than their pages, and a bounded read cache in units of one slot (32 cells, 128
 //! bytes).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+
+use shoal_types::fast_hash::FastMap;
 
 use crate::ondisk::layout::{CRC_PAGE_CELLS, SLOT_CELLS};
 use crate::state::crc_overlay::CrcOverlay;
@@ -77,7 +79,7 @@ impl CrcTable {
 
     /// Returns the pages that have entries in the overlay.
     pub fn dirty_pages(&self) -> Vec<u64> {
-        self.overlay.page_numbers().collect()
+        self.overlay.page_numbers()
     }
 
     /// Builds the new image of a page by applying the overlay to `base`, or to the cached slots if
@@ -96,8 +98,10 @@ impl CrcTable {
     pub fn abort_merge(&mut self, number: u64) {
         let newer = self.overlay.take(number);
         self.overlay.put(number, self.merged.take(number));
-        let cell = |at| number * CRC_PAGE_CELLS + u64::from(at);
-        newer.into_iter().for_each(|(at, crc)| self.overlay.set(cell(at), crc));
+        let first = number * CRC_PAGE_CELLS;
+        newer
+            .range(0..CRC_PAGE_CELLS as u16)
+            .for_each(|(at, crc)| self.overlay.set(first + u64::from(at), crc));
     }
 
     /// Reconstructs a page image from the cache; uncached checksums are `UNKNOWN`.
@@ -137,8 +141,8 @@ impl CrcTable {
 /// A two-generation approximation of LRU. When the young generation is full it replaces the old
 /// one, and a hit in the old one is promoted. A hit in the young one costs a single lookup.
 struct Cache {
-    young: HashMap<u64, Box<[u32; SLOT]>>,
-    old: HashMap<u64, Box<[u32; SLOT]>>,
+    young: FastMap<u64, Box<[u32; SLOT]>>,
+    old: FastMap<u64, Box<[u32; SLOT]>>,
     units_max: usize,
 }
 
@@ -147,7 +151,7 @@ const UNIT_BYTES: u64 = SLOT_CELLS * 4 + 40;
 
 impl Cache {
     fn new(bytes: u64) -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), units_max: units_max(bytes) }
+        Self { young: FastMap::default(), old: FastMap::default(), units_max: units_max(bytes) }
     }
 
     /// Changes the budget. A generation that exceeds it is dropped entirely.
@@ -155,7 +159,7 @@ impl Cache {
         self.units_max = units_max(bytes);
         for generation in [&mut self.young, &mut self.old] {
             if generation.len() > self.units_max {
-                *generation = HashMap::new();
+                *generation = FastMap::default();
             }
         }
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use shoal_types::BLOCK_BYTES;
 
 use crate::index::{ChunkKey, Stamp};
+use crate::state::ordered_map::OrderedMap;
 
 /// Identifies a chunk within a PG, by local numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,7 +59,7 @@ impl DirtyChunk {
         (self.mask >> bit & 1 == 1).then(|| &self.blocks[self.rank(bit)])
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (usize, &DirtyBlock)> + '_ {
+    pub fn iter(&self) -> impl Iterator<Item = (usize, &DirtyBlock)> + Clone {
         crate::index::entry::bits(self.mask).zip(&self.blocks)
     }
 
@@ -72,6 +73,10 @@ impl DirtyChunk {
             return Some(std::mem::replace(&mut self.blocks[rank], block));
         }
         self.mask |= 1 << bit;
+        // Random writes leave most chunks with one dirty block.
+        if self.blocks.is_empty() {
+            self.blocks.reserve_exact(1);
+        }
         self.blocks.insert(rank, block);
         None
     }
@@ -91,7 +96,9 @@ const OVERHEAD_BYTES: u64 = size_of::<DirtyBlock>() as u64 + 16;
 
 #[derive(Default)]
 pub struct Dirty {
-    chunks: BTreeMap<DirtyKey, DirtyChunk>,
+    /// The chunks of each PG that has any, by PG number.
+    pgs: OrderedMap<u32, BTreeMap<ChunkKey, DirtyChunk>>,
+    chunk_count: u64,
     blocks: u64,
     bytes: u64,
     reserved: u64,
@@ -105,7 +112,9 @@ impl Dirty {
     /// Returns the replaced block. The caller must release its cell.
     pub fn insert(&mut self, key: DirtyKey, bit: usize, block: DirtyBlock) -> Option<DirtyBlock> {
         self.count(&block, true);
-        let old = self.chunks.entry(key).or_default().insert(bit, block);
+        let chunk = self.pgs.get_or_insert(key.pg, BTreeMap::new()).entry(key.chunk).or_default();
+        self.chunk_count += u64::from(chunk.mask == 0);
+        let old = chunk.insert(bit, block);
         if let Some(old) = &old {
             self.count(old, false);
         }
@@ -113,13 +122,34 @@ impl Dirty {
     }
 
     pub fn remove(&mut self, key: DirtyKey, bit: usize) -> Option<DirtyBlock> {
-        let chunk = self.chunks.get_mut(&key)?;
+        self.remove_if(key, bit, |_| true)
+    }
+
+    /// Removes a block if it is dirty and `is_removed` accepts it.
+    pub fn remove_if(
+        &mut self,
+        key: DirtyKey,
+        bit: usize,
+        is_removed: impl Fn(&DirtyBlock) -> bool,
+    ) -> Option<DirtyBlock> {
+        let chunk = self.pgs.get_mut(&key.pg)?.get_mut(&key.chunk)?;
+        chunk.get(bit).filter(|block| is_removed(block))?;
         let old = chunk.remove(bit)?;
         if chunk.mask == 0 {
-            self.chunks.remove(&key);
+            self.take_chunk(key);
         }
         self.count(&old, false);
         Some(old)
+    }
+
+    fn take_chunk(&mut self, key: DirtyKey) -> DirtyChunk {
+        let chunks = self.pgs.get_mut(&key.pg).expect("the PG has a dirty chunk");
+        let chunk = chunks.remove(&key.chunk).expect("the chunk is dirty");
+        if chunks.is_empty() {
+            self.pgs.remove(&key.pg);
+        }
+        self.chunk_count -= 1;
+        chunk
     }
 
     pub fn set_reserves(&mut self, key: DirtyKey, bit: usize, reserves: bool) {
@@ -130,42 +160,42 @@ impl Dirty {
     }
 
     pub fn get(&self, key: DirtyKey, bit: usize) -> Option<&DirtyBlock> {
-        self.chunks.get(&key)?.get(bit)
+        self.chunk(key)?.get(bit)
     }
 
     pub fn chunk(&self, key: DirtyKey) -> Option<&DirtyChunk> {
-        self.chunks.get(&key)
+        self.pgs.get(&key.pg)?.get(&key.chunk)
     }
 
     pub fn chunks(&self) -> impl Iterator<Item = (DirtyKey, &DirtyChunk)> + '_ {
-        self.chunks.iter().map(|(k, c)| (*k, c))
+        self.pgs.keys().flat_map(|pg| self.chunks_of_pg(*pg))
     }
 
     pub fn chunks_of_pg(&self, pg: u32) -> impl Iterator<Item = (DirtyKey, &DirtyChunk)> + '_ {
-        let from = DirtyKey { pg, chunk: ChunkKey { layer: 0, chunk: 0 } };
-        self.chunks.range(from..).take_while(move |(k, _)| k.pg == pg).map(|(k, c)| (*k, c))
+        let chunks = self.pgs.get(&pg).into_iter().flatten();
+        chunks.map(move |(key, chunk)| (DirtyKey { pg, chunk: *key }, chunk))
     }
 
     /// Returns the keys of up to `limit` chunks that follow `after`, in order.
     pub fn keys_after(&self, after: Option<DirtyKey>, limit: usize) -> Vec<DirtyKey> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.chunks.range((from, Bound::Unbounded)).take(limit).map(|(key, _)| *key).collect()
+        let pgs = self.pgs.range(after.map_or(0, |key| key.pg)..);
+        let keys = pgs.flat_map(|(&pg, chunks)| {
+            let after = after.filter(|key| key.pg == pg);
+            let from = after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.chunk));
+            chunks.range((from, Bound::Unbounded)).map(move |(&chunk, _)| DirtyKey { pg, chunk })
+        });
+        keys.take(limit).collect()
     }
 
     /// Removes whole chunks of deleted layers or dropped PGs, and returns their blocks.
-    pub fn drain(&mut self, keys: Vec<DirtyKey>) -> Vec<(DirtyKey, usize, DirtyBlock)> {
-        let mut out = Vec::new();
-        for key in keys {
-            let chunk = self.chunks.remove(&key).expect("just listed");
-            let bits = crate::index::entry::bits(chunk.mask);
-            out.extend(bits.zip(chunk.blocks).map(|(bit, block)| (key, bit, block)));
-        }
-        out.iter().for_each(|(_, _, block)| self.count(block, false));
-        out
+    pub fn drain(&mut self, keys: Vec<DirtyKey>) -> Vec<DirtyBlock> {
+        let blocks: Vec<_> = keys.into_iter().flat_map(|key| self.take_chunk(key).blocks).collect();
+        blocks.iter().for_each(|block| self.count(block, false));
+        blocks
     }
 
     pub fn is_empty(&self) -> bool {
-        self.chunks.is_empty()
+        self.chunk_count == 0
     }
 
     pub fn blocks(&self) -> u64 {
@@ -173,7 +203,7 @@ impl Dirty {
     }
 
     pub fn chunk_count(&self) -> u64 {
-        self.chunks.len() as u64
+        self.chunk_count
     }
 
     pub fn bytes(&self) -> u64 {

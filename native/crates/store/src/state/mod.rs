@@ -5,22 +5,21 @@
 mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
+pub mod ordered_map;
 mod overlays;
 pub mod tables;
-pub mod unsettled;
 
 use std::collections::BTreeMap;
 
 use shoal_types::VolumeId;
 
-use crate::index::{ChunkKey, Entry, Index, IndexedBlock, Place, Stamp};
+use crate::index::{ChunkKey, EncodedEntry, Index, IndexedBlock, Place, Stamp};
 use crate::read::lookahead::Lookaheads;
 use crate::space::Space;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock, DirtyKey};
 use crate::state::overlays::Overlays;
 use crate::state::tables::Tables;
-use crate::state::unsettled::Unsettled;
 
 /// Blocks per chunk.
 pub const CHUNK: u64 = crate::index::entry::BLOCKS as u64;
@@ -31,7 +30,7 @@ pub struct State {
     pub crcs: CrcTable,
     pub space: Space,
     pub dirty: Dirty,
-    pub unsettled: Unsettled,
+
     pub overlays: Overlays,
     pub lookaheads: Lookaheads,
     /// Number of data cells in the index, per local layer number.
@@ -121,46 +120,30 @@ impl State {
         at: BlockAt,
         block: DirtyBlock,
     ) -> Option<DirtyBlock> {
-        let version = block.stamp.version;
-        let listed = version > self.tables.watermark_row(volume, at.pg).watermark
-            && block.content != Content::Absent;
-        let old = self.dirty.insert(at.key(), at.bit(), block);
-        if let Some(old) = &old {
-            self.unsettled.remove(volume, at.pg, old.stamp.version, at.layer, at.block);
-        }
-        if listed {
-            self.unsettled.insert(volume, at.pg, version, at.layer, at.block);
-        }
-        self.tables.raise_newest(volume, at.pg, version);
+        self.tables.raise_newest(volume, at.pg, block.stamp.version);
         self.overlays.insert(volume, at.key());
-        old
+        self.dirty.insert(at.key(), at.bit(), block)
     }
 
-    /// Removes a block from the dirty map once the index has it.
-    pub fn clean(&mut self, key: DirtyKey, bit: usize) {
-        let Some(block) = self.dirty.remove(key, bit) else { return };
-        let number = u64::from(key.chunk.chunk) * CHUNK + bit as u64;
-        if let Some(row) = self.tables.layer(key.chunk.layer) {
-            let version = block.stamp.version;
-            self.unsettled.remove(row.volume, key.pg, version, key.chunk.layer, number);
+    /// Replaces a chunk's entry, which gains `added_cells` data cells. `None` removes it.
+    pub fn set_entry(&mut self, key: DirtyKey, entry: Option<EncodedEntry<'_>>, added_cells: i64) {
+        let DirtyKey { pg, chunk } = key;
+        match entry {
+            Some(entry) => self.index.set_encoded(pg, chunk, entry),
+            None => self.index.remove(pg, chunk),
         }
-    }
-
-    /// Replaces a chunk's entry and updates its layer's block count.
-    pub fn set_entry(&mut self, pg: u32, entry: &Entry) {
-        let before = self.index.entry(pg, entry.key).map_or(0, |e| e.cells().count() as u64);
-        self.index.set(pg, entry);
         if self.lookaheads.has_pg(pg)
-            && let Some(row) = self.tables.layer(entry.key.layer)
+            && let Some(row) = self.tables.layer(chunk.layer)
         {
-            self.lookaheads.note_change(pg, (row.layer, u64::from(entry.key.chunk) * CHUNK));
+            self.lookaheads.note_change(pg, (row.layer, u64::from(chunk.chunk) * CHUNK));
         }
-        let count = self.layer_blocks.entry(entry.key.layer).or_default();
-        *count = *count + entry.cells().count() as u64 - before;
+        let count = self.layer_blocks.entry(chunk.layer).or_default();
+        *count = count.strict_add_signed(added_cells);
     }
 
-    pub fn remove_entry(&mut self, pg: u32, key: ChunkKey) {
-        self.set_entry(pg, &Entry::new(key));
+    pub fn remove_entry(&mut self, pg: u32, chunk: ChunkKey) {
+        let cells = self.index.entry(pg, chunk).map_or(0, |entry| entry.cells().count());
+        self.set_entry(DirtyKey { pg, chunk }, None, -(cells as i64));
     }
 
     /// Removes a chunk of a deleted layer or a dropped PG from the map of overlays.
@@ -173,14 +156,9 @@ impl State {
     /// Drops the dirty blocks of deleted layers and dropped PGs.
     pub fn drop_dirty(&mut self, dead: Vec<DirtyKey>) {
         dead.iter().for_each(|key| self.forget_overlay(*key));
-        for (key, bit, block) in self.dirty.drain(dead) {
+        for block in self.dirty.drain(dead) {
             if let Content::Direct { cell, .. } = block.content {
                 self.space.release(cell);
-            }
-            if let Some(row) = self.tables.layer(key.chunk.layer) {
-                let number = u64::from(key.chunk.chunk) * CHUNK + bit as u64;
-                let version = block.stamp.version;
-                self.unsettled.remove(row.volume, key.pg, version, key.chunk.layer, number);
             }
         }
     }

@@ -4,12 +4,14 @@
 //! All values only increase, so tables that are newer than the log's tail are harmless: replay
 //! repeats what they already hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
 use crate::ondisk::meta_record::TableItem;
+use crate::state::ordered_map::OrderedMap;
 use crate::write::change::Change;
+use shoal_types::fast_hash::FastSet;
 
 /// Encoded size of each kind of row, in bytes.
 const VOLUME_BYTES: u64 = 13;
@@ -51,7 +53,7 @@ pub struct WatermarkRow {
 }
 
 /// Identifies a row whose latest value is not in the metadata log yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum RowKey {
     Volume(VolumeId),
     Pg(u32),
@@ -62,15 +64,15 @@ enum RowKey {
 
 #[derive(Default)]
 pub struct Tables {
-    volumes: BTreeMap<VolumeId, HeadEpoch>,
-    layers: BTreeMap<u32, LayerRow>,
-    layer_numbers: BTreeMap<LayerId, u32>,
-    pgs: BTreeMap<u32, PgRow>,
-    pg_numbers: BTreeMap<PgId, u32>,
-    watermarks: BTreeMap<(VolumeId, u32), WatermarkRow>,
+    volumes: OrderedMap<VolumeId, HeadEpoch>,
+    layers: OrderedMap<u32, LayerRow>,
+    layer_numbers: OrderedMap<LayerId, u32>,
+    pgs: OrderedMap<u32, PgRow>,
+    pg_numbers: OrderedMap<PgId, u32>,
+    watermarks: OrderedMap<(VolumeId, u32), WatermarkRow>,
     next_layer: u32,
     next_pg: u32,
-    changed: BTreeSet<RowKey>,
+    changed: FastSet<RowKey>,
     gone: Vec<TableItem>,
 }
 
@@ -132,7 +134,7 @@ impl Tables {
     }
 
     pub fn layers(&self) -> impl Iterator<Item = (u32, &LayerRow)> + '_ {
-        self.layer_numbers.values().map(|n| (*n, &self.layers[n]))
+        self.layer_numbers.iter().map(|(_, n)| (*n, &self.layers[n]))
     }
 
     pub fn next_layer(&self) -> u32 {
@@ -145,9 +147,9 @@ impl Tables {
 
     /// Raises a volume's head epoch. Returns whether the row changed.
     pub fn raise_head(&mut self, volume: VolumeId, epoch: HeadEpoch) -> bool {
-        let old = self.volumes.insert(volume, epoch.max(self.head_epoch(volume)));
-        let raised = old.is_none_or(|old| epoch > old);
+        let raised = self.volumes.get(&volume).is_none_or(|old| epoch > *old);
         if raised {
+            self.volumes.insert(volume, epoch);
             self.changed.insert(RowKey::Volume(volume));
         }
         raised
@@ -159,7 +161,7 @@ impl Tables {
         let before = self.pg_numbers.get(&pg).copied();
         if before.is_some_and(|b| b > local) {
             // This replays a number that was dropped later.
-            self.pgs.entry(local).or_insert(PgRow { pg, epoch });
+            self.pgs.get_or_insert(local, PgRow { pg, epoch });
             return;
         }
         let epoch = epoch.max(self.pg_epoch(pg));
@@ -176,7 +178,7 @@ impl Tables {
         row.deleted |= old.is_some_and(|o| o.deleted);
         row.forget |= old.is_some_and(|o| o.forget);
         // A forgotten layer that is opened again has two numbers until the older one is purged.
-        let number = self.layer_numbers.entry(row.layer).or_insert(local);
+        let number = self.layer_numbers.get_or_insert(row.layer, local);
         *number = local.max(*number);
         self.next_layer = self.next_layer.max(local + 1);
         self.changed.extend([RowKey::Layer(local), RowKey::Next]);
@@ -192,7 +194,7 @@ impl Tables {
 
     /// Raises a watermark. Returns whether it increased.
     pub fn raise_watermark(&mut self, volume: VolumeId, pg: u32, watermark: Version) -> bool {
-        let row = self.watermarks.entry((volume, pg)).or_default();
+        let row = self.watermarks.get_or_insert((volume, pg), WatermarkRow::default());
         let raised = watermark > row.watermark;
         if raised {
             row.watermark = watermark;
@@ -203,7 +205,7 @@ impl Tables {
 
     /// Raises the newest version. Returns whether it increased.
     pub fn raise_newest(&mut self, volume: VolumeId, pg: u32, version: Version) -> bool {
-        let row = self.watermarks.entry((volume, pg)).or_default();
+        let row = self.watermarks.get_or_insert((volume, pg), WatermarkRow::default());
         let raised = version > row.newest;
         if raised {
             row.newest = version;
@@ -220,7 +222,7 @@ impl Tables {
             self.pg_numbers.remove(&row.pg);
         }
         self.gone.push(TableItem::PgGone { local });
-        self.watermarks.retain(|(_, pg), _| *pg != local);
+        self.watermarks.retain(|(_, pg)| *pg != local);
         self.changed.remove(&RowKey::Pg(local));
         self.changed.retain(|k| !matches!(k, RowKey::Watermark(_, pg) if *pg == local));
     }
@@ -292,7 +294,8 @@ impl Tables {
 
     /// Returns the rows that changed since the last call, for the metadata log.
     pub fn take_changed(&mut self) -> Vec<TableItem> {
-        let keys = std::mem::take(&mut self.changed);
+        let mut keys: Vec<RowKey> = self.changed.drain().collect();
+        keys.sort_unstable();
         let mut items = std::mem::take(&mut self.gone);
         items.extend(keys.into_iter().filter_map(|key| self.item(key)));
         items

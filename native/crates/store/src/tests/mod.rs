@@ -2,11 +2,14 @@
 
 mod absent_blocks;
 mod batch_size;
+mod fold_pacing;
 mod golden;
 mod harness;
 mod index_pages;
 mod index_size;
 mod integrity;
+mod merged_writes;
+mod planned_reads;
 mod random_ops;
 mod recovery;
 mod resync_lists;

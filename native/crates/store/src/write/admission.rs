@@ -4,15 +4,13 @@
 //! The commit queue calls it for each op in order. Deletes and epoch changes need no cells and are
 //! always admitted (docs/internals/store.md, "Admission").
 
-use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, mutant};
 
-use crate::io::IoKind;
 use crate::ondisk::batch::header_cells;
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::root::{CRC_REF_BYTES, INDEX_REF_BYTES};
-use crate::store::{IoUse, Store};
-use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, PendingRun, Room};
+use crate::store::Store;
+use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, Room};
 use crate::write::commit::{Draft, PendingOp};
 use crate::write::shard_move::moved_run;
 
@@ -303,55 +301,4 @@ impl Store {
         }
         op.waits_for.is_some_and(|end| tail < end) || self.background.purge_is_pending()
     }
-
-    /// Allocates cells for all data of the op and issues the writes. Returns the number of writes.
-    pub(crate) fn write_direct(&mut self, number: u64, assign: &mut Assign) -> u32 {
-        let mut left = assign.data_blocks();
-        let mut extents = Vec::new();
-        while left > 0 {
-            let (cell, len) = self.state.space.allocate(left).expect("admission found cells");
-            extents.push((cell, len));
-            left -= len;
-        }
-        self.counters.direct_bytes += assign.data_blocks() * CELL_BYTES;
-        let (runs, writes) = place_runs(std::mem::take(&mut assign.runs), &extents);
-        assign.runs = runs;
-        let count = writes.len() as u32;
-        let durable = true;
-        mutant!(DirectNotDurable => let durable = false);
-        for ((cell, _), bufs) in extents.into_iter().zip(writes) {
-            let kind = IoKind::Write { offset: cell * CELL_BYTES, bufs, durable };
-            self.issue(IoUse::Direct(number), kind);
-        }
-        mutant!(DirectNotDurable => return 0);
-        count
-    }
-}
-
-/// Splits data runs at the boundaries of the allocated cell ranges. Returns the new runs and the
-/// buffers to write to each range.
-fn place_runs(runs: Vec<PendingRun>, extents: &[(u64, u64)]) -> (Vec<PendingRun>, Vec<Vec<Bytes>>) {
-    let mut placed = Vec::new();
-    let mut writes = vec![Vec::new(); extents.len()];
-    let (mut extent, mut used) = (0, 0);
-    for run in runs {
-        let PendingBody::Data { mut data, mut crcs } = run.body else {
-            placed.push(run);
-            continue;
-        };
-        let mut block = run.block;
-        while !crcs.is_empty() {
-            if used == extents[extent].1 {
-                (extent, used) = (extent + 1, 0);
-            }
-            let take = (crcs.len() as u64).min(extents[extent].1 - used);
-            let rest = crcs.split_off(take as usize);
-            let cell = extents[extent].0 + used;
-            writes[extent].push(data.split_to(take as usize * BLOCK_BYTES));
-            let body = PendingBody::Direct { cell, crcs };
-            placed.push(PendingRun { block, stamp: run.stamp, is_lost: run.is_lost, body });
-            (crcs, used, block) = (rest, used + take, block + take);
-        }
-    }
-    (placed, writes)
 }

@@ -209,7 +209,7 @@ impl Store {
         if self.state.tables.raise_head(target.volume, raise.head_epoch) {
             draft.push(&DataRecord::Volume { volume: target.volume, epoch: raise.head_epoch });
         }
-        self.raise_pg(pg, raise.pg_epoch, draft);
+        self.raise_pg(target.pg, pg, raise.pg_epoch, draft);
         if let Some(watermark) = raise.watermark {
             self.raise_watermark(target.volume, target.pg, watermark, draft);
         }
@@ -221,7 +221,10 @@ impl Store {
                 draft.push(&DataRecord::Volume { volume: *volume, epoch: *epoch });
             }
         }
-        raise.pgs.iter().for_each(|(pg, epoch)| self.raise_pg(*pg, *epoch, draft));
+        for (pg, epoch) in &raise.pgs {
+            let local = self.pg_number(*pg, draft);
+            self.raise_pg(local, *pg, *epoch, draft);
+        }
         for (volume, pg, watermark) in &raise.watermarks {
             let pg = self.pg_number(*pg, draft);
             self.raise_watermark(*volume, pg, *watermark, draft);
@@ -242,13 +245,11 @@ impl Store {
         draft: &mut Draft,
     ) {
         if self.state.tables.raise_watermark(volume, pg, watermark) {
-            self.state.unsettled.settle(volume, pg, watermark);
             draft.push(&DataRecord::Watermark { volume, pg, watermark });
         }
     }
 
-    fn raise_pg(&mut self, pg: PgId, epoch: PgEpoch, draft: &mut Draft) {
-        let local = self.pg_number(pg, draft);
+    fn raise_pg(&mut self, local: u32, pg: PgId, epoch: PgEpoch, draft: &mut Draft) {
         if epoch > self.state.tables.pg_epoch(pg) {
             self.state.tables.set_pg(local, pg, epoch);
             draft.push(&DataRecord::Pg { local, pg, epoch });
@@ -313,7 +314,7 @@ impl Store {
         let local = tables.next_pg();
         tables.set_pg(local, pg, epoch);
         draft.push(&DataRecord::Pg { local, pg, epoch });
-        self.state.unsettled.drop_pg(old);
+
         self.background.request_purge(lsn);
     }
 }

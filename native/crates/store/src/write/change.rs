@@ -23,7 +23,7 @@ const COPY_ITEMS_MAX: usize = RUN_BLOCKS_MAX as usize;
 /// Upper bound of the record bytes per block.
 const BLOCK_RECORD_BYTES: usize = 56;
 /// Upper bound of the bytes of an op's other records.
-const OP_RECORD_BYTES: usize = 128;
+pub const OP_RECORD_BYTES: usize = 128;
 
 /// A validated change that is not in the log yet.
 pub enum Change {

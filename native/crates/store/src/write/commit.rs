@@ -5,17 +5,22 @@
 //! is durable: its ops stay incomplete, reads of its blocks wait, and a fold stops before it. A
 //! failed write fences the store, so the in-memory state never needs a rollback.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use shoal_types::{HeadEpoch, PgEpoch, PgId, StoreError, StoreReply, VolumeId, mutant};
+
+use shoal_types::fast_hash::FastMap;
 
 use crate::io::IoKind;
 use crate::ondisk::batch::{BatchDraft, LogKind, LogPoint};
 use crate::store::{IoUse, Store};
 use crate::write::admission::Admission;
-use crate::write::change::Change;
+use crate::write::change::{Change, OP_RECORD_BYTES, Room};
 use crate::write::space_reservation::releases_cells;
+
+/// The most ops for which a new batch allocates memory in advance.
+const EXPECTED_OPS_MAX: usize = 256;
 
 /// An op that is not durable yet.
 pub(crate) struct PendingOp {
@@ -34,7 +39,7 @@ pub(crate) struct PendingOp {
     pub releases_cells: bool,
     /// Whether it commits a pending shard whose cells it may be able to take over.
     pub may_move: bool,
-    /// Number of its direct writes still in flight.
+    /// Number of its ranges of direct data that are not durable yet.
     pub direct_left: u32,
 }
 
@@ -67,37 +72,41 @@ pub(crate) struct Commits {
     pub(crate) queued_rows: u64,
     /// Number of admitted ops in the queue that may release cells.
     queued_releasers: u64,
-    heads: BTreeMap<VolumeId, HeadEpoch>,
-    pgs: BTreeMap<PgId, PgEpoch>,
+    heads: FastMap<VolumeId, HeadEpoch>,
+    pgs: FastMap<PgId, PgEpoch>,
 }
 
 /// What an op modifies, retained after its data has moved to the dirty map.
 pub(crate) enum Touched {
-    Blocks { layer: shoal_types::LayerId, ranges: Vec<(u64, u64)> },
+    Blocks { layer: shoal_types::LayerId, blocks: std::ops::Range<u64> },
     Layer(shoal_types::LayerId),
     Pg(PgId),
     Nothing,
 }
 
 impl Touched {
-    fn of(change: &Change) -> Self {
-        match change {
-            Change::Assign(a) => {
-                let ranges = a.runs.iter().map(|r| (r.block, r.block + r.blocks())).collect();
-                Self::Blocks { layer: a.layer, ranges }
+    /// Appends what the op `number` modifies to `list`, as one element or more.
+    fn record(number: u64, change: &Change, list: &mut Vec<(u64, Self)>) {
+        let touched = match change {
+            Change::Assign(assign) if !assign.runs.is_empty() => {
+                let ranges = assign.runs.iter().map(|run| run.block..run.block + run.blocks());
+                return list.extend(
+                    ranges.map(|blocks| (number, Self::Blocks { layer: assign.layer, blocks })),
+                );
             }
             Change::OpenLayer { layer, .. }
             | Change::DeleteLayer { layer }
             | Change::ForgetLayer { layer } => Self::Layer(*layer),
             Change::DropPg { pg } => Self::Pg(*pg),
-            Change::Raise(_) => Self::Nothing,
-        }
+            Change::Assign(_) | Change::Raise(_) => Self::Nothing,
+        };
+        list.push((number, touched));
     }
 
     fn overlaps(&self, pg: PgId, layer: shoal_types::LayerId, block: u64, blocks: u64) -> bool {
         match self {
-            Self::Blocks { layer: l, ranges } => {
-                *l == layer && ranges.iter().any(|r| r.0 < block + blocks && block < r.1)
+            Self::Blocks { layer: l, blocks: range } => {
+                *l == layer && range.start < block + blocks && block < range.end
             }
             Self::Layer(l) => *l == layer,
             Self::Pg(p) => *p == pg,
@@ -118,6 +127,13 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
+    /// Creates a draft with room for `count` writes of one block.
+    fn for_ops(count: usize) -> Self {
+        let (records, data) =
+            (Vec::with_capacity(count * OP_RECORD_BYTES), Vec::with_capacity(count + 1));
+        Self { records, data, ..Self::default() }
+    }
+
     pub fn push(&mut self, record: &crate::ondisk::data_record::DataRecord) {
         record.encode(&mut self.records);
         self.count += 1;
@@ -127,6 +143,16 @@ impl Draft {
 impl Commits {
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty() && self.in_flight.is_none()
+    }
+
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Records that one range of the direct data of op `number` is durable.
+    pub fn on_direct_range(&mut self, number: u64) {
+        let at = self.queue.binary_search_by_key(&number, |op| op.number);
+        self.queue[at.expect("an op stays queued until its data is written")].direct_left -= 1;
     }
 
     pub fn queued(&self) -> usize {
@@ -215,6 +241,10 @@ impl Commits {
 
 impl Store {
     pub(crate) fn enqueue(&mut self, token: u64, change: Change) {
+        if !matches!(&change, Change::Assign(assign) if assign.room == Room::Resync) {
+            // This op cannot become durable before the writes that are held.
+            self.issue_direct(true);
+        }
         let max_bytes = self.data_log.batch_cells_max() / 2 * 4096;
         if change.record_bytes() as u64 > max_bytes {
             return self.done(token, Err(StoreError::Unsupported));
@@ -254,12 +284,6 @@ impl Store {
             self.commits.pgs.clear();
         }
         refused || formed
-    }
-
-    pub(crate) fn on_direct_io(&mut self, number: u64) {
-        mutant!(DirectNotDurable => return);
-        let op = self.commits.queue.iter_mut().find(|op| op.number == number);
-        op.expect("an op stays queued until its data is written").direct_left -= 1;
     }
 
     pub(crate) fn on_commit_io(&mut self) {
@@ -313,9 +337,12 @@ impl Store {
 
     /// Moves the ready ops at the front of the queue into one batch and writes it.
     fn form_batch(&mut self) -> bool {
+        if self.commits.admitted == 0 {
+            return false;
+        }
         let lsn = self.data_log.head.lsn;
-        let mut draft = Draft::default();
-        let mut ops = Vec::new();
+        let expected = self.commits.admitted.min(EXPECTED_OPS_MAX);
+        let (mut draft, mut ops) = (Draft::for_ops(expected), Vec::with_capacity(expected));
         let mut last_op = 0;
         while let Some(mut op) = self.commits.queue.pop_front() {
             let is_ready = op.admitted && op.direct_left == 0 && self.fits(&draft, &op);
@@ -329,7 +356,7 @@ impl Store {
             self.commits.queued_releasers -= u64::from(op.releases_cells);
             last_op = op.number;
             draft.blocks += op.change.blocks();
-            self.commits.in_flight_changes.push((op.number, Touched::of(&op.change)));
+            Touched::record(op.number, &op.change, &mut self.commits.in_flight_changes);
             let reserved = self.state.dirty.reserved() + op.need;
             let result = self.apply(lsn, op.change, &mut draft).map(|()| StoreReply::Done);
             assert!(self.state.dirty.reserved() <= reserved, "space is decided at admission");
@@ -363,10 +390,11 @@ impl Store {
             records: &draft.records,
         };
         let (header, next) = batch.encode(self.seal);
+        self.pace_fold(next.lsn - at.lsn);
         self.counters.commits += 1;
         self.counters.committed_bytes += (next.lsn - at.lsn) * 4096;
-        let mut bufs = vec![header];
-        bufs.extend(draft.data);
+        let mut bufs = draft.data;
+        bufs.insert(0, header);
         let writes = self.data_log.split(at.lsn, bufs);
         let writes_left = writes.len() as u32;
         self.commits.in_flight = Some(InFlight { next, writes_left, last_op, ops });

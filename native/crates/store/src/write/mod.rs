@@ -6,5 +6,6 @@ pub mod admission;
 mod apply;
 pub mod change;
 pub mod commit;
+pub mod direct;
 mod shard_move;
 mod space_reservation;

@@ -44,7 +44,7 @@ impl Store {
         for (at, ..) in blocks {
             mutant!(MovedCellReleased => continue);
             // The cell changes its owner, so the removal must not release it.
-            self.state.clean(at.key(), at.bit());
+            self.state.dirty.remove(at.key(), at.bit());
         }
         true
     }

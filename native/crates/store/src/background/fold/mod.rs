@@ -15,11 +15,11 @@ use crate::ondisk::meta_record::MetaRecord;
 use crate::state::dirty::DirtyKey;
 use crate::store::Store;
 
-pub(crate) use plan::Plan;
+use plan::Plans;
 
 /// Blocks planned per time slice, which takes about 0.25 ms. Tests use a smaller value, so that ops
 /// interleave between almost any two chunks.
-const PLAN_SLICE_BLOCKS: usize = if cfg!(test) { 2 } else { 256 };
+const PLAN_SLICE_BLOCKS: u32 = if cfg!(test) { 2 } else { 256 };
 /// Maximum length of one write of folded data, in cells.
 const WRITE_CELLS_MAX: usize = 256;
 
@@ -52,9 +52,7 @@ pub(crate) struct Fold {
     /// End of the batches formed during planning. They may have superseded blocks, which the plan
     /// then omitted.
     superseded_by: u64,
-    plans: Vec<Plan>,
-    /// (cell, data) to write; sorted by cell before it is issued.
-    writes: Vec<(u64, bytes::Bytes)>,
+    plans: Plans,
     records: RecordQueue,
     /// Number of plans whose records are durable.
     applied: usize,
@@ -84,15 +82,16 @@ impl Store {
         if cut == self.data_log.tail {
             return None;
         }
-        let keys = self.state.dirty.chunks().map(|(key, _)| key).collect();
+        let dirty = &self.state.dirty;
+        let mut keys = Vec::with_capacity(dirty.chunk_count() as usize);
+        keys.extend(dirty.chunks().map(|(key, _)| key));
         Some(Fold {
             cut,
             phase: Phase::Planning,
             keys,
             planned: 0,
             superseded_by: cut.lsn,
-            plans: Vec::new(),
-            writes: Vec::new(),
+            plans: Plans::for_dirty(dirty),
             records: RecordQueue::default(),
             applied: 0,
             in_flight: 0,
@@ -119,14 +118,13 @@ impl Store {
     fn plan_slice(&mut self, fold: &mut Fold) -> bool {
         let mut blocks = 0;
         while let Some(key) = fold.keys.get(fold.planned).filter(|_| blocks < PLAN_SLICE_BLOCKS) {
-            let plan = self.plan_chunk(*key, fold.cut.lsn, &mut fold.writes);
-            blocks += plan.as_ref().map_or(1, |p| p.consumed.len());
-            fold.plans.extend(plan);
+            blocks += fold.plans.add(&mut self.state, *key, fold.cut.lsn).max(1);
             fold.planned += 1;
         }
         if fold.planned == fold.keys.len() {
             fold.superseded_by = self.commits.formed_end(self.data_log.head);
             self.queue_writes(fold);
+            self.background.quota = self.budget.gentle_depth.into();
             fold.phase = Phase::Writing;
         }
         true
@@ -134,9 +132,10 @@ impl Store {
 
     /// Queues the planned writes, merging adjacent cells.
     fn queue_writes(&mut self, fold: &mut Fold) {
-        fold.writes.sort_unstable_by_key(|(cell, _)| *cell);
+        let mut writes = std::mem::take(&mut fold.plans.writes);
+        writes.sort_unstable_by_key(|(cell, _)| *cell);
         let mut next = None;
-        for (cell, data) in fold.writes.drain(..) {
+        for (cell, data) in writes {
             self.counters.fold_bytes += data.len() as u64;
             let last = self.background.writes.back_mut();
             match last.filter(|(_, bufs)| next == Some(cell) && bufs.len() < WRITE_CELLS_MAX) {
@@ -154,7 +153,7 @@ impl Store {
         fold.phase = Phase::Syncing;
         mutant!(NoSyncBeforeSet => return true);
         // The data must be stable before any index entry references it.
-        if !fold.plans.is_empty() {
+        if fold.plans.len() > 0 {
             self.issue_sync();
         }
         true
@@ -234,9 +233,9 @@ impl Store {
 
     fn apply_durable(&mut self, fold: &mut Fold) {
         let durable = fold.applied..fold.applied + std::mem::take(&mut fold.in_flight);
-        for plan in &mut fold.plans[durable.clone()] {
-            self.counters.folded_blocks += plan.consumed.len() as u64;
-            self.apply_plan(std::mem::take(plan));
+        for index in durable.clone() {
+            let blocks = fold.plans.apply(index, &mut self.state, fold.cut.lsn);
+            self.counters.folded_blocks += u64::from(blocks);
         }
         fold.applied = durable.end;
     }
@@ -258,16 +257,14 @@ impl Fold {
         matches!(self.phase, Phase::Planning | Phase::Freeing)
     }
 
+    /// Returns whether the fold is writing its data.
+    pub fn is_writing(&self) -> bool {
+        matches!(self.phase, Phase::Writing)
+    }
+
     fn take_entries(&mut self, max: usize) -> (Vec<u8>, u32) {
-        let (mut bytes, mut count) = (Vec::new(), 0);
-        for plan in &self.plans[self.applied..] {
-            if bytes.len() + plan.record.len() > max {
-                break;
-            }
-            bytes.extend_from_slice(&plan.record);
-            count += 1;
-        }
-        self.in_flight = count as usize;
-        (bytes, count)
+        let (bytes, count) = self.plans.records(self.applied, max);
+        self.in_flight = count;
+        (bytes.to_vec(), count as u32)
     }
 }

@@ -1,123 +1,178 @@
-//! Plans the fold of one chunk: chooses a cell for each dirty block and builds the new index entry.
+//! Plans a fold chunk by chunk: chooses a cell for each dirty block and builds the new index entry.
 //!
-//! The fold job applies a plan to memory only after its record is durable.
+//! The fold job applies a chunk's plan to memory only after its record is durable.
+
+use std::ops::Range;
 
 use bytes::Bytes;
-use shoal_types::{Version, mutant};
+use shoal_types::{BLOCK_BYTES, Version, mutant};
 
-use crate::index::entry::BLOCKS;
-use crate::index::{Entry, Group, Place, Stamp};
-use crate::ondisk::codec::Reader;
+use crate::index::entry::bits;
+use crate::index::{EncodedEntry, Entry, EntrySummary, Group, Place, Stamp};
 use crate::ondisk::meta_record::MetaRecord;
 use crate::space::Space;
 use crate::state::State;
-use crate::state::dirty::{Content, DirtyBlock, DirtyKey};
-use crate::store::Store;
+use crate::state::dirty::{Content, Dirty, DirtyChunk, DirtyKey};
 
-#[derive(Default)]
-pub(crate) struct Plan {
-    /// The encoded `Set` or `Delete` record.
-    pub record: Vec<u8>,
-    key: Option<DirtyKey>,
-    /// Cells that the new entry no longer references.
+/// The usual size of a `Set` record: for a chunk with one piece and one group, and for each checksum.
+const CHUNK_RECORD_BYTES: usize = 59;
+const BLOCK_RECORD_BYTES: usize = 9;
+
+/// The plans of all chunks of a fold. They share their vectors, because a fold of random writes has
+/// tens of thousands of chunks with one block each.
+pub(super) struct Plans {
+    chunks: Vec<ChunkPlan>,
+    /// The `Set` and `Delete` records of the chunks, concatenated.
+    records: Vec<u8>,
+    /// (cell, checksum) of every cell with new content.
+    crcs: Vec<(u64, u32)>,
+    /// The cells that the new entries no longer reference.
     freed: Vec<u64>,
-    /// (bit, LSN) of the dirty blocks that this plan folds.
-    pub consumed: Vec<(u8, u64)>,
+    /// (cell, data) of the blocks to write.
+    pub writes: Vec<(u64, Bytes)>,
 }
 
-impl Store {
-    /// Plans one chunk and appends its data to `writes`. Returns `None` if all its blocks are newer
-    /// than `cut`.
-    pub(super) fn plan_chunk(
-        &mut self,
-        key: DirtyKey,
-        cut: u64,
-        writes: &mut Vec<(u64, Bytes)>,
-    ) -> Option<Plan> {
-        let state = &mut self.state;
-        let chunk = state.dirty.chunk(key)?;
-        let due = |b: &DirtyBlock| b.lsn < cut;
-        let blocks: Vec<(usize, DirtyBlock)> =
-            chunk.iter().filter(|(_, b)| due(b)).map(|(bit, b)| (bit, b.clone())).collect();
-        // Blocks of a layer that no longer exists are left to the purge.
-        let row = *state.tables.layer(key.chunk.layer)?;
-        let watermark = state.tables.watermark_row(row.volume, key.pg).watermark;
-        if blocks.is_empty() {
-            return None;
+/// The ranges refer to the vectors of [`Plans`].
+struct ChunkPlan {
+    key: DirtyKey,
+    /// The mask of the dirty blocks that this plan folds.
+    folded: u32,
+    /// The change in the number of the chunk's cells.
+    added_cells: i64,
+    record: Range<usize>,
+    /// The new entry within the record; `None` if the chunk becomes empty.
+    entry: Option<(Range<usize>, EntrySummary)>,
+    crcs: Range<usize>,
+    freed: Range<usize>,
+}
+
+impl Plans {
+    /// Creates an empty set with room for the usual plans of all dirty blocks, so that a time slice does
+    /// not have to move megabytes to a larger vector.
+    pub fn for_dirty(dirty: &Dirty) -> Self {
+        let (chunks, blocks) = (dirty.chunk_count() as usize, dirty.blocks() as usize);
+        Self {
+            chunks: Vec::with_capacity(chunks),
+            records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
+            crcs: Vec::with_capacity(blocks),
+            freed: Vec::new(),
+            writes: Vec::with_capacity(dirty.bytes() as usize / BLOCK_BYTES),
         }
+    }
+
+    /// Returns the number of planned chunks.
+    pub fn len(&self) -> usize {
+        self.chunks.len()
+    }
+
+    /// Plans the blocks of one chunk that were logged before `cut`, and returns their number.
+    pub fn add(&mut self, state: &mut State, key: DirtyKey, cut: u64) -> u32 {
+        let Some(chunk) = state.dirty.chunk(key) else { return 0 };
+        let due = chunk.iter().filter(|(_, block)| block.lsn < cut);
+        let folded = due.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
+        // Blocks of a layer that no longer exists are left to the purge.
+        let Some(row) = state.tables.layer(key.chunk.layer).filter(|_| folded != 0) else {
+            return 0;
+        };
+        let watermark = state.tables.watermark_row(row.volume, key.pg).watermark;
         mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
         let before = state.index.entry(key.pg, key.chunk);
         let before = before.unwrap_or_else(|| Entry::new(key.chunk));
         let mut entry = before.clone();
-        let crcs = place_blocks(state, &mut entry, &blocks, writes);
-        restamp(&mut entry, &before, &blocks, watermark);
-        let kept: Vec<u64> = entry.cells().collect();
-        let freed = before.cells().filter(|cell| !kept.contains(cell)).collect();
-        let record = if entry.is_empty() {
-            MetaRecord::Delete { pg: key.pg, key: key.chunk }
+        let (first_crc, first_freed, start) =
+            (self.crcs.len(), self.freed.len(), self.records.len());
+        self.place_blocks(&mut state.space, &mut entry, chunk, folded);
+        let added_cells = self.free_replaced_cells(&mut entry, &before, folded);
+        restamp(&mut entry, &before, chunk, folded, watermark);
+        let entry = if entry.is_empty() {
+            MetaRecord::Delete { pg: key.pg, key: key.chunk }.encode(&mut self.records);
+            None
         } else {
-            MetaRecord::Set { pg: key.pg, entry, crcs }
+            let crcs = &self.crcs[first_crc..];
+            let encoded = MetaRecord::encode_set(key.pg, &entry, crcs, &mut self.records);
+            Some((encoded, EntrySummary::of(&entry)))
         };
-        let mut bytes = Vec::new();
-        record.encode(&mut bytes);
-        let consumed = blocks.iter().map(|(bit, b)| (*bit as u8, b.lsn)).collect();
-        Some(Plan { record: bytes, key: Some(key), freed, consumed })
+        let (record, crcs) = (start..self.records.len(), first_crc..self.crcs.len());
+        let freed = first_freed..self.freed.len();
+        self.chunks.push(ChunkPlan { key, folded, added_cells, record, entry, crcs, freed });
+        folded.count_ones()
     }
 
-    /// Applies a plan to memory after its record has become durable.
-    pub(super) fn apply_plan(&mut self, plan: Plan) {
-        let key = plan.key.expect("a plan is applied once");
-        match MetaRecord::decode(&mut Reader::new(&plan.record)) {
-            Some(MetaRecord::Set { pg, entry, crcs }) => {
-                self.state.set_entry(pg, &entry);
-                crcs.iter().for_each(|(cell, crc)| self.state.crcs.set(*cell, *crc));
-            }
-            Some(MetaRecord::Delete { pg, key }) => self.state.remove_entry(pg, key),
-            _ => unreachable!("a plan's record is a `Set` or a `Delete`"),
-        }
-        plan.freed.iter().for_each(|cell| self.state.space.release(*cell));
-        for (bit, lsn) in plan.consumed {
-            let bit = usize::from(bit);
+    /// Returns the records of as many chunks from `first` on as fit in `max_bytes`, and their number.
+    pub fn records(&self, first: usize, max_bytes: usize) -> (&[u8], usize) {
+        let rest = &self.chunks[first..];
+        let start = rest.first().map_or(0, |plan| plan.record.start);
+        let count = rest.partition_point(|plan| plan.record.end - start <= max_bytes);
+        let end = rest[..count].last().map_or(start, |plan| plan.record.end);
+        (&self.records[start..end], count)
+    }
+
+    /// Applies the plan of one chunk after its record has become durable. Returns its number of blocks.
+    pub fn apply(&self, index: usize, state: &mut State, cut: u64) -> u32 {
+        let plan = &self.chunks[index];
+        let entry = plan
+            .entry
+            .clone()
+            .map(|(at, summary)| EncodedEntry { bytes: &self.records[at], summary });
+        state.set_entry(plan.key, entry, plan.added_cells);
+        self.crcs[plan.crcs.clone()].iter().for_each(|(cell, crc)| state.crcs.set(*cell, *crc));
+        self.freed[plan.freed.clone()].iter().for_each(|cell| state.space.release(*cell));
+        for bit in bits(plan.folded) {
             // A block that was overwritten in the meantime stays dirty.
-            if self.state.dirty.get(key, bit).is_some_and(|b| b.lsn == lsn) {
-                self.state.clean(key, bit);
-            }
+            state.dirty.remove_if(plan.key, bit, |block| block.lsn < cut);
+        }
+        plan.folded.count_ones()
+    }
+
+    /// Assigns a cell to each block in `mask`. A block that has a cell is overwritten in place; a new
+    /// one goes where it would lie if the chunk were contiguous.
+    fn place_blocks(
+        &mut self,
+        space: &mut Space,
+        entry: &mut Entry,
+        chunk: &DirtyChunk,
+        mask: u32,
+    ) {
+        for (bit, block) in chunk.iter().filter(|(bit, _)| mask >> bit & 1 == 1) {
+            entry.places[bit] = match &block.content {
+                Content::Zero => Place::Zero,
+                Content::Pass => Place::Pass,
+                Content::Absent => Place::Absent,
+                Content::Direct { cell, crc } => {
+                    self.crcs.push((*cell, *crc));
+                    Place::Cell(*cell)
+                }
+                Content::Inline { data, crc } => {
+                    let cell = match entry.places[bit] {
+                        Place::Cell(cell) => cell,
+                        _ => cell_for(space, entry, bit),
+                    };
+                    self.crcs.push((cell, *crc));
+                    self.writes.push((cell, data.clone()));
+                    Place::Cell(cell)
+                }
+            };
         }
     }
-}
 
-/// Assigns a cell to each block. A block that has a cell is overwritten in place; a new one goes
-/// where it would lie if the chunk were contiguous. Returns (cell, checksum) for every changed
-/// cell.
-fn place_blocks(
-    state: &mut State,
-    entry: &mut Entry,
-    blocks: &[(usize, DirtyBlock)],
-    writes: &mut Vec<(u64, Bytes)>,
-) -> Vec<(u64, u32)> {
-    let mut crcs = Vec::new();
-    for (bit, block) in blocks {
-        entry.places[*bit] = match &block.content {
-            Content::Zero => Place::Zero,
-            Content::Pass => Place::Pass,
-            Content::Absent => Place::Absent,
-            Content::Direct { cell, crc } => {
-                crcs.push((*cell, *crc));
-                Place::Cell(*cell)
+    /// Lists the cells that the blocks in `mask` have left, and selects the encoding of the new
+    /// places. Returns the change in the number of cells.
+    fn free_replaced_cells(&mut self, entry: &mut Entry, before: &Entry, mask: u32) -> i64 {
+        if bits(mask).all(|bit| entry.places[bit] == before.places[bit]) {
+            return 0;
+        }
+        entry.choose_pieces();
+        let mut added = 0;
+        for bit in bits(mask) {
+            added += i64::from(entry.has_cell(bit)) - i64::from(before.has_cell(bit));
+            if let place @ Place::Cell(cell) = before.places[bit]
+                && !entry.places.contains(&place)
+            {
+                self.freed.push(cell);
             }
-            Content::Inline { data, crc } => {
-                let cell = match entry.places[*bit] {
-                    Place::Cell(cell) => cell,
-                    _ => cell_for(&mut state.space, entry, *bit),
-                };
-                crcs.push((cell, *crc));
-                writes.push((cell, data.clone()));
-                Place::Cell(cell)
-            }
-        };
+        }
+        added
     }
-    entry.choose_pieces();
-    crcs
 }
 
 /// Allocates a cell for a new block: preferably at its natural offset from the chunk's other
@@ -145,29 +200,28 @@ fn next_cell(space: &mut Space) -> u64 {
 /// Blocks above the watermark keep their exact stamps. Settled blocks share at most two: one for
 /// the newest PG epoch and one for the rest. A member that missed only the newest epoch then
 /// resyncs only those blocks, and the entry's size stays bounded.
-fn restamp(entry: &mut Entry, before: &Entry, blocks: &[(usize, DirtyBlock)], watermark: Version) {
-    let mut exact: [Option<Stamp>; BLOCKS] = [None; BLOCKS];
-    let mut settled: [Option<Stamp>; BLOCKS] = [None; BLOCKS];
-    for bit in 0..BLOCKS {
-        let found = before.found(bit);
-        match blocks.iter().find(|(b, _)| *b == bit) {
-            Some((_, block)) if block.stamp.version > watermark => exact[bit] = Some(block.stamp),
-            Some((_, block)) => settled[bit] = Some(block.stamp),
-            None if found.place == Place::Absent => {}
-            None if found.exact && found.stamp.version > watermark => {
-                exact[bit] = Some(found.stamp);
-            }
-            None => settled[bit] = Some(found.stamp),
-        }
-        if entry.places[bit] == Place::Absent {
-            exact[bit] = None;
-        }
+fn restamp(entry: &mut Entry, before: &Entry, chunk: &DirtyChunk, folded: u32, watermark: Version) {
+    let (present, unchanged) = (entry.present_mask(), before.present_mask() & !folded);
+    let grouped = before.groups.iter().fold(0, |mask, group| mask | group.mask);
+    let base = (Group { mask: unchanged & !grouped, stamp: before.base }, before.exact);
+    let old =
+        before.groups.iter().map(|group| (Group { mask: group.mask & unchanged, ..*group }, true));
+    let new = chunk
+        .iter()
+        .map(|(bit, block)| (Group { mask: folded & 1 << bit, stamp: block.stamp }, true));
+    let all = old.chain([base]).chain(new).filter(|(group, _)| group.mask != 0);
+    let is_unsettled =
+        |(group, is_exact): &(Group, bool)| *is_exact && group.stamp.version > watermark;
+    let settled = all.clone().filter(|one| !is_unsettled(one)).map(|(group, _)| group);
+    let (base, newest) = merge_settled_stamps(settled.clone(), present);
+    entry.groups.clear();
+    for (group, _) in all.filter(is_unsettled) {
+        add_to_groups(&mut entry.groups, Group { mask: group.mask & present, ..group });
     }
-    let (base, newest) = merge_settled_stamps(&settled, |bit| entry.places[bit] != Place::Absent);
-    entry.groups = group_by_stamp(&exact);
+    entry.groups.sort_unstable_by_key(|group| group.mask.trailing_zeros());
     entry.base = base;
     entry.exact = false;
-    if settled.iter().all(Option::is_none) && !entry.groups.is_empty() {
+    if settled.count() == 0 && !entry.groups.is_empty() {
         // With no settled blocks, the first group can use the base stamp and needs no mask.
         entry.base = entry.groups.remove(0).stamp;
         entry.exact = true;
@@ -178,17 +232,17 @@ fn restamp(entry: &mut Entry, before: &Entry, blocks: &[(usize, DirtyBlock)], wa
 /// Returns the base stamp of the settled blocks and, if they span several epochs, a group for those
 /// of the newest. An absent block cannot be in a group, so its stamp is merged into the base.
 fn merge_settled_stamps(
-    settled: &[Option<Stamp>; BLOCKS],
-    is_present: impl Fn(usize) -> bool,
+    settled: impl Iterator<Item = Group> + Clone,
+    present: u32,
 ) -> (Stamp, Option<Group>) {
-    let epoch = settled.iter().flatten().map(|s| s.epoch).max().unwrap_or_default();
+    let epoch = settled.clone().map(|group| group.stamp.epoch).max().unwrap_or_default();
     let (mut base, mut newest) = (Stamp::default(), Group { mask: 0, stamp: Stamp::default() });
-    for (bit, stamp) in settled.iter().enumerate() {
-        let Some(stamp) = *stamp else { continue };
-        if stamp.epoch == epoch && is_present(bit) {
-            newest.mask |= 1 << bit;
-            newest.stamp = newest.stamp.join(stamp);
-        } else {
+    for Group { mask, stamp } in settled {
+        let joining = if stamp.epoch == epoch { mask & present } else { 0 };
+        if joining != 0 {
+            newest = Group { mask: newest.mask | joining, stamp: newest.stamp.join(stamp) };
+        }
+        if joining != mask {
             base = base.join(stamp);
         }
     }
@@ -198,14 +252,11 @@ fn merge_settled_stamps(
     (base.join(newest.stamp), None)
 }
 
-fn group_by_stamp(exact: &[Option<Stamp>; BLOCKS]) -> Vec<Group> {
-    let mut groups: Vec<Group> = Vec::new();
-    for (bit, stamp) in exact.iter().enumerate() {
-        let Some(stamp) = *stamp else { continue };
-        match groups.iter_mut().find(|g| g.stamp == stamp) {
-            Some(group) => group.mask |= 1 << bit,
-            None => groups.push(Group { mask: 1 << bit, stamp }),
-        }
+/// Adds blocks to the group with their stamp, or creates it.
+fn add_to_groups(groups: &mut Vec<Group>, added: Group) {
+    match groups.iter_mut().find(|group| group.stamp == added.stamp) {
+        Some(group) => group.mask |= added.mask,
+        None if added.mask != 0 => groups.push(added),
+        None => {}
     }
-    groups
 }

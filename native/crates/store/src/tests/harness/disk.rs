@@ -226,7 +226,7 @@ impl Disk {
         self.cached = cached;
     }
 
-    fn read(&self, offset: u64, len: u64) -> Bytes {
+    pub fn read(&self, offset: u64, len: u64) -> Bytes {
         let end = offset + len;
         let hit = |c: &&Cached| {
             c.write.offset < end && offset < c.write.offset + c.write.data.len() as u64

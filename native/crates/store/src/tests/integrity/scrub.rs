@@ -82,12 +82,12 @@ fn run_until(
 #[test]
 fn resumed_scrub_skips_nothing_and_reports_its_progress() {
     let mut resumed = 0;
-    for seed in 0..20 {
+    for seed in 0..30 {
         let mut rng = SeededRng::new(seed);
         let mut rig = used_store(seed, &mut rng);
         let total = rig.store.stats().blocks_stored;
         let mut first = Scrub::new(None, 0, SCRUB_TOKENS);
-        run_until(&mut first, total * (seed + 1) / 21, &mut rig, &mut rng);
+        run_until(&mut first, total * (seed + 1) / 31, &mut rig, &mut rng);
         let Some(cursor) = first.cursor() else { continue };
         let mut second = Scrub::new(None, 0, 2 * SCRUB_TOKENS);
         second.resume(cursor);

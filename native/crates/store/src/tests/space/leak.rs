@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use shoal_types::rng::SeededRng;
-use shoal_types::{LayerId, PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
+use shoal_types::{LayerId, PgId, Raise, StoreOp, Version, VolumeId};
 
 use crate::state::dirty::Content;
 use crate::tests::harness::disk::{Disk, Image};
@@ -12,7 +12,7 @@ use crate::tests::harness::effort;
 use crate::tests::harness::model::{Model, Value};
 use crate::tests::harness::rig::{DISK_BYTES, Rig, recover};
 use crate::tests::harness::snapshot::identify;
-use crate::tests::harness::workload::{Workload, data};
+use crate::tests::harness::workload::Workload;
 
 /// Maps each used cell to its kind of owner. Fails if a cell has two owners or none.
 pub fn owners(rig: &Rig) -> Result<BTreeMap<u64, &'static str>, String> {
@@ -121,43 +121,6 @@ fn leaked_cell_is_detected() {
     assert!(owners(&rig).is_ok());
     rig.store.state.space.allocate(1).expect("an empty disk");
     assert!(owners(&rig).is_err());
-}
-
-/// Regression test: an empty unsettled list used to remain for every (volume, PG) ever written.
-#[test]
-fn empty_unsettled_lists_are_removed() {
-    let (volume, layer, stamp) = (VolumeId(1), LayerId(10), PgEpoch(1));
-    let mut rng = SeededRng::new(2);
-    let mut rig = Rig::fresh(&mut rng);
-    rig.submit(StoreOp::OpenLayer { volume, layer });
-    let write = |rig: &mut Rig, pg_index, block| {
-        let (pg, version, watermark) = (PgId::new(1, pg_index), Version::new(1, block), None);
-        let body = data(layer, block, &[block]);
-        rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
-    };
-    let pairs = |rig: &Rig| rig.store.state.unsettled.pairs();
-    for pg_index in 0..8 {
-        write(&mut rig, pg_index, 1 + u64::from(pg_index));
-    }
-    rig.settle(&mut rng);
-    assert_eq!(pairs(&rig), 8);
-    let settled = |pg_index| (volume, PgId::new(1, pg_index), Version::new(1, 8));
-    let watermarks = (0..4).map(settled).collect();
-    rig.submit(StoreOp::Raise(Raise { watermarks, ..Raise::default() }));
-    rig.settle(&mut rng);
-    assert_eq!(pairs(&rig), 4, "settled");
-    rig.store.fold();
-    rig.settle(&mut rng);
-    assert_eq!(pairs(&rig), 0, "folded");
-    write(&mut rig, 0, 9);
-    rig.settle(&mut rng);
-    assert_eq!(pairs(&rig), 1);
-    rig.submit(StoreOp::DeleteLayer { layer });
-    rig.settle(&mut rng);
-    assert_eq!(pairs(&rig), 0, "deleted");
-    rig.submit(StoreOp::ForgetLayer { layer });
-    rig.settle(&mut rng);
-    assert_eq!(pairs(&rig), 0, "forgotten");
 }
 
 /// Regression test: replay used to restore the rows of a forgotten volume permanently.

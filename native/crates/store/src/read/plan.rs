@@ -1,0 +1,115 @@
+//! Plans a read that the caller executes itself, without submitting an op.
+//!
+//! A plan is a snapshot of the lookup. It pins nothing, so a fold may overwrite or free the cells
+//! before they are read. Their checksums then fail, and the caller submits an ordinary read. Data that
+//! passes is what the blocks held when the plan was made.
+
+use bytes::Bytes;
+use shoal_types::checksum::block_crc;
+use shoal_types::{BLOCK_BYTES, BlockState, LayerId, LayerSet, PgId, Presence, VolumeId, mutant};
+
+use super::Fetch;
+use crate::ondisk::layout::CELL_BYTES;
+use crate::state::BlockAt;
+use crate::store::Store;
+use crate::write::change::check_range;
+
+/// The result of [`Store::plan_read`].
+#[derive(Debug)]
+pub enum ReadPlan {
+    /// The content of the blocks, which needs no disk access.
+    InMemory(Vec<BlockState>),
+    /// The blocks are in consecutive cells.
+    OnDisk(CellRead),
+}
+
+/// One disk read, and the checksums that its result must have.
+#[derive(Debug)]
+pub struct CellRead {
+    cell: u64,
+    layer: LayerId,
+    block: u64,
+    crcs: Vec<u32>,
+}
+
+impl CellRead {
+    /// Returns the position on the disk, in bytes.
+    pub fn offset(&self) -> u64 {
+        self.cell * CELL_BYTES
+    }
+
+    /// Returns the number of bytes to read.
+    pub fn bytes(&self) -> usize {
+        self.crcs.len() * BLOCK_BYTES
+    }
+
+    /// Converts the bytes that were read to blocks. Returns `None` if any fails its checksum.
+    ///
+    /// # Panics
+    /// If `data` is shorter than [`Self::bytes`].
+    pub fn verify(&self, mut data: Bytes) -> Option<Vec<BlockState>> {
+        let verified = |(block, &crc)| {
+            let data = data.split_to(BLOCK_BYTES);
+            (block_crc(self.layer, block, &data) == crc).then_some(BlockState::Data { data, crc })
+        };
+        (self.block..).zip(&self.crcs).map(verified).collect()
+    }
+}
+
+impl Store {
+    /// Plans the equivalent of `StoreOp::Read`.
+    ///
+    /// Returns `None` if that op is needed: it would fail or wait for a write, a checksum is not
+    /// cached, or the blocks are neither all in memory nor all in consecutive cells.
+    pub fn plan_read(
+        &mut self,
+        pg: PgId,
+        layer: LayerId,
+        block: u64,
+        blocks: u32,
+    ) -> Option<ReadPlan> {
+        let count = u64::from(blocks);
+        check_range(block, count).ok()?;
+        let must_wait = self.commits.last_touching(pg, layer, block, count).is_some();
+        mutant!(PlannedReadOvertakes => let must_wait = false);
+        if must_wait || self.is_fenced() {
+            return None;
+        }
+        let tables = &self.state.tables;
+        let (pg, number) = tables.pg_number(pg).zip(tables.live_layer(layer))?;
+        let (mut states, mut crcs, mut first) = (Vec::new(), Vec::new(), None);
+        let mut is_plain = true;
+        self.look_up_run(BlockAt { pg, layer: number, block }, count, |_, fetch| match fetch {
+            Fetch::State(BlockState::Pass) => states.push(BlockState::Absent),
+            Fetch::State(state) => states.push(state),
+            Fetch::Cell { cell, crc: Some(crc) }
+                if cell == *first.get_or_insert(cell) + crcs.len() as u64 =>
+            {
+                crcs.push(crc)
+            }
+            Fetch::Cell { .. } => is_plain = false,
+        });
+        match first {
+            _ if !is_plain => None,
+            None => Some(ReadPlan::InMemory(states)),
+            Some(cell) => {
+                states.is_empty().then_some(ReadPlan::OnDisk(CellRead { cell, layer, block, crcs }))
+            }
+        }
+    }
+
+    /// Returns the layer to which `StoreOp::Resolve` would resolve all of these blocks, if there is
+    /// one and it holds data for each.
+    pub fn data_layer(
+        &self,
+        (volume, pg): (VolumeId, PgId),
+        layers: &LayerSet,
+        block: u64,
+        blocks: u32,
+    ) -> Option<LayerId> {
+        check_range(block, blocks.into()).ok()?;
+        let found = self.state.resolve((volume, pg), layers, block..block + u64::from(blocks));
+        let (layer, _) = found[0];
+        found.iter().all(|one| *one == (layer, Presence::Data)).then_some(layer)
+    }
+}
