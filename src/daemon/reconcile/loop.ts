@@ -55,6 +55,8 @@ export class ReconcileLoop {
   #lastMs = Number.NEGATIVE_INFINITY
   /** Minimum time between the start of the last pass and the next. */
   #pauseMs: number
+  /** The same after a change. It is shorter while a finished join may make room for the next. */
+  #changePauseMs = Number.POSITIVE_INFINITY
   #cancel: () => void = () => undefined
   /** Summary of the last input that produced no commands. The same input is not planned again. */
   #settled = ''
@@ -72,7 +74,7 @@ export class ReconcileLoop {
   wake(): void {
     this.#isChanged = true
     const sinceMs = this.#init.clock.monotonicMs() - this.#lastMs
-    this.#schedule(Math.max(0, this.#pauseMs - sinceMs))
+    this.#schedule(Math.max(0, Math.min(this.#pauseMs, this.#changePauseMs) - sinceMs))
   }
 
   stop(): void {
@@ -91,6 +93,7 @@ export class ReconcileLoop {
     this.#isRunning = true
     this.#lastMs = this.#init.clock.monotonicMs()
     this.#pauseMs = this.#init.intervalMs
+    this.#changePauseMs = Number.POSITIVE_INFINITY
     let isIdle = true
     try {
       const isChanged = this.#isChanged
@@ -100,10 +103,12 @@ export class ReconcileLoop {
     } catch (thrown) {
       // This is expected while there is no leader or no data process. The next pass retries.
       this.#isChanged = true
+      this.#changePauseMs = Number.POSITIVE_INFINITY
       this.#init.log.debug({ err: thrown }, 'reconciliation pass failed')
     } finally {
       this.#isRunning = false
-      this.#schedule(this.#pauseMs * (isIdle && !this.#isChanged ? idleFactor : 1))
+      if (this.#isChanged) this.#schedule(Math.min(this.#pauseMs, this.#changePauseMs))
+      else this.#schedule(this.#pauseMs * (isIdle ? idleFactor : 1))
     }
   }
 
@@ -134,8 +139,10 @@ export class ReconcileLoop {
       ...leaving,
     ].join(' ')
     const isFillCheckDue = this.#isFillCheckDue()
-    if (summary === this.#settled && !isFillCheckDue)
+    if (summary === this.#settled && !isFillCheckDue) {
+      this.#awaitJoins(state)
       return backoffs + leaving.length === 0 && isAllUp(state, status)
+    }
     const storeStates = await this.#init.storeStates()
     const present = presentDisks(state, sessions, storeStates)
     const spaces = await this.#init.spaces()
@@ -155,7 +162,14 @@ export class ReconcileLoop {
     const watchesSpace = batch?.copies.some(copy => copy.state !== 'queued') === true
     this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
+    else if (commands.length === 0) this.#awaitJoins(state)
     return false
+  }
+
+  /** Lets the end of a running join start the next pass quickly, so that its disk is not left idle. */
+  #awaitJoins(state: ClusterState): void {
+    if (state.policies.some(policy => policy.pgs.some(pg => pg.joining !== null)))
+      this.#changePauseMs = this.#busyPauseMs()
   }
 
   /**

@@ -31,17 +31,27 @@ function placed(inSync: number[]) {
   return { state, policy }
 }
 
-/** Sets up a cluster whose third disk is empty. Each join completes before the next pass. */
-function lagging(accepts: boolean) {
+/** Sets up a cluster whose third disk is empty. Each join takes `joinMs`. */
+function lagging(accepts: boolean, joinMs = 0) {
   const clock = new SteppedClock(10)
   const { state, policy } = placed([1, 2])
   for (const pg of policy.pgs) pg.out = [{ disk: 3, out_at: 0, full: false }]
   const proposed: number[] = []
+  const join = (pg: (typeof policy.pgs)[number]) => {
+    if (joinMs === 0) return Object.assign(pg, { in_sync: [1, 2, 3] })
+    pg.joining = { disk: 3, join_at: pg.epoch }
+    return clock.after(joinMs, () => {
+      Object.assign(pg, { in_sync: [1, 2, 3], joining: null })
+      state.index++
+      cluster.invalidate()
+      reconciler.wake()
+    })
+  }
   const propose = (command: Command) => {
     if (command.type !== 'pg_join') throw new Error(`unexpected proposal ${command.type}`)
     proposed.push(clock.nowMs())
     const result = accepts ? 'done' : 'refused'
-    if (accepts) for (const { pg } of command.items) policy.pgs[pg.index]!.in_sync = [1, 2, 3]
+    if (accepts) for (const { pg } of command.items) join(policy.pgs[pg.index]!)
     state.index++
     return { outcome: { applied: { type: 'pgs', results: command.items.map(() => ({ result })) } } }
   }
@@ -51,7 +61,8 @@ function lagging(accepts: boolean) {
       return method === 'propose' ? propose(params.command) : { sessions: [] }
     },
   } as unknown as DataPort
-  const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
+  const cluster = new ClusterPort(data, { clock, random: seededRandom(1) })
+  const reconciler = new ReconcileLoop(cluster, {
     clock,
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
@@ -62,6 +73,16 @@ function lagging(accepts: boolean) {
   })
   return { clock, proposed, reconciler }
 }
+
+loop('the next joins start as soon as the running ones have finished', async () => {
+  const { clock, proposed, reconciler } = lagging(true, 250)
+  reconciler.wake()
+  await clock.pass(groups * 1_000)
+  reconciler.stop()
+  assert.is(proposed.length, groups / perDisk)
+  const tookMs = proposed.at(-1)! - proposed[0]!
+  assert.ok(tookMs < (groups / perDisk) * 400, `${tookMs} ms`)
+})
 
 loop('passes follow each other quickly while they make progress', async () => {
   const { clock, proposed, reconciler } = lagging(true)
