@@ -122,7 +122,8 @@ async function measureRebuild({ demo, sizes }: Setup) {
   truncateSync(path, size)
   await demo.act('start', 'p3')
   // The cluster appears healthy until it notices that the disk is blank.
-  const isFilled = async () => ((await ownDisk()).used ?? 0) >= 0.9 * sizes.volumeBytes
+  const copiedBytes = async () => (await ownDisk()).stats?.direct_bytes ?? 0
+  const isFilled = async () => (await copiedBytes()) >= 0.9 * sizes.volumeBytes
   const status = () => apiOf(demo.peer('p1').server).call('status.show')
   return rateUntil(sizes, async () => (await isFilled()) && isHealthy(await status()))
 }
