@@ -143,6 +143,15 @@ export const configKeys = {
     max: 64,
     doc: 'Number of threads that serve volume I/O. 0 selects one per core, up to 4.',
   },
+  'data.poll_us': {
+    kind: 'count',
+    default: 50,
+    min: 0,
+    max: 1000,
+    doc:
+      'Time in microseconds for which an I/O thread polls, instead of sleeping, after a read from ' +
+      'a local disk. This trades CPU time for lower read latency. 0 disables polling.',
+  },
   'data.memory': {
     kind: 'size',
     default: null,

@@ -81,6 +81,7 @@ async function startDataProcess(): Promise<void> {
     listen: '0.0.0.0:0',
     seek: [],
     io_threads: 1,
+    poll_us: 0,
     memory_budget_bytes: null,
     lease_ms: 2_000,
   }

@@ -21,6 +21,7 @@ export function dataConfig(config: Config, paths: PeerPaths, cores: number): Dat
     listen: config['net.listen'],
     seek: [...config['net.seek']],
     io_threads: config['data.io_threads'] || Math.min(cores, ioThreadsMax),
+    poll_us: config['data.poll_us'],
     memory_budget_bytes: config['data.memory'],
     lease_ms: config['data.lease'],
   }

@@ -1,4 +1,4 @@
-//! The receive buffers of a connection. Headers and options go to a staging buffer. A write's
+//! The receive buffers of a connection. Headers and options go to a staging buffer. A large write's
 //! payload goes directly to its final buffer, so that it need not be copied.
 
 use std::mem::MaybeUninit;
@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::{AlignedBuf, BufferPool};
 
-use crate::limits::STAGING_BYTES;
+use crate::limits::{LOOKAHEAD_BYTES, STAGING_BYTES};
 
 pub struct Input {
     staging: Box<[MaybeUninit<u8>]>,
@@ -15,6 +15,8 @@ pub struct Input {
     start: usize,
     end: usize,
     payload: Option<Payload>,
+    /// The most bytes that one receive may stage.
+    receive_max: usize,
     /// The number of upcoming bytes to discard, such as those of a refused option or write.
     skip: u64,
     pool: BufferPool,
@@ -30,14 +32,22 @@ struct Payload {
 impl Input {
     pub fn new(pool: BufferPool) -> Self {
         let staging = Box::new_uninit_slice(STAGING_BYTES);
-        Self { staging, start: 0, end: 0, payload: None, skip: 0, pool }
+        Self {
+            staging,
+            start: 0,
+            end: 0,
+            payload: None,
+            receive_max: LOOKAHEAD_BYTES,
+            skip: 0,
+            pool,
+        }
     }
 
     /// Returns the buffers for the next bytes, in order. At most one is empty. The memory must not
     /// be moved or accessed until `received`.
     pub fn targets(&mut self) -> [&mut [MaybeUninit<u8>]; 2] {
         self.compact();
-        let staging = &mut self.staging[self.end..];
+        let staging = &mut self.staging[self.end..(self.end + self.receive_max).min(STAGING_BYTES)];
         match &mut self.payload {
             Some(payload) => {
                 let missing = payload.missing;
@@ -94,6 +104,7 @@ impl Input {
     pub fn begin_payload(&mut self, offset: u64, length: u32) {
         let lead = (offset % BLOCK_BYTES as u64) as usize;
         let length = length as usize;
+        self.receive_max = if length <= LOOKAHEAD_BYTES { STAGING_BYTES } else { LOOKAHEAD_BYTES };
         let mut buf = self.pool.take(lead + length);
         buf.extend_zeros(lead);
         let staged = (self.end - self.start).min(length);

@@ -17,8 +17,12 @@ pub const META_QUERIES_MAX: u32 = 64;
 pub const CONTEXTS_MAX: usize = 16;
 /// The maximum number of exports in a reply to LIST.
 pub const LIST_EXPORTS_MAX: usize = 10_000;
-/// The size of the staging buffer, which holds one option or several hundred request headers.
-pub const STAGING_BYTES: usize = 16 * 1024;
+/// The size of the staging buffer. It holds a client's usual queue of small writes, so that one receive
+/// takes all of them and they share a commit.
+pub const STAGING_BYTES: usize = 144 * 1024;
+/// How much is staged at once after a larger write. The payload of the next one is then received in
+/// place instead of being copied. It covers one option or several hundred request headers.
+pub const LOOKAHEAD_BYTES: usize = 16 * 1024;
 /// The maximum length of a read or write, in bytes. A refused write up to this size is skipped,
 /// because the protocol does not allow the server to treat it as an attack.
 pub const PAYLOAD_BYTES_MAX: u32 = 32 << 20;

@@ -130,6 +130,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
 
 fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
     let count = context.config.io_threads;
+    let poll_window = std::time::Duration::from_micros(context.config.poll_us.into());
     let mailboxes = (0..count).map(|_| mailbox()).collect::<io::Result<Vec<_>>>()?;
     let senders: Vec<Sender<IoMessage>> =
         mailboxes.iter().map(|(sender, _)| sender.clone()).collect();
@@ -147,8 +148,18 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
                 .expect("an I/O thread cannot run without its ring");
             process::drop_admin().expect("dropping a capability cannot fail");
             let notices = Arc::new(move |notice| events.post(Event::Head(notice)));
-            let parts =
-                IoParts { index, reactor, inbox, threads, directory, pool, links, notices, slow };
+            let parts = IoParts {
+                index,
+                reactor,
+                inbox,
+                threads,
+                directory,
+                pool,
+                links,
+                notices,
+                slow,
+                poll_window,
+            };
             IoThread::new(parts).run();
         })?;
     }

@@ -366,3 +366,27 @@ pub enum JoinPhase {
     /// Everything is copied, and the joiner waits to be marked in sync (rule 26).
     Done,
 }
+
+/// A head's read that has passed all checks. See [`Member::approve_read`](super::Member::approve_read).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApprovedRead<'a> {
+    /// The volume that owns the layers.
+    pub volume: VolumeId,
+    /// The PG that holds the blocks.
+    pub pg: PgId,
+    /// The layers to read.
+    pub layers: ReadLayers<'a>,
+    /// The first block.
+    pub block: u64,
+    /// The number of blocks, which is not validated.
+    pub blocks: u32,
+}
+
+/// The layers that an [`ApprovedRead`] covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadLayers<'a> {
+    /// One layer. The reply is `Reply::Blocks`.
+    One(LayerId),
+    /// Each block comes from the highest of these layers that has it. The reply is `Reply::ChainBlocks`.
+    Chain(&'a shoal_types::LayerSet),
+}

@@ -171,7 +171,7 @@ impl Member {
         self.submit(Job::Chain { to, query }, op);
     }
 
-    fn check_chain(&self, request: &ChainRequest) -> Result<(), Refusal> {
+    pub(super) fn check_chain(&self, request: &ChainRequest) -> Result<(), Refusal> {
         let ChainRequest { volume, pg, pg_epoch, .. } = *request;
         self.check_fit(pg)?;
         match request.access {

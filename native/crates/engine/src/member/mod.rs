@@ -45,8 +45,8 @@ use shoal_types::{
 };
 
 pub use api::{
-    AuditOutcome, JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent, MemberOutput,
-    Recovered, RepairOutcome, ReplyTo, ResyncNeeded,
+    ApprovedRead, AuditOutcome, JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent,
+    MemberOutput, ReadLayers, Recovered, RepairOutcome, ReplyTo, ResyncNeeded,
 };
 pub use audit::AUDIT_BLOCKS;
 pub use verify::COMPARISON_RETRY_US;

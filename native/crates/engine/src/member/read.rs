@@ -1,17 +1,18 @@
 //! The member's handlers for a head's reads: block ranges (rule 27), extent lists (rule
 //! 33), and single entries during a takeover (rule 14).
 
+use shoal_types::chain::{ChainQuery, ChainRequest};
 use shoal_types::erasure::row_at;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{CopyEntry, EntryInfo};
 use shoal_types::{
-    BlockState, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, StoreOp, Version,
-    VolumeId, mutant,
+    BlockState, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreOp,
+    Version, VolumeId, mutant,
 };
 
 use super::job::Job;
 use super::repair::BlockAt;
-use super::{Member, ReplyTo};
+use super::{ApprovedRead, Member, ReadLayers, ReplyTo};
 use crate::cover::cover;
 
 /// A range of consecutive blocks in one layer.
@@ -92,6 +93,33 @@ impl Member {
             overlay,
         };
         self.submit(job, StoreOp::Read { pg, layer, block, blocks });
+    }
+
+    /// Returns what the store has to read for a head's request, if this member would answer it with
+    /// exactly those blocks. The caller may then read them without passing the request to the member.
+    ///
+    /// Returns `None` for other requests, for reads that would be refused, and for shards.
+    pub fn approve_read<'a>(&self, request: &'a Request) -> Option<ApprovedRead<'a>> {
+        let (volume, pg, layers, block, blocks) = match *request {
+            Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
+                self.check_read((volume, pg), layer, (head_epoch, pg_epoch)).ok()?;
+                (volume, pg, ReadLayers::One(layer), block, blocks)
+            }
+            Request::Chain(
+                ref chain @ ChainRequest { query: ChainQuery::Read { block, blocks }, .. },
+            ) => {
+                self.check_chain(chain).ok()?;
+                (chain.volume, chain.pg, ReadLayers::Chain(&chain.layers), block, blocks)
+            }
+            _ => return None,
+        };
+        (!self.shards.contains_key(&pg)).then_some(ApprovedRead {
+            volume,
+            pg,
+            layers,
+            block,
+            blocks,
+        })
     }
 
     fn check_run(

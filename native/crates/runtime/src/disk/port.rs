@@ -18,7 +18,7 @@ const WRITE_PARTS_MAX: usize = 512;
 pub enum DiskOp {
     /// A read of `length` bytes into `buffer`.
     Read { id: IoId, buffer: AlignedBuf, length: usize },
-    /// A write of `bufs`, `length` bytes in total, at byte `offset`. `parts` points into `bufs`.
+    /// A write of `bufs`, `length` bytes in total, at byte `offset`. `parts` points into `bufs` if there are several.
     Write {
         id: IoId,
         offset: u64,
@@ -84,15 +84,21 @@ fn write(
     durable: bool,
 ) -> (squeue::Entry, DiskOp) {
     let flags = if durable { libc::RWF_DSYNC } else { 0 };
-    let parts: Box<[libc::iovec]> = bufs
-        .iter()
-        .map(|buf| libc::iovec { iov_base: buf.as_ptr().cast_mut().cast(), iov_len: buf.len() })
-        .collect();
+    let part =
+        |buf: &Bytes| libc::iovec { iov_base: buf.as_ptr().cast_mut().cast(), iov_len: buf.len() };
+    let parts: Box<[libc::iovec]> =
+        if bufs.len() == 1 { Box::default() } else { bufs.iter().map(part).collect() };
     let length = bufs.iter().map(Bytes::len).sum();
-    let entry = opcode::Writev::new(types::Fd(fd), parts.as_ptr().cast(), parts.len() as u32)
-        .offset(offset)
-        .rw_flags(flags)
-        .build();
+    let entry = match &bufs[..] {
+        [only] => opcode::Write::new(types::Fd(fd), only.as_ptr(), length as u32)
+            .offset(offset)
+            .rw_flags(flags)
+            .build(),
+        _ => opcode::Writev::new(types::Fd(fd), parts.as_ptr().cast(), parts.len() as u32)
+            .offset(offset)
+            .rw_flags(flags)
+            .build(),
+    };
     (entry, DiskOp::Write { id, offset, bufs, parts, length, durable })
 }
 

@@ -2,14 +2,14 @@
 //! one encrypted connection per disk otherwise. It dials on demand and redials with backoff. Heads
 //! on I/O threads and joining members on store threads both use it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use shoal_types::fast_hash::FastMap;
 use shoal_types::{DiskId, PeerId, Reply, Request};
 
 use super::conns::{ConnEvent, PeerConns};
 use super::dialer::{DialError, DialTarget, Dialer};
-use super::{AddressBook, Established};
+use super::{AddressBook, DirectRead, Established, LocalReply, LocalRequest, StorePort};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 use shoal_wire::hello::Purpose;
@@ -28,21 +28,12 @@ pub enum LinkMessage {
     Local { disk: DiskId, store: Option<StorePort> },
     /// Disks may have been removed from the address book.
     DisksChanged,
-    /// A local store's reply, with the `owner` and `request_id` that were passed to `send`.
-    Reply { disk: DiskId, owner: u64, request_id: u64, reply: Reply },
+    /// Replies of a local store.
+    Replies { disk: DiskId, replies: Vec<LocalReply> },
 }
 
 /// Delivers a message to the thread that owns a [`Links`].
 pub type ReplyPort = Arc<dyn Fn(LinkMessage) + Send + Sync>;
-
-/// Delivers requests to a store of this process.
-pub type StorePort = Arc<dyn LocalStore>;
-
-/// The inbox of a store in this process. The store thread's sender implements it.
-pub trait LocalStore: Send + Sync {
-    /// Queues a request. The store replies through `port` with [`LinkMessage::Reply`].
-    fn submit(&self, port: ReplyPort, owner: u64, request_id: u64, request: Request);
-}
 
 /// An event that [`Links`] reports to its thread.
 pub enum LinkEvent {
@@ -55,7 +46,11 @@ pub enum LinkEvent {
 }
 
 enum State {
-    Local(StorePort),
+    /// Requests are queued until `flush`.
+    Local {
+        store: StorePort,
+        queued: Vec<LocalRequest>,
+    },
     /// Requests are queued until the dial finishes.
     Dialling {
         waiting: Vec<(u64, u64, Request)>,
@@ -81,10 +76,12 @@ pub struct Links {
     port: ReplyPort,
     book: Arc<AddressBook>,
     dialer: Arc<Dialer>,
-    links: HashMap<DiskId, Link>,
-    locals: HashMap<DiskId, StorePort>,
+    links: FastMap<DiskId, Link>,
+    locals: FastMap<DiskId, StorePort>,
     /// The disk of each outgoing connection.
-    by_conn: HashMap<usize, DiskId>,
+    by_conn: FastMap<usize, DiskId>,
+    /// The local stores for which requests are queued.
+    unflushed: Vec<DiskId>,
 }
 
 impl Links {
@@ -94,9 +91,10 @@ impl Links {
             port,
             book,
             dialer,
-            links: HashMap::new(),
-            locals: HashMap::new(),
-            by_conn: HashMap::new(),
+            links: FastMap::default(),
+            locals: FastMap::default(),
+            by_conn: FastMap::default(),
+            unflushed: Vec::new(),
         }
     }
 
@@ -116,11 +114,48 @@ impl Links {
         }
         let link = self.links.get_mut(&disk).expect("opened above");
         match &mut link.state {
-            State::Local(store) => store.submit(self.port.clone(), owner, request_id, request),
+            State::Local { queued, .. } => {
+                self.unflushed.extend(queued.is_empty().then_some(disk));
+                queued.push(LocalRequest { owner, request_id, request });
+            }
             State::Dialling { waiting } => waiting.push((owner, request_id, request)),
             State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, &request),
             State::Down { .. } => events.push(LinkEvent::Disconnected { disk }),
         }
+    }
+
+    /// Submits the requests for local stores. Call it at the end of each event-loop iteration, so that a
+    /// store is woken once and commits them in one batch.
+    pub fn flush(&mut self) {
+        for disk in self.unflushed.drain(..) {
+            if let Some(Link { state: State::Local { store, queued }, .. }) =
+                self.links.get_mut(&disk)
+            {
+                store.submit(&self.port, queued);
+            }
+        }
+    }
+
+    /// Prepares a read that bypasses the thread of a local store. Returns `None` if the request has to
+    /// be sent. It never overtakes an earlier request to that store.
+    pub fn plan_read(&self, disk: DiskId, request: &Request, now_us: u64) -> Option<DirectRead> {
+        match &self.links.get(&disk)?.state {
+            State::Local { store, queued } if queued.is_empty() => store.plan_read(request, now_us),
+            _ => None,
+        }
+    }
+
+    /// Reports the reply of a local store, or the result of a read that bypassed its thread.
+    pub fn on_local_reply(
+        &mut self,
+        now_us: u64,
+        disk: DiskId,
+        local: LocalReply,
+        events: &mut Vec<LinkEvent>,
+    ) {
+        let LocalReply { owner, request_id, reply } = local;
+        self.record_reply(disk, now_us);
+        events.push(LinkEvent::Reply { disk, owner, request_id, reply });
     }
 
     /// Resets a link's backoff to the minimum. Call it when a PG view lists the disk: writes then
@@ -151,7 +186,7 @@ impl Links {
 
     fn open(&mut self, disk: DiskId) {
         let state = match self.locals.get(&disk) {
-            Some(store) => State::Local(store.clone()),
+            Some(store) => State::Local { store: store.clone(), queued: Vec::new() },
             None => {
                 self.dial(disk);
                 State::Dialling { waiting: Vec::new() }
@@ -195,9 +230,10 @@ impl Links {
         events: &mut Vec<LinkEvent>,
     ) {
         match message {
-            LinkMessage::Reply { disk, owner, request_id, reply } => {
-                self.record_reply(disk, now_us);
-                events.push(LinkEvent::Reply { disk, owner, request_id, reply });
+            LinkMessage::Replies { disk, replies } => {
+                replies
+                    .into_iter()
+                    .for_each(|reply| self.on_local_reply(now_us, disk, reply, events));
             }
             LinkMessage::Local { disk, store } => {
                 self.on_local(now_us, disk, store, conns, events);
@@ -356,14 +392,14 @@ mod tests {
     use shoal_wire::trust::MemberKeys;
 
     use super::*;
-    use crate::net::TrustRoot;
+    use crate::net::{LocalStore, TrustRoot};
     use crate::ring::{Mailbox, Sender, mailbox};
 
     const DISK: DiskId = DiskId(1);
 
     impl LocalStore for Sender<Request> {
-        fn submit(&self, _: ReplyPort, _: u64, _: u64, request: Request) {
-            self.send(request);
+        fn submit(&self, _: &ReplyPort, requests: &mut Vec<LocalRequest>) {
+            self.send_all(requests.drain(..).map(|local| local.request));
         }
     }
 
@@ -415,12 +451,13 @@ mod tests {
         let (head_epoch, pg_epoch) = (HeadEpoch(1), PgEpoch(1));
         let read = Request::Read { volume, pg, layer, block: 0, blocks: 1, head_epoch, pg_epoch };
         links.send(DISK, 1, 1, read, &mut conns, &mut events);
+        links.flush();
         assert_eq!(inbox.take().len(), 1);
 
         let now_us = 9 * RESPONSIVE_US;
         assert!(!links.is_responsive(DISK, now_us));
-        let reply = Reply::Settled;
-        let answer = LinkMessage::Reply { disk: DISK, owner: 1, request_id: 1, reply };
+        let replies = vec![LocalReply { owner: 1, request_id: 1, reply: Reply::Settled }];
+        let answer = LinkMessage::Replies { disk: DISK, replies };
         links.on_message(now_us, answer, &mut conns, &mut reactor, &mut events);
         assert!(
             links.is_responsive(DISK, now_us + RESPONSIVE_US - 1)

@@ -13,6 +13,7 @@ mod handshake_slots;
 mod known_processes;
 mod links;
 mod listener;
+mod local_store;
 mod socket_options;
 mod trust_root;
 
@@ -22,6 +23,9 @@ pub use dialer::{DialError, DialTarget, Dialer, connect};
 pub use established::Established;
 pub use handshake::{Handshake, HandshakeError};
 pub use known_processes::KnownProcesses;
-pub use links::{LinkEvent, LinkMessage, Links, LocalStore, ReplyPort};
+pub use links::{LinkEvent, LinkMessage, Links, ReplyPort};
 pub use listener::{AcceptHandler, Listener};
+pub use local_store::{
+    DirectRead, DiskRead, LocalReply, LocalRequest, LocalStore, StorePort, read_reply,
+};
 pub use trust_root::{Membership, TrustRoot};

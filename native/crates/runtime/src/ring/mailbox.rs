@@ -22,6 +22,12 @@ struct Shared<M> {
     eventfd: OwnedFd,
 }
 
+impl<M> Shared<M> {
+    fn is_empty(&self) -> bool {
+        self.queue.lock().expect("mailbox poisoned").messages.is_empty()
+    }
+}
+
 /// The sending half of a mailbox. It is cheap to clone.
 pub struct Sender<M>(Arc<Shared<M>>);
 
@@ -62,14 +68,24 @@ impl<M> Clone for Sender<M> {
 impl<M> Sender<M> {
     /// Queues a message, and wakes the receiver if it is asleep.
     pub fn send(&self, message: M) {
+        self.send_all([message]);
+    }
+
+    /// Queues several messages, which the receiver then takes together. It is woken at most once.
+    pub fn send_all(&self, messages: impl IntoIterator<Item = M>) {
         let sleeps = {
             let mut queue = self.0.queue.lock().expect("mailbox poisoned");
-            queue.messages.push(message);
+            queue.messages.extend(messages);
             std::mem::take(&mut queue.asleep)
         };
         if sleeps {
             self.wake();
         }
+    }
+
+    /// Returns whether the receiver has taken every message.
+    pub fn is_drained(&self) -> bool {
+        self.0.is_empty()
     }
 
     fn wake(&self) {
@@ -86,6 +102,10 @@ impl<M> Mailbox<M> {
     /// Returns the eventfd to pass to [`Reactor::new`](super::Reactor::new).
     pub fn wake_fd(&self) -> RawFd {
         self.shared.eventfd.as_raw_fd()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.shared.is_empty()
     }
 
     /// Returns whether the queue is empty. If so, the next message signals the eventfd.

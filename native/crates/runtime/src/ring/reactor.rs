@@ -51,6 +51,7 @@ pub struct Reactor<T> {
     wake_fd: RawFd,
     wake_armed: bool,
     activity: Activity,
+
     /// Whether the thread's sleep counts as I/O wait while it is busy.
     serves_io: bool,
     /// `None` if the kernel has `IORING_ENTER_NO_IOWAIT`.
@@ -68,6 +69,7 @@ impl<T> Reactor<T> {
         let ring = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
+            .setup_taskrun_flag()
             .setup_cqsize(entries * 4)
             .build(entries)
             .map_err(cannot("create", "an io_uring (io_uring_setup)"))?;
@@ -81,6 +83,7 @@ impl<T> Reactor<T> {
             wake_fd,
             wake_armed: false,
             activity: Activity::default(),
+
             serves_io: true,
             idle_poll: None,
         };
@@ -237,6 +240,31 @@ impl<T> Reactor<T> {
         self.wait(timeout, done)
     }
 
+    /// Submits the queued operations, and spins for at most `window` until one completes or `inbox` has a
+    /// message. Returns whether that happened, in which case the next `wait` does not sleep.
+    ///
+    /// # Errors
+    /// As for [`Self::wait`].
+    pub fn busy_poll<M>(&mut self, inbox: &Mailbox<M>, window: Duration) -> io::Result<bool> {
+        if self.skip_sleep || !self.backlog.is_empty() {
+            return Ok(true);
+        }
+        match self.enter_nonblocking() {
+            Err(error) if !is_transient(&error) => return Err(error),
+            _ => {}
+        }
+        let deadline = now() + window;
+        loop {
+            self.skip_sleep =
+                self.must_return() || self.ring.submission().taskrun() || !inbox.is_empty();
+            if self.skip_sleep || now() >= deadline {
+                return Ok(self.skip_sleep);
+            }
+            // The client may need this core to send its next request.
+            std::thread::yield_now();
+        }
+    }
+
     /// Submits the queued operations, sleeps until one completes or `timeout` expires, and appends
     /// the completions to `done`.
     ///
@@ -321,6 +349,10 @@ impl<T> Reactor<T> {
     fn enter(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.submit_backlog()?;
         let skip_sleep = std::mem::take(&mut self.skip_sleep) || !self.backlog.is_empty();
+        let is_all_posted = self.ring.submission().is_empty() && !self.ring.submission().taskrun();
+        if skip_sleep && is_all_posted && !self.ring.completion().is_empty() {
+            return Ok(());
+        }
         match if skip_sleep { self.enter_nonblocking() } else { self.sleep(timeout) } {
             Err(error) if is_transient(&error) => Ok(()),
             entered => entered,

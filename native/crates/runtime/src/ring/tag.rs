@@ -9,6 +9,8 @@ pub enum Tag {
     Disk(DiskOp),
     /// A disk command of a running store, with its submission time in microseconds since boot.
     Timed(DiskOp, u64),
+    /// An I/O thread's read from a local disk, with this key.
+    DirectRead(usize),
     /// A receive on the peer connection with this key.
     PeerRecv(usize),
     /// A send on the peer connection with this key.

@@ -32,7 +32,7 @@ impl Default for StreamLimits {
         Self {
             handshake_bytes_max: 16 << 10,
             handshake_ns_max: 5_000_000_000,
-            receive_bytes: 64 << 10,
+            receive_bytes: 160 << 10,
         }
     }
 }

@@ -78,6 +78,8 @@ pub struct MediumSizes {
 /// What the supervisor learns about a store when it starts to serve.
 pub struct Serving {
     pub sender: Sender<StoreMessage>,
+    /// The port through which other threads send it requests.
+    pub port: crate::net::StorePort,
     pub medium: Medium,
     /// What its recovery had to read.
     pub figures: RecoveryStats,

@@ -35,7 +35,7 @@ use crate::ring::Tag;
 use crate::ring::{Mailbox, Reactor, Sender, mailbox};
 use crate::supervisor::{Event, EventSender};
 use crate::threads::store::{
-    self as store_thread, PeerThrottle, StoreMessage, StoreParts, StoreThread,
+    self as store_thread, DirectReads, PeerThrottle, StoreMessage, StoreParts, StoreThread,
 };
 
 /// For this long after boot, the kernel may still be detecting disks. Until then, a blank disk at a
@@ -255,12 +255,21 @@ impl StoreStartup {
         let (size_bytes, store_max) = (store.device_bytes(), store.device_bytes_max());
         let sizes = MediumSizes { store: size_bytes, store_max, device: file.size };
         let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file), sizes };
+        let direct_reads = DirectReads::default();
         let opened = OpenedStore {
             disk,
+
             uuid: store.identity().store_uuid,
             size_bytes,
             log_position: position.clone(),
-            serving: Serving { sender: sender.clone(), medium, figures, is_fit, pgs },
+            serving: Serving {
+                sender: sender.clone(),
+                port: direct_reads.port(sender.clone()),
+                medium,
+                figures,
+                is_fit,
+                pgs,
+            },
             deleted_layers,
             contents: DeletedVolumes::on_disk(
                 state.heads.iter().map(|(volume, _)| *volume),
@@ -289,6 +298,7 @@ impl StoreStartup {
             reactor,
             inbox,
             links: Links::new(port, self.book, self.dialer),
+            direct_reads,
             peer_throttle: self.peer_throttle,
             notices: Arc::new(move |disk, notice| events.post(Event::Store(disk, notice))),
             position,

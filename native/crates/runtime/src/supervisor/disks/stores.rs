@@ -25,7 +25,7 @@ use super::memory;
 use super::rollback_detection::LogMarkWriter;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving, StoreEntry, StoreState};
 use super::store_startup::StoreStartup;
-use crate::net::LinkMessage;
+use crate::net::{LinkMessage, StorePort};
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::supervisor::Context;
@@ -238,10 +238,10 @@ impl Stores {
     /// disk's entry was closed in the meantime.
     pub(super) fn publish(&mut self, disk: DiskId, serving: Serving) -> bool {
         let Some(entry) = self.get_mut(disk) else { return false };
-        let sender = serving.sender.clone();
+        let (sender, port) = (serving.sender.clone(), serving.port.clone());
         entry.set_serving(serving);
         self.context.open_stores.insert(disk, sender.clone());
-        self.send_local_link(disk, Some(&sender));
+        self.send_local_link(disk, Some(&port));
         sender.send(StoreMessage::Throttle(self.resync_limits.clone()));
         let class = self.context.meta.read(|state| Some(state.disks().get(&disk)?.class));
         if let Some(Some(class)) = class {
@@ -319,9 +319,8 @@ impl Stores {
     // Distributing the cluster state.
 
     /// Notifies the other threads that a store can, or can no longer, be reached in this process.
-    fn send_local_link(&self, disk: DiskId, store: Option<&Sender<StoreMessage>>) {
-        let message =
-            || LinkMessage::Local { disk, store: store.map(|store| Arc::new(store.clone()) as _) };
+    fn send_local_link(&self, disk: DiskId, store: Option<&StorePort>) {
+        let message = || LinkMessage::Local { disk, store: store.cloned() };
         self.context.send_to_io_threads(|| IoMessage::Link(message()));
         for (_, sender) in self.running().filter(|(other, _)| *other != disk) {
             sender.send(StoreMessage::Link(message()));

@@ -3,6 +3,8 @@
 //! lock and no thread hop. The supervisor controls the thread through [`IoMessage`].
 
 mod action;
+mod busy_poll;
+mod direct_reads;
 mod exports;
 mod head_table;
 mod hosted_head;
@@ -20,9 +22,11 @@ use std::time::Duration;
 use shoal_engine::head::{ClientError, ClientReply, HeadCommand, HeadEvent, ReportReason};
 use shoal_engine::shared::SharedEvent;
 use shoal_types::buffer::BufferPool;
-use shoal_types::{PgView, VolumeId};
+use shoal_types::{DiskId, PgView, VolumeId};
 
 use action::{Completed, FrontAction};
+use busy_poll::BusyPoll;
+use direct_reads::DirectReads;
 pub use exports::{ExportDirectory, ExportTarget};
 use head_table::HeadTable;
 use hosted_head::HostedHead;
@@ -37,7 +41,7 @@ pub use ublk_front::NewDevice;
 use ublk_front::UblkFront;
 
 use crate::metrics::SlowLog;
-use crate::net::{ConnEvent, LinkEvent, Links, PeerConns};
+use crate::net::{ConnEvent, DirectRead, LinkEvent, Links, LocalReply, LocalRequest, PeerConns};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor, Sender};
@@ -63,6 +67,8 @@ pub struct IoThread {
     load: LoadFront,
     conns: PeerConns,
     links: Links,
+    direct_reads: DirectReads,
+    busy_poll: BusyPoll,
     notices: HeadSink,
     slow: Arc<SlowLog>,
     stopping: bool,
@@ -85,6 +91,8 @@ pub struct IoParts {
     pub links: Links,
     pub notices: HeadSink,
     pub slow: Arc<SlowLog>,
+    /// How long the thread may poll after a direct read.
+    pub poll_window: Duration,
 }
 
 impl IoThread {
@@ -97,8 +105,10 @@ impl IoThread {
             threads: parts.threads,
             heads: HeadTable::default(),
             nbd: NbdFront::new(parts.index, parts.directory, parts.pool.clone()),
+            direct_reads: DirectReads::new(parts.pool.clone()),
             ublk: UblkFront::new(parts.pool),
             load: LoadFront::default(),
+            busy_poll: BusyPoll::new(parts.poll_window),
             conns: PeerConns::new(),
             links: parts.links,
             notices: parts.notices,
@@ -123,6 +133,9 @@ impl IoThread {
             if self.stopping && self.reactor.in_flight() == 0 {
                 return;
             }
+            self.busy_poll.run(|window| {
+                self.reactor.busy_poll(&self.inbox, window).expect("io_uring failed")
+            });
             let timeout = self.timeout();
             self.reactor.wait_with(&self.inbox, timeout, &mut done).expect("io_uring failed");
             self.now_us = clock::now_us();
@@ -162,8 +175,39 @@ impl IoThread {
             }
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.on_send(conn, result),
-            Tag::Disk(_) | Tag::Timed(..) => unreachable!("an I/O thread has no disk"),
+            Tag::DirectRead(key) => self.on_direct_read(key, result),
+            Tag::Disk(_) | Tag::Timed(..) => unreachable!("an I/O thread has no store"),
         }
+    }
+
+    /// Starts a head's request, as a direct read if the store is local and permits one.
+    fn start_request(&mut self, disk: DiskId, local: LocalRequest) {
+        match self.links.plan_read(disk, &local.request, self.now_us) {
+            Some(DirectRead::Done(reply)) => {
+                let reply = LocalReply { owner: local.owner, request_id: local.request_id, reply };
+                self.links.on_local_reply(self.now_us, disk, reply, &mut self.link_events);
+            }
+            Some(DirectRead::Disk(read)) => {
+                self.busy_poll.on_direct_read();
+                self.direct_reads.start(disk, local, read, &mut self.reactor);
+            }
+            None => self.send_to_store(disk, local),
+        }
+    }
+
+    fn on_direct_read(&mut self, key: usize, result: i32) {
+        self.busy_poll.on_direct_read();
+        match self.direct_reads.finish(key, result) {
+            (disk, Ok(reply)) => {
+                self.links.on_local_reply(self.now_us, disk, reply, &mut self.link_events)
+            }
+            (disk, Err(request)) => self.send_to_store(disk, request),
+        }
+    }
+
+    fn send_to_store(&mut self, disk: DiskId, local: LocalRequest) {
+        let LocalRequest { owner, request_id, request } = local;
+        self.links.send(disk, owner, request_id, request, &mut self.conns, &mut self.link_events);
     }
 
     fn take_messages(&mut self) {
@@ -345,6 +389,7 @@ impl IoThread {
             self.run_heads();
             if self.is_settled() {
                 self.start_devices();
+                self.links.flush();
                 self.nbd.flush(&mut self.reactor, &mut self.actions);
                 self.conns.flush(&mut self.reactor, &mut self.conn_events);
                 if self.is_settled() {
@@ -470,8 +515,7 @@ impl IoThread {
     fn execute(&mut self, key: HeadKey, command: HeadCommand) {
         match command {
             HeadCommand::Send { disk, request_id, request } => {
-                let (conns, events) = (&mut self.conns, &mut self.link_events);
-                self.links.send(disk, key, request_id, request, conns, events);
+                self.start_request(disk, LocalRequest { owner: key, request_id, request });
             }
             HeadCommand::Complete { op_id, result, trace } => {
                 if let Some(shared) = self.shared.served_by(key) {

@@ -44,6 +44,7 @@ fn thread() -> IoThread {
         links: Links::new(Arc::new(|_| {}), Arc::new(AddressBook::default()), dialer),
         notices: Arc::new(|_| {}),
         slow: Arc::new(SlowLog::default()),
+        poll_window: std::time::Duration::ZERO,
     });
     let config = HeadConfig {
         layout: None,

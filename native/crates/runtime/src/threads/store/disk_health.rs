@@ -3,6 +3,7 @@
 
 use shoal_meta::state::DiskClass;
 
+use super::direct_reads::FAST_READ_US;
 use super::slow_ssd_detector::SlowSsdDetector;
 use super::{StoreNotice, StoreThread};
 use crate::disk::DiskKind;
@@ -24,6 +25,16 @@ impl StoreThread {
     pub(super) fn record_completion(&mut self, op: &DiskOp, issued_us: u64) {
         let now_us = self.now_us;
         self.latency.on_completed(op, issued_us, now_us);
+        if matches!(op, DiskOp::Read { .. }) {
+            let latency_us = now_us.saturating_sub(issued_us);
+            let direct = self.direct_reads.on_read(latency_us, now_us);
+            if direct > 0 {
+                self.note_client(true);
+                self.slow_ssd
+                    .iter_mut()
+                    .for_each(|ssd| ssd.add_load(direct * latency_us.min(FAST_READ_US)));
+            }
+        }
         if self.stall.on_completed(now_us) {
             self.notify(StoreNotice::Resumed);
         }

@@ -4,6 +4,8 @@
 
 /// Clients count as idle after this long without a request.
 pub(super) const CLIENT_IDLE_US: u64 = 50_000;
+/// A store counts as unused after this long without a request. Background work then uses the whole disk.
+pub(super) const UNUSED_AFTER_US: u64 = 1_000_000;
 /// The size of a burst, and so the most data that a client request queues behind.
 pub(super) const BURST_BYTES: u64 = 256 << 10;
 /// A burst that takes longer is waiting for a stalled peer or disk, and is abandoned.

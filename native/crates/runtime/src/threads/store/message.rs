@@ -9,19 +9,19 @@ use bytes::Bytes;
 use shoal_engine::member::{JoinFailure, ResyncNeeded, VolumeChains};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Request, StoreError, VolumeId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, StoreError, VolumeId};
 
 use super::join_clock::RunningJoin;
 use super::latency::Medians;
 use super::resync_throttle::ThrottleSettings;
 use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult};
-use crate::net::{Established, LinkMessage, LocalStore, ReplyPort};
+use crate::net::{Established, LinkMessage, LocalRequest, LocalStore, ReplyPort};
 use crate::ring::Sender;
 
 /// A request or event for a store thread.
 pub enum StoreMessage {
     /// A request from a head or joining member in this process. The reply goes through `port`.
-    Request { port: ReplyPort, owner: u64, request_id: u64, request: Request },
+    Request { port: ReplyPort, local: LocalRequest },
     /// Another peer has connected to this store.
     Accepted(Box<Established>),
     /// New views of the PGs of which this disk is, was or is becoming a member.
@@ -69,15 +69,17 @@ pub enum StoreMessage {
 }
 
 impl LocalStore for Sender<StoreMessage> {
-    fn submit(&self, port: ReplyPort, owner: u64, request_id: u64, request: Request) {
-        self.send(StoreMessage::Request { port, owner, request_id, request });
+    fn submit(&self, port: &ReplyPort, requests: &mut Vec<LocalRequest>) {
+        self.send_all(
+            requests.drain(..).map(|local| StoreMessage::Request { port: port.clone(), local }),
+        );
     }
 }
 
 impl StoreMessage {
     /// Returns whether this is a client read from a head in this process.
     pub fn is_read(&self) -> bool {
-        matches!(self, Self::Request { request, .. } if request.is_read())
+        matches!(self, Self::Request { local, .. } if local.request.is_read())
     }
 }
 

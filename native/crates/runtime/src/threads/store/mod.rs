@@ -2,6 +2,7 @@
 //! member that guards the store, and the connections of the heads that write to it. A write is
 //! received, decrypted, logged and acknowledged without leaving the thread.
 
+mod direct_reads;
 mod disk_health;
 mod duty_cycle;
 mod held_writes;
@@ -30,6 +31,7 @@ use shoal_store::{BadBlock, DiskIo, GrowError, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, Reply, Request};
 
+pub(crate) use direct_reads::DirectReads;
 use held_writes::HeldWrites;
 use join_clock::JoinClock;
 pub(crate) use join_clock::RunningJoin;
@@ -49,7 +51,7 @@ use stall_detector::StallDetector;
 use verification::VerificationTimers;
 
 use crate::disk::{DiskFile, port};
-use crate::net::{ConnEvent, LinkEvent, Links, PeerConns};
+use crate::net::{ConnEvent, LinkEvent, Links, LocalReply, LocalRequest, PeerConns};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor};
@@ -72,6 +74,7 @@ pub(crate) struct StoreThread {
     conns: PeerConns,
     links: Links,
     routes: Routes,
+    direct_reads: DirectReads,
     notices: NoticeSink,
     position: Arc<AtomicU64>,
     fence_reported: bool,
@@ -108,6 +111,7 @@ pub(crate) struct StoreParts {
     pub reactor: Reactor<Tag>,
     pub inbox: Mailbox<StoreMessage>,
     pub links: Links,
+    pub direct_reads: DirectReads,
     pub peer_throttle: PeerThrottle,
     pub notices: NoticeSink,
     /// Where the thread publishes the store's log position for other threads.
@@ -128,6 +132,7 @@ impl StoreThread {
             conns: PeerConns::new(),
             links: parts.links,
             routes: Routes::default(),
+            direct_reads: parts.direct_reads,
             notices: parts.notices,
             position: parts.position,
             fence_reported: false,
@@ -165,7 +170,9 @@ impl StoreThread {
             }
             self.verification.set_comparing(self.member.is_comparing(), self.now_us);
             let timeout = self.timeout();
-            self.reactor.wait_with(&self.inbox, timeout, &mut done).expect("io_uring failed");
+            let sleep = || self.reactor.wait_with(&self.inbox, timeout, &mut done);
+            let state = (&self.member, &mut *self.store, &self.file);
+            self.direct_reads.lend(state, self.now_us, sleep).expect("io_uring failed");
             self.now_us = clock::now_us();
             for Completion { tag, result } in done.drain(..) {
                 self.on_completion(tag, result);
@@ -240,6 +247,7 @@ impl StoreThread {
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.on_send(conn, result),
             Tag::Disk(_)
+            | Tag::DirectRead(_)
             | Tag::NbdRecv(_)
             | Tag::NbdSend(_)
             | Tag::NbdAccept
@@ -278,7 +286,7 @@ impl StoreThread {
 
     fn on_message(&mut self, message: StoreMessage) {
         match message {
-            StoreMessage::Request { port, owner, request_id, request } => {
+            StoreMessage::Request { port, local: LocalRequest { owner, request_id, request } } => {
                 let to = self.routes.insert(Route::Local { port, owner, request_id });
                 self.on_request(to, request);
             }
@@ -370,6 +378,8 @@ impl StoreThread {
             self.run_member();
             let moved = self.run_store();
             if before == 0 && !moved && self.member_events.is_empty() {
+                self.links.flush();
+                self.routes.flush_local(self.disk);
                 self.conns.flush(&mut self.reactor, &mut self.conn_events);
                 if self.conn_events.is_empty() {
                     return;
@@ -400,17 +410,26 @@ impl StoreThread {
 
     fn on_request(&mut self, to: ReplyTo, request: Request) {
         if resync_throttle::copied_bytes(&request) > 0 {
+            self.direct_reads.on_resync_read(self.now_us);
             return self.source_throttle.push(to, request);
         }
         let is_client_io =
             request.is_read() || matches!(request, Request::Write(_) | Request::WriteShard(_));
-        if is_client_io && self.throttle.note_client(self.now_us) {
+        if is_client_io {
+            self.note_client(request.is_read());
+        }
+        self.member_events.push(MemberEvent::Request { to, request });
+    }
+
+    /// Makes resyncs and scrubs yield to a client's request.
+    fn note_client(&mut self, is_read: bool) {
+        self.scrubs.note_client(self.now_us);
+        if self.throttle.note_client(self.now_us) {
             self.source_throttle.note_client(self.now_us);
-            if request.is_read() {
+            if is_read {
                 self.source_throttle.note_reader(self.now_us);
             }
         }
-        self.member_events.push(MemberEvent::Request { to, request });
     }
 
     /// Passes other members' resync reads to the member, as far as the source throttle allows.
@@ -490,8 +509,7 @@ impl StoreThread {
         let Some(reply) = self.source_throttle.on_completed(to, reply, self.now_us) else { return };
         match self.routes.take(to) {
             Route::Local { port, owner, request_id } => {
-                let disk = self.disk;
-                port(crate::net::LinkMessage::Reply { disk, owner, request_id, reply });
+                self.routes.queue_local(port, LocalReply { owner, request_id, reply });
             }
             Route::Remote { conn, wire_id } => {
                 self.conns.send_reply(conn, self.disk, wire_id, &reply);
@@ -510,6 +528,8 @@ impl StoreThread {
                 // The store has more work. Serve waiting requests first, then continue without
                 // sleeping.
                 Output::More => {
+                    // Where threads outnumber cores, a client's thread may be waiting for this one.
+                    std::thread::yield_now();
                     self.reactor.stay_awake();
                     break;
                 }

@@ -1,10 +1,13 @@
 //! Remembers where the member's replies must go. The store thread adds one route for each request
 //! that it passes to the member.
 
+use std::sync::Arc;
+
 use shoal_engine::member::ReplyTo;
+use shoal_types::DiskId;
 use slab::Slab;
 
-use crate::net::ReplyPort;
+use crate::net::{LinkMessage, LocalReply, ReplyPort};
 
 /// The origin of a request.
 pub enum Route {
@@ -25,6 +28,8 @@ pub enum Route {
 #[derive(Default)]
 pub struct Routes {
     routes: Slab<Route>,
+    /// The replies for each thread of this process that are not delivered yet.
+    local_replies: Vec<(ReplyPort, Vec<LocalReply>)>,
 }
 
 impl Routes {
@@ -39,6 +44,21 @@ impl Routes {
     /// If `to` was already taken.
     pub fn take(&mut self, to: ReplyTo) -> Route {
         self.routes.remove(to.0 as usize)
+    }
+
+    /// Queues a reply to a thread of this process.
+    pub fn queue_local(&mut self, port: ReplyPort, reply: LocalReply) {
+        match self.local_replies.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &port)) {
+            Some((_, replies)) => replies.push(reply),
+            None => self.local_replies.push((port, vec![reply])),
+        }
+    }
+
+    /// Delivers the queued replies of the store on `disk`, with one message per thread.
+    pub fn flush_local(&mut self, disk: DiskId) {
+        for (port, replies) in self.local_replies.drain(..) {
+            port(LinkMessage::Replies { disk, replies });
+        }
     }
 
     /// Marks the routes of a closed connection. Its requests still run, but the replies are

@@ -9,11 +9,13 @@ use shoal_engine::member::{AUDIT_BLOCKS, AuditOutcome, MemberEvent, RepairOutcom
 use shoal_store::{BadBlock, Scrub, ScrubStats, ScrubStep};
 use shoal_types::{BLOCK_BYTES, DiskId, LayerId, StoreError, StoreOp, StoreReply};
 
+use super::duty_cycle::UNUSED_AFTER_US;
 use super::{StoreNotice, StoreThread};
 
 /// The first store token for scrubs. The member's tokens never reach it.
 const SCRUB_TOKENS: u64 = 1 << 63;
-/// The rates of a requested scrub and of a background scrub, in bytes per second.
+/// The rates of a requested scrub and of a background scrub, in bytes per second. A requested scrub
+/// has no limit while no client uses the store.
 const REQUESTED_RATE: u64 = 256 << 20;
 const BACKGROUND_RATE: u64 = 16 << 20;
 /// The interval between two background scrubs of a store.
@@ -123,6 +125,8 @@ pub(super) struct Scrubs {
     /// The last reported outcome of each unrepaired block, which a client may read repeatedly.
     reported: BTreeMap<BadBlock, RepairOutcome>,
     failing_reported: bool,
+    /// Clients count as using the store until this time.
+    used_until_us: u64,
 }
 
 /// Returns whether a store token belongs to a scrub.
@@ -168,6 +172,11 @@ impl Scrubs {
             let resume = running.scrub.cursor();
             self.queue.push_back(ScrubRequest { resume, ..running.request });
         }
+    }
+
+    /// Records a client request.
+    pub fn note_client(&mut self, now_us: u64) {
+        self.used_until_us = now_us + UNUSED_AFTER_US;
     }
 
     /// Returns when the running scrub's rate limit allows its next read.
@@ -319,6 +328,9 @@ impl StoreThread {
                 self.scrubs.wake_us = None;
                 break;
             }
+            running
+                .scrub
+                .set_full_speed(running.request.id != 0 && now_us >= self.scrubs.used_until_us);
             match running.scrub.step(now_us, &mut self.store) {
                 ScrubStep::CheckMetadata { token } => self.store.check_metadata(token),
                 ScrubStep::Read { token, op } => {

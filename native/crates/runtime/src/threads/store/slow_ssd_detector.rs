@@ -85,6 +85,11 @@ impl SlowSsdDetector {
         (now_us >= self.window_began_us + WINDOW_US).then(|| self.evaluate(now_us))?
     }
 
+    /// Adds the total latency of small reads that other threads have sent to the disk.
+    pub fn add_load(&mut self, latencies_us: u64) {
+        self.weighted_us += latencies_us;
+    }
+
     fn evaluate(&mut self, now_us: u64) -> Option<u64> {
         let lasted_us = now_us - std::mem::replace(&mut self.window_began_us, now_us);
         // Little's law.
