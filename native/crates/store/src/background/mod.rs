@@ -78,6 +78,8 @@ pub(crate) struct Background {
     pub writes: VecDeque<(u64, Vec<Bytes>)>,
     /// The number of writes that a paced fold may still issue (see `throttle`).
     quota: u64,
+    /// The number of blocks that it may still plan during the batch in flight.
+    plan_quota: u64,
 }
 
 impl Background {

@@ -20,10 +20,14 @@ const PACED_DEPTH_FACTOR: u32 = 4;
 /// The fill level, per mille, at which a paced fold should have written its data.
 const PACED_END: u64 = 900;
 
+/// A paced fold plans this many blocks for each cell of a batch, and at least one slice.
+const PLAN_SPEED: u64 = 16;
+
 impl Store {
     /// Lets a fold issue its share of writes for a batch of `cells`. The share is such that the last
     /// write is issued when the log or memory reaches `PACED_END`.
     pub(crate) fn pace_fold(&mut self, cells: u64) {
+        self.background.plan_quota = cells * PLAN_SPEED;
         if !self.fold_is_writing() {
             return;
         }
@@ -32,6 +36,15 @@ impl Store {
         let headroom = in_memory.min(left(self.data_log.cells(), self.data_log.used()));
         let share = (cells * self.background.writes.len() as u64).div_ceil(headroom.max(1));
         self.background.quota += share.max(self.budget.gentle_depth.into());
+    }
+
+    /// Returns whether a fold may plan a slice of `blocks` now. Without this limit, it would plan at every
+    /// poll, and one batch would wait for many slices.
+    pub(super) fn take_plan_slice(&mut self, blocks: u32) -> bool {
+        let quota = &mut self.background.plan_quota;
+        let may_plan = *quota > 0 || !self.commits.is_in_flight();
+        *quota = quota.saturating_sub(blocks.into());
+        may_plan
     }
 
     /// Returns whether the running job may issue another write.

@@ -27,6 +27,7 @@ impl StoreThread {
         self.latency.on_completed(op, issued_us, now_us);
         if matches!(op, DiskOp::Read { .. }) {
             let latency_us = now_us.saturating_sub(issued_us);
+            self.scrubs.note_latency(latency_us, now_us);
             let direct = self.direct_reads.on_read(latency_us, now_us);
             if direct > 0 {
                 self.note_client(true);

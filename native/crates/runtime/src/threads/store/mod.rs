@@ -13,6 +13,7 @@ mod message;
 mod open;
 mod resync_source_throttle;
 mod resync_throttle;
+mod resync_window;
 mod routes;
 mod scrubs;
 mod slow_disk_detector;

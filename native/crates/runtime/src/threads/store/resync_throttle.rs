@@ -10,15 +10,12 @@ use std::sync::{Arc, Mutex};
 
 use shoal_types::{BLOCK_BYTES, DiskId, PgEpoch, PgId, PgView, PolicyId, Request};
 
-use super::duty_cycle::{DutyCycle, UNUSED_AFTER_US};
+use super::duty_cycle::DutyCycle;
+use super::resync_window::ResyncWindow;
 
 /// The burst allowed after an idle period, as time at the configured rate.
 const BUCKET_DEPTH_US: u64 = 100_000;
-/// The limit on bytes that one store has requested but not yet written.
-const WINDOW_BYTES: u64 = 1 << 20;
-/// The same limit while no client uses the store. It covers the latency of the source, the network and
-/// two durable writes.
-const UNUSED_WINDOW_BYTES: u64 = 12 << 20;
+
 /// Bytes without progress for this long are attributed to a stalled source, and no longer count
 /// against the window.
 const STALL_US: u64 = 1_000_000;
@@ -93,10 +90,7 @@ pub(super) struct ResyncThrottle {
     in_flight: (u64, u64),
     /// The bytes in flight that no longer count against the window.
     stalled_bytes: u64,
-    /// The size of the window at the last check.
-    window_bytes: u64,
-    /// Clients count as using the store until this time.
-    used_until_us: u64,
+    window: ResyncWindow,
     duty_cycle: DutyCycle,
     /// The urgent PGs of this disk that have a join in progress.
     urgent: HashSet<PgId>,
@@ -145,8 +139,7 @@ impl ResyncThrottle {
             queued_bytes: 0,
             in_flight: (0, 0),
             stalled_bytes: 0,
-            window_bytes: WINDOW_BYTES,
-            used_until_us: 0,
+            window: ResyncWindow::default(),
             duty_cycle: DutyCycle::default(),
             urgent: HashSet::new(),
         }
@@ -180,7 +173,7 @@ impl ResyncThrottle {
     /// Records a client request, and returns whether copying yields to it. Copying does not yield
     /// while a PG is urgent, since losing that PG is worse than client latency.
     pub fn note_client(&mut self, now_us: u64) -> bool {
-        self.used_until_us = now_us + UNUSED_AFTER_US;
+        self.window.note_client(now_us);
         if self.urgent.is_empty() {
             self.duty_cycle.note_client(now_us);
         }
@@ -222,9 +215,8 @@ impl ResyncThrottle {
     }
 
     fn check(&mut self, now_us: u64, copying: u64) {
-        self.window_bytes =
-            if now_us < self.used_until_us { WINDOW_BYTES } else { UNUSED_WINDOW_BYTES };
         let bytes = copying.saturating_sub(self.queued_bytes);
+        self.window.update(now_us, bytes);
         let (before, since_us) = self.in_flight;
         if bytes != before {
             self.in_flight = (bytes, now_us);
@@ -257,7 +249,7 @@ impl ResyncThrottle {
             return None;
         }
         // A completed write also opens the window, and wakes the thread by itself.
-        if copying.saturating_sub(self.queued_bytes + self.stalled_bytes) >= self.window_bytes {
+        if copying.saturating_sub(self.queued_bytes + self.stalled_bytes) >= self.window.bytes() {
             return Some(self.in_flight.1 + STALL_US);
         }
         if !self.degraded.is_empty() {
@@ -319,7 +311,7 @@ mod tests {
         let widths = [(PolicyId(1), PolicyWidth { replicas: 3, min_in_sync: 2 })].into();
         throttle.set(ThrottleSettings { disk_rate, peer_rate: 0, widths });
         throttle.note(&[view(1, 3), view(2, 2)]);
-        throttle.used_until_us = u64::MAX;
+
         throttle
     }
 
@@ -390,20 +382,6 @@ mod tests {
         assert_eq!(throttle.pop(0, 20 * ask_bytes).unwrap().request_id, 99, "it copies no blocks");
         assert_eq!(throttle.due_us(20 * ask_bytes), Some(STALL_US), "unless something is stored");
         assert_eq!(open(&mut throttle, 3), 3);
-    }
-
-    #[test]
-    fn the_window_is_larger_while_no_client_uses_the_store() {
-        let mut throttle = throttle(0, &PeerThrottle::default());
-        let copying = 200 * 32 * BLOCK_BYTES as u64;
-        (0..200).for_each(|i| throttle.push(pending(i, 32)));
-        throttle.note_client(0);
-        let mut open =
-            |now_us| (0..200).filter(|_| throttle.pop(now_us, copying).is_some()).count();
-        assert_eq!(
-            [open(UNUSED_AFTER_US - 2), open(UNUSED_AFTER_US - 1), open(UNUSED_AFTER_US)],
-            [8, 0, 88]
-        );
     }
 
     #[test]

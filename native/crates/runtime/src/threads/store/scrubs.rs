@@ -18,6 +18,10 @@ const SCRUB_TOKENS: u64 = 1 << 63;
 /// has no limit while no client uses the store.
 const REQUESTED_RATE: u64 = 256 << 20;
 const BACKGROUND_RATE: u64 = 16 << 20;
+/// A read that takes longer suspends a scrub's full speed for the backoff time. The deeper queue would
+/// otherwise make a seeking disk look slow enough to be evicted.
+const FULL_SPEED_LATENCY_US_MAX: u64 = 25_000;
+const FULL_SPEED_BACKOFF_US: u64 = 250_000;
 /// The interval between two background scrubs of a store.
 pub const SCRUB_INTERVAL_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The interval at which a background scrub's cursor is persisted.
@@ -125,8 +129,8 @@ pub(super) struct Scrubs {
     /// The last reported outcome of each unrepaired block, which a client may read repeatedly.
     reported: BTreeMap<BadBlock, RepairOutcome>,
     failing_reported: bool,
-    /// Clients count as using the store until this time.
-    used_until_us: u64,
+    /// A requested scrub keeps to its rate until this time.
+    limited_until_us: u64,
 }
 
 /// Returns whether a store token belongs to a scrub.
@@ -176,7 +180,14 @@ impl Scrubs {
 
     /// Records a client request.
     pub fn note_client(&mut self, now_us: u64) {
-        self.used_until_us = now_us + UNUSED_AFTER_US;
+        self.limited_until_us = now_us + UNUSED_AFTER_US;
+    }
+
+    /// Records the latency of a disk read.
+    pub fn note_latency(&mut self, latency_us: u64, now_us: u64) {
+        if latency_us > FULL_SPEED_LATENCY_US_MAX {
+            self.limited_until_us = self.limited_until_us.max(now_us + FULL_SPEED_BACKOFF_US);
+        }
     }
 
     /// Returns when the running scrub's rate limit allows its next read.
@@ -330,7 +341,7 @@ impl StoreThread {
             }
             running
                 .scrub
-                .set_full_speed(running.request.id != 0 && now_us >= self.scrubs.used_until_us);
+                .set_full_speed(running.request.id != 0 && now_us >= self.scrubs.limited_until_us);
             match running.scrub.step(now_us, &mut self.store) {
                 ScrubStep::CheckMetadata { token } => self.store.check_metadata(token),
                 ScrubStep::Read { token, op } => {

@@ -101,7 +101,9 @@ impl Store {
     /// Advances the fold. Returns whether it made progress.
     pub(crate) fn step_fold(&mut self, mut fold: Fold) -> bool {
         let stepped = match fold.phase {
-            Phase::Planning => self.plan_slice(&mut fold),
+            Phase::Planning => {
+                self.take_plan_slice(PLAN_SLICE_BLOCKS) && self.plan_slice(&mut fold)
+            }
             Phase::Writing => self.finish_writes(&mut fold),
             Phase::Syncing => self.begin_appending(&mut fold),
             Phase::Tables | Phase::Entries | Phase::Tail => return self.step_append(fold),
