@@ -276,13 +276,7 @@ impl StoreStartup {
                 state.layers.iter().map(|(_, layer)| *layer),
             ),
         };
-        // Beyond the PGs whose epochs it has, the member serves only where the cluster admits it.
-        let config = MemberConfig {
-            disk,
-            admit_all_pgs: false,
-            verify_replicas: true,
-            copy_window_bytes: RESYNC_WINDOW_BYTES,
-        };
+
         for (other, store) in self.local_stores {
             let link = LinkMessage::Local { disk: other, store: Some(Arc::new(store)) };
             sender.send(StoreMessage::Link(link));
@@ -294,7 +288,7 @@ impl StoreStartup {
             file,
             pool: self.pool,
             store,
-            member: Member::new(config, state),
+            member: Member::new(member_config(disk), state),
             reactor,
             inbox,
             links: Links::new(port, self.book, self.dialer),
@@ -313,6 +307,16 @@ impl StoreStartup {
 
     fn report_lost(&self, reason: String, retry: Retry) {
         self.events.post(DiskEvent::Lost { disk: self.disk, reason, retry });
+    }
+}
+
+/// Beyond the PGs whose epochs it has, the member serves only where the cluster admits it.
+fn member_config(disk: DiskId) -> MemberConfig {
+    MemberConfig {
+        disk,
+        admit_all_pgs: false,
+        verify_replicas: true,
+        copy_window_bytes: RESYNC_WINDOW_BYTES,
     }
 }
 
