@@ -223,8 +223,8 @@ impl Store {
         }
     }
 
-    /// Advances the store's clock to a monotonic time in milliseconds. The clock drives idle folds,
-    /// read retries and the time limit of [`Self::close`].
+    /// Advances the store's clock to a monotonic time in milliseconds. The clock drives idle and
+    /// paced folds, read retries and the time limit of [`Self::close`].
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         self.fold_if_idle(self.now_ms);
@@ -234,7 +234,12 @@ impl Store {
     pub fn next_deadline(&self) -> Option<u64> {
         let background = &self.background;
         let closing = background.closing.filter(|until| self.now_ms < *until);
-        let deadlines = [self.idle_deadline(self.now_ms), background.deadline(), closing];
+        let deadlines = [
+            self.idle_deadline(self.now_ms),
+            self.pacing_deadline(),
+            background.deadline(),
+            closing,
+        ];
         if self.fenced { None } else { deadlines.into_iter().flatten().min() }
     }
 

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use shoal_runtime::disk::{DiskFile, port, prepare_file};
 use shoal_runtime::ring::Tag;
@@ -30,6 +31,8 @@ pub struct Bench {
     _inbox: Mailbox<()>,
     pool: BufferPool,
     pub seq: u64,
+    /// The origin of the store's clock.
+    opened: Instant,
     random: SeededRng,
     done: Vec<Completion<Tag>>,
 }
@@ -64,8 +67,8 @@ impl Bench {
         // Start far above any sequence number of an earlier run.
         let seq = store.newest_version(VOLUME, PgId::new(1, 0)).seq.0 + (1 << 32);
         let (pool, done) = (BufferPool::new(256 << 20), Vec::new());
-        let random = SeededRng::new(1);
-        let bench = Self { disk, store, reactor, _inbox: inbox, pool, seq, random, done };
+        let (opened, random) = (Instant::now(), SeededRng::new(1));
+        let bench = Self { disk, store, reactor, _inbox: inbox, pool, seq, opened, random, done };
         Ok((bench, figures))
     }
 
@@ -105,7 +108,11 @@ impl Bench {
     pub fn run_once(&mut self) -> Vec<usize> {
         let mut finished = self.poll();
         if finished.is_empty() {
-            self.reactor.wait(None, &mut self.done).expect("io_uring works");
+            let until =
+                |due_ms: u64| Duration::from_millis(due_ms).saturating_sub(self.opened.elapsed());
+            let timeout = self.store.next_deadline().map(until);
+            self.reactor.wait(timeout, &mut self.done).expect("io_uring works");
+            self.store.tick(self.opened.elapsed().as_millis() as u64);
             for Completion { tag, result } in self.done.drain(..) {
                 let Tag::Disk(op) = tag else { continue };
                 let (id, result) = port::finish(op, result);

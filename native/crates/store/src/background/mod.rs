@@ -78,8 +78,10 @@ pub(crate) struct Background {
     pub writes: VecDeque<(u64, Vec<Bytes>)>,
     /// The number of writes that a paced fold may still issue (see `throttle`).
     quota: u64,
-    /// The number of blocks that it may still plan during the batch in flight.
+    /// The number of blocks that it may still plan until the next batch is durable.
     plan_quota: u64,
+    /// A fold stays paced until this time, even if no batch is in flight.
+    paced_until_ms: u64,
 }
 
 impl Background {

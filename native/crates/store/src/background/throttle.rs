@@ -1,9 +1,9 @@
 //! Throttles the writes of background jobs.
 //!
-//! While clients keep the log busy, a fold issues its writes together with their batches, and in
-//! proportion to them. Every batch then carries about the same share of the fold, which keeps the
-//! latency even. Otherwise the queue depth stays low while the log and memory have room, and reaches
-//! the maximum before client writes would have to wait.
+//! While clients keep the log busy, a fold is *paced*: it issues a share of its writes whenever a batch
+//! has become durable. The disk then serves the fold while the clients receive their replies, and the
+//! latency stays even. Otherwise the queue depth stays low while the log and memory have room, and
+//! reaches the maximum before client writes would have to wait.
 
 use crate::background::Job;
 use crate::ondisk::layout::CELL_BYTES;
@@ -23,11 +23,15 @@ const PACED_END: u64 = 900;
 /// A paced fold plans this many blocks for each cell of a batch, and at least one slice.
 const PLAN_SPEED: u64 = 16;
 
+/// A fold stays paced for this long after a batch, because the next one is likely to follow.
+const PACED_MS: u64 = 3;
+
 impl Store {
-    /// Lets a fold issue its share of writes for a batch of `cells`. The share is such that the last
-    /// write is issued when the log or memory reaches `PACED_END`.
+    /// Lets a fold issue its share of writes for a durable batch of `cells`. The share is such that the
+    /// last write is issued when the log or memory reaches `PACED_END`.
     pub(crate) fn pace_fold(&mut self, cells: u64) {
         self.background.plan_quota = cells * PLAN_SPEED;
+        self.background.paced_until_ms = self.now_ms() + PACED_MS;
         if !self.fold_is_writing() {
             return;
         }
@@ -41,17 +45,40 @@ impl Store {
     /// Returns whether a fold may plan a slice of `blocks` now. Without this limit, it would plan at every
     /// poll, and one batch would wait for many slices.
     pub(super) fn take_plan_slice(&mut self, blocks: u32) -> bool {
+        let is_paced = self.is_paced();
         let quota = &mut self.background.plan_quota;
-        let may_plan = *quota > 0 || !self.commits.is_in_flight();
+        let may_plan = *quota > 0 || !is_paced;
         *quota = quota.saturating_sub(blocks.into());
         may_plan
+    }
+
+    /// Returns when a fold stops waiting for the next batch, in milliseconds; `None` if it does not wait.
+    pub(crate) fn pacing_deadline(&self) -> Option<u64> {
+        let is_waiting = self.background.fold().is_some() && self.expects_batch();
+        is_waiting.then_some(self.background.paced_until_ms)
+    }
+
+    fn is_paced(&self) -> bool {
+        self.commits.is_in_flight() || self.expects_batch()
+    }
+
+    /// Returns whether a fold should wait for the next batch. It never does while an op, another job or
+    /// the shutdown depends on it.
+    fn expects_batch(&self) -> bool {
+        let background = &self.background;
+        let is_urgent = !self.commits.is_empty()
+            || background.closing.is_some()
+            || background.want_fold
+            || background.want_checkpoint
+            || background.purge_is_pending();
+        !is_urgent && self.now_ms() < background.paced_until_ms
     }
 
     /// Returns whether the running job may issue another write.
     pub(super) fn may_issue_write(&self) -> bool {
         let (in_flight, max_depth) =
             (self.background.in_flight, self.budget.background_depth.max(1));
-        match self.fold_is_writing() && self.commits.is_in_flight() {
+        match self.fold_is_writing() && self.is_paced() {
             true => self.background.quota > 0 && in_flight < max_depth * PACED_DEPTH_FACTOR,
             false => in_flight < self.background_depth(),
         }

@@ -9,33 +9,71 @@ use crate::tests::harness::disk::Disk;
 use crate::tests::harness::model::Model;
 use crate::tests::harness::rig::{Rig, formatted, recover};
 use crate::tests::harness::workload::data;
-use crate::{Budget, DiskIo, IoKind, Output};
+use crate::{Budget, DiskIo, IoKind, Output, Store};
 
 const BATCH_OPS: u64 = 4;
+const VOLUME: VolumeId = VolumeId(1);
+const LAYER: LayerId = LayerId(10);
+
+/// Returns a store that starts a fold after about 40 writes.
+fn small_store(rng: &mut SeededRng) -> Rig {
+    let (disk, store) = recover(Disk::new(formatted(64 << 20)), rng, |_, _| {});
+    let mut rig = Rig::new(disk, store.expect("a fresh store").0, Model::default());
+    rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
+    rig.settle(rng);
+    rig.store.set_budget(Budget { dirty_bytes: 320 << 10, ..Budget::default() });
+    rig
+}
+
+/// Writes one block per chunk, so that no two writes of a fold are merged.
+fn write(seq: u64) -> StoreOp {
+    let (volume, layer, pg, stamp) = (VOLUME, LAYER, PgId::new(1, 0), PgEpoch(1));
+    let (block, version) = (seq % 97 * 32 + 1, Version::new(1, seq));
+    let (watermark, body) = (Some(Version::new(1, seq - 1)), data(layer, block, &[seq]));
+    StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body }
+}
+
+/// Completes all disk commands without advancing the clock.
+fn complete_commands(rig: &mut Rig, rng: &mut SeededRng) {
+    rig.drain();
+    while let Some((id, bytes)) = rig.disk.complete_one(rng) {
+        rig.store.on_io(id, Ok(bytes));
+        rig.drain();
+    }
+}
+
+#[test]
+fn a_fold_waits_for_the_next_batch_until_its_deadline_or_a_request() {
+    let expire = |store: &mut Store| {
+        let due_ms = store.next_deadline().expect("the fold has a deadline");
+        assert!(due_ms < 10, "{due_ms}");
+        store.tick(due_ms);
+    };
+    for resume in [expire, Store::fold, Store::checkpoint, Store::close] {
+        let rng = &mut SeededRng::new(1);
+        let mut rig = small_store(rng);
+        for seq in 1..45 {
+            rig.submit(write(seq));
+            complete_commands(&mut rig, rng);
+        }
+        assert_eq!((rig.outstanding(), rig.store.stats().folds), (0, 0));
+        assert!(!rig.store.is_idle());
+        resume(&mut rig.store);
+        complete_commands(&mut rig, rng);
+        assert!(rig.store.is_idle() && rig.store.stats().folds > 0);
+    }
+}
 
 /// The disk completes a fold's writes at once, and a batch only when nothing else is left. An unpaced
 /// fold would therefore issue all of its writes during one batch.
 #[test]
 fn each_batch_carries_a_small_share_and_no_write_waits_for_memory() {
-    let (volume, layer, pg, stamp) = (VolumeId(1), LayerId(10), PgId::new(1, 0), PgEpoch(1));
-    let mut rng = SeededRng::new(1);
-    let (disk, store) = recover(Disk::new(formatted(64 << 20)), &mut rng, |_, _| {});
-    let mut rig = Rig::new(disk, store.expect("a fresh store").0, Model::default());
-    rig.submit(StoreOp::OpenLayer { volume, layer });
-    rig.settle(&mut rng);
-    let store = &mut rig.store;
-    store.set_budget(Budget { dirty_bytes: 320 << 10, ..Budget::default() });
+    let store = &mut small_store(&mut SeededRng::new(1)).store;
     let (mut seq, mut batch, mut most) = (0, None, 0);
     for _ in 0..200 {
         for _ in 0..BATCH_OPS {
             seq += 1;
-            // One block per chunk, so that no two writes of a fold are merged.
-            let (block, version) = (seq % 97 * 32 + 1, Version::new(1, seq));
-            let (watermark, body) = (Some(Version::new(1, seq - 1)), data(layer, block, &[seq]));
-            store.submit(
-                seq,
-                StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body },
-            );
+            store.submit(seq, write(seq));
         }
         let (mut ready, mut folded): (VecDeque<_>, _) =
             (batch.take().into_iter().flatten().collect(), 0);

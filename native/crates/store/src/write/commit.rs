@@ -293,6 +293,7 @@ impl Store {
             return;
         }
         let in_flight = self.commits.in_flight.take().expect("a batch is in flight");
+        self.pace_fold(in_flight.next.lsn - self.data_log.head.lsn);
         self.data_log.head = in_flight.next;
         self.commits.in_flight_changes.clear();
         for op in in_flight.ops {
@@ -390,7 +391,6 @@ impl Store {
             records: &draft.records,
         };
         let (header, next) = batch.encode(self.seal);
-        self.pace_fold(next.lsn - at.lsn);
         self.counters.commits += 1;
         self.counters.committed_bytes += (next.lsn - at.lsn) * 4096;
         let mut bufs = draft.data;

@@ -197,10 +197,14 @@ impl Rig {
         }
     }
 
-    /// Completes one disk command. Returns false if none is in flight.
+    /// Completes one disk command. If none is in flight, it ends the pause of a paced fold, or else
+    /// returns false.
     pub fn step(&mut self, rng: &mut SeededRng) -> bool {
-        let Some((id, bytes)) = self.disk.complete_one(rng) else { return false };
-        self.store.on_io(id, Ok(bytes));
+        match (self.disk.complete_one(rng), self.store.pacing_deadline()) {
+            (Some((id, bytes)), _) => self.store.on_io(id, Ok(bytes)),
+            (None, Some(due_ms)) => self.store.tick(due_ms),
+            (None, None) => return false,
+        }
         self.drain();
         true
     }

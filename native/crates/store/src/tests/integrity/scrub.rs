@@ -399,7 +399,13 @@ fn lost_checksum_page_is_rebuilt_from_other_replicas() {
     let mut rng = SeededRng::new(77);
     let mut rig = used_store(0, &mut rng);
     let model = rig.model_at(rig.ops.len());
-    let (number, (cell, _)) = rig.store.state.crcs.pages().next().expect("a page is stored");
+    let blocks_under = |page| {
+        let blocks =
+            model.blocks.iter().map(|(&(layer, block), &(pg, _))| BadBlock { pg, layer, block });
+        blocks.filter(|block| cell_of(&rig, *block).is_some_and(|c| c / 1024 == page)).count()
+    };
+    let fullest = rig.store.state.crcs.pages().max_by_key(|(page, _)| blocks_under(*page));
+    let (number, (cell, _)) = fullest.expect("a page is stored");
     rig.disk.rot(cell * 4096 + 100, 8);
     // Restart, so that no checksum is cached.
     let image = std::mem::replace(&mut rig.disk, Disk::new(Image::blank(0))).settle();
