@@ -66,10 +66,11 @@ async function runRounds(baseline: string, { rounds, rows, sizes }: Options): Pr
     const round: Round = { baseline: {}, current: {} }
     // The order alternates, so that a drift of the machine's speed favours neither build.
     const sides = ['baseline', 'current'] as const
-    for (const side of results.length % 2 === 0 ? sides : sides.toReversed()) {
-      process.stderr.write(`round ${results.length + 1} of ${rounds}: ${side}\n`)
-      round[side] = await runWorkloads(roots[side], rows, sizes)
-    }
+    const order = results.length % 2 === 0 ? sides : sides.toReversed()
+    process.stderr.write(`round ${results.length + 1} of ${rounds}: ${order.join(', then ')}\n`)
+    const checkouts = order.map(side => roots[side])
+    const samples = await runWorkloads(checkouts, rows, sizes)
+    for (const [index, side] of order.entries()) round[side] = samples[index]!
     results.push(round)
   }
   return results

@@ -1,4 +1,4 @@
-// Runs the workloads of the comparison on a new cluster of one build. It uses only the commands and
+// Runs the workloads of the comparison on a new cluster of each build. It uses only the commands and
 // API routes that every revision since 7fc13e11 has.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, statSync, truncateSync } from 'node:fs'
@@ -55,25 +55,35 @@ export const workloads = {
 
 export type Workload = keyof typeof workloads
 
-/** Starts three peers of the checkout at `root`, runs the workloads and removes the cluster. */
-export async function runWorkloads(root: string, names: Workload[], sizes: Sizes): Promise<Sample> {
-  const demo = new DemoCluster(join(root, 'bin/shoal'))
+/**
+ * Starts three peers of each checkout in `roots`, and returns one sample for each. A workload runs on
+ * all clusters in turn before the next one starts, because the speed of a machine can drift.
+ */
+export async function runWorkloads(roots: string[], names: Workload[], sizes: Sizes) {
+  const sides = roots.map(root => {
+    const demo = new DemoCluster(join(root, 'bin/shoal'))
+    return { demo, root, sizes, uri: '', sample: {} as Sample }
+  })
   const needsData = names.some(name => name !== 'version' && name !== 'create')
-  const sample: Sample = {}
+  const diskBytes = Math.max(2 ** 29, 2 * sizes.volumeBytes)
+  const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
   try {
-    const diskBytes = Math.max(2 ** 29, 2 * sizes.volumeBytes)
-    const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
-    await demo.up('--patience', '100s', ...disks)
-    const uri = needsData ? await createFilled(demo, sizes.volumeBytes) : ''
+    for (const { demo } of sides) await demo.up('--patience', '100s', ...disks)
+    if (needsData)
+      for (const side of sides) side.uri = await createFilled(side.demo, sizes.volumeBytes)
     for (const name of names) {
-      process.stderr.write(`  ${name}\n`)
-      await demo.waitForFold()
-      const figures: Sample = await workloads[name]({ demo, root, uri, sizes })
-      for (const [key, value] of Object.entries(figures)) sample[`${name}.${key}`] = value
+      for (const side of sides) {
+        for (const { demo } of sides) await demo.waitForFold()
+        const figures: Sample = await workloads[name](side)
+        const entries = Object.entries(figures)
+        for (const [key, value] of entries) side.sample[`${name}.${key}`] = value
+        const summary = entries.map(([key, value]) => `${key} ${value.toFixed(1)}`).join(', ')
+        process.stderr.write(`  ${name}: ${summary}\n`)
+      }
     }
-    return sample
+    return sides.map(side => side.sample)
   } finally {
-    await demo.down()
+    await Promise.all(sides.map(side => side.demo.down()))
   }
 }
 
