@@ -145,12 +145,13 @@ export const configKeys = {
   },
   'data.poll_us': {
     kind: 'count',
-    default: 50,
+    default: 400,
     min: 0,
     max: 1000,
     doc:
-      'Time in microseconds for which an I/O thread polls, instead of sleeping, after a read from ' +
-      'a local disk. This trades CPU time for lower read latency. 0 disables polling.',
+      'Longest time in microseconds for which a thread polls, instead of sleeping, for the result ' +
+      'of a request or for the next one. This uses idle cores to lower the latency at small queue ' +
+      'depths. 0 disables polling.',
   },
   'data.memory': {
     kind: 'size',

@@ -213,7 +213,7 @@ export type DataConfig = {
   seek: Array<string>
   /** The number of threads that run heads and serve their clients, 1 to 64. */
   io_threads: number
-  /** How long an I/O thread may poll after a read from a local disk, in microseconds; 0 for never. */
+  /** How long an I/O or store thread may poll instead of sleeping, in microseconds; 0 for never. */
   poll_us: number
   /** The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks. */
   memory_budget_bytes: number | null

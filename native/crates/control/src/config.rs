@@ -27,7 +27,7 @@ pub struct DataConfig {
     pub seek: Vec<String>,
     /// The number of threads that run heads and serve their clients, 1 to 64.
     pub io_threads: usize,
-    /// How long an I/O thread may poll after a read from a local disk, in microseconds; 0 for never.
+    /// How long an I/O or store thread may poll instead of sleeping, in microseconds; 0 for never.
     pub poll_us: u16,
     /// The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks.
     pub memory_budget_bytes: Option<u64>,

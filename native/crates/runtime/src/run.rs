@@ -130,7 +130,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
 
 fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
     let count = context.config.io_threads;
-    let poll_window = std::time::Duration::from_micros(context.config.poll_us.into());
+    let poll_us = context.config.poll_us.into();
     let mailboxes = (0..count).map(|_| mailbox()).collect::<io::Result<Vec<_>>>()?;
     let senders: Vec<Sender<IoMessage>> =
         mailboxes.iter().map(|(sender, _)| sender.clone()).collect();
@@ -158,7 +158,7 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
                 links,
                 notices,
                 slow,
-                poll_window,
+                poll_us,
             };
             IoThread::new(parts).run();
         })?;

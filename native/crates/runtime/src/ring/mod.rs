@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::os::error::cannot;
 
 mod activity;
+mod busy_poll;
 mod idle_poll;
 mod mailbox;
 mod reactor;
@@ -17,6 +18,7 @@ mod tag;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use busy_poll::BusyPoll;
 pub use mailbox::{Mailbox, Sender, mailbox};
 pub use reactor::{Completion, Reactor};
 pub use sends::Sends;

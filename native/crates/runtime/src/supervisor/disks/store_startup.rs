@@ -56,6 +56,7 @@ pub(super) struct StoreStartup {
     /// The other running stores of this peer.
     pub local_stores: Vec<(DiskId, Sender<StoreMessage>)>,
     pub pool: BufferPool,
+    pub poll_us: u64,
     pub peer_throttle: PeerThrottle,
 }
 
@@ -293,6 +294,7 @@ impl StoreStartup {
             inbox,
             links: Links::new(port, self.book, self.dialer),
             direct_reads,
+            poll_us: self.poll_us,
             peer_throttle: self.peer_throttle,
             notices: Arc::new(move |disk, notice| events.post(Event::Store(disk, notice))),
             position,

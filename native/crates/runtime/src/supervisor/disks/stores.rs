@@ -168,6 +168,7 @@ impl Stores {
             dialer: self.context.dialer.clone(),
             local_stores: others.map(|(other, sender)| (other, sender.clone())).collect(),
             pool: self.context.pool.clone(),
+            poll_us: self.context.config.poll_us.into(),
             peer_throttle: self.peer_throttle.clone(),
         };
         let builder = thread::Builder::new().name(format!("store-{disk}"));

@@ -3,7 +3,6 @@
 //! lock and no thread hop. The supervisor controls the thread through [`IoMessage`].
 
 mod action;
-mod busy_poll;
 mod direct_reads;
 mod exports;
 mod head_table;
@@ -25,7 +24,6 @@ use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PgView, VolumeId};
 
 use action::{Completed, FrontAction};
-use busy_poll::BusyPoll;
 use direct_reads::DirectReads;
 pub use exports::{ExportDirectory, ExportTarget};
 use head_table::HeadTable;
@@ -44,7 +42,7 @@ use crate::metrics::SlowLog;
 use crate::net::{ConnEvent, DirectRead, LinkEvent, Links, LocalReply, LocalRequest, PeerConns};
 use crate::os::clock;
 use crate::ring::Tag;
-use crate::ring::{Completion, Mailbox, Reactor, Sender};
+use crate::ring::{BusyPoll, Completion, Mailbox, Reactor, Sender};
 
 pub use shoal_meta::local::HeadKey;
 
@@ -91,8 +89,8 @@ pub struct IoParts {
     pub links: Links,
     pub notices: HeadSink,
     pub slow: Arc<SlowLog>,
-    /// How long the thread may poll after a direct read.
-    pub poll_window: Duration,
+    /// How long the thread may poll instead of sleeping, in microseconds.
+    pub poll_us: u64,
 }
 
 impl IoThread {
@@ -108,7 +106,7 @@ impl IoThread {
             direct_reads: DirectReads::new(parts.pool.clone()),
             ublk: UblkFront::new(parts.pool),
             load: LoadFront::default(),
-            busy_poll: BusyPoll::new(parts.poll_window),
+            busy_poll: BusyPoll::new(parts.poll_us),
             conns: PeerConns::new(),
             links: parts.links,
             notices: parts.notices,
@@ -133,11 +131,10 @@ impl IoThread {
             if self.stopping && self.reactor.in_flight() == 0 {
                 return;
             }
-            self.busy_poll.run(|window| {
-                self.reactor.busy_poll(&self.inbox, window).expect("io_uring failed")
-            });
             let timeout = self.timeout();
-            self.reactor.wait_with(&self.inbox, timeout, &mut done).expect("io_uring failed");
+            self.busy_poll
+                .wait(&mut self.reactor, &self.inbox, timeout, &mut done)
+                .expect("io_uring failed");
             self.now_us = clock::now_us();
             for Completion { tag, result } in done.drain(..) {
                 self.on_completion(tag, result);
@@ -188,7 +185,6 @@ impl IoThread {
                 self.links.on_local_reply(self.now_us, disk, reply, &mut self.link_events);
             }
             Some(DirectRead::Disk(read)) => {
-                self.busy_poll.on_direct_read();
                 self.direct_reads.start(disk, local, read, &mut self.reactor);
             }
             None => self.send_to_store(disk, local),
@@ -196,7 +192,6 @@ impl IoThread {
     }
 
     fn on_direct_read(&mut self, key: usize, result: i32) {
-        self.busy_poll.on_direct_read();
         match self.direct_reads.finish(key, result) {
             (disk, Ok(reply)) => {
                 self.links.on_local_reply(self.now_us, disk, reply, &mut self.link_events)
@@ -459,6 +454,7 @@ impl IoThread {
                     self.threads[thread].send(IoMessage::AdoptNbd(client));
                 }
                 FrontAction::Submit { head, op_id, op } => {
+                    self.busy_poll.on_started(self.now_us);
                     let is_wanted = !self.load.is_obsolete(op_id);
                     if is_wanted && self.shared.get(head).is_some() {
                         self.shared.dispatch(self.now_us, head, SharedEvent::Request { op_id, op });
@@ -481,6 +477,7 @@ impl IoThread {
         op_id: u64,
         result: Result<ClientReply, ClientError>,
     ) -> Option<Completed> {
+        self.busy_poll.on_finished(self.now_us);
         if UblkFront::owns(op_id) {
             Some(self.ublk.complete(op_id, result, &mut self.reactor))
         } else if LoadFront::owns(op_id) {
@@ -498,6 +495,7 @@ impl IoThread {
             match self.shared.run(&mut self.conns, &self.links) {
                 None => return,
                 Some(LocalWork::Submit { head, op_id, op }) => {
+                    self.busy_poll.on_started(self.now_us);
                     self.heads.dispatch(self.now_us, head, HeadEvent::Request { op_id, op });
                 }
                 Some(LocalWork::Complete { key, op_id, result, trace }) => {
@@ -519,6 +517,7 @@ impl IoThread {
             }
             HeadCommand::Complete { op_id, result, trace } => {
                 if let Some(shared) = self.shared.served_by(key) {
+                    self.busy_poll.on_finished(self.now_us);
                     let event = SharedEvent::Completed { op_id, result };
                     return self.shared.dispatch(self.now_us, shared, event);
                 }

@@ -44,7 +44,7 @@ fn thread() -> IoThread {
         links: Links::new(Arc::new(|_| {}), Arc::new(AddressBook::default()), dialer),
         notices: Arc::new(|_| {}),
         slow: Arc::new(SlowLog::default()),
-        poll_window: std::time::Duration::ZERO,
+        poll_us: 0,
     });
     let config = HeadConfig {
         layout: None,

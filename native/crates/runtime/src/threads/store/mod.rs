@@ -55,7 +55,7 @@ use crate::disk::{DiskFile, port};
 use crate::net::{ConnEvent, LinkEvent, Links, LocalReply, LocalRequest, PeerConns};
 use crate::os::clock;
 use crate::ring::Tag;
-use crate::ring::{Completion, Mailbox, Reactor};
+use crate::ring::{BusyPoll, Completion, Mailbox, Reactor};
 
 /// New replicas leave this fraction of a disk free (docs/operating/capacity.md, "Thresholds").
 const NEARLY_FULL_DIVISOR: u64 = 20;
@@ -76,6 +76,7 @@ pub(crate) struct StoreThread {
     links: Links,
     routes: Routes,
     direct_reads: DirectReads,
+    busy_poll: BusyPoll,
     notices: NoticeSink,
     position: Arc<AtomicU64>,
     fence_reported: bool,
@@ -113,6 +114,8 @@ pub(crate) struct StoreParts {
     pub inbox: Mailbox<StoreMessage>,
     pub links: Links,
     pub direct_reads: DirectReads,
+    /// How long the thread may poll instead of sleeping, in microseconds.
+    pub poll_us: u64,
     pub peer_throttle: PeerThrottle,
     pub notices: NoticeSink,
     /// Where the thread publishes the store's log position for other threads.
@@ -134,6 +137,7 @@ impl StoreThread {
             links: parts.links,
             routes: Routes::default(),
             direct_reads: parts.direct_reads,
+            busy_poll: BusyPoll::new(parts.poll_us),
             notices: parts.notices,
             position: parts.position,
             fence_reported: false,
@@ -171,7 +175,7 @@ impl StoreThread {
             }
             self.verification.set_comparing(self.member.is_comparing(), self.now_us);
             let timeout = self.timeout();
-            let sleep = || self.reactor.wait_with(&self.inbox, timeout, &mut done);
+            let sleep = || self.busy_poll.wait(&mut self.reactor, &self.inbox, timeout, &mut done);
             let state = (&self.member, &mut *self.store, &self.file);
             self.direct_reads.lend(state, self.now_us, sleep).expect("io_uring failed");
             self.now_us = clock::now_us();
@@ -418,6 +422,8 @@ impl StoreThread {
             request.is_read() || matches!(request, Request::Write(_) | Request::WriteShard(_));
         if is_client_io {
             self.note_client(request.is_read());
+            self.routes.mark_client_io(to);
+            self.busy_poll.on_started(self.now_us);
         }
         self.member_events.push(MemberEvent::Request { to, request });
     }
@@ -508,6 +514,9 @@ impl StoreThread {
 
     fn answer(&mut self, to: ReplyTo, reply: Reply) {
         let Some(reply) = self.source_throttle.on_completed(to, reply, self.now_us) else { return };
+        if self.routes.is_client_io(to) {
+            self.busy_poll.on_finished(self.now_us);
+        }
         match self.routes.take(to) {
             Route::Local { port, owner, request_id } => {
                 self.routes.queue_local(port, LocalReply { owner, request_id, reply });

@@ -24,10 +24,15 @@ pub enum Route {
     Closed,
 }
 
+struct Unanswered {
+    route: Route,
+    is_client_io: bool,
+}
+
 /// The routes of all unanswered requests.
 #[derive(Default)]
 pub struct Routes {
-    routes: Slab<Route>,
+    routes: Slab<Unanswered>,
     /// The replies for each thread of this process that are not delivered yet.
     local_replies: Vec<(ReplyPort, Vec<LocalReply>)>,
 }
@@ -35,7 +40,17 @@ pub struct Routes {
 impl Routes {
     /// Stores a route, and returns the token that the member attaches to its reply.
     pub fn insert(&mut self, route: Route) -> ReplyTo {
-        ReplyTo(self.routes.insert(route) as u64)
+        ReplyTo(self.routes.insert(Unanswered { route, is_client_io: false }) as u64)
+    }
+
+    /// Records that the unanswered request `to` is a client's read or write.
+    pub fn mark_client_io(&mut self, to: ReplyTo) {
+        self.routes[to.0 as usize].is_client_io = true;
+    }
+
+    /// Returns whether the unanswered request `to` is a client's read or write.
+    pub fn is_client_io(&self, to: ReplyTo) -> bool {
+        self.routes[to.0 as usize].is_client_io
     }
 
     /// Removes and returns a route.
@@ -43,7 +58,7 @@ impl Routes {
     /// # Panics
     /// If `to` was already taken.
     pub fn take(&mut self, to: ReplyTo) -> Route {
-        self.routes.remove(to.0 as usize)
+        self.routes.remove(to.0 as usize).route
     }
 
     /// Queues a reply to a thread of this process.
@@ -64,7 +79,7 @@ impl Routes {
     /// Marks the routes of a closed connection. Its requests still run, but the replies are
     /// dropped.
     pub fn forget(&mut self, closed: usize) {
-        for (_, route) in self.routes.iter_mut() {
+        for (_, Unanswered { route, .. }) in self.routes.iter_mut() {
             if matches!(route, Route::Remote { conn, .. } if *conn == closed) {
                 *route = Route::Closed;
             }
