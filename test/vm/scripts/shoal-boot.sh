@@ -17,6 +17,8 @@ has_numbers() { seq 100000 | cmp - "$1"; }
 first_boot() {
   step "volumes for /etc/fstab, for mounting by hand, for LVM, and of a virtual machine"
   shoal cluster init --name boot --disk /dev/nvme1n1
+  # Once loaded, this is the kernel's default for a device with one queue.
+  modprobe mq-deadline
   for name in db lvm vm-1; do new_volume $name 64 ublk; done
   new_volume hand 64 nbd
 
@@ -28,6 +30,9 @@ first_boot() {
   echo , | sfdisk -q /dev/shoal/hand
   udevadm settle
   check has_mib /dev/shoal/lvm-part1 63
+
+  step "a ublk device has no I/O scheduler"
+  check grep -F '[none]' "/sys/block/$(basename "$(realpath /dev/shoal/db)")/queue/scheduler"
 
   step "LVM and file systems"
   vgcreate -q data /dev/shoal/lvm-part1
