@@ -184,6 +184,7 @@ export function dockerMountDirOf(peer: DemoPeer): string {
 export function peerSettings(peer: DemoPeer): string {
   return [
     '# Configuration of a demo peer; see shoal.toml(5).',
+    '# Each start overwrites this file. To change a setting, use its environment variable.',
     '[peer]',
     `name = "${peer.name}"`,
     '[api]',
