@@ -37,6 +37,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   reply?: TSchema
   /** The route is available even if this peer is not a member of a cluster. */
   worksWithoutCluster: boolean
+  /** The route changes something without first catching up with the leader, which may be unreachable. */
+  worksWithoutQuorum?: boolean
   run: (input: RouteInput<P, Q, B>) => Promise<R>
 }
 
@@ -50,6 +52,7 @@ interface Schemas<P, Q, B, R> {
   body?: B
   reply?: R
   worksWithoutCluster?: boolean
+  worksWithoutQuorum?: boolean
 }
 
 type In<S> = S extends TSchema ? Static<S> : Record<string, never>
@@ -116,12 +119,32 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         if (!route.worksWithoutCluster) services.requireCluster()
         const { caller, params, query, body } = request
         const signal = abortOnClose(reply.raw)
-        const run = () => route.run({ services, caller, params, query, body: body ?? {}, signal })
-        const isChange = method !== 'GET' && !route.isReadOnly
-        return (await (isChange ? audited(services, request, name, run) : run())) ?? null
+        const input = { services, caller, params, query, body: body ?? {}, signal }
+        if (method === 'GET' || route.isReadOnly) return (await runQuery(route, input)) ?? null
+        return (await audited(services, request, name, () => runChange(route, input))) ?? null
       },
     })
   }
+}
+
+type AnyInput = RouteInput<unknown, unknown, unknown>
+
+/** Answers from this peer's state, but checks whether a missing object has just been created. */
+async function runQuery(route: Route, input: AnyInput): Promise<unknown> {
+  try {
+    return await route.run(input)
+  } catch (thrown) {
+    if (!(thrown instanceof ShoalError && thrown.code === 'not_found')) throw thrown
+    await input.services.cluster.tryCatchUp()
+    return route.run(input)
+  }
+}
+
+/** Catches up first, because handlers resolve names in this peer's state and then act on IDs. */
+async function runChange(route: Route, input: AnyInput): Promise<unknown> {
+  if (!route.worksWithoutCluster && !route.worksWithoutQuorum)
+    await input.services.cluster.catchUp()
+  return route.run(input)
 }
 
 /**

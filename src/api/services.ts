@@ -11,6 +11,7 @@ import type { Stats } from '../cluster/stats/stats.ts'
 import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { Clock } from '../common/clock.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
@@ -38,6 +39,7 @@ export interface EventQuery {
 
 /** The services that route handlers call. */
 export interface Services {
+  cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp'>
   membership: Membership
   peers: Peers
   disks: Disks

@@ -39,6 +39,7 @@ export async function startDockerPlugin(init: DockerPluginInit): Promise<DockerP
   const driver = new VolumeDriver({
     api: new ApiClient(init.apiSocket),
     readState: () => cluster.state(),
+    catchUp: () => cluster.tryCatchUp(),
     filePath: paths.dockerFile,
     mountDir: resolve(config['docker.mount_dir']),
     defaultSize: config['docker.default_size'],

@@ -12,6 +12,8 @@ import { applyDelta } from './state-delta.ts'
 
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
 const defaultMaxAgeMs = 250
+/** How long `tryCatchUp` waits for the leader. */
+const catchUpTimeoutMs = 1_000
 
 /** Dependencies of a `ClusterPort`. `random` generates proposal IDs. */
 export interface ClusterPortInit {
@@ -66,6 +68,27 @@ export class ClusterPort {
       return Promise.resolve(cached.state)
     this.#reading ??= this.#read(this.#generation)
     return this.#reading
+  }
+
+  /**
+   * Waits until `state` includes every change that any peer has acknowledged. Without this, a name may
+   * still refer to an object that has been renamed.
+   *
+   * @throws ShoalError `unavailable` if no leader answers.
+   */
+  async catchUp(): Promise<void> {
+    await this.data.request('state.barrier', {})
+    this.invalidate()
+  }
+
+  /** Like `catchUp`, for lookups that must work without a quorum. It gives up after a second. */
+  tryCatchUp(): Promise<void> {
+    return new Promise(resolve => {
+      const cancel = this.#clock.after(catchUpTimeoutMs, resolve)
+      void this.catchUp()
+        .then(resolve, () => resolve())
+        .finally(cancel)
+    })
   }
 
   /**

@@ -28,6 +28,8 @@ export interface VolumeDriverInit {
   /** The API of the local peer. */
   api: ApiClient
   readState: () => Promise<ClusterState>
+  /** Waits briefly for the changes that other peers have made. It never fails. */
+  catchUp: () => Promise<void>
   filePath: string
   mountDir: string
   /** The size in bytes of a volume that is created without the option `size`. */
@@ -75,7 +77,7 @@ export class VolumeDriver {
         cancel()
         resolve()
       }
-      this.refresh().then(done, done)
+      this.#refreshFromLeader().then(done, done)
     })
     return this.#file.volumes
   }
@@ -96,7 +98,7 @@ export class VolumeDriver {
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
     const options = parseOptions(given)
-    const state = await this.refresh()
+    const state = await this.#refreshFromLeader()
     if (!this.#cached(name)) {
       try {
         if (options.from === null) await this.#createEmpty(state, name, options)
@@ -118,7 +120,7 @@ export class VolumeDriver {
    * @throws ShoalError `busy` if a local container uses it or another peer has it attached.
    */
   async remove(name: string): Promise<void> {
-    await this.refresh()
+    await this.#refreshFromLeader()
     const found = this.#cached(name)
     if (!found) return
     await this.mounts.release(found)
@@ -143,6 +145,11 @@ export class VolumeDriver {
     const labels = { [nameLabel]: name, [fsLabel]: fs, [fromLabel]: from }
     const body = { names: [chooseVolumeName(state, name)], policy, labels }
     await this.#init.api.call('volume.clone', { params: { name: source }, body })
+  }
+
+  async #refreshFromLeader(): Promise<ClusterState> {
+    await this.#init.catchUp()
+    return this.refresh()
   }
 
   #cached(name: string): DockerVolume | undefined {

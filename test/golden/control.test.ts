@@ -76,6 +76,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'store.usage': { volume: 'v' },
   'log.take': {},
   'log.offer': { delta: 'AQID' },
+  'state.barrier': {},
 }
 
 const headerBytes = 4

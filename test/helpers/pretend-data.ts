@@ -163,6 +163,7 @@ export class PretendData {
       this.proposals.push(command)
       return { outcome: this.apply(command), index: this.state!.index }
     },
+    'state.barrier': () => ({}),
     'log.take': () => ({ deltas: [] }),
     'log.offer': () => 'ignore',
     'disk.probe': () => ({ size: 2 ** 31, kind: 'file', found: null, refusal: null }),

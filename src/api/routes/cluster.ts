@@ -126,6 +126,7 @@ export const clusterRoutes = {
   'cluster.leave': define(
     {
       endpoint: 'POST /v1/cluster/leave',
+      worksWithoutQuorum: true,
       summary: 'Discard the cluster state on this peer after its removal',
       reply: LeavingSchema,
     },
@@ -164,6 +165,7 @@ export const clusterRoutes = {
   'cluster.recover': define(
     {
       endpoint: 'POST /v1/cluster/recover',
+      worksWithoutQuorum: true,
       summary: 'Recover the cluster from this peer after a majority of voters is permanently lost',
       body: Type.Object({ name: Name }),
       reply: Type.Object({ incarnation: Type.Integer() }),

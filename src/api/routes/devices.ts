@@ -52,6 +52,7 @@ export const deviceRoutes = {
   'device.detach': define(
     {
       endpoint: 'DELETE /v1/devices/:volume',
+      worksWithoutQuorum: true,
       role: 'operator',
       summary: 'Detach a volume from this peer',
       params: Type.Object({ volume: Name }),
@@ -83,6 +84,7 @@ export const deviceRoutes = {
   'export.delete': define(
     {
       endpoint: 'DELETE /v1/exports/:id',
+      worksWithoutQuorum: true,
       role: 'operator',
       summary: 'Delete an export',
       params: ById,
@@ -96,6 +98,7 @@ export const deviceRoutes = {
   'export.delete_of_volume': define(
     {
       endpoint: 'DELETE /v1/volumes/:name/export',
+      worksWithoutQuorum: true,
       role: 'operator',
       summary: 'Delete the export of a volume',
       params: Type.Object({ name: Name }),

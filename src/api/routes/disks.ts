@@ -122,6 +122,7 @@ export const diskRoutes = {
   'disk.resize': define(
     {
       endpoint: 'POST /v1/disks/:id/resize',
+      worksWithoutQuorum: true,
       summary: 'Grow a disk of this peer into its enlarged device or file',
       params: ById,
       body: Type.Object({
@@ -148,6 +149,7 @@ export const diskRoutes = {
   'disk.remove': define(
     {
       endpoint: 'DELETE /v1/disks/:id',
+      worksWithoutQuorum: true,
       summary: 'Remove a disk; its data is rebuilt elsewhere, then its record is deleted',
       params: ById,
       query: RemovalQuery,

@@ -102,6 +102,7 @@ export const scrubRoutes = {
   'disk.check': define(
     {
       endpoint: 'POST /v1/disks/:id/check',
+      worksWithoutQuorum: true,
       role: 'operator',
       summary: 'Start verifying all data and metadata on a disk of this peer',
       params: ById,

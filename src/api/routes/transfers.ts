@@ -73,6 +73,7 @@ export const transferRoutes = {
   'transfer.hold': define(
     {
       endpoint: 'POST /v1/transfers/:id/hold',
+      worksWithoutQuorum: true,
       summary: 'Wait until a transfer has ended; disconnecting aborts the transfer',
       params: ByTransfer,
     },
@@ -84,6 +85,7 @@ export const transferRoutes = {
   'transfer.end': define(
     {
       endpoint: 'POST /v1/transfers/:id/end',
+      worksWithoutQuorum: true,
       summary: 'End a transfer; a receive takes its snapshot if complete, and is undone otherwise',
       params: ByTransfer,
       body: Type.Object({ complete: Type.Boolean() }),

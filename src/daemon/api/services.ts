@@ -131,6 +131,7 @@ export function buildServices(init: ServicesInit): Services {
     slow: limit => cluster.data.request('slow.list', { limit }),
     metrics: () => controlMetrics(cluster, peer, version, status, diskHealth),
     versions,
+    cluster,
     requireCluster: () => {
       if (peer.isConnected && peer.peerId === null) throw noCluster()
     },

@@ -270,6 +270,8 @@ export type DataMethods = {
   'cluster.recover_from_disks': { params: RestoreClusterParams; result: RestoredCluster }
   /** Returns the cluster state as this peer has applied it, or its changes since an earlier reply. */
   'state.get': { params: GetStateParams; result: StateReply }
+  /** Replies once this peer has applied every command that was committed before the request. */
+  'state.barrier': { params: Empty; result: Empty }
   /** Proposes a command, and replies after this peer has applied it. */
   propose: { params: ProposeParams; result: Proposed }
   /** Returns the signed deltas of the log that this peer has to publish as the leader. */

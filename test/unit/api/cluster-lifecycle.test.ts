@@ -85,12 +85,12 @@ lifecycle('a removed peer answers membership requests with how to rejoin', async
   const { api } = fixture
   await api.call('status.show')
   const calls = [
-    api.call('cluster.token', { body: { ttl_ms: 1_000 } }),
-    api.call('cluster.join', { body: { token: 'shoal1-x' } }),
-    api.call('cluster.init', { body: { name: 'x' } }),
+    () => api.call('cluster.token', { body: { ttl_ms: 1_000 } }),
+    () => api.call('cluster.join', { body: { token: 'shoal1-x' } }),
+    () => api.call('cluster.init', { body: { name: 'x' } }),
   ]
   for (const call of calls) {
-    const error = await failure(call, 'conflict')
+    const error = await failure(call(), 'conflict')
     assert.match(error.message, 'was removed from the cluster')
     assert.match(error.next ?? '', 'shoal cluster leave, then shoal cluster join')
   }

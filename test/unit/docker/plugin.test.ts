@@ -35,11 +35,13 @@ let driver: VolumeDriver
 let app: FastifyInstance
 let clock: SteppedClock
 let readState: () => Promise<ClusterState>
+let catchUp: () => void
 
 plugin.before.each(async () => {
   volumes = await LoopVolumes.start()
   clock = new SteppedClock()
   readState = async () => volumes.fixture.data.state!
+  catchUp = () => undefined
   startPlugin()
 })
 plugin.after.each(async () => {
@@ -53,7 +55,7 @@ function startPlugin(): void {
   const { api, dir } = volumes.fixture
   const paths = { filePath: join(dir, 'docker.json'), mountDir: join(dir, 'mounts') }
   const init = { api, readState: () => readState(), defaultSize: 2 ** 25, clock, log }
-  driver = new VolumeDriver({ ...init, ...paths })
+  driver = new VolumeDriver({ ...init, ...paths, catchUp: async () => catchUp() })
   app = createPluginServer(driver, log)
 }
 
@@ -293,6 +295,16 @@ plugin('bad options get a clear message and create nothing', async () => {
   assert.equal(volumes.fixture.data.state!.volumes, [])
   await create()
   assert.match(await refused('Create', { Name: 'db', Opts: { fs: 'xfs' } }), 'other options')
+})
+
+plugin('finds a volume that another peer has just created', async () => {
+  const [current, before] = [readState, structuredClone(await readState())]
+  await create()
+  readState = async () => before
+  catchUp = () => {
+    readState = current
+  }
+  assert.is((await ok('Get', { Name: 'db' })).Volume.Name, 'db')
 })
 
 plugin.run()

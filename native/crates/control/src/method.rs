@@ -69,6 +69,8 @@ methods! {
     "cluster.recover_from_disks" => RestoreCluster(RestoreClusterParams) -> RestoredCluster;
     /// Returns the cluster state as this peer has applied it, or its changes since an earlier reply.
     "state.get" => GetState(GetStateParams) -> StateReply;
+    /// Replies once this peer has applied every command that was committed before the request.
+    "state.barrier" => ReadBarrier(Empty) -> Empty;
     /// Proposes a command, and replies after this peer has applied it.
     "propose" => Propose(ProposeParams) -> Proposed;
     /// Returns the signed deltas of the log that this peer has to publish as the leader.

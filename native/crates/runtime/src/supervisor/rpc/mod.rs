@@ -49,6 +49,7 @@ impl Supervisor {
             Request::RecoverCluster(params, to) => quorum_loss::start(context, &params, to),
             Request::RestoreCluster(params, to) => from_disks::start(context, params, to),
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),
+            Request::ReadBarrier(_, to) => read_barrier(context, to),
             Request::Propose(params, to) => propose(context, params, to),
             Request::TakeDeltas(_, to) => to.answer(log_deltas::take(context)),
             Request::OfferDelta(params, to) => log_deltas::offer(context, &params, to),
@@ -117,5 +118,11 @@ fn propose(
             Ok(done) => Ok(reply::Proposed { outcome: done.outcome.into(), index: done.index }),
             Err(error) => Err(meta_error(&error)),
         });
+    });
+}
+
+fn read_barrier(context: &Context, responder: Responder<Empty>) {
+    context.meta.barrier(move |result| {
+        responder.answer(result.map(|()| Empty {}).map_err(|error| meta_error(&error)));
     });
 }
