@@ -1,4 +1,7 @@
-//! CRC-32C, the only checksum of the data path.
+//! The checksums of the data path: CRC-32/AUTOSAR for blocks, and CRC-32C for metadata.
+//!
+//! Blocks must not use a polynomial that applications use, because all blocks that end in their own
+//! CRC would have the same checksum (docs/decisions/0021-the-block-checksum.md).
 //!
 //! A block's checksum covers its stored bytes and its address (layer, block). The address detects a
 //! block that was swapped with another one together with its checksum. The store keeps checksums
@@ -8,9 +11,13 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::{LayerId, mutant};
 
-/// The CRC-32C implementation failed its known-answer test.
+/// The polynomials in reflected form. Both CRCs start with all ones and invert their result.
+const CASTAGNOLI: u32 = 0x82F6_3B78;
+const AUTOSAR: u32 = 0xC8DF_352F;
+
+/// A CRC implementation failed its known-answer test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("CRC-32C self-test failed: this machine computes wrong checksums")]
+#[error("CRC self-test failed: this machine computes wrong checksums")]
 pub struct SelfTestError;
 
 /// Returns the CRC-32C of `seed` (4 bytes, little endian) followed by `bytes`.
@@ -26,7 +33,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// Returns the checksum of one block: the CRC-32C of `stored`, then `layer` and `block` as
+/// Returns the checksum of one block: the CRC-32/AUTOSAR of `stored`, then `layer` and `block` as
 /// little-endian `u64`s (docs/internals/formats/store.md). A pending shard has the
 /// checksum of its row, so that a commit can move it.
 pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
@@ -34,9 +41,13 @@ pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
     let mut address = [0u8; 16];
     address[..8].copy_from_slice(&layer.0.to_le_bytes());
     address[8..].copy_from_slice(&crate::erasure::row_at(block).to_le_bytes());
-    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    digest.update(stored);
-    digest.update(&address);
+    crc32_autosar(stored, &address)
+}
+
+fn crc32_autosar(first: &[u8], second: &[u8]) -> u32 {
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Autosar);
+    digest.update(first);
+    digest.update(second);
     digest.finalize() as u32
 }
 
@@ -51,18 +62,20 @@ pub fn self_test() -> Result<(), SelfTestError> {
         *byte = (i * 31 + i / 251) as u8;
     }
     let passed = crc32c(b"123456789") == 0xE306_9283
-        && crc32c(&block) == bitwise(&block)
-        && crc32c(&block[1..777]) == bitwise(&block[1..777]);
+        && crc32c(&block) == bitwise(CASTAGNOLI, &block)
+        && crc32c(&block[1..777]) == bitwise(CASTAGNOLI, &block[1..777])
+        && crc32_autosar(b"1234", b"56789") == 0x1697_D06A
+        && crc32_autosar(&block[..4080], &block[4080..]) == bitwise(AUTOSAR, &block);
     if passed { Ok(()) } else { Err(SelfTestError) }
 }
 
-/// Computes CRC-32C bit by bit, as the reference for the optimized implementation.
-fn bitwise(bytes: &[u8]) -> u32 {
+/// Computes a CRC bit by bit, as the reference for the optimized implementation.
+fn bitwise(polynomial: u32, bytes: &[u8]) -> u32 {
     let mut crc = !0u32;
     for byte in bytes {
         crc ^= u32::from(*byte);
         for _ in 0..8 {
-            crc = (crc >> 1) ^ (0x82F6_3B78 & (crc & 1).wrapping_neg());
+            crc = (crc >> 1) ^ (polynomial & (crc & 1).wrapping_neg());
         }
     }
     !crc
@@ -86,6 +99,20 @@ mod tests {
         let mut joined = block.to_vec();
         joined.extend_from_slice(&1u64.to_le_bytes());
         joined.extend_from_slice(&2u64.to_le_bytes());
-        assert_eq!(sum, crc32c(&joined));
+        assert_eq!(sum, bitwise(AUTOSAR, &joined));
+    }
+
+    #[test]
+    fn blocks_that_end_in_their_own_crc_have_different_checksums() {
+        const IEEE: u32 = 0xEDB8_8320;
+        for polynomial in [CASTAGNOLI, IEEE] {
+            let [old, new] = [1, 2].map(|fill| {
+                let mut block = vec![fill; crate::BLOCK_BYTES - 4];
+                block.extend(bitwise(polynomial, &block).to_le_bytes());
+                block
+            });
+            assert_eq!(bitwise(polynomial, &old), bitwise(polynomial, &new));
+            assert_ne!(block_crc(LayerId(1), 2, &old), block_crc(LayerId(1), 2, &new));
+        }
     }
 }

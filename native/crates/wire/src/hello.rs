@@ -40,9 +40,9 @@ use crate::frame::Gate;
 
 /// The lowest protocol version that this build supports. A release must support the protocol of the
 /// previous release.
-pub const PROTOCOL_LOWEST: u16 = 2;
+pub const PROTOCOL_LOWEST: u16 = 3;
 /// The highest protocol version that this build supports.
-pub const PROTOCOL_HIGHEST: u16 = 2;
+pub const PROTOCOL_HIGHEST: u16 = 3;
 /// The feature bits that this build supports.
 pub const FEATURES_KNOWN: u64 = 0;
 

@@ -14,17 +14,20 @@ pub const MAGIC: [u8; 8] = *b"SHOAL\x01SB";
 /// The marker in cell 0 while a format is in progress. It declares the rest of the disk invalid.
 pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
 pub const FORMAT_MAJOR: u16 = 1;
-pub const FORMAT_MINOR: u16 = 3;
-/// The oldest supported minor version. Versions 1.0 and 1.1 were never released.
-const FORMAT_MINOR_MIN: u16 = 2;
+pub const FORMAT_MINOR: u16 = 4;
+/// The oldest supported minor version. Versions 1.0 to 1.3 were never released.
+const FORMAT_MINOR_MIN: u16 = 4;
 /// Blocks per chunk. This version supports only 32, the width of its block masks.
 pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
-/// CRC-32C over the stored bytes, then layer and block.
-const CHECKSUM_CRC32C: u16 = 1;
+/// CRC-32/AUTOSAR over the stored bytes, then layer and block.
+const CHECKSUM_AUTOSAR: u16 = 2;
 /// The incompatible features that this version supports.
-const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED;
+const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED | INCOMPAT_AUTOSAR;
 /// Incompatible feature, always set: index entries may have spaced pieces.
 const INCOMPAT_SPACED: u64 = 1;
+/// Incompatible feature, always set: blocks use `CHECKSUM_AUTOSAR`. Without it, an older version would
+/// consider the superblock corrupt.
+const INCOMPAT_AUTOSAR: u64 = 2;
 /// The read-only-compatible features that this version supports.
 const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: the disk has slots for the cluster state.
@@ -81,7 +84,7 @@ impl Superblock {
         out.put_u32_le(0);
         out.put_u16_le(FORMAT_MAJOR);
         out.put_u16_le(FORMAT_MINOR);
-        out.put_u64_le(INCOMPAT_SPACED);
+        out.put_u64_le(INCOMPAT_SPACED | INCOMPAT_AUTOSAR);
         out.put_u64_le(READ_ONLY_KNOWN);
         out.put_u64_le(self.compat_features);
         out.put_slice(&self.identity.cluster_id);
@@ -92,7 +95,7 @@ impl Superblock {
         out.put_u64_le(self.layout.device_cells);
         out.put_u32_le(CELL_BYTES as u32);
         out.put_u32_le(CHUNK_BLOCKS);
-        out.put_u16_le(CHECKSUM_CRC32C);
+        out.put_u16_le(CHECKSUM_AUTOSAR);
         out.put_u16_le(4);
         let Layout { roots, data_log, meta_log, cells, .. } = self.layout;
         for region in [roots, data_log, meta_log, cells] {
@@ -182,7 +185,7 @@ fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
     let device_cells = r.u64()?;
     let supported = r.u32()? == CELL_BYTES as u32
         && r.u32()? == CHUNK_BLOCKS
-        && r.u16()? == CHECKSUM_CRC32C
+        && r.u16()? == CHECKSUM_AUTOSAR
         && r.u16()? == 4;
     let (roots, data_log) = (region(&mut r)?, region(&mut r)?);
     let (meta_log, cells) = (region(&mut r)?, region(&mut r)?);

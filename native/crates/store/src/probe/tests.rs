@@ -83,9 +83,9 @@ fn unrecognized_data_is_foreign() {
 #[test]
 fn a_newer_format_is_not_reported_as_damage() {
     let newer = |major, incompat| Probe::Newer { major, incompat };
-    for (at, newer) in [(12, newer(3, 0)), (16, newer(1, 2)), (24, newer(1, 2))] {
+    for (at, newer) in [(12, newer(5, 0)), (16, newer(1, 4)), (24, newer(1, 4))] {
         let mut bytes = superblock().encode().to_vec();
-        bytes[at] ^= 2;
+        bytes[at] ^= 4;
         bytes[8..12].fill(0);
         let crc = shoal_types::checksum::crc32c(&bytes);
         bytes[8..12].copy_from_slice(&crc.to_le_bytes());
@@ -95,7 +95,7 @@ fn a_newer_format_is_not_reported_as_damage() {
 
 #[test]
 fn pre_release_formats_are_reported_as_obsolete() {
-    for minor in [0, 1] {
+    for minor in 0..=3 {
         let first = with(0, &superblock().encode_with_minor(minor));
         assert_eq!(probe(&first, &ZEROS), Probe::Obsolete { major: 1, minor });
     }

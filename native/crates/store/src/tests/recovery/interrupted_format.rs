@@ -45,7 +45,7 @@ fn interrupted_format_is_never_foreign_data() {
 #[test]
 fn recovery_rejects_pre_release_formats() {
     let layout = Layout::choose(DISK_BYTES).expect("large enough");
-    for minor in [0, 1] {
+    for minor in 0..=3 {
         let superblock = Superblock::new(identity(), layout).encode_with_minor(minor);
         let mut image = formatted(DISK_BYTES);
         image.write(0, &superblock);
