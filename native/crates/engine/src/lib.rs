@@ -6,6 +6,7 @@
 //! `docs/internals/protocol.md`, which also defines the terms *version*, *stamp*, *watermark* and
 //! *unsettled*.
 //!
+//! - [`client`] defines the requests of a volume's clients.
 //! - [`head`] orders the I/O of one volume and replicates it.
 //! - [`member`] guards one store against stale requests, and runs resyncs and repairs.
 //! - [`shared`] lets several peers use the head of one volume.
@@ -15,6 +16,7 @@
 
 #![warn(missing_docs)]
 
+pub mod client;
 mod common;
 pub mod cover;
 pub mod head;

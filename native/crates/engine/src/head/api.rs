@@ -4,13 +4,12 @@
 //! in microseconds on the caller's monotonic clock. Rule numbers refer to
 //! `docs/internals/protocol.md`.
 
-use bytes::Bytes;
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, Layout, LineageId, PgId, PgView, PolicyId, Reply, Request,
-    SnapshotId, VolumeId,
+    DiskId, HeadEpoch, LayerId, Layout, LineageId, PgId, PgView, PolicyId, Reply, Request, VolumeId,
 };
 
 use super::{Chain, ChainReport};
+pub use crate::client::{ClientError, ClientOp, ClientReply, Segment};
 
 /// Describes the volume that a head serves.
 ///
@@ -76,128 +75,6 @@ impl Default for HeadTiming {
             settle_us: 500_000,
         }
     }
-}
-
-/// A request from the volume's client. Offsets and lengths need no alignment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientOp {
-    /// Reads a range.
-    Read {
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The length of the range, in bytes.
-        len: u32,
-    },
-    /// Writes a range durably.
-    Write {
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The new contents.
-        data: Bytes,
-    },
-    /// Zeroes a range and frees its space. It implements both discard and write-zeroes.
-    Zero {
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The length of the range, in bytes.
-        len: u64,
-    },
-    /// Finds the data and the holes in a range without reading any data (rule 33). The reply
-    /// consists of [`Segment::Allocated`] and [`Segment::Zeros`], and may cover only a prefix.
-    Allocation {
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The length of the range, in bytes.
-        len: u64,
-    },
-    /// Reads a range, but skips the extents that were never written (rule 33). The reply covers
-    /// only a prefix of the range if the range holds much data.
-    Map {
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The length of the range, in bytes.
-        len: u64,
-    },
-    /// Finds the blocks of a range that were written since a snapshot, without reading any data. The
-    /// reply consists of [`Segment::Allocated`], [`Segment::Zeros`] and [`Segment::Unchanged`], and may
-    /// cover only a prefix. It fails with [`ClientError::Deleted`] unless the snapshot is one of
-    /// [`Chain::bases`].
-    Changes {
-        /// The snapshot to compare with.
-        since: SnapshotId,
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The length of the range, in bytes.
-        len: u64,
-    },
-    /// Completes when all writes that arrived before it have completed.
-    Flush,
-}
-
-/// The result of a successful [`ClientOp`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientReply {
-    /// The contents of the range, in order. The lengths add up to the requested length; for
-    /// [`ClientOp::Allocation`] and [`ClientOp::Map`] they may add up to less.
-    Read(Vec<Segment>),
-    /// The write or discard is durable on every in-sync replica.
-    Written,
-    /// All earlier writes have completed.
-    Flushed,
-}
-
-/// A contiguous part of the result of a read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Segment {
-    /// Stored data whose checksum has been verified.
-    Data(Bytes),
-    /// A hole of this many bytes.
-    Zeros(usize),
-    /// This many bytes of data that were not read. Only a block status has it.
-    Allocated(usize),
-    /// This many bytes that are the same as in the snapshot of a [`ClientOp::Changes`].
-    Unchanged(usize),
-}
-
-impl Segment {
-    /// Returns the length in bytes.
-    pub fn len(&self) -> usize {
-        match self {
-            Self::Data(data) => data.len(),
-            Self::Zeros(len) | Self::Allocated(len) | Self::Unchanged(len) => *len,
-        }
-    }
-
-    /// Returns whether the length is 0.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-}
-
-/// The reason why a [`ClientOp`] failed.
-///
-/// After `NoSpace` or `OutOfRange`, a write (or at least one of its sub-requests) did not take
-/// effect. After any other error its outcome is unknown: it may or may not have taken effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ClientError {
-    /// A block is corrupt on every in-sync replica (rule 27).
-    BadBlock {
-        /// The position of the block in the volume, in bytes.
-        offset: u64,
-    },
-    /// A member is out of space. The request, or one of its sub-requests, wrote nothing.
-    NoSpace,
-    /// The range extends beyond the end of the volume.
-    OutOfRange,
-    /// Another head took over, or the attachment was fenced. The device returns EIO until it is
-    /// detached.
-    Fenced,
-    /// The head is being released or has been released.
-    Closed,
-    /// The volume, its layer or the snapshot to compare with was deleted.
-    Deleted,
-    /// The head serves a snapshot, which cannot be written.
-    ReadOnly,
 }
 
 /// An input to [`Head::handle`](super::Head::handle).

@@ -5,9 +5,8 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use shoal_control::reply::SlowOperation;
+use shoal_engine::client::OpKind;
 use shoal_engine::head::OpTrace;
-
-use crate::threads::io::OpKind;
 
 /// The latency from which an operation counts as slow.
 const SLOW_US: u64 = 10_000;

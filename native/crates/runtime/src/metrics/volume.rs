@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use shoal_engine::client::OpKind;
+
 use super::{Exposition, Histogram};
-use crate::threads::io::OpKind;
 
 /// The latency, byte and error counts of one volume, by kind of operation.
 #[derive(Debug, Default)]

@@ -18,7 +18,8 @@ mod ublk_front;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_engine::head::{ClientError, ClientReply, HeadCommand, HeadEvent, ReportReason};
+use shoal_engine::client::{ClientError, ClientReply, OpKind};
+use shoal_engine::head::{HeadCommand, HeadEvent, ReportReason};
 use shoal_engine::shared::SharedEvent;
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PgView, VolumeId};
@@ -34,7 +35,6 @@ pub use message::{HeadNotice, HeadReport, IoMessage, MovedClient, NewHead};
 use nbd_front::NbdFront;
 use shared::{LocalWork, SharedVolumes};
 pub use shared::{NewShared, SharedMessage};
-pub use translate::OpKind;
 pub use ublk_front::NewDevice;
 use ublk_front::UblkFront;
 

@@ -15,8 +15,7 @@ use slab::Slab;
 use super::action::{Completed, FrontAction};
 use super::message::MovedClient;
 use super::nbd_client::NbdClient;
-use super::translate::{self, OpKind};
-use super::{ExportDirectory, HeadKey};
+use super::{ExportDirectory, HeadKey, OpKind, translate};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 

@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use shoal_engine::head::{ClientOp, HeadStatus, OpTrace};
-use shoal_engine::shared::{Notice, OpResult, SharedCommand, SharedEvent, SharedVolume};
+use shoal_engine::client::{ClientOp, OpResult};
+use shoal_engine::head::{HeadStatus, OpTrace};
+use shoal_engine::shared::{Notice, SharedCommand, SharedEvent, SharedVolume};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::forward::{encode_from_head, encode_to_head};
 use shoal_wire::hello::Purpose;

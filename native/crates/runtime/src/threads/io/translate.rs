@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use shoal_engine::head::{ClientError, ClientOp, Segment};
+use shoal_engine::client::{ClientError, ClientOp, OpKind, Segment};
 use shoal_nbd::{Command, Errno, Extent, MetaContext, ReadPart, Request};
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::AlignedBuf;
@@ -12,32 +12,6 @@ use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 
 /// The size of the sequential writes that implement `WRITE_ZEROES` with `NO_HOLE`.
 const ZEROS_BYTES_MAX: usize = MESSAGE_BLOCKS_MAX as usize * BLOCK_BYTES;
-
-/// The category of an operation in metrics and in the slow log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum OpKind {
-    Read,
-    Write,
-    Zero,
-    Flush,
-    Status,
-}
-
-impl OpKind {
-    /// Every kind, in order of discriminant.
-    pub const ALL: [Self; 5] = [Self::Read, Self::Write, Self::Zero, Self::Flush, Self::Status];
-
-    /// Returns the value of the `op` metric label.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Zero => "zero",
-            Self::Flush => "flush",
-            Self::Status => "status",
-        }
-    }
-}
 
 /// Returns the head operation for an NBD request, or `None` if there is nothing to do. For
 /// `WRITE_ZEROES` with `NO_HOLE` it returns only the first piece, and for a block status only the

@@ -2,12 +2,12 @@
 
 use std::io::{self, IoSlice};
 
-use shoal_engine::head::{ClientError, ClientOp, Segment};
+use shoal_engine::client::{ClientError, ClientOp, OpKind, Segment};
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::BufferPool;
 use shoal_ublk::{Op, Queue, Request};
 
-use super::super::translate::{OpKind, whole_blocks};
+use super::super::translate::whole_blocks;
 
 /// The source of zeros for reads of holes.
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
