@@ -4,49 +4,46 @@
 //! resulting commands in order. It delivers a `Tick` at [`Head::next_deadline_us`]. A head serves a
 //! single grant: after `Fenced` or `Released`, the next grant needs a new head.
 //!
-//! - A client request (`op`) is divided into sub-requests (`split`, `sub_request`). Each one holds
-//!   a range lock on its blocks until it completes.
-//! - A sub-request runs through `read_path` or `write_path`. `confirm` covers reads without a
-//!   lease, `extents` skips unwritten ranges, and `space` handles full members.
-//! - A PG (`pg`) receives a view (`views`), is taken over (`collect`, `roll_forward`), and then
-//!   becomes active.
+//! `Head` owns the life cycle, and passes each event to the part that is responsible for it:
+//!
+//! - `admission` divides a client request into sub-requests, locks their blocks, and completes the
+//!   request when all of them have finished.
+//! - `write` and `read` run one sub-request. Each of their steps returns a `Next`, which
+//!   `Head::advance` carries out, so no part calls back into another.
+//! - `takeover` resolves the writes of earlier heads in a PG before it serves clients.
 //! - `layers` holds the chain of layers, cuts snapshots, and merges layers in the background.
-//! - `shards` replaces the reads, writes and roll-forwards of erasure-coded PGs.
-//! - `links` tracks each disk and its outstanding requests, and `timers` handles timeouts.
+//! - `scheme` is the interface behind which replicated and erasure-coded PGs differ.
+//! - `context` holds what all parts consult: the grant, the chain, the PGs and the links.
 
-mod allocation;
+mod admission;
+mod alarm;
 mod api;
-mod collect;
-mod confirm;
+mod context;
 mod extents;
 mod layers;
 mod links;
-mod op;
+mod open_layers;
 mod pg;
-mod read_path;
-mod roll_forward;
-mod shards;
-mod space;
-mod split;
+mod read;
+mod scheme;
 mod sub_request;
-mod timers;
-mod views;
-mod write_path;
+mod takeover;
+mod write;
 
-use std::collections::{BTreeMap, VecDeque};
+use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, mutant};
 
-use shoal_types::{DiskId, HeadEpoch, PgView, Reply};
-
-use crate::common::{Key, RangeLocks, Slab};
+use crate::common::Key;
 use crate::cover::cover;
-use confirm::Confirm;
-use extents::Extents;
-use layers::Layers;
-use links::{Link, Purpose, Sent};
-use op::{FlushOrder, Op};
-use pg::{PgPhase, PgTable};
-use split::DiscardQueue;
-use sub_request::SubRequest;
+use admission::Admission;
+use alarm::Alarm;
+use context::{Context, Deposed};
+use layers::{Cutter, Drain, Sweeper};
+use links::{Purpose, Sent};
+use pg::PgRef;
+use read::{FetchStep, Reader};
+use sub_request::{Next, Owner, Stage, SubRequests, Work};
+use takeover::Takeover;
+use write::{Target, Writer};
 
 pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
@@ -54,47 +51,30 @@ pub use api::{
 };
 pub use layers::{Ancestor, Chain, ChainReport, CutOrder, CutPhase, Placement, Stall, SweepTask};
 
+/// After the takeover, the PGs are checked only once in this many ticks, because only a view can be
+/// missing.
+const TICKS_PER_PG_CHECK: u64 = 10;
+
 /// The state machine that orders and replicates the I/O of one volume.
 ///
 /// The simulator's state search compares heads by their `Debug` output, and omits the fields
 /// `trace: OpTrace` and `times: Times` by name.
 #[derive(Clone, Debug)]
 pub struct Head {
-    config: HeadConfig,
     phase: HeadPhase,
-    head_epoch: HeadEpoch,
-    reads: ReadMode,
-    now_us: u64,
-    lease_until_us: u64,
-    next_seq: u64,
     /// Whether `HeadCommand::Active` has been emitted.
     announced: bool,
     close_deadline_us: u64,
-    layers: Layers,
-    pgs: PgTable,
-    links: BTreeMap<DiskId, Link>,
-    /// Whether any disk has no space for the volume's layer.
-    any_layer_refused: bool,
-    ops: Slab<Op>,
-    sub_requests: Slab<SubRequest>,
-    sent: Slab<Sent>,
-    locks: RangeLocks,
-    extents: Extents,
-    flushes: FlushOrder,
-    confirm: Confirm,
-    /// The sub-requests that hold their locks and can start.
-    ready: VecDeque<Key>,
-    discards: DiscardQueue,
-    /// The writes to resend, ordered by time, as (due time, sub-request, target index).
-    retries: VecDeque<(u64, Key, u8)>,
-    /// The sub-requests that have no replica to read from. Every tick retries them.
-    starved: Vec<Key>,
-    /// The PGs whose watermark has not been sent yet.
-    to_settle: Vec<pg::PgRef>,
-    /// A scratch buffer for `RangeLocks::release`.
-    freed: Vec<Key>,
-    alarm: timers::Alarm,
-    out: Vec<HeadCommand>,
+    alarm: Alarm,
+    cx: Context,
+    subs: SubRequests,
+    admission: Admission,
+    writer: Writer,
+    reader: Reader,
+    takeover: Takeover,
+    cutter: Cutter,
+    sweeper: Sweeper,
+    drain: Drain,
 }
 
 impl Head {
@@ -108,39 +88,21 @@ impl Head {
             config.blocks_per_extent > 0 && config.min_in_sync > 0,
             "blocks_per_extent and min_in_sync must not be 0"
         );
-        let mut head = Self {
-            layers: Layers::new(config.chain.clone()),
-            pgs: PgTable::new(&config),
-            config,
+        Self {
             phase: HeadPhase::Waiting,
-            head_epoch: HeadEpoch::ZERO,
-            reads: ReadMode::Confirmed,
-            now_us: 0,
-            lease_until_us: 0,
-            next_seq: 1,
             announced: false,
             close_deadline_us: u64::MAX,
-
-            links: BTreeMap::new(),
-            any_layer_refused: false,
-            ops: Slab::default(),
-            sub_requests: Slab::default(),
-            sent: Slab::default(),
-            locks: RangeLocks::default(),
-            extents: Extents::default(),
-            flushes: FlushOrder::default(),
-            confirm: Confirm::default(),
-            ready: VecDeque::new(),
-            discards: DiscardQueue::default(),
-            retries: VecDeque::new(),
-            starved: Vec::new(),
-            to_settle: Vec::new(),
-            freed: Vec::new(),
-            alarm: timers::Alarm::default(),
-            out: Vec::new(),
-        };
-        head.add_pgs();
-        head
+            alarm: Alarm::default(),
+            cx: Context::new(config),
+            subs: SubRequests::default(),
+            admission: Admission::default(),
+            writer: Writer::default(),
+            reader: Reader::default(),
+            takeover: Takeover::default(),
+            cutter: Cutter::default(),
+            sweeper: Sweeper::default(),
+            drain: Drain::default(),
+        }
     }
 
     /// Processes one event at time `now_us`, and appends the resulting commands to `commands`. A
@@ -151,184 +113,659 @@ impl Head {
     /// in-sync member or more than 33 targets. Also if the head exhausts its 48-bit sequence
     /// numbers.
     pub fn handle(&mut self, now_us: u64, event: HeadEvent, commands: &mut Vec<HeadCommand>) {
-        self.now_us = self.now_us.max(now_us);
+        self.cx.env.now_us = self.cx.env.now_us.max(now_us);
         if self.is_stopped() {
             self.handle_after_stop(event);
         } else {
             self.dispatch(event);
-            self.pump();
+            self.run_ready_work();
         }
         self.set_alarm();
-        commands.append(&mut self.out);
+        commands.append(&mut self.cx.env.commands);
     }
 
-    fn is_stopped(&self) -> bool {
-        matches!(self.phase, HeadPhase::Released | HeadPhase::Fenced)
+    /// Returns the time at which the caller must deliver [`HeadEvent::Tick`], or `None` if no timer
+    /// is pending.
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        self.alarm.deadline_us()
     }
 
-    fn is_granted(&self) -> bool {
-        self.head_epoch != HeadEpoch::ZERO
+    /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
+    pub fn status(&self) -> HeadStatus {
+        let pgs = &self.cx.pgs;
+        let is_below_min = |pg: &&pg::Pg| pg.view().is_some() && !pgs.has_min_in_sync(pg);
+        HeadStatus {
+            phase: self.phase,
+            head_epoch: self.cx.grant.head_epoch,
+            pgs: pgs.own().count() as u32,
+            pgs_active: pgs.own().filter(|pg| pg.is_active).count() as u32,
+            pgs_below_min: pgs.own().filter(is_below_min).count() as u32,
+            ops_in_flight: self.admission.len() as u32,
+            sub_requests_in_flight: self.subs.len() as u32,
+            oldest_arrived_us: self.admission.oldest_arrived_us().unwrap_or(0),
+            lease_valid_until_us: self.cx.grant.lease_until_us,
+        }
     }
 
-    pub(super) fn dispatch(&mut self, event: HeadEvent) {
+    fn dispatch(&mut self, event: HeadEvent) {
         match event {
+            HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
+            HeadEvent::Reply { disk, request_id, reply } => {
+                if let Err(Deposed(installed)) = self.on_reply(disk, Key(request_id), reply) {
+                    self.fence(installed);
+                }
+            }
             HeadEvent::Granted { head_epoch, reads, views } => {
                 self.on_granted(head_epoch, reads, views);
             }
             HeadEvent::Revoked => self.fence(HeadEpoch::ZERO),
-            HeadEvent::View(view) => self.on_view(view),
-            HeadEvent::Chain { chain, views } => self.on_chain(*chain, views),
+            HeadEvent::View(view) => self.on_view(&view),
             HeadEvent::ViewRefreshed { view, refresh_id } => {
-                self.on_view_refreshed(view, refresh_id)
+                self.on_view_refreshed(&view, refresh_id);
             }
-            HeadEvent::Lease { valid_until_us } => self.lease_until_us = valid_until_us,
-            HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
-            HeadEvent::Reply { disk, request_id, reply } => self.on_reply(disk, request_id, reply),
+            HeadEvent::Chain { chain, views } => self.on_chain(*chain, views),
+            HeadEvent::Lease { valid_until_us } => self.cx.grant.lease_until_us = valid_until_us,
             HeadEvent::Disconnected { disk } => self.on_disconnected(disk),
             HeadEvent::Connected { disk } => self.on_connected(disk),
             HeadEvent::Tick => self.on_tick(),
-            HeadEvent::Resize { size_bytes } => self.on_resize(size_bytes),
+            HeadEvent::Resize { size_bytes } => self.cx.resize(size_bytes),
             HeadEvent::MinInSync { count } => self.on_min_in_sync(count),
-            HeadEvent::Close { deadline_us } => self.on_close(deadline_us),
+            HeadEvent::Close { deadline_us } => {
+                self.phase = HeadPhase::Closing;
+                self.close_deadline_us = deadline_us;
+            }
+        }
+    }
+}
+
+/// The path of a request: admission, start, replies and completion.
+impl Head {
+    fn on_request(&mut self, op_id: u64, op: ClientOp) {
+        if self.phase == HeadPhase::Closing {
+            self.cx.env.refuse(op_id, ClientError::Closed);
+        } else {
+            self.admit(op_id, op);
+        }
+    }
+
+    fn admit(&mut self, op_id: u64, op: ClientOp) {
+        if let Some(op) = self.drain.hold(op_id, op, &self.cx) {
+            self.admission.admit(op_id, op, &mut self.subs, &mut self.cx);
         }
     }
 
     /// Runs the work that an event made possible: it starts sub-requests that acquired their locks,
     /// starts a confirmation round, advances a cut or a sweep, and completes a takeover or a release.
-    pub(super) fn pump(&mut self) {
+    fn run_ready_work(&mut self) {
         loop {
-            while let Some(key) = self.ready.pop_front() {
-                self.start_sub_request(key);
+            while let Some(key) = self.cx.ready.pop_front() {
+                let next = self.start(key);
+                self.advance(key, next);
             }
             if self.is_stopped() {
                 return;
             }
-            self.start_confirm_round();
+            self.reader.confirm.start_round(&mut self.subs, &mut self.cx);
             self.announce_active();
             self.advance_layers();
-            if self.ready.is_empty() {
+            if self.cx.ready.is_empty() {
                 break;
             }
         }
         self.finish_closing();
     }
 
+    /// Starts a sub-request that holds its lock, or parks it until it can be served.
+    fn start(&mut self, key: Key) -> Next {
+        // The sub-request of a sweep may have been cancelled while it was queued.
+        let Some(sub) = self.subs.get_mut(key) else { return Next::Wait };
+        let cx = &mut self.cx;
+        if !sub.is_unsent_write() {
+            return self.reader.start(sub, cx);
+        }
+        if !Writer::may_start(sub, cx) {
+            return cx.pgs.park(sub);
+        }
+        if matches!(sub.owner, Owner::Op { .. }) {
+            if self.cutter.hold_write(key) {
+                return Next::Wait;
+            }
+            // The write keeps this layer for its checksums, resends and undo (rule S4).
+            sub.layer = self.sweeper.layer_for_write(sub.block, cx);
+        }
+        self.writer.start(sub, cx)
+    }
+
+    fn on_reply(&mut self, disk: DiskId, request: Key, reply: Reply) -> Result<(), Deposed> {
+        self.cx.links.record_reply(disk, self.cx.env.now_us);
+        if self.cx.links.get(request).is_none_or(|sent| sent.disk != disk) {
+            cover!("reply to a cancelled request");
+            return Ok(());
+        }
+        let sent = self.forget_request(request).expect("checked above");
+        let (subs, cx) = (&mut self.subs, &mut self.cx);
+        match sent.purpose {
+            // A sub-request may have finished while a duplicate of its request was outstanding.
+            Purpose::Write { sub: key, target } => {
+                if let Some(sub) = subs.get_mut(key) {
+                    let next =
+                        self.writer.on_reply(sub, Target { index: target, disk }, reply, cx)?;
+                    self.advance(key, next);
+                }
+            }
+            Purpose::Fetch { sub: key } => {
+                if let Some(sub) = subs.get_mut(key) {
+                    let next = self.reader.on_reply(sub, disk, reply, cx)?;
+                    self.advance(key, next);
+                }
+            }
+            Purpose::Confirm { index } => {
+                for key in self.reader.confirm.on_reply(index, disk, reply, subs, cx)? {
+                    let next = self.reader.try_finish(&mut self.subs[key], &self.cx);
+                    self.advance(key, next);
+                }
+            }
+            Purpose::Install { pg, .. } => {
+                self.takeover.on_install_reply(pg, disk, reply, cx)?;
+                self.continue_roll_forward(pg);
+            }
+            Purpose::OpenLayer { layer } => self.on_layer_reply(disk, layer, &reply)?,
+            Purpose::Settle => cx.grant.check_reply(&reply)?,
+        }
+        Ok(())
+    }
+
+    /// Runs the steps of a sub-request, beginning with `next`, until it waits or has finished.
+    fn advance(&mut self, key: Key, mut next: Next) {
+        loop {
+            let cx = &mut self.cx;
+            next = match next {
+                Next::Wait => return,
+                Next::Finish(result) => return self.finish(key, result),
+                Next::Restart { level } => {
+                    self.subs.rewind(key, level, cx);
+                    return cx.ready.push_back(key);
+                }
+                Next::Fetch(step) => self.reader.run(&mut self.subs[key], step, cx),
+                Next::Fetched => self.on_fetched(key),
+                Next::Unreadable => self.on_unreadable(key),
+                Next::ResumeWrite => self.writer.resume(&mut self.subs[key], cx),
+                Next::Listed => {
+                    self.unpark(self.subs[key].pg);
+                    self.reader.try_finish(&mut self.subs[key], &self.cx)
+                }
+                Next::NotInstalled(disk) => {
+                    if self.takeover.repeat(self.subs[key].pg, &mut self.subs, cx) {
+                        return;
+                    }
+                    Next::Fetch(FetchStep::Failed(disk))
+                }
+            };
+        }
+    }
+
+    /// Passes the blocks of a completed fetch to the part that needs them for a write.
+    fn on_fetched(&mut self, key: Key) -> Next {
+        let (sub, cx) = (&mut self.subs[key], &mut self.cx);
+        let scheme = cx.pgs[sub.pg].scheme;
+        match sub.work {
+            Work::Merge(_) => self.writer.merge(sub, cx),
+            Work::Undo(_) => self.writer.write_back(sub, cx),
+            Work::Sweep { .. } => self.sweeper.on_unit_fetched(key, &mut self.subs, cx),
+            Work::RollForward(_) | Work::Complete(_) => scheme.rewrite(sub, &mut self.writer, cx),
+            _ => unreachable!("this kind of work fetches nothing to write"),
+        }
+    }
+
+    /// Handles an undo or a takeover whose block is corrupt on every member. Unless it can do without
+    /// the block, it waits and tries all members again.
+    fn on_unreadable(&mut self, key: Key) -> Next {
+        let (sub, cx) = (&mut self.subs[key], &mut self.cx);
+        let next = match sub.work {
+            Work::Undo(_) => write::on_old_data_unreadable(sub, cx),
+            _ => cx.pgs[sub.pg].scheme.on_unreadable(sub, &mut self.writer, cx),
+        };
+        next.unwrap_or_else(|| {
+            sub.fetch.corrupt.clear();
+            Next::Fetch(FetchStep::Starved)
+        })
+    }
+
+    /// Removes a sub-request, and passes its result to its owner.
+    fn finish(&mut self, key: Key, result: Result<(), ClientError>) {
+        let (subs, cx) = (&mut self.subs, &mut self.cx);
+        let sub = subs.remove(key, cx);
+        match sub.owner {
+            Owner::Op { .. } => {
+                subs.unlock(&sub, cx);
+                self.writer.on_finished(&sub, cx);
+                self.admission.finish_part(sub, result, subs, cx);
+            }
+            Owner::RollForward => {
+                self.takeover.on_resolved(sub.pg);
+                self.continue_roll_forward(sub.pg);
+            }
+            Owner::Sweep(part) => {
+                if let Some(lock) = self.sweeper.on_part_done(&sub, part, result.err(), subs, cx) {
+                    self.finish(lock, Ok(()));
+                }
+            }
+        }
+    }
+}
+
+/// Views and the takeover.
+impl Head {
     fn on_granted(&mut self, head_epoch: HeadEpoch, reads: ReadMode, views: Vec<PgView>) {
-        assert!(!self.is_granted(), "a head is granted only once");
-        assert!(head_epoch != HeadEpoch::ZERO, "head epochs start at 1");
-        self.head_epoch = head_epoch;
-        self.reads = reads;
-        self.forget_requests_before_grant();
+        self.cx.grant.accept(head_epoch, reads);
+        self.drain.on_granted();
         if self.phase == HeadPhase::Waiting {
             self.phase = HeadPhase::TakingOver;
         }
-        self.update_cut();
-        for view in views {
-            self.on_view(view);
-        }
-        for pg_ref in self.pgs.refs() {
-            let pg = &self.pgs[pg_ref];
-            match pg.phase {
-                _ if pg.view.is_none() => self.refresh_view(pg_ref),
+        self.cutter.follow_chain(&self.sweeper, &mut self.cx);
+        views.iter().for_each(|view| self.on_view(view));
+        for pg_ref in self.cx.pgs.refs() {
+            let pg = &self.cx.pgs[pg_ref];
+            if pg.view().is_none() {
+                self.cx.refresh_view(pg_ref);
+            } else if !pg.is_active && !self.takeover.is_running(pg_ref) {
                 // The view arrived before the grant and is still current, so `on_view` ignored it.
-                PgPhase::Waiting => self.take_over(pg_ref),
-                PgPhase::Collecting(_) | PgPhase::RollingForward(_) | PgPhase::Active => {}
+                self.take_over(pg_ref);
             }
         }
     }
 
-    fn on_reply(&mut self, disk: DiskId, request_id: u64, reply: Reply) {
-        let key = Key(request_id);
-        self.link(disk).last_reply_us = self.now_us;
-        if self.sent.get(key).is_none_or(|s| s.disk != disk) {
-            cover!("reply to a cancelled request");
+    fn on_view(&mut self, view: &PgView) {
+        for level in 0..=self.cx.layers.last_level() {
+            if let Some(pg_ref) = self.cx.pgs.lookup(level, view.pg)
+                && view.epoch > self.cx.pgs[pg_ref].epoch()
+            {
+                self.apply_view(pg_ref, view.clone());
+            }
+        }
+    }
+
+    /// Adopts a newer view. It restamps the requests of an active PG, and restarts a takeover (rules
+    /// 8, 12).
+    fn apply_view(&mut self, pg_ref: PgRef, view: PgView) {
+        let before = self.cx.pgs[pg_ref].set_view(view);
+        if !self.cx.grant.is_granted() {
             return;
         }
-        let sent = self.forget_sent(key).expect("checked above");
-        match sent.purpose {
-            Purpose::Write { sub, target } => self.on_write_reply(sub, target, disk, reply),
-            Purpose::Fetch { sub } => self.on_fetch_reply(sub, disk, reply),
-            Purpose::Install { pg, .. } => self.on_install_reply(pg, disk, reply),
-            Purpose::OpenLayer { layer } => self.on_layer_reply(disk, layer, reply),
-            Purpose::Confirm { index } => self.on_confirm_reply(index, disk, reply),
-            Purpose::Settle => self.on_settle_reply(reply),
+        // An in-sync member that was not a target before may be a promoted stale replica, and may
+        // hold extents that no other member has.
+        if !self.cx.pgs[pg_ref].in_sync().iter().all(|disk| before.contains(disk)) {
+            self.cx.extents.invalidate(pg_ref);
+        }
+        if self.cx.pgs[pg_ref].is_active {
+            self.restamp(pg_ref, &before);
+        } else {
+            self.take_over(pg_ref);
+        }
+        before.into_iter().for_each(|disk| self.cx.cancel_open_layer(disk));
+    }
+
+    fn on_view_refreshed(&mut self, view: &PgView, refresh_id: u64) {
+        self.on_view(view);
+        for level in 0..=self.cx.layers.last_level() {
+            if let Some(pg_ref) = self.cx.pgs.lookup(level, view.pg)
+                && self.cx.pgs[pg_ref].confirm_view(view.epoch, refresh_id)
+            {
+                self.wake_starved();
+            }
         }
     }
 
-    /// Handles an event after the head has stopped. Client requests fail, and other events are
-    /// ignored.
-    pub(super) fn handle_after_stop(&mut self, event: HeadEvent) {
-        if let HeadEvent::Request { op_id, .. } = event {
-            let error = match self.phase {
-                HeadPhase::Fenced => ClientError::Fenced,
-                _ => ClientError::Closed,
+    /// Resends the writes and restarts the reads of an active PG under its new view (rules 8, 29).
+    fn restamp(&mut self, pg_ref: PgRef, before: &[DiskId]) {
+        for key in self.cx.pgs[pg_ref].active.clone() {
+            let (sub, cx) = (&mut self.subs[key], &mut self.cx);
+            let next = match sub.stage {
+                Stage::Writing => self.writer.restamp(sub, before, cx),
+                Stage::Fetching | Stage::Confirming => self.reader.on_new_view(sub, cx),
+                Stage::Locked | Stage::Parked => unreachable!("not in the active list"),
             };
-            let trace = OpTrace { arrived_us: self.now_us, ..OpTrace::default() };
-            self.out.push(HeadCommand::Complete { op_id, result: Err(error), trace });
+            self.advance(key, next);
+        }
+        self.reader.confirm.invalidate_pg(pg_ref);
+        self.writer.watermarks.send_again(pg_ref, &mut self.cx.pgs);
+        self.unpark(pg_ref);
+    }
+
+    /// Starts using a PG under its view. An ancestor's PG is only read, and needs no takeover.
+    fn take_over(&mut self, pg_ref: PgRef) {
+        if self.cx.pgs[pg_ref].level == 0 {
+            self.takeover.start(pg_ref, &mut self.subs, &mut self.cx);
+        } else {
+            self.cx.pgs[pg_ref].is_active = true;
+            self.unpark(pg_ref);
         }
     }
 
-    /// Returns whether the takeover is complete in all PGs of the volume itself.
-    fn is_active_everywhere(&self) -> bool {
-        self.pgs.own().all(|pg| pg.is_active())
+    /// Starts the next writes of a PG's roll-forward, and activates the PG after the last one.
+    ///
+    /// All in-doubt writes of earlier heads are then permanently resolved in it, so its watermark may
+    /// be sent, regardless of the other PGs (rule 10).
+    fn continue_roll_forward(&mut self, pg_ref: PgRef) {
+        while let Some(key) = self.takeover.next_write(pg_ref, &mut self.subs, &mut self.cx) {
+            let scheme = self.cx.pgs[pg_ref].scheme;
+            let next = scheme.resolve(&mut self.subs[key], &mut self.writer, &mut self.cx);
+            self.advance(key, next);
+        }
+        if self.takeover.try_finish(pg_ref, &mut self.cx.pgs) {
+            self.writer.watermarks.queue(pg_ref, &mut self.cx.pgs);
+            self.unpark(pg_ref);
+        }
     }
 
     fn announce_active(&mut self) {
-        if self.announced || !self.is_granted() || !self.is_active_everywhere() {
+        if self.announced || !self.cx.has_taken_over() {
             return;
         }
         self.announced = true;
         if self.phase == HeadPhase::TakingOver {
             self.phase = HeadPhase::Active;
         }
-        self.out.push(HeadCommand::Active { head_epoch: self.head_epoch });
+        self.cx.env.emit(HeadCommand::Active { head_epoch: self.cx.grant.head_epoch });
     }
 
-    /// Starts an orderly release (rule 28).
-    pub(super) fn on_close(&mut self, deadline_us: u64) {
-        self.phase = HeadPhase::Closing;
-        self.close_deadline_us = deadline_us;
+    /// Applies a new `min_in_sync`. A lower value releases waiting writes. A higher value also
+    /// applies to writes that are already in flight.
+    fn on_min_in_sync(&mut self, count: u32) {
+        self.cx.pgs.set_min_in_sync(count);
+        for pg_ref in self.cx.pgs.refs() {
+            if !self.cx.pgs[pg_ref].is_active {
+                continue;
+            }
+            for key in self.cx.pgs[pg_ref].active.clone() {
+                let next = self.writer.try_complete(&mut self.subs[key], &mut self.cx);
+                self.advance(key, next);
+            }
+            self.unpark(pg_ref);
+        }
     }
 
-    /// Completes the release once no request is in flight or the deadline has passed.
+    /// Starts the sub-requests that were waiting for the PG.
+    fn unpark(&mut self, pg_ref: PgRef) {
+        self.cx.unpark(pg_ref);
+        self.wake_starved();
+    }
+
+    /// Retries all fetches that had no member to read from.
+    fn wake_starved(&mut self) {
+        for key in self.reader.take_starved() {
+            if let Some(sub) = self.subs.get_mut(key) {
+                let next = self.reader.wake(sub, &mut self.cx);
+                self.advance(key, next);
+            }
+        }
+    }
+}
+
+/// Changes of the chain of layers.
+impl Head {
+    /// Applies a new chain together with the views of the same cluster state (rule S9).
+    fn on_chain(&mut self, chain: Chain, views: Vec<PgView>) {
+        let old = self.cx.layers.replace_chain(chain);
+        self.follow_placement();
+        let (subs, cx) = (&mut self.subs, &mut self.cx);
+        if !cx.grant.is_granted() {
+            cx.layers.write_to_first_layer();
+        }
+        self.sweeper.skip_merged_layer(&mut cx.layers);
+        self.sweeper.end_if_obsolete(subs, &mut self.writer, cx);
+        self.cutter.follow_chain(&self.sweeper, cx);
+        // No request may be sent with the new chain and an old view, or the other way round.
+        let interrupted = read::interrupt_ancestor_reads(&old, subs, cx);
+        views.iter().for_each(|view| self.on_view(view));
+
+        let (subs, cx) = (&mut self.subs, &mut self.cx);
+        cx.ready.extend(interrupted);
+        if old.live.iter().any(|layer| !cx.layers.is_live(*layer)) {
+            cx.forget_dropped_layers();
+            // A roll-forward would wait forever for a dropped layer (rule S13).
+            self.takeover.restart_roll_forwards(subs, cx);
+        }
+        cx.extents.retain(|scope| cx.layers.has_scope(scope));
+        if cx.grant.is_granted() && old.readable.highest() != Some(cx.layers.top()) {
+            cx.open_everywhere(cx.layers.top());
+        }
+        for (op_id, op) in self.drain.release(&self.cx) {
+            self.admit(op_id, op);
+        }
+    }
+
+    /// Adopts the placement of a new chain (rule E16). A head that has been granted is idle then,
+    /// because the cluster changes the policy only on the report of the newest head.
+    fn follow_placement(&mut self) {
+        let Some((placement, min_in_sync)) = self.cx.changed_placement() else { return };
+        cover!("policy changed");
+        let admitted = self.drain.take_admitted(|op_id| self.admission.contains(op_id));
+        mutant!(WritesDuringDrain => self.fail_all(ClientError::Closed));
+        assert!(admitted.len() == self.admission.len(), "the policy changed under a request");
+        self.drain.hold_again(admitted);
+        self.clear_requests();
+        self.takeover = Takeover::default();
+        self.cx.set_placement(placement, min_in_sync);
+    }
+
+    /// Advances the cut, the sweep and the drain. They begin only when the takeover is complete.
+    fn advance_layers(&mut self) {
+        let is_idle = self.admission.len() == 0;
+        self.cutter.advance(&self.subs, &mut self.cx);
+        if self.phase == HeadPhase::Active {
+            self.sweeper.advance(is_idle, &mut self.subs, &mut self.cx);
+        }
+        if is_idle {
+            self.drain.advance(&mut self.writer.watermarks, &mut self.cx);
+        }
+    }
+
+    fn on_layer_reply(
+        &mut self,
+        disk: DiskId,
+        layer: LayerId,
+        reply: &Reply,
+    ) -> Result<(), Deposed> {
+        let cx = &mut self.cx;
+        cx.open_layers.on_reply(disk, layer, reply, cx.env.now_us);
+        // Any other layer may have been dropped from a volume that continues.
+        if matches!(reply, Reply::Refused(Refusal::Deleted)) && layer == cx.layers.written() {
+            let installed = cx.grant.head_epoch;
+            self.stop(HeadPhase::Fenced, ClientError::Deleted, HeadCommand::Fenced { installed });
+        }
+        self.cx.grant.check_reply(reply)
+    }
+}
+
+/// Connections and timers.
+impl Head {
+    /// Handles a broken connection. Writes and installs stay outstanding and are resent on
+    /// `Connected`. Reads fail over to another replica.
+    fn on_disconnected(&mut self, disk: DiskId) {
+        self.cx.links.set_disconnected(disk);
+        for (request, purpose) in self.cx.links.sent_to(disk) {
+            match purpose {
+                Purpose::Write { .. } | Purpose::Install { .. } | Purpose::OpenLayer { .. } => {}
+                Purpose::Fetch { sub } => {
+                    self.forget_request(request);
+                    self.fail_over(sub, disk);
+                }
+                Purpose::Confirm { index } => {
+                    self.forget_request(request);
+                    self.reader.confirm.on_failed(index, &mut self.subs, &self.cx);
+                }
+                Purpose::Settle => _ = self.forget_request(request),
+            }
+        }
+        self.cx.links.report_if_waiting(disk, ReportReason::Disconnected, &mut self.cx.env);
+    }
+
+    fn on_connected(&mut self, disk: DiskId) {
+        if !self.cx.links.set_connected(disk) {
+            return;
+        }
+        for (key, purpose) in self.cx.links.sent_to(disk) {
+            let cx = &mut self.cx;
+            let request = match purpose {
+                Purpose::Write { sub, target } => self.subs.get_mut(sub).and_then(|sub| {
+                    sub.write.mark_resent();
+                    self.writer.request(sub, target, cx)
+                }),
+                Purpose::Install { pg, after } => Some(takeover::install(pg, disk, after, cx)),
+                Purpose::OpenLayer { layer } => Some(cx.grant.open_layer_request(layer)),
+                Purpose::Fetch { .. } | Purpose::Confirm { .. } | Purpose::Settle => None,
+            };
+            if let Some(request) = request {
+                let first = cx.links.resend(key, request, &mut cx.env);
+                self.trace_wait(&first);
+            } else {
+                self.forget_request(key);
+            }
+        }
+        self.writer.watermarks.send_again_to(disk, &mut self.cx.pgs);
+        self.wake_starved();
+    }
+
+    /// Retries a fetch on another member, because `disk` has not answered it.
+    fn fail_over(&mut self, key: Key, disk: DiskId) {
+        // The fetch may have finished when another of its requests failed over.
+        if self.subs.get(key).is_some() {
+            self.advance(key, Next::Fetch(FetchStep::Failed(disk)));
+        }
+    }
+
+    /// Removes an outstanding request. Any later reply to it is ignored.
+    fn forget_request(&mut self, request: Key) -> Option<Sent> {
+        let sent = self.cx.links.remove(request)?;
+        self.trace_wait(&sent);
+        Some(sent)
+    }
+
+    /// Adds the time spent waiting for a request to the traces of the sub-requests that needed it.
+    fn trace_wait(&mut self, sent: &Sent) {
+        let now_us = self.cx.env.now_us;
+        match sent.purpose {
+            Purpose::Write { sub, .. } | Purpose::Fetch { sub } => {
+                if let Some(sub) = self.subs.get_mut(sub) {
+                    sub.times.record_wait(sent, now_us);
+                }
+            }
+            Purpose::Confirm { .. } => self.reader.confirm.trace_wait(sent, now_us, &mut self.subs),
+            Purpose::Install { .. } | Purpose::OpenLayer { .. } | Purpose::Settle => {}
+        }
+    }
+
+    fn on_tick(&mut self) {
+        let ticks = self.alarm.fire();
+        self.writer.run_retries(&mut self.subs, &mut self.cx);
+        self.wake_starved();
+        self.reader.confirm.expire_round(&mut self.subs, &mut self.cx);
+        if !self.announced || ticks.is_multiple_of(TICKS_PER_PG_CHECK) {
+            for pg_ref in self.cx.pgs.refs() {
+                self.cx.refresh_outdated_view(pg_ref);
+                self.takeover.retry_installs(pg_ref, &mut self.cx);
+            }
+        }
+        let resends = |key| self.subs.get(key).map_or(0, |sub| sub.times.resends);
+        let timeouts = self.cx.links.find_timeouts(&self.cx.env, resends);
+        for (request, sub, disk) in timeouts.fetches {
+            self.forget_request(request);
+            self.cx.links.mark_slow(disk, &self.cx.env);
+            self.fail_over(sub, disk);
+        }
+        self.cx.links.report_timeouts(timeouts.disks, &mut self.cx.env);
+        self.writer.watermarks.send_idle(&mut self.cx);
+    }
+
+    fn set_alarm(&mut self) {
+        let is_running = !self.is_stopped();
+        let needs_ticks = is_running && self.is_waiting();
+        let has_watermarks = is_running && self.writer.watermarks.has_unsent();
+        self.alarm.set(needs_ticks, has_watermarks, &self.cx.env);
+    }
+
+    /// Returns whether anything may have to be retried, reported or timed out.
+    fn is_waiting(&self) -> bool {
+        self.admission.len() > 0
+            || self.cx.links.has_outstanding()
+            || self.writer.has_retries()
+            || self.reader.is_waiting()
+            || (self.cx.grant.is_granted() && !self.announced)
+            || self.phase == HeadPhase::Closing
+            || self.cutter.is_running()
+            || self.sweeper.is_running()
+            || self.cx.layers.has_orders()
+    }
+}
+
+/// The end of a head.
+impl Head {
+    fn is_stopped(&self) -> bool {
+        matches!(self.phase, HeadPhase::Released | HeadPhase::Fenced)
+    }
+
+    /// Handles an event after the head has stopped. Client requests fail, and other events are
+    /// ignored.
+    fn handle_after_stop(&mut self, event: HeadEvent) {
+        if let HeadEvent::Request { op_id, .. } = event {
+            let error = match self.phase {
+                HeadPhase::Fenced => ClientError::Fenced,
+                _ => ClientError::Closed,
+            };
+            self.cx.env.refuse(op_id, error);
+        }
+    }
+
+    /// Completes an orderly release once no request is in flight or the deadline has passed (rule
+    /// 28).
     ///
     /// Reads must stop before `Released` is emitted, because the cluster may then start the next
     /// head without waiting for the lease to expire.
-    pub(super) fn finish_closing(&mut self) {
+    fn finish_closing(&mut self) {
         if self.phase != HeadPhase::Closing {
             return;
         }
-        let is_past_deadline = self.now_us >= self.close_deadline_us;
-        if (self.ops.len() > 0 || self.has_held_requests()) && !is_past_deadline {
+        let has_requests = self.admission.len() > 0 || self.drain.has_requests();
+        if has_requests && self.cx.env.now_us < self.close_deadline_us {
             return;
         }
-        if self.is_granted() {
-            self.settle(true);
+        if self.cx.grant.is_granted() {
+            self.writer.watermarks.send_all(&mut self.cx);
         }
-        self.phase = HeadPhase::Released;
-        self.fail_all(ClientError::Closed);
-        self.out.push(HeadCommand::Released);
+        self.stop(HeadPhase::Released, ClientError::Closed, HeadCommand::Released);
     }
 
-    /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
-    pub fn status(&self) -> HeadStatus {
-        let min = self.config.min_in_sync as usize;
-        let below = |pg: &&pg::Pg| pg.view.is_some() && pg.redundancy < min;
-        HeadStatus {
-            phase: self.phase,
-            head_epoch: self.head_epoch,
-            pgs: self.pgs.own().count() as u32,
-            pgs_active: self.pgs.own().filter(|pg| pg.is_active()).count() as u32,
-            pgs_below_min: self.pgs.own().filter(below).count() as u32,
-            ops_in_flight: self.ops.len() as u32,
-            sub_requests_in_flight: self.sub_requests.len() as u32,
-            oldest_arrived_us: self
-                .ops
-                .iter()
-                .map(|(_, op)| op.trace.arrived_us)
-                .min()
-                .unwrap_or(0),
-            lease_valid_until_us: self.lease_until_us,
-        }
+    /// Stops the head because a newer one exists. No request in flight can complete any more.
+    fn fence(&mut self, installed: HeadEpoch) {
+        cover!("fenced by a newer head");
+        self.stop(HeadPhase::Fenced, ClientError::Fenced, HeadCommand::Fenced { installed });
+    }
+
+    fn stop(&mut self, phase: HeadPhase, error: ClientError, last_command: HeadCommand) {
+        assert!(!self.is_stopped(), "a head stops once");
+        self.phase = phase;
+        self.fail_all(error);
+        self.cx.env.emit(last_command);
+    }
+
+    /// Fails all client requests with `error` in arrival order, and drops all work in progress.
+    fn fail_all(&mut self, error: ClientError) {
+        self.admission.fail_all(error, &mut self.cx.env);
+        self.drain.fail_all(error, &mut self.cx.env);
+        self.cx.links.forget_all();
+        self.cx.layers.drop_orders();
+        self.cutter = Cutter::default();
+        self.sweeper = Sweeper::default();
+        self.clear_requests();
+    }
+
+    /// Drops all client requests and sub-requests, without completing them.
+    fn clear_requests(&mut self) {
+        self.admission.clear();
+        self.subs.clear();
+        self.cx.ready.clear();
+        self.writer.clear();
+        self.reader = Reader::default();
     }
 }

@@ -1,19 +1,23 @@
 //! The head's state for each PG of its volume.
 //!
-//! A [`Pg`] holds the current view, the takeover phase, the sub-requests that use the PG, and the
-//! sequence numbers from which its watermark is computed.
+//! A [`Pg`] holds the current view, the sub-requests that use the PG, and the sequence numbers from
+//! which its watermark is computed. The [`PgTable`] maps blocks to PGs.
 
 use std::collections::VecDeque;
 
-use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, Role, Seq, Version, placement_hash};
+use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
+use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, Role, Seq, placement_hash};
 
-use super::api::HeadConfig;
-use super::collect::Collect;
-use super::layers::Placement;
-
-use super::roll_forward::RollForward;
-use super::shards::Uncommitted;
+use super::api::HeadCommand;
+use super::context::Env;
+use super::layers::{Ancestor, Placement};
+use super::scheme::{self, Scheme};
+use super::sub_request::{Next, Stage, SubRequest, TARGETS_MAX};
+use super::write::{SettleState, Uncommitted};
 use crate::common::{FastMap, Key};
+
+/// An unanswered view refresh is repeated after this multiple of `retry_us`.
+const REFRESH_TIMEOUT_RETRIES: u64 = 10;
 
 /// An index into the [`PgTable`].
 pub(super) type PgRef = u32;
@@ -23,45 +27,43 @@ pub(super) struct Pg {
     pub(super) id: PgId,
     /// 0 for a PG of the volume itself, and n for one of its n-th ancestor, which is only read.
     pub(super) level: u8,
-    pub(super) view: Option<PgView>,
-    /// The in-sync members, followed by the joiner. The bits of a write's `pending` mask use this
-    /// order.
-    pub(super) targets: Vec<DiskId>,
-    /// The number of replicas or distinct shards on the in-sync members.
-    pub(super) redundancy: usize,
+    pub(super) scheme: &'static dyn Scheme,
     /// The layout of rows and shards; `None` if the PG is replicated.
-    pub(super) layout: Option<Layout>,
-    pub(super) uncommitted: Uncommitted,
-    pub(super) phase: PgPhase,
-    /// The newest epoch that a refusal has named. While it exceeds the view's epoch, the head keeps
-    /// requesting a newer view.
-    pub(super) wanted_epoch: PgEpoch,
-    /// When the view was last requested.
-    pub(super) refresh_at_us: u64,
-    /// The ID of the last `RefreshView` command. IDs start at 1.
-    pub(super) last_refresh_id: u64,
-    /// The highest refresh ID that was answered with the current view. No newer view had been
-    /// committed when that refresh was requested.
-    pub(super) answered_refresh_id: u64,
+    layout: Option<Layout>,
+    view: Option<PgView>,
+    targets: Vec<DiskId>,
+    redundancy: usize,
+    refresh: Refresh,
+    /// Whether the takeover is complete, so that the PG serves clients.
+    pub(super) is_active: bool,
     /// The sub-requests that hold their locks and wait until the PG can serve them.
     pub(super) parked: Vec<Key>,
     /// The sub-requests that are fetching, confirming or writing.
     pub(super) active: Vec<Key>,
-
     pub(super) seqs: SeqWindow,
-    /// The watermark that was last sent in a `Settle` message.
-    pub(super) settle_sent: Version,
-    /// Whether the PG is in `Head::to_settle`.
-    pub(super) settle_queued: bool,
-    pub(super) written_at_us: u64,
+    pub(super) uncommitted: Uncommitted,
+    pub(super) settle: SettleState,
 }
 
-#[derive(Clone, Debug)]
-pub(super) enum PgPhase {
-    Waiting,
-    Collecting(Box<Collect>),
-    RollingForward(Box<RollForward>),
-    Active,
+/// The head's requests for the current view of a PG.
+#[derive(Clone, Debug, Default)]
+struct Refresh {
+    /// The newest epoch that a refusal has named. While it exceeds the view's epoch, the head keeps
+    /// requesting a newer view.
+    wanted_epoch: PgEpoch,
+    /// When the view was last requested.
+    requested_us: u64,
+    /// The ID of the last `RefreshView` command. IDs start at 1.
+    last_id: u64,
+    /// The highest refresh ID that was answered with the current view. No newer view had been
+    /// committed when that refresh was requested.
+    answered_id: u64,
+}
+
+impl Refresh {
+    fn has_timed_out(&self, env: &Env) -> bool {
+        env.now_us >= self.requested_us + env.timing.retry_us * REFRESH_TIMEOUT_RETRIES
+    }
 }
 
 impl Pg {
@@ -69,34 +71,34 @@ impl Pg {
         Self {
             id,
             level,
+            scheme: scheme::of(layout),
+            layout,
             view: None,
             targets: Vec::new(),
             redundancy: 0,
-            layout,
-            uncommitted: Uncommitted::default(),
-            phase: PgPhase::Waiting,
-            wanted_epoch: PgEpoch::ZERO,
-            refresh_at_us: 0,
-            last_refresh_id: 0,
-            answered_refresh_id: 0,
+            refresh: Refresh::default(),
+            is_active: false,
             parked: Vec::new(),
             active: Vec::new(),
-
             seqs: SeqWindow::default(),
-            settle_sent: Version::ZERO,
-            settle_queued: false,
-            written_at_us: 0,
+            uncommitted: Uncommitted::default(),
+            settle: SettleState::default(),
         }
     }
 
-    /// Returns whether every member is in sync and none is joining.
-    pub(super) fn is_fully_in_sync(&self) -> bool {
-        let whole = |v: &PgView| v.joining.is_none() && v.in_sync.len() == v.members.len();
-        self.view.as_ref().is_some_and(whole)
+    pub(super) fn view(&self) -> Option<&PgView> {
+        self.view.as_ref()
     }
 
-    pub(super) fn is_active(&self) -> bool {
-        matches!(self.phase, PgPhase::Active)
+    /// Adopts a newer view, and returns the targets of the previous one.
+    pub(super) fn set_view(&mut self, view: PgView) -> Vec<DiskId> {
+        assert!(view.epoch > self.epoch(), "{}: the view is not newer", view.pg);
+        assert!(!view.in_sync.is_empty(), "{}: empty in-sync set", view.pg);
+        assert!(view.targets().count() <= TARGETS_MAX, "{}: too many members", view.pg);
+        let before = std::mem::replace(&mut self.targets, view.targets().collect());
+        self.redundancy = view.count_in_sync(|_| true);
+        self.view = Some(view);
+        before
     }
 
     /// Returns the epoch of the view, or `ZERO` if there is no view yet.
@@ -104,8 +106,25 @@ impl Pg {
         self.view.as_ref().map_or(PgEpoch::ZERO, |v| v.epoch)
     }
 
+    /// Returns the in-sync members, followed by the joiner. The bits of a write's `pending` mask use
+    /// this order.
+    pub(super) fn targets(&self) -> &[DiskId] {
+        &self.targets
+    }
+
     pub(super) fn in_sync(&self) -> &[DiskId] {
         self.view.as_ref().map_or(&[], |v| &v.in_sync)
+    }
+
+    /// Returns the number of replicas or distinct shards on the in-sync members.
+    pub(super) fn redundancy(&self) -> usize {
+        self.redundancy
+    }
+
+    /// Returns whether every member is in sync and none is joining.
+    pub(super) fn is_fully_in_sync(&self) -> bool {
+        let whole = |v: &PgView| v.joining.is_none() && v.in_sync.len() == v.members.len();
+        self.view.as_ref().is_some_and(whole)
     }
 
     /// Returns the role of a target in the current view (rules 4, 12).
@@ -117,17 +136,62 @@ impl Pg {
         }
     }
 
-    pub(super) fn set_view(&mut self, view: PgView) {
-        self.targets = view.targets().collect();
-        self.redundancy = view.count_in_sync(|_| true);
-        self.view = Some(view);
+    /// Returns the layout of this erasure-coded PG.
+    pub(super) fn layout(&self) -> Layout {
+        self.layout.expect("the PG is erasure-coded")
     }
 
     /// Returns the shard of `row` that a member of this erasure-coded PG holds.
     pub(super) fn shard_on(&self, disk: DiskId, row: u64) -> u8 {
         let position = self.view.as_ref().and_then(|view| view.position(disk));
-        let layout = self.layout.expect("the PG is erasure-coded");
-        layout.shard_at(position.expect("the disk is a member"), row)
+        self.layout().shard_at(position.expect("the disk is a member"), row)
+    }
+
+    /// Records that a refusal has named epoch `seen`. Returns whether none had named it before.
+    pub(super) fn want_epoch(&mut self, seen: PgEpoch) -> bool {
+        let is_news = seen > self.refresh.wanted_epoch;
+        self.refresh.wanted_epoch = self.refresh.wanted_epoch.max(seen);
+        is_news
+    }
+
+    /// Returns whether the view is missing or outdated, and the last request for it has timed out.
+    pub(super) fn is_view_overdue(&self, env: &Env) -> bool {
+        let is_behind = self.view.is_none() || self.refresh.wanted_epoch > self.epoch();
+        is_behind && self.refresh.has_timed_out(env)
+    }
+
+    /// Returns whether to refresh the view after `disk` has refused to act as a member.
+    ///
+    /// If the other in-sync members do not suffice, the PG may be blocked for a long time while every
+    /// waiting request keeps retrying. Refreshes are rate-limited in that case.
+    pub(super) fn should_refresh_without(&self, disk: DiskId, env: &Env) -> bool {
+        let needs_disk = |view: &PgView| view.count_in_sync(|one| one != disk) < view.needed();
+        let is_blocked = self.view.as_ref().is_some_and(needs_disk);
+        !is_blocked || self.refresh.last_id == 0 || self.refresh.has_timed_out(env)
+    }
+
+    /// Records the response to a refresh. Returns whether it confirms the current view anew.
+    pub(super) fn confirm_view(&mut self, epoch: PgEpoch, refresh_id: u64) -> bool {
+        // If the epochs differ, a newer view arrived first and has restarted the waiting reads.
+        let confirms = self.epoch() == epoch && refresh_id > self.refresh.answered_id;
+        if confirms {
+            self.refresh.answered_id = refresh_id;
+        }
+        confirms
+    }
+
+    pub(super) fn next_refresh_id(&self) -> u64 {
+        self.refresh.last_id + 1
+    }
+
+    /// Returns whether this refresh or a later one was answered with the current view.
+    pub(super) fn is_confirmed_by(&self, refresh_id: u64) -> bool {
+        refresh_id <= self.refresh.answered_id
+    }
+
+    /// Returns whether a refresh is unanswered and has not timed out.
+    pub(super) fn is_refreshing(&self, env: &Env) -> bool {
+        self.refresh.answered_id != self.refresh.last_id && !self.refresh.has_timed_out(env)
     }
 }
 
@@ -136,17 +200,32 @@ impl Pg {
 pub(super) struct PgTable {
     /// The placement of each level. A level stays here when a flatten has removed its ancestor.
     placements: Vec<Placement>,
+    /// The scheme of level 0, which receives all writes.
+    own_scheme: &'static dyn Scheme,
+    /// The redundancy that a PG needs to accept writes (rule 7).
+    min_in_sync: usize,
     pgs: Vec<Pg>,
     by_index: FastMap<(u8, u32), PgRef>,
 }
 
 impl PgTable {
-    pub(super) fn new(config: &HeadConfig) -> Self {
-        let HeadConfig { lineage, policy, pg_count, blocks_per_extent, layout, .. } = *config;
-        let own = Placement { lineage, policy, pg_count, blocks_per_extent, layout };
-        let inherited = config.chain.ancestors.iter().map(|ancestor| ancestor.placement);
-        let placements = std::iter::once(own).chain(inherited).collect();
-        Self { placements, pgs: Vec::new(), by_index: FastMap::default() }
+    pub(super) fn new(own: Placement, ancestors: &[Ancestor], min_in_sync: u32) -> Self {
+        let inherited = ancestors.iter().map(|ancestor| ancestor.placement);
+        Self {
+            placements: std::iter::once(own).chain(inherited).collect(),
+            own_scheme: scheme::of(own.layout),
+            min_in_sync: min_in_sync as usize,
+            pgs: Vec::new(),
+            by_index: FastMap::default(),
+        }
+    }
+
+    pub(super) fn placement(&self, level: u8) -> &Placement {
+        &self.placements[usize::from(level)]
+    }
+
+    pub(super) fn own_scheme(&self) -> &'static dyn Scheme {
+        self.own_scheme
     }
 
     /// Adds the PGs that the first `blocks` blocks need at `level`, and returns the new ones.
@@ -182,9 +261,19 @@ impl PgTable {
         *self.by_index.get(&(level, index)).expect("every extent of the volume has its PG")
     }
 
-    /// Iterates over the extent size of each level, in blocks.
-    pub(super) fn extent_sizes(&self) -> impl Iterator<Item = u64> + '_ {
-        self.placements.iter().map(|placement| placement.blocks_per_extent.into())
+    /// Returns the end of the *unit* that holds `block`. A unit fits in one message and lies in one
+    /// PG at every level. With several layers, no sub-request spans two units.
+    pub(super) fn unit_end(&self, block: u64) -> u64 {
+        self.unit_sizes().map(|size| (block / size + 1) * size).min().expect("there is a size")
+    }
+
+    pub(super) fn unit_start(&self, block: u64) -> u64 {
+        self.unit_sizes().map(|size| block / size * size).max().expect("there is a size")
+    }
+
+    fn unit_sizes(&self) -> impl Iterator<Item = u64> + '_ {
+        let extents = self.placements.iter().map(|placement| placement.blocks_per_extent);
+        extents.chain([MESSAGE_BLOCKS_MAX]).map(u64::from)
     }
 
     /// Iterates over the PGs of the volume itself.
@@ -194,6 +283,49 @@ impl PgTable {
 
     pub(super) fn refs(&self) -> std::ops::Range<PgRef> {
         0..self.pgs.len() as PgRef
+    }
+
+    pub(super) fn set_min_in_sync(&mut self, count: u32) {
+        assert!(count > 0, "min_in_sync must not be 0");
+        self.min_in_sync = count as usize;
+    }
+
+    pub(super) fn has_min_in_sync(&self, pg: &Pg) -> bool {
+        pg.redundancy >= self.min_in_sync
+    }
+
+    pub(super) fn accepts_writes(&self, pg_ref: PgRef) -> bool {
+        self[pg_ref].is_active && self.has_min_in_sync(&self[pg_ref])
+    }
+
+    /// Makes a sub-request wait until `Context::unpark` is called for its PG.
+    pub(super) fn park(&mut self, sub: &mut SubRequest) -> Next {
+        assert!(sub.active_index.is_none(), "an active sub-request is not parked");
+        sub.stage = Stage::Parked;
+        self[sub.pg].parked.push(sub.key);
+        Next::Wait
+    }
+
+    /// Adds the sub-request to its PG's `active` list, where view changes find it.
+    pub(super) fn activate(&mut self, sub: &mut SubRequest) {
+        assert!(sub.active_index.is_none(), "the sub-request is already active");
+        let active = &mut self[sub.pg].active;
+        sub.active_index = Some(active.len() as u32);
+        active.push(sub.key);
+    }
+
+    /// Requests the current view of a PG. The levels that share a PG also share its refresh IDs.
+    pub(super) fn refresh_view(&mut self, pg_ref: PgRef, last_level: u8, env: &mut Env) {
+        let pg = self[pg_ref].id;
+        let refresh_id = self[pg_ref].next_refresh_id();
+        self[pg_ref].refresh.last_id = refresh_id;
+        self[pg_ref].refresh.requested_us = env.now_us;
+        for level in 0..=last_level {
+            if let Some(shared) = self.lookup(level, pg) {
+                self[shared].refresh.last_id = refresh_id;
+            }
+        }
+        env.emit(HeadCommand::RefreshView { pg, refresh_id });
     }
 }
 
@@ -226,7 +358,8 @@ impl SeqWindow {
     }
 
     pub(super) fn assign(&mut self, seq: Seq) {
-        debug_assert!(self.open.back().is_none_or(|(last, _)| *last < seq));
+        let last = self.open.back().map_or(self.complete, |(last, _)| *last);
+        assert!(last < seq, "sequence numbers are assigned in ascending order");
         self.open.push_back((seq, false));
     }
 

@@ -1,18 +1,27 @@
 //! The state of a sub-request: the part of a client request, or of a roll-forward, that fits in one
 //! message to one PG.
 //!
-//! This module only defines the data. `read_path` and `write_path` advance it.
+//! [`SubRequests`] owns the sub-requests and their range locks. `read` and `write` advance them, and
+//! each of their steps returns a [`Next`].
 
 use std::collections::VecDeque;
+use std::ops::{Index, IndexMut, Range};
 
 use bytes::Bytes;
-use shoal_types::message::EntryInfo;
-use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Presence, Seq, Version};
+use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Presence, Seq, Version, mutant};
 
-use super::layers::{Above, Scope, SweepPart};
+use super::api::ClientError;
+use super::context::Context;
+use super::layers::{Scope, SweepPart};
+use super::links::Sent;
 use super::pg::PgRef;
-use super::shards::{InDoubt, RowWrite, ShardFetch, Siblings};
-use crate::common::Key;
+use super::read::{Above, FetchStep, ShardFetch, Siblings};
+use super::takeover::{Candidates, InDoubt};
+use super::write::RowWrite;
+use crate::common::{Key, RangeLocks, Slab};
+
+/// Waits shorter than this are not traced, because they cannot explain a slow request.
+const TRACED_WAIT_MIN_US: u64 = 1_000;
 
 /// How long a block may be unreadable on every replica before it is declared lost. This is longer
 /// than a disk's own read retries take.
@@ -21,8 +30,34 @@ const UNREADABLE_TIMEOUT_US: u64 = 10_000_000;
 /// The maximum number of targets of a write: 16 shards, each with its successor, and one joiner.
 pub(super) const TARGETS_MAX: usize = 33;
 
+/// What follows a step of a sub-request. `Head::advance` carries it out.
+#[must_use]
+#[derive(Debug)]
+pub(super) enum Next {
+    /// Nothing, until a reply, a timer or a view arrives.
+    Wait,
+    /// The sub-request has ended. The result of a read is in its `fetch`.
+    Finish(Result<(), ClientError>),
+    /// The sub-request keeps its lock, and starts again in its PG at this level.
+    Restart { level: u8 },
+    /// The reader continues the fetch.
+    Fetch(FetchStep),
+    /// The blocks that a write depends on have arrived.
+    Fetched,
+    /// A block that an undo or a takeover needs is corrupt on every member.
+    Unreadable,
+    /// An undo is abandoned, because the member with the old data has left.
+    ResumeWrite,
+    /// The PG's extent list is complete, and other sub-requests may have waited for it.
+    Listed,
+    /// This member refused a fetch, because it has not installed the head's epoch.
+    NotInstalled(DiskId),
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct SubRequest {
+    /// The key in [`SubRequests`], which also identifies the range lock.
+    pub(super) key: Key,
     pub(super) owner: Owner,
     pub(super) pg: PgRef,
     /// The layer of the write, or of a fetch that reads only one.
@@ -39,9 +74,8 @@ pub(super) struct SubRequest {
     pub(super) blocks: u32,
     pub(super) work: Work,
     pub(super) stage: Stage,
-    /// Whether the sub-request is in its PG's `active` list, at `active_index`.
-    pub(super) in_active_list: bool,
-    pub(super) active_index: u32,
+    /// The position in its PG's `active` list, while it is there.
+    pub(super) active_index: Option<u32>,
     pub(super) fetch: Fetch,
     pub(super) confirm: Confirmation,
     pub(super) write: Writing,
@@ -83,9 +117,7 @@ pub(super) enum Work {
         is_flatten: bool,
     },
     /// Reads the newest value of a block during a takeover, and rewrites it under a new version.
-    /// The list holds the in-sync members that reported the block as unsettled. If it is empty, the
-    /// current value of the in-sync members is used (rule 14).
-    RollForward(Vec<(DiskId, EntryInfo)>),
+    RollForward(Candidates),
     /// Undoes a write that one member refused for lack of space after another may have accepted it.
     /// The old data is read and written back run by run, and the client then receives `NoSpace`.
     Undo(Undo),
@@ -99,7 +131,7 @@ pub(super) enum Patch {
 }
 
 impl Patch {
-    pub(super) fn range(&self) -> std::ops::Range<usize> {
+    pub(super) fn range(&self) -> Range<usize> {
         match self {
             Self::Data { at, data } => *at..at + data.len(),
             Self::Zeros { at, len } => *at..at + len,
@@ -140,7 +172,7 @@ pub(super) struct Fetch {
     pub(super) corrupt: Vec<DiskId>,
     /// The replicas that failed for a transient reason.
     pub(super) avoid: Vec<DiskId>,
-    /// Whether no replica is left to try, so that the sub-request waits in `Head::starved`.
+    /// Whether no replica is left to try, so that the sub-request waits in `Reader::starved`.
     pub(super) starved: bool,
     /// Whether every replica had a corrupt block in the range. The blocks are then read one at a
     /// time, each from any replica that has it intact.
@@ -245,9 +277,13 @@ pub(super) struct Times {
 }
 
 impl Times {
-    pub(super) fn record_wait(&mut self, disk: DiskId, waited_us: u64) {
-        if waited_us > self.waited_us {
-            (self.waited_us, self.waited_disk) = (waited_us, disk);
+    /// Records the time spent waiting for a request. Cancelled requests count too, because the
+    /// slowest member may be one that failed and never replies.
+    pub(super) fn record_wait(&mut self, sent: &Sent, now_us: u64) {
+        let waited_us = now_us - sent.sent_us;
+        if waited_us >= TRACED_WAIT_MIN_US && waited_us > self.waited_us {
+            self.waited_us = waited_us;
+            self.waited_disk = sent.disk;
         }
     }
 }
@@ -261,15 +297,16 @@ impl Fetch {
 }
 
 impl SubRequest {
+    /// Creates a sub-request for `blocks`. It receives its key from [`SubRequests::insert`].
     pub(super) fn new(
         owner: Owner,
         pg: PgRef,
         layer: LayerId,
-        block: u64,
-        blocks: u32,
+        blocks: Range<u64>,
         work: Work,
     ) -> Self {
         Self {
+            key: Key(0),
             owner,
             pg,
             layer,
@@ -277,16 +314,53 @@ impl SubRequest {
             scope: Scope::All,
             above: None,
             siblings: Siblings::default(),
-            block,
-            blocks,
+            block: blocks.start,
+            blocks: (blocks.end - blocks.start) as u32,
             work,
             stage: Stage::Locked,
-            in_active_list: false,
-            active_index: 0,
+            active_index: None,
             fetch: Fetch::default(),
             confirm: Confirmation::None,
             write: Writing::default(),
             times: Times::default(),
+        }
+    }
+
+    /// Returns the blocks that the sub-request covers.
+    pub(super) fn range(&self) -> Range<u64> {
+        self.block..self.block + u64::from(self.blocks)
+    }
+
+    /// Returns the first block and the block count of the next fetch.
+    pub(super) fn fetch_range(&self) -> (u64, u32) {
+        if self.fetch.block_by_block {
+            (self.block + self.fetch.found.len() as u64, 1)
+        } else {
+            (self.block, self.blocks)
+        }
+    }
+
+    /// Cancels one of the sub-request's requests, so that its reply is ignored.
+    pub(super) fn cancel(&mut self, request: Key, cx: &mut Context) {
+        if let Some(sent) = cx.links.remove(request) {
+            self.times.record_wait(&sent, cx.env.now_us);
+        }
+    }
+
+    /// Cancels the outstanding requests of a write.
+    pub(super) fn cancel_writes(&mut self, cx: &mut Context) {
+        for request in std::mem::take(&mut self.write.requests).into_keys() {
+            self.cancel(request, cx);
+        }
+    }
+
+    /// Cancels the outstanding requests of a fetch.
+    pub(super) fn cancel_reads(&mut self, cx: &mut Context) {
+        for request in self.fetch.shards.take_requests(|_| true) {
+            self.cancel(request, cx);
+        }
+        if let Some(request) = self.fetch.request.take() {
+            self.cancel(request, cx);
         }
     }
 
@@ -315,6 +389,11 @@ impl SubRequest {
     /// Returns whether the fetch reads only `layer`, whatever the chain is.
     pub(super) fn has_fixed_layer(&self) -> bool {
         matches!(self.work, Work::RollForward(_) | Work::Undo(_) | Work::Complete(_))
+    }
+
+    /// Returns whether the sub-request asks which blocks are allocated, and reads none of them.
+    pub(super) fn is_index_query(&self) -> bool {
+        matches!(self.work, Work::Allocation | Work::List(_))
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -358,5 +437,114 @@ impl SubRequest {
         }
         self.times.last_ack_us = now_us;
         self.times.last_disk = disk;
+    }
+}
+
+/// The sub-requests of a head, and the range locks that order them (rule 9).
+#[derive(Clone, Debug, Default)]
+pub(super) struct SubRequests {
+    slab: Slab<SubRequest>,
+    locks: RangeLocks,
+    /// A scratch buffer for `RangeLocks::release`.
+    freed: Vec<Key>,
+}
+
+impl SubRequests {
+    /// Adds a sub-request that takes no lock.
+    pub(super) fn insert(&mut self, sub: SubRequest) -> Key {
+        let key = self.slab.insert(sub);
+        self[key].key = key;
+        key
+    }
+
+    /// Requests the lock on a sub-request's blocks. The sub-request becomes ready when it is granted.
+    pub(super) fn lock(&mut self, key: Key, cx: &mut Context) {
+        let sub = self.slab.get(key).expect("the sub-request exists");
+        let is_exclusive = !sub.is_read();
+        let is_granted = self.locks.acquire(key, sub.block, sub.blocks, is_exclusive);
+        mutant!(ReadPassesWrite => let is_granted = is_granted || !is_exclusive);
+        if is_granted {
+            cx.ready.push_back(key);
+        }
+    }
+
+    /// Releases the lock of a removed sub-request, which makes those behind it ready.
+    pub(super) fn unlock(&mut self, sub: &SubRequest, cx: &mut Context) {
+        self.locks.release(sub.key, sub.block, sub.blocks, &mut self.freed);
+        cx.ready.extend(self.freed.drain(..));
+    }
+
+    /// Removes a sub-request and cancels its outstanding requests. It keeps its lock until `unlock`.
+    pub(super) fn remove(&mut self, key: Key, cx: &mut Context) -> SubRequest {
+        self.deactivate(key, cx);
+        let sub = self.slab.remove(key).expect("a sub-request is removed once");
+        if matches!(sub.work, Work::List(_)) {
+            cx.extents.abandon_listing(&sub);
+        }
+        sub
+    }
+
+    /// Cancels the sub-request's outstanding requests, and removes it from its PG's `active` list.
+    pub(super) fn deactivate(&mut self, key: Key, cx: &mut Context) {
+        let sub = &mut self[key];
+        sub.cancel_writes(cx);
+        sub.cancel_reads(cx);
+        if let Some(index) = sub.active_index.take() {
+            let active = &mut cx.pgs[sub.pg].active;
+            let removed = active.swap_remove(index as usize);
+            assert!(removed == key, "the index into the active list is stale");
+            if let Some(moved) = active.get(index as usize) {
+                self[*moved].active_index = Some(index);
+            }
+        }
+    }
+
+    /// Ends the sub-request's fetch and assigns it to its PG at `level`. A listing stays in its PG,
+    /// and returns to its first page. The caller restarts the sub-request.
+    pub(super) fn rewind(&mut self, key: Key, level: u8, cx: &mut Context) {
+        self.deactivate(key, cx);
+        let sub = &mut self[key];
+        match &mut sub.work {
+            Work::List(cursor) => *cursor = None,
+            _ => sub.pg = cx.pgs.of_block(level, sub.block),
+        }
+        sub.stage = Stage::Locked;
+        sub.fetch = Fetch::default();
+        sub.confirm = Confirmation::None;
+    }
+
+    pub(super) fn get(&self, key: Key) -> Option<&SubRequest> {
+        self.slab.get(key)
+    }
+
+    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut SubRequest> {
+        self.slab.get_mut(key)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &SubRequest> {
+        self.slab.iter().map(|(_, sub)| sub)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.slab.len()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.slab.clear();
+        self.locks.clear();
+    }
+}
+
+impl Index<Key> for SubRequests {
+    type Output = SubRequest;
+
+    fn index(&self, key: Key) -> &SubRequest {
+        self.slab.get(key).expect("the sub-request exists")
+    }
+}
+
+impl IndexMut<Key> for SubRequests {
+    fn index_mut(&mut self, key: Key) -> &mut SubRequest {
+        self.slab.get_mut(key).expect("the sub-request exists")
     }
 }

@@ -5,17 +5,24 @@
 
 use shoal_types::mutant;
 
-use super::{ChainReport, CutOrder, CutPhase, REPORT_INTERVAL_US};
+use super::{ChainReport, CutOrder, CutPhase, REPORT_INTERVAL_US, Sweeper};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::head::{Head, HeadCommand};
+use crate::head::context::Context;
+use crate::head::sub_request::SubRequests;
 
 /// The longest time for which a head holds writes for the other volumes of a group.
 const HOLD_US_MAX: u64 = 1_000_000;
 
+/// Carries out the chain's [`CutOrder`].
+#[derive(Clone, Debug, Default)]
+pub(in crate::head) struct Cutter {
+    cut: Option<Cut>,
+}
+
 /// The progress of one [`CutOrder`].
 #[derive(Clone, Debug)]
-pub(super) struct Cut {
+struct Cut {
     order: CutOrder,
     stage: CutStage,
     hold: Option<Hold>,
@@ -38,83 +45,101 @@ struct Hold {
     deadline_us: u64,
 }
 
-impl Cut {
-    fn report(&mut self, report: ChainReport) {
-        (self.stage, self.report_at_us) = (CutStage::Reporting(report), 0);
+impl Cutter {
+    pub(in crate::head) fn is_running(&self) -> bool {
+        self.cut.is_some()
     }
 
-    fn release(&mut self) -> Vec<Key> {
-        self.hold.take().map_or(Vec::new(), |hold| hold.writes)
-    }
-}
-
-impl Head {
     /// Adopts the chain's order. Without one, writes go to the top layer: the snapshot was sealed
     /// or aborted.
-    pub(in crate::head) fn update_cut(&mut self) {
-        let (order, layers) = (self.layers.chain.cut, &mut self.layers);
+    pub(in crate::head) fn follow_chain(&mut self, sweeper: &Sweeper, cx: &mut Context) {
+        let order = cx.layers.chain.cut;
         let is_over = |cut: &mut Cut| Some(cut.order.group) != order.map(|order| order.group);
-        if let Some(mut cut) = layers.cut.take_if(is_over) {
-            self.ready.extend(cut.release());
+        if let Some(mut cut) = self.cut.take_if(is_over) {
+            cut.release_writes(cx);
         }
-        match (order, &mut layers.cut) {
+        let layers = &mut cx.layers;
+        match (order, &mut self.cut) {
             (None, _) => layers.written = layers.top(),
             (Some(order), Some(cut)) => cut.order = order,
             (Some(order), None) => {
                 let stage = CutStage::Waiting;
-                layers.cut = Some(Cut { order, stage, hold: None, report_at_us: 0 });
+                self.cut = Some(Cut { order, stage, hold: None, report_at_us: 0 });
                 // An earlier snapshot may have been aborted before this head had cut for it.
                 layers.written = layers.written.max(order.layer.min(layers.top()));
-                layers.skip_merged_layer();
+                sweeper.skip_merged_layer(layers);
             }
         }
     }
 
-    /// Queues a client's write that is about to start, and returns whether it did.
+    /// Queues a client's write that is about to start if a group is being cut. Returns whether it did.
     pub(in crate::head) fn hold_write(&mut self, key: Key) -> bool {
-        let hold = self.layers.cut.as_mut().and_then(|cut| cut.hold.as_mut());
-        hold.map(|hold| hold.writes.push(key)).is_some()
+        match &mut self.cut {
+            Some(Cut { hold: Some(hold), .. }) => {
+                hold.writes.push(key);
+                true
+            }
+            _ => false,
+        }
     }
 
-    pub(super) fn advance_cut(&mut self) {
-        let Some(mut cut) = self.layers.cut.take() else { return };
-        let CutOrder { group, phase, .. } = cut.order;
-        // Until the takeover is complete, a deposed head may still write to some PG (rule S6).
-        let is_ready = self.is_granted() && self.is_active_everywhere();
-        mutant!(CutBeforeTakeover => let is_ready = self.is_granted());
-        if cut.stage == CutStage::Waiting && phase != CutPhase::Wait && is_ready {
-            self.switch_to_top(&mut cut);
+    pub(in crate::head) fn advance(&mut self, subs: &SubRequests, cx: &mut Context) {
+        if let Some(cut) = &mut self.cut {
+            cut.advance(subs, cx);
         }
-        if let CutStage::Draining(writes) = &mut cut.stage {
-            writes.retain(|key| self.sub_requests.get(*key).is_some());
+    }
+}
+
+impl Cut {
+    fn advance(&mut self, subs: &SubRequests, cx: &mut Context) {
+        let CutOrder { group, phase, .. } = self.order;
+        let now_us = cx.env.now_us;
+        // Until the takeover is complete, a deposed head may still write to some PG (rule S6).
+        let is_ready = cx.has_taken_over();
+        mutant!(CutBeforeTakeover => let is_ready = cx.grant.is_granted());
+        if self.stage == CutStage::Waiting && phase != CutPhase::Wait && is_ready {
+            self.switch_to_top(subs, cx);
+        }
+        if let CutStage::Draining(writes) = &mut self.stage {
+            writes.retain(|key| subs.get(*key).is_some());
             mutant!(SealBeforeDrain => writes.clear());
             if writes.is_empty() {
-                cut.report(ChainReport::Cut(group));
+                self.report(ChainReport::Cut(group));
             }
         }
-        if cut.hold.is_some() && phase == CutPhase::Release {
-            self.ready.extend(cut.release());
-            cut.report(ChainReport::Held(group));
-        } else if cut.hold.as_ref().is_some_and(|hold| self.now_us >= hold.deadline_us) {
+        if self.hold.is_some() && phase == CutPhase::Release {
+            self.release_writes(cx);
+            self.report(ChainReport::Held(group));
+        } else if self.hold.as_ref().is_some_and(|hold| now_us >= hold.deadline_us) {
             cover!("group snapshot missed");
-            self.ready.extend(cut.release());
-            cut.report(ChainReport::Missed(group));
+            self.release_writes(cx);
+            self.report(ChainReport::Missed(group));
         }
-        if let CutStage::Reporting(report) = cut.stage
-            && self.now_us >= cut.report_at_us
+        if let CutStage::Reporting(report) = self.stage
+            && now_us >= self.report_at_us
         {
-            cut.report_at_us = self.now_us + REPORT_INTERVAL_US;
-            self.out.push(HeadCommand::Report { head_epoch: self.head_epoch, report });
+            self.report_at_us = now_us + REPORT_INTERVAL_US;
+            cx.report_chain(report);
         }
-        self.layers.cut = Some(cut);
     }
 
-    fn switch_to_top(&mut self, cut: &mut Cut) {
-        self.layers.written = self.layers.top();
-        let started = self.sub_requests.iter().filter(|(_, sub)| sub.is_started_client_write());
-        cut.stage = CutStage::Draining(started.map(|(key, _)| key).collect());
-        if cut.order.phase == CutPhase::Hold {
-            cut.hold = Some(Hold { writes: Vec::new(), deadline_us: self.now_us + HOLD_US_MAX });
+    fn switch_to_top(&mut self, subs: &SubRequests, cx: &mut Context) {
+        cx.layers.written = cx.layers.top();
+        let started = subs.iter().filter(|sub| sub.is_started_client_write());
+        self.stage = CutStage::Draining(started.map(|sub| sub.key).collect());
+        if self.order.phase == CutPhase::Hold {
+            self.hold = Some(Hold { writes: Vec::new(), deadline_us: cx.env.now_us + HOLD_US_MAX });
+        }
+    }
+
+    fn report(&mut self, report: ChainReport) {
+        self.stage = CutStage::Reporting(report);
+        self.report_at_us = 0;
+    }
+
+    fn release_writes(&mut self, cx: &mut Context) {
+        if let Some(hold) = self.hold.take() {
+            cx.ready.extend(hold.writes);
         }
     }
 }

@@ -1,26 +1,21 @@
 //! The layers of the head's volume (`docs/internals/snapshots.md`).
 //!
-//! [`Layers`] owns the current chain and decides which layers a request reads or writes. `cut`
-//! seals a layer for a snapshot, `conversion` changes the policy, `sweep` merges and flattens layers, and `ancestors` continues a
-//! read in the snapshots that a clone descends from.
+//! [`Layers`] owns the current chain, and knows which layers a request reads and which one receives
+//! new writes. Three types carry out the chain's orders: [`Cutter`] seals a layer for a snapshot,
+//! [`Sweeper`] merges and flattens layers, and [`Drain`] prepares a change of policy.
 
-mod ancestors;
 mod api;
-mod conversion;
 mod cut;
+mod drain;
+mod runs;
 mod sweep;
 
-use shoal_types::{LayerId, LayerSet, PgView, SnapshotId, mutant};
+use shoal_types::{LayerId, LayerSet, SnapshotId, mutant};
 
-pub(super) use ancestors::Above;
 pub use api::{Ancestor, Chain, ChainReport, CutOrder, CutPhase, Placement, Stall, SweepTask};
-pub(super) use sweep::SweepPart;
-
-use super::Head;
-use super::pg::PgPhase;
-use conversion::HeldRequests;
-use cut::Cut;
-use sweep::Sweep;
+pub(super) use cut::Cutter;
+pub(super) use drain::Drain;
+pub(super) use sweep::{SweepPart, Sweeper};
 
 /// The interval at which a report is repeated until the chain shows its effect.
 const REPORT_INTERVAL_US: u64 = 500_000;
@@ -36,7 +31,7 @@ pub(super) enum Scope {
     Layer(LayerId),
 }
 
-/// The head's chain, and the work in progress on it.
+/// The head's chain of layers.
 #[derive(Clone, Debug)]
 pub(super) struct Layers {
     chain: Chain,
@@ -44,22 +39,24 @@ pub(super) struct Layers {
     written: LayerId,
     /// How often the ancestors have changed. An extent list must not span such a change.
     ancestor_changes: u32,
-    cut: Option<Cut>,
-    sweep: Option<Sweep>,
-    held: HeldRequests,
 }
 
 impl Layers {
     pub(super) fn new(chain: Chain) -> Self {
-        let written = first_written(&chain);
-        Self {
-            chain,
-            written,
-            ancestor_changes: 0,
-            cut: None,
-            sweep: None,
-            held: HeldRequests::default(),
+        Self { written: first_written(&chain), chain, ancestor_changes: 0 }
+    }
+
+    /// Adopts a new chain and returns the old one. Writes stay in their layer until the cut moves them.
+    pub(super) fn replace_chain(&mut self, chain: Chain) -> Chain {
+        if chain.ancestors.len() != self.chain.ancestors.len() {
+            self.ancestor_changes += 1;
         }
+        std::mem::replace(&mut self.chain, chain)
+    }
+
+    /// Selects the layer in which a head begins, for one that has not written yet.
+    pub(super) fn write_to_first_layer(&mut self) {
+        self.written = first_written(&self.chain);
     }
 
     pub(super) fn chain(&self) -> &Chain {
@@ -106,12 +103,13 @@ impl Layers {
         self.chain.ancestors.is_empty() && self.chain.live.first() == Some(&layer)
     }
 
-    /// Returns the layer for a client's write that starts now. `unit` is the first block of its
-    /// sweep unit (rules S4, S11).
-    pub(super) fn target(&self, unit: impl FnOnce() -> u64) -> LayerId {
-        mutant!(MergeWithoutRedirect => return self.written);
-        let redirect = self.sweep.as_ref().and_then(|sweep| sweep.redirect(self.written, unit));
-        redirect.unwrap_or(self.written)
+    /// Returns whether the snapshot or layer that `scope` refers to still exists.
+    pub(super) fn has_scope(&self, scope: Scope) -> bool {
+        match scope {
+            Scope::All => true,
+            Scope::Since(snapshot) => self.base(snapshot).is_some(),
+            Scope::Layer(layer) => self.is_live(layer),
+        }
     }
 
     /// Returns the layers of `scope` at one level, or `None` if its snapshot was deleted.
@@ -127,32 +125,27 @@ impl Layers {
         }
     }
 
-    pub(super) fn base(&self, snapshot: SnapshotId) -> Option<LayerId> {
+    fn base(&self, snapshot: SnapshotId) -> Option<LayerId> {
         self.chain.bases.iter().find(|(id, _)| *id == snapshot).map(|(_, layer)| *layer)
     }
 
-    /// Returns whether a cut or a sweep needs the head's timer.
-    pub(super) fn is_busy(&self) -> bool {
-        self.cut.is_some()
-            || self.sweep.is_some()
-            || self.chain.sweep.is_some()
-            || self.chain.is_draining
+    /// Returns whether the chain orders a sweep or a drain, which need the head's timer.
+    pub(super) fn has_orders(&self) -> bool {
+        self.chain.sweep.is_some() || self.chain.is_draining
     }
 
-    /// Drops the work in progress, because the head has stopped.
-    pub(super) fn stop(&mut self) {
-        (self.cut, self.sweep, self.chain.sweep) = (None, None, None);
+    /// Drops those orders, because the head has stopped.
+    pub(super) fn drop_orders(&mut self) {
+        self.chain.sweep = None;
         self.chain.is_draining = false;
     }
 
-    fn top(&self) -> LayerId {
+    pub(super) fn top(&self) -> LayerId {
         self.chain.readable.highest().unwrap_or_default()
     }
 
-    /// Stops using a layer that has been merged completely. The cluster may drop it at any moment,
-    /// and this head may not learn of that.
-    fn skip_merged_layer(&mut self) {
-        let Some((upper, lower)) = self.sweep.as_ref().and_then(Sweep::merged) else { return };
+    /// Stops using `upper`, which has been merged into `lower` completely.
+    fn skip_merged(&mut self, upper: LayerId, lower: LayerId) {
         if self.top() == upper {
             self.chain.readable = self.chain.readable.up_to(lower);
         }
@@ -165,53 +158,4 @@ impl Layers {
 /// Returns the layer to which a head writes before it has cut.
 fn first_written(chain: &Chain) -> LayerId {
     chain.cut.map(|order| order.layer).or(chain.readable.highest()).unwrap_or_default()
-}
-
-impl Head {
-    /// Applies a new chain together with the views of the same cluster state (rule S9).
-    pub(super) fn on_chain(&mut self, chain: Chain, views: Vec<PgView>) {
-        let old = std::mem::replace(&mut self.layers.chain, chain);
-        self.follow_placement();
-        if !self.is_granted() {
-            self.layers.written = first_written(&self.layers.chain);
-        }
-        self.layers.skip_merged_layer();
-        self.end_obsolete_sweep();
-        self.update_cut();
-        // No request may be sent with the new chain and an old view, or the other way round.
-        let interrupted = self.interrupt_ancestor_reads(&old);
-        views.into_iter().for_each(|view| self.on_view(view));
-        self.ready.extend(interrupted);
-        if old.live.iter().any(|layer| !self.layers.is_live(*layer)) {
-            self.forget_dropped_layers();
-        }
-        self.extents.retain(|scope| match scope {
-            Scope::All => true,
-            Scope::Since(snapshot) => self.layers.base(snapshot).is_some(),
-            Scope::Layer(layer) => self.layers.is_live(layer),
-        });
-        if self.is_granted() && old.readable.highest() != Some(self.layers.top()) {
-            self.open_everywhere(self.layers.top());
-        }
-        self.release_held_requests();
-    }
-
-    /// Restarts the roll-forwards, which would wait forever for a dropped layer (rule S13).
-    fn forget_dropped_layers(&mut self) {
-        self.forget_layer_requests();
-        for pg_ref in self.pgs.refs() {
-            if matches!(self.pgs[pg_ref].phase, PgPhase::RollingForward(_)) {
-                self.start_collect(pg_ref);
-            }
-        }
-    }
-
-    /// Advances the cut and the sweep. Both begin only when the takeover is complete in every PG.
-    pub(super) fn advance_layers(&mut self) {
-        if self.layers.is_busy() {
-            self.advance_cut();
-            self.advance_sweep();
-            self.advance_drain();
-        }
-    }
 }

@@ -6,17 +6,20 @@
 //! what any reader sees, so a new head simply begins again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use shoal_types::buffer::AlignedBuf;
 use shoal_types::{BLOCK_BYTES, BlockState, Body, LayerId, mutant};
 
-use super::{ChainReport, REPORT_INTERVAL_US, Scope, Stall, SweepTask};
+use super::{ChainReport, Layers, REPORT_INTERVAL_US, Scope, Stall, SweepTask};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::head::shards::{Siblings, row_runs};
-use crate::head::sub_request::{Owner, Stage, SubRequest, Work};
-use crate::head::{ClientError, Head, HeadCommand, HeadPhase};
+use crate::head::api::ClientError;
+use crate::head::context::{Context, Env};
+use crate::head::read;
+use crate::head::sub_request::{Next, Owner, Stage, SubRequest, SubRequests, Work};
+use crate::head::write::Writer;
 
+const BLOCK: u64 = BLOCK_BYTES as u64;
 /// The number of concurrent steps while no client request is in flight. Otherwise it is one.
 const IDLE_STEPS_MAX: usize = 4;
 /// The shortest interval between two progress reports, each of which costs a commit.
@@ -35,9 +38,15 @@ pub(in crate::head) enum SweepPart {
     Release { unit: u64 },
 }
 
+/// Carries out the chain's [`SweepTask`].
+#[derive(Clone, Debug, Default)]
+pub(in crate::head) struct Sweeper {
+    sweep: Option<Sweep>,
+}
+
 /// The progress of one [`SweepTask`].
 #[derive(Clone, Debug)]
-pub(super) struct Sweep {
+struct Sweep {
     task: SweepTask,
     /// The number of extent lists that have not arrived.
     open_lists: u32,
@@ -65,99 +74,152 @@ struct Step {
     stall: Option<Stall>,
 }
 
-impl Sweep {
-    /// Returns the lower layer of a merge if a write to `layer` in this unit must go there, because
-    /// the unit has been emptied (rule S11).
-    pub(super) fn redirect(&self, layer: LayerId, unit: impl FnOnce() -> u64) -> Option<LayerId> {
-        let SweepTask::Merge { upper, lower } = self.task else { return None };
-        let unit = unit();
-        let is_open = self.steps.contains_key(&unit) || self.failed.contains(&unit);
-        (layer == upper && unit < self.cursor && !is_open).then_some(lower)
+impl Sweeper {
+    pub(in crate::head) fn is_running(&self) -> bool {
+        self.sweep.is_some()
     }
 
-    /// Returns the upper and the lower layer of a merge that is complete.
-    pub(super) fn merged(&self) -> Option<(LayerId, LayerId)> {
-        let SweepTask::Merge { upper, lower } = self.task else { return None };
-        self.is_done.then_some((upper, lower))
-    }
-
-    /// Returns the layers whose extents the sweep visits.
-    fn listed_scope(&self) -> Scope {
-        match self.task {
-            SweepTask::Merge { upper, .. } => Scope::Layer(upper),
-            SweepTask::Flatten { .. } => Scope::All,
+    /// Returns the layer for a client's write to `block` that starts now (rule S4). That is the lower
+    /// layer of a merge if the merge has emptied this unit of the written one (rule S11).
+    pub(in crate::head) fn layer_for_write(&self, block: u64, cx: &Context) -> LayerId {
+        let written = cx.layers.written();
+        mutant!(MergeWithoutRedirect => return written);
+        match &self.sweep {
+            Some(sweep @ Sweep { task: SweepTask::Merge { upper, lower }, .. })
+                if *upper == written && sweep.has_finished(cx.pgs.unit_start(block)) =>
+            {
+                *lower
+            }
+            _ => written,
         }
     }
 
-    fn step(&mut self, unit: u64) -> &mut Step {
-        self.steps.get_mut(&unit).expect("a step outlives its sub-requests")
-    }
-
-    fn fail(&mut self, unit: u64, stall: Stall, retry_at_us: u64) {
-        self.failed.insert(unit);
-        (self.stall, self.retry_at_us) = (Some(stall), retry_at_us);
-    }
-}
-
-impl Head {
-    fn sweep(&mut self) -> &mut Sweep {
-        self.layers.sweep.as_mut().expect("a sweep outlives its sub-requests")
+    /// Stops using a layer that has been merged completely. The cluster may drop it at any moment,
+    /// and this head may not learn of that.
+    pub(in crate::head) fn skip_merged_layer(&self, layers: &mut Layers) {
+        if let Some(sweep) = &self.sweep {
+            sweep.skip_merged_layer(layers);
+        }
     }
 
     /// Ends the sweep once the cluster has committed its result or dropped its layers. It is never
     /// abandoned for another task, because its report may be in transit.
-    pub(super) fn end_obsolete_sweep(&mut self) {
-        let is_obsolete = self.layers.sweep.as_ref().is_some_and(|sweep| match sweep.task {
-            SweepTask::Merge { upper, .. } => !self.layers.is_live(upper),
-            SweepTask::Flatten { .. } => self.layers.chain.ancestors.is_empty(),
-        });
-        if !is_obsolete {
+    pub(in crate::head) fn end_if_obsolete(
+        &mut self,
+        subs: &mut SubRequests,
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) {
+        let is_obsolete = |sweep: &mut Sweep| match sweep.task {
+            SweepTask::Merge { upper, .. } => !cx.layers.is_live(upper),
+            SweepTask::Flatten { .. } => cx.layers.chain.ancestors.is_empty(),
+        };
+        if self.sweep.take_if(is_obsolete).is_none() {
             return;
         }
-        self.layers.sweep = None;
-        let parts =
-            self.sub_requests.iter().filter(|(_, sub)| matches!(sub.owner, Owner::Sweep(_)));
-        for key in parts.map(|(key, _)| key).collect::<Vec<_>>() {
+        let parts = subs.iter().filter(|sub| matches!(sub.owner, Owner::Sweep(_)));
+        for key in parts.map(|sub| sub.key).collect::<Vec<_>>() {
             cover!("sweep cancelled");
-            let sub = self.sub_requests.get_mut(key).expect("listed above");
+            let sub = &mut subs[key];
             if sub.has_version() {
                 sub.write.withdraw_seqs = true;
-                self.finish_seqs(key);
+                writer.watermarks.finish(sub, cx);
             }
-            self.leave_active(key);
-            let sub = self.sub_requests.remove(key).expect("listed above");
+            let sub = subs.remove(key, cx);
             if matches!(sub.owner, Owner::Sweep(SweepPart::Lock { .. })) {
-                self.unlock_unit(key, &sub);
+                unlock_unit(&sub, subs, cx);
             }
         }
     }
 
-    pub(super) fn advance_sweep(&mut self) {
-        if self.phase != HeadPhase::Active {
-            return;
+    /// Begins the chain's task or its next steps. `is_idle` is set if no client request is in flight.
+    pub(in crate::head) fn advance(
+        &mut self,
+        is_idle: bool,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) {
+        if let (None, Some(task)) = (&self.sweep, cx.layers.chain.sweep) {
+            self.sweep = Some(Sweep::begin(task, subs, cx));
         }
-        if self.layers.sweep.is_none() {
-            let Some(task) = self.layers.chain.sweep else { return };
-            self.begin_sweep(task);
+        if let Some(sweep) = &mut self.sweep
+            && sweep.open_lists == 0
+        {
+            sweep.advance(if is_idle { IDLE_STEPS_MAX } else { 1 }, subs, cx);
         }
-        if self.sweep().open_lists > 0 {
-            return;
-        }
-        let window = if self.ops.len() == 0 { IDLE_STEPS_MAX } else { 1 };
-        while self.sweep().steps.len() < window {
-            let Some(unit) = self.next_unit() else { break };
-            self.begin_step(unit);
-        }
-        let (end, sweep) = (self.volume_blocks(), self.sweep());
-        if sweep.cursor >= end && sweep.steps.is_empty() && sweep.failed.is_empty() {
-            sweep.is_done = true;
-            self.layers.skip_merged_layer();
-        }
-        self.report_sweep();
     }
 
-    fn begin_sweep(&mut self, task: SweepTask) {
-        let mut sweep = Sweep {
+    /// Writes the blocks that the step with this lock has read, one request per run.
+    pub(in crate::head) fn on_unit_fetched(
+        &mut self,
+        lock: Key,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) -> Next {
+        let sweep = self.sweep.as_mut().expect("a sweep outlives its sub-requests");
+        let is_flatten = matches!(sweep.task, SweepTask::Flatten { .. });
+        let sub = &mut subs[lock];
+        if is_flatten && cx.pgs[sub.pg].level == 0 {
+            // What the root layer holds stays, and hides the ancestors' blocks.
+            let held = sub.fetch.found.iter_mut().filter(|state| **state != BlockState::Absent);
+            held.for_each(|state| *state = BlockState::Zero);
+        }
+        if let Some(next) = read::descend(sub, cx) {
+            return next;
+        }
+        let unit = sub.block;
+        let mut blocks = std::mem::take(&mut sub.fetch.found);
+        if is_flatten {
+            let zeros = blocks.iter_mut().filter(|state| **state == BlockState::Zero);
+            zeros.for_each(|state| *state = BlockState::Absent);
+        }
+        subs.rewind(lock, 0, cx);
+        let pg = &cx.pgs[subs[lock].pg];
+        let runs = pg.scheme.runs(unit, &mut blocks, pg);
+        if runs.is_empty() {
+            return Next::Finish(Ok(()));
+        }
+        sweep.step(unit).blocks = blocks;
+        runs.into_iter().for_each(|run| sweep.copy_run(unit, run, subs, cx));
+        Next::Wait
+    }
+
+    /// Handles the end of a sweep's sub-request, which has been removed. After the last write of a
+    /// step, it returns the step's lock for the caller to finish.
+    pub(in crate::head) fn on_part_done(
+        &mut self,
+        sub: &SubRequest,
+        part: SweepPart,
+        error: Option<ClientError>,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) -> Option<Key> {
+        let sweep = self.sweep.as_mut().expect("a sweep outlives its sub-requests");
+        match part {
+            SweepPart::List => sweep.open_lists -= 1,
+            SweepPart::Lock { unit } => {
+                sweep.end_step(unit, error, &cx.env);
+                unlock_unit(sub, subs, cx);
+            }
+            SweepPart::Copy { unit } => {
+                sweep.on_copied(unit, sub, error, subs, cx);
+                return sweep.on_write_done(unit, subs);
+            }
+            SweepPart::Release { unit } => {
+                if error.is_some() {
+                    sweep.step(unit).stall = Some(Stall::NoSpace);
+                }
+                return sweep.on_write_done(unit, subs);
+            }
+        }
+        None
+    }
+}
+
+impl Sweep {
+    /// Creates a sweep, and requests the lists of the extents that it has to visit.
+    fn begin(task: SweepTask, subs: &mut SubRequests, cx: &mut Context) -> Self {
+        let mut sweep = Self {
             task,
             open_lists: 0,
             cursor: 0,
@@ -168,181 +230,170 @@ impl Head {
             stall: None,
             is_done: false,
             reported: None,
-            report_at_us: self.now_us + PROGRESS_INTERVAL_US,
+            report_at_us: cx.env.now_us + PROGRESS_INTERVAL_US,
         };
         let owner = |_| Owner::Sweep(SweepPart::List);
-        sweep.open_lists = self.start_lists(sweep.listed_scope(), 0..self.config.size_bytes, owner);
-        self.layers.sweep = Some(sweep);
-        self.open_everywhere(self.sweep_target());
+        sweep.open_lists =
+            read::start_lists(sweep.listed_scope(), 0..cx.size_bytes, owner, subs, cx);
+        cx.open_everywhere(sweep.target(cx));
+        sweep
+    }
+
+    /// Returns the layers whose extents the sweep visits.
+    fn listed_scope(&self) -> Scope {
+        match self.task {
+            SweepTask::Merge { upper, .. } => Scope::Layer(upper),
+            SweepTask::Flatten { .. } => Scope::All,
+        }
+    }
+
+    /// Returns the layer to which the sweep copies.
+    fn target(&self, cx: &Context) -> LayerId {
+        match self.task {
+            SweepTask::Merge { lower, .. } => lower,
+            SweepTask::Flatten { .. } => cx.layers.chain.live[0],
+        }
+    }
+
+    /// Returns whether the sweep has passed a unit and left nothing to do in it.
+    fn has_finished(&self, unit: u64) -> bool {
+        unit < self.cursor && !self.steps.contains_key(&unit) && !self.failed.contains(&unit)
+    }
+
+    fn skip_merged_layer(&self, layers: &mut Layers) {
+        if let SweepTask::Merge { upper, lower } = self.task
+            && self.is_done
+        {
+            layers.skip_merged(upper, lower);
+        }
+    }
+
+    fn step(&mut self, unit: u64) -> &mut Step {
+        self.steps.get_mut(&unit).expect("a step outlives its sub-requests")
+    }
+
+    /// Begins steps until `window` of them are running, and reports the progress.
+    fn advance(&mut self, window: usize, subs: &mut SubRequests, cx: &mut Context) {
+        while !self.is_done && self.steps.len() < window {
+            let Some(unit) = self.next_unit(cx) else { break };
+            self.begin_step(unit, subs, cx);
+        }
+        if self.cursor >= cx.size_bytes / BLOCK && self.steps.is_empty() && self.failed.is_empty() {
+            self.is_done = true;
+            self.skip_merged_layer(&mut cx.layers);
+        }
+        self.report(cx);
     }
 
     /// Returns the next unit that may hold blocks, and after the last one those that failed.
-    fn next_unit(&mut self) -> Option<u64> {
-        let (now_us, end) = (self.now_us, self.volume_blocks());
-        let sweep = self.layers.sweep.as_ref().filter(|sweep| !sweep.is_done)?;
-        let at = sweep.cursor * BLOCK_BYTES as u64;
-        let size_bytes = self.config.size_bytes.max(at);
-        let unit = self.hole_end(sweep.listed_scope(), at, size_bytes) / BLOCK_BYTES as u64;
-        if unit < end {
-            self.sweep().cursor = self.unit_end(unit);
+    fn next_unit(&mut self, cx: &Context) -> Option<u64> {
+        let at = self.cursor * BLOCK;
+        let block = cx.extents.hole_end(self.listed_scope(), at, cx.size_bytes.max(at)) / BLOCK;
+        if block < cx.size_bytes / BLOCK {
+            self.cursor = cx.pgs.unit_end(block);
             // The cursor is within a unit if it stopped at the end of a volume that has grown since.
-            return Some(self.unit_start(unit));
+            return Some(cx.pgs.unit_start(block));
         }
-        let sweep = self.sweep();
-        sweep.cursor = unit;
-        if sweep.retries.is_empty() && sweep.steps.is_empty() && now_us >= sweep.retry_at_us {
-            sweep.retries = sweep.failed.iter().rev().copied().collect();
+        self.cursor = block;
+        if self.retries.is_empty() && self.steps.is_empty() && cx.env.now_us >= self.retry_at_us {
+            self.retries = self.failed.iter().rev().copied().collect();
         }
-        sweep.retries.pop()
+        self.retries.pop()
     }
 
-    fn sweep_retry_at_us(&self) -> u64 {
-        self.now_us + 2 * self.config.timing.report_after_us
-    }
-
-    fn begin_step(&mut self, unit: u64) {
-        let pg = self.pgs.of_block(0, unit);
+    fn begin_step(&mut self, unit: u64, subs: &mut SubRequests, cx: &mut Context) {
+        let pg = cx.pgs.of_block(0, unit);
         // A step that waited for its PG would also block the reads of its unit.
-        if !self.accepts_writes(pg) {
-            let retry_at_us = self.sweep_retry_at_us();
-            return self.sweep().fail(unit, Stall::Degraded, retry_at_us);
+        if !cx.pgs.accepts_writes(pg) {
+            return self.postpone(unit, Stall::Degraded, &cx.env);
         }
-        let (layer, is_flatten) = match self.sweep().task {
+        let (layer, is_flatten) = match self.task {
             SweepTask::Merge { upper, .. } => (upper, false),
             SweepTask::Flatten { root } => (root, true),
         };
         // The lock covers the whole unit, even beyond the end of a volume that may still grow.
-        let blocks = (self.unit_end(unit) - unit) as u32;
-        let (owner, work) = (Owner::Sweep(SweepPart::Lock { unit }), Work::Sweep { is_flatten });
-        let mut sub = SubRequest::new(owner, pg, layer, unit, blocks, work);
+        let blocks = unit..cx.pgs.unit_end(unit);
+        let owner = Owner::Sweep(SweepPart::Lock { unit });
+        let mut sub = SubRequest::new(owner, pg, layer, blocks, Work::Sweep { is_flatten });
         sub.scope = Scope::Layer(layer);
-        let lock = self.sub_requests.insert(sub);
-        let sweep = self.sweep();
-        sweep.failed.remove(&unit);
-        sweep.steps.insert(unit, Step { lock, blocks: Vec::new(), open_writes: 0, stall: None });
-        mutant!(SweepWithoutLock => return self.ready.push_back(lock));
-        if self.locks.acquire(lock, unit, blocks, true) {
-            self.ready.push_back(lock);
-        }
+        let lock = subs.insert(sub);
+        self.failed.remove(&unit);
+        self.steps.insert(unit, Step { lock, blocks: Vec::new(), open_writes: 0, stall: None });
+        mutant!(SweepWithoutLock => return cx.ready.push_back(lock));
+        subs.lock(lock, cx);
     }
 
-    /// Writes the blocks that a step has read, one request per run.
-    pub(in crate::head) fn on_unit_fetched(&mut self, key: Key) {
-        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
-        let is_flatten = matches!(sub.work, Work::Sweep { is_flatten: true });
-        if is_flatten && self.pgs[sub.pg].level == 0 {
-            // What the root layer holds stays, and hides the ancestors' blocks.
-            let held = sub.fetch.found.iter_mut().filter(|state| **state != BlockState::Absent);
-            held.for_each(|state| *state = BlockState::Zero);
-        }
-        if self.descend(key) {
-            return;
-        }
-        let sub = self.sub_requests.get_mut(key).expect("checked above");
-        let (unit, mut blocks) = (sub.block, std::mem::take(&mut sub.fetch.found));
-        if is_flatten {
-            let zeros = blocks.iter_mut().filter(|state| **state == BlockState::Zero);
-            zeros.for_each(|state| *state = BlockState::Absent);
-        }
-        self.move_to_level(key, 0);
-        let runs = match self.config.layout {
-            Some(layout) => row_runs(layout, unit, &mut blocks),
-            None => block_runs(unit, &blocks),
-        };
-        self.sweep().step(unit).blocks = blocks;
-        runs.into_iter().for_each(|(block, blocks)| self.copy_run(unit, block, blocks));
-        self.end_step_if_done(unit);
-    }
-
-    fn sweep_target(&self) -> LayerId {
-        match self.layers.sweep.as_ref().map(|sweep| sweep.task) {
-            Some(SweepTask::Merge { lower, .. }) => lower,
-            _ => self.layers.chain.live[0],
-        }
-    }
-
-    fn copy_run(&mut self, unit: u64, block: u64, blocks: u32) {
-        let (layer, is_erasure_coded) = (self.sweep_target(), self.config.layout.is_some());
-        let states = &self.sweep().step(unit).blocks[(block - unit) as usize..][..blocks as usize];
-        let work = match states[0] {
-            _ if is_erasure_coded => Work::Rows(states.to_vec(), Siblings::default()),
-            BlockState::Zero => Work::Write(Body::Zero { blocks }),
-            _ => Work::Raw(concatenate(states)),
-        };
-        mutant!(PassBeforeCopy => self.release_run(unit, block, blocks));
-        self.write_for_step(SweepPart::Copy { unit }, layer, (block, blocks), work);
+    fn copy_run(&mut self, unit: u64, run: Range<u64>, subs: &mut SubRequests, cx: &mut Context) {
+        let in_unit = (run.start - unit) as usize..(run.end - unit) as usize;
+        let work = cx.pgs.own_scheme().copy_work(&self.step(unit).blocks[in_unit]);
+        mutant!(PassBeforeCopy => self.release_run(unit, run.clone(), subs, cx));
+        let owner = Owner::Sweep(SweepPart::Copy { unit });
+        let write = SubRequest::new(owner, cx.pgs.of_block(0, unit), self.target(cx), run, work);
+        self.start_write(unit, write, subs, cx);
     }
 
     /// Frees a run in the upper layer. The lower one must already have it on every member.
-    fn release_run(&mut self, unit: u64, block: u64, blocks: u32) {
-        if let SweepTask::Merge { upper, .. } = self.sweep().task {
-            let work = Work::Write(Body::Pass { blocks });
-            self.write_for_step(SweepPart::Release { unit }, upper, (block, blocks), work);
+    fn release_run(
+        &mut self,
+        unit: u64,
+        run: Range<u64>,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) {
+        if let SweepTask::Merge { upper, .. } = self.task {
+            let work = Work::Write(Body::Pass { blocks: (run.end - run.start) as u32 });
+            let owner = Owner::Sweep(SweepPart::Release { unit });
+            let write = SubRequest::new(owner, cx.pgs.of_block(0, unit), upper, run, work);
+            self.start_write(unit, write, subs, cx);
         }
     }
 
     /// Starts a write under the lock of its step.
-    fn write_for_step(&mut self, part: SweepPart, layer: LayerId, run: (u64, u32), work: Work) {
-        let (SweepPart::Copy { unit } | SweepPart::Release { unit }) = part else {
-            unreachable!("only these parts write")
-        };
-        self.sweep().step(unit).open_writes += 1;
-        self.record_extent(run.0, true);
-        let pg = self.pgs.of_block(0, unit);
-        let sub = SubRequest::new(Owner::Sweep(part), pg, layer, run.0, run.1, work);
-        self.ready.push_back(self.sub_requests.insert(sub));
-    }
-
-    /// Handles the end of a sweep's sub-request, which has been removed.
-    pub(in crate::head) fn on_sweep_part_done(
+    fn start_write(
         &mut self,
-        key: Key,
-        sub: &SubRequest,
-        part: SweepPart,
-        error: Option<ClientError>,
+        unit: u64,
+        write: SubRequest,
+        subs: &mut SubRequests,
+        cx: &mut Context,
     ) {
-        let unit = match part {
-            SweepPart::List => return self.sweep().open_lists -= 1,
-            SweepPart::Lock { unit } => return self.end_step(key, sub, unit, error),
-            SweepPart::Copy { unit } | SweepPart::Release { unit } => unit,
-        };
-        self.sweep().step(unit).open_writes -= 1;
-        match (part, error) {
-            (SweepPart::Copy { .. }, None) => self.release_run(unit, sub.block, sub.blocks),
-            // An overwrite needs no space, and then frees its block in the upper layer.
-            (SweepPart::Copy { .. }, Some(_)) if self.smallest_runs(sub).len() > 1 => {
-                cover!("sweep copies block by block");
-                let runs = self.smallest_runs(sub);
-                runs.into_iter().for_each(|(block, blocks)| self.copy_run(unit, block, blocks));
-            }
-            (_, Some(_)) => self.sweep().step(unit).stall = Some(Stall::NoSpace),
-            (_, None) => {}
+        self.step(unit).open_writes += 1;
+        cx.extents.record_write(write.block, true);
+        cx.ready.push_back(subs.insert(write));
+    }
+
+    fn on_copied(
+        &mut self,
+        unit: u64,
+        copy: &SubRequest,
+        error: Option<ClientError>,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) {
+        if error.is_none() {
+            return self.release_run(unit, copy.range(), subs, cx);
         }
-        self.end_step_if_done(unit);
-    }
-
-    /// Divides the blocks of a write into single blocks, or single rows.
-    fn smallest_runs(&self, sub: &SubRequest) -> Vec<(u64, u32)> {
-        let blocks = sub.block..sub.block + u64::from(sub.blocks);
-        let Some(layout) = self.config.layout else {
-            return blocks.map(|block| (block, 1)).collect();
-        };
-        let rows = layout.rows_of(blocks).map(|row| layout.blocks_of(row..row + 1));
-        rows.map(|row| (row.start, (row.end - row.start) as u32)).collect()
-    }
-
-    fn end_step_if_done(&mut self, unit: u64) {
-        let Step { lock, open_writes, .. } = *self.sweep().step(unit);
-        if open_writes == 0 {
-            debug_assert!(self.sub_requests.get(lock).is_some_and(|s| s.stage == Stage::Locked));
-            self.finish_sub_request(lock, Ok(Vec::new()));
+        // An overwrite needs no space, and then frees its block in the upper layer.
+        let pg = &cx.pgs[copy.pg];
+        let runs = pg.scheme.smallest_runs(copy.range(), pg);
+        if runs.len() > 1 {
+            cover!("sweep copies block by block");
+            runs.into_iter().for_each(|run| self.copy_run(unit, run, subs, cx));
+        } else {
+            self.step(unit).stall = Some(Stall::NoSpace);
         }
     }
 
-    fn end_step(&mut self, key: Key, lock: &SubRequest, unit: u64, error: Option<ClientError>) {
-        let retry_at_us = self.sweep_retry_at_us();
-        let sweep = self.sweep();
-        let step = sweep.steps.remove(&unit).expect("a step ends once");
+    /// Counts the end of a step's write. Returns the step's lock if no other write is open.
+    fn on_write_done(&mut self, unit: u64, subs: &SubRequests) -> Option<Key> {
+        let step = self.step(unit);
+        assert!(subs[step.lock].stage == Stage::Locked, "a step holds its lock while it writes");
+        step.open_writes -= 1;
+        (step.open_writes == 0).then_some(step.lock)
+    }
+
+    fn end_step(&mut self, unit: u64, error: Option<ClientError>, env: &Env) {
+        let step = self.steps.remove(&unit).expect("a step ends once");
+        assert!(step.open_writes == 0, "a step ends after its writes");
         let stall = match error {
             Some(ClientError::BadBlock { .. }) => Some(Stall::Unreadable),
             Some(_) => Some(Stall::NoSpace),
@@ -350,58 +401,46 @@ impl Head {
         };
         if let Some(stall) = stall {
             cover!("sweep step postponed");
-            sweep.fail(unit, stall, retry_at_us);
+            self.postpone(unit, stall, env);
         }
-        self.unlock_unit(key, lock);
     }
 
-    fn unlock_unit(&mut self, key: Key, lock: &SubRequest) {
-        mutant!(SweepWithoutLock => return);
-        self.unlock(key, lock);
+    fn postpone(&mut self, unit: u64, stall: Stall, env: &Env) {
+        self.failed.insert(unit);
+        self.stall = Some(stall);
+        self.retry_at_us = env.now_us + 2 * env.timing.report_after_us;
     }
 
-    fn report_sweep(&mut self) {
-        let now_us = self.now_us;
-        let sweep = self.layers.sweep.as_ref().expect("a sweep is running");
-        let done = ChainReport::Swept(sweep.task);
-        if now_us < sweep.report_at_us && (!sweep.is_done || sweep.reported == Some(done)) {
+    fn report(&mut self, cx: &mut Context) {
+        let now_us = cx.env.now_us;
+        let done = ChainReport::Swept(self.task);
+        let has_just_finished = self.is_done && self.reported != Some(done);
+        if now_us < self.report_at_us && !has_just_finished {
             return;
         }
-        let report = if sweep.is_done { done } else { self.progress(sweep) };
-        let sweep = self.sweep();
-        let interval_us = if sweep.is_done { REPORT_INTERVAL_US } else { PROGRESS_INTERVAL_US };
-        sweep.report_at_us = now_us + interval_us;
-        if sweep.reported.replace(report) != Some(report) || sweep.is_done {
-            self.out.push(HeadCommand::Report { head_epoch: self.head_epoch, report });
+        let (report, interval_us) = if self.is_done {
+            (done, REPORT_INTERVAL_US)
+        } else {
+            (self.progress(cx), PROGRESS_INTERVAL_US)
+        };
+        self.report_at_us = now_us + interval_us;
+        if self.reported.replace(report) != Some(report) || self.is_done {
+            cx.report_chain(report);
         }
     }
 
-    fn progress(&self, sweep: &Sweep) -> ChainReport {
-        let extent_blocks = u64::from(self.config.blocks_per_extent);
-        let count = |below| self.extents.count_below(sweep.listed_scope(), below);
-        let failed: BTreeSet<u64> = sweep.failed.iter().map(|unit| unit / extent_blocks).collect();
-        let done = count(sweep.cursor / extent_blocks).saturating_sub(failed.len() as u64);
+    fn progress(&self, cx: &Context) -> ChainReport {
+        let extent_blocks = cx.extents.blocks_per_extent();
+        let count = |below| cx.extents.count_below(self.listed_scope(), below);
+        let failed: BTreeSet<u64> = self.failed.iter().map(|unit| unit / extent_blocks).collect();
+        let done = count(self.cursor / extent_blocks).saturating_sub(failed.len() as u64);
         let percent = (done * 100 / count(u64::MAX).max(1)).min(99) as u8;
-        ChainReport::Progress { percent, stall: sweep.stall.filter(|_| !failed.is_empty()) }
+        let stall = if failed.is_empty() { None } else { self.stall };
+        ChainReport::Progress { percent, stall }
     }
 }
 
-/// Returns the runs of data and of zeros in a unit, each as its first block and its length.
-fn block_runs(unit: u64, blocks: &[BlockState]) -> Vec<(u64, u32)> {
-    let (mut runs, mut block) = (Vec::new(), unit);
-    for run in blocks.chunk_by(|a, b| std::mem::discriminant(a) == std::mem::discriminant(b)) {
-        runs.extend((run[0] != BlockState::Absent).then_some((block, run.len() as u32)));
-        block += run.len() as u64;
-    }
-    runs
-}
-
-/// Copies data blocks into one buffer.
-fn concatenate(states: &[BlockState]) -> bytes::Bytes {
-    let mut buffer = AlignedBuf::zeroed(states.len() * BLOCK_BYTES);
-    for (to, state) in buffer.chunks_exact_mut(BLOCK_BYTES).zip(states) {
-        let BlockState::Data { data, .. } = state else { unreachable!("a run has one kind") };
-        to.copy_from_slice(data);
-    }
-    buffer.freeze()
+fn unlock_unit(lock: &SubRequest, subs: &mut SubRequests, cx: &mut Context) {
+    mutant!(SweepWithoutLock => return);
+    subs.unlock(lock, cx);
 }

@@ -1,4 +1,5 @@
-//! Encodes whole rows and sends one shard to each member (rules E2 to E5).
+//! Encodes whole rows and sends one shard to each member
+//! (`docs/internals/erasure-coding.md`, rules E2 to E5).
 //!
 //! Every target receives every write. One whose shard does not change receives no data, but records
 //! the version like the others, so that a takeover can count who has the write.
@@ -8,16 +9,17 @@ use std::ops::Range;
 use bytes::Bytes;
 use shoal_types::erasure::ShardWrite;
 use shoal_types::{
-    AlignedBuf, BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Layout, Request, Role, Seq,
-    Version, buffer, mutant,
+    AlignedBuf, BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Layout, Refusal, Request, Role,
+    Seq, Version, buffer, mutant,
 };
 
-use crate::common::Key;
+use super::{BLOCK, Target, Writer, data_body, may_clear, no_space, patched};
 use crate::cover::cover;
-use crate::head::split::data_body;
-use crate::head::sub_request::{Patch, SubRequest, Work};
-use crate::head::write_path::{may_clear, patched};
-use crate::head::{ClientError, Head};
+use crate::head::api::ClientError;
+use crate::head::context::Context;
+use crate::head::pg::Pg;
+use crate::head::scheme::{ErasureCoded, WriteScheme};
+use crate::head::sub_request::{Next, Patch, SubRequest, Work};
 
 /// A write of whole rows, ready to be sent.
 #[derive(Clone, Debug)]
@@ -27,7 +29,7 @@ pub(in crate::head) struct RowWrite {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Content {
+pub(in crate::head) enum Content {
     /// One body per shard. The members that are in sync already hold the shards in the mask `unchanged`.
     Shards {
         bodies: Vec<Body>,
@@ -42,11 +44,11 @@ pub(super) enum Content {
 }
 
 impl RowWrite {
-    pub(super) fn work(rows: Range<u64>, content: Content) -> Work {
+    pub(in crate::head) fn work(rows: Range<u64>, content: Content) -> Work {
         Work::Shards(Box::new(Self { rows, content }))
     }
 
-    pub(in crate::head) fn is_void(&self) -> bool {
+    pub(super) fn is_void(&self) -> bool {
         matches!(self.content, Content::Void)
     }
 }
@@ -62,12 +64,6 @@ pub(in crate::head) struct Uncommitted {
 }
 
 impl Uncommitted {
-    pub(in crate::head) fn overlaps(&self, sub: &SubRequest) -> bool {
-        mutant!(RowWrittenBeforeCommit => return false);
-        let end = sub.block + u64::from(sub.blocks);
-        self.writes.iter().any(|(_, blocks)| blocks.start < end && sub.block < blocks.end)
-    }
-
     pub(in crate::head) fn floor(&self) -> Version {
         self.floor
     }
@@ -82,35 +78,29 @@ impl Uncommitted {
     }
 }
 
-impl Head {
-    /// Turns a write that is about to start into its shards, if the volume is erasure-coded.
-    pub(in crate::head) fn encode_rows(&mut self, key: Key) {
-        let Some(layout) = self.config.layout else { return };
-        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
-        let rows = layout.rows_of(sub.block..sub.block + u64::from(sub.blocks));
-        let content = match &sub.work {
-            Work::Raw(data) => {
-                let block =
-                    |at| BlockState::Data { data: data.slice(at..at + BLOCK_BYTES), crc: 0 };
-                let blocks: Vec<BlockState> =
-                    (0..data.len()).step_by(BLOCK_BYTES).map(block).collect();
-                encode(layout, sub.layer, rows.clone(), &blocks, 0)
-            }
-            Work::Rows(blocks, siblings) => {
-                let unchanged = siblings.stored_in(sub.layer, sub.is_bottom);
-                encode(layout, sub.layer, rows.clone(), blocks, unchanged)
-            }
-            Work::Write(Body::Zero { .. }) => Content::Zero,
-            Work::Write(Body::Pass { .. }) => Content::Pass,
-            work => unreachable!("{work:?} is not a write of whole rows"),
-        };
-        sub.work = RowWrite::work(rows, content);
+impl WriteScheme for ErasureCoded {
+    fn message_end(&self, block: u64, cx: &Context) -> u64 {
+        cx.pgs.unit_end(block)
     }
 
-    /// Applies the patch of a partial write to the row that was just read, and queues its write. The
-    /// sub-request holds the row's lock throughout.
-    pub(in crate::head) fn merge_row(&mut self, key: Key) {
-        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+    /// A write locks whole rows, and a partly written row forms its own sub-request (rule E2).
+    fn first_piece(&self, bytes: Range<u64>, cx: &Context) -> (u64, Range<u64>) {
+        let layout = cx.pgs.placement(0).layout.expect("the volume is erasure-coded");
+        let first = layout.row_of(bytes.start / BLOCK);
+        let last = layout.row_of(bytes.end / BLOCK);
+        let is_whole = bytes.start == layout.first_block(first) * BLOCK && last > first;
+        let blocks = layout.blocks_of(first..if is_whole { last } else { first + 1 });
+        (bytes.end.min(blocks.end * BLOCK), blocks)
+    }
+
+    /// A row is not written again until its members can commit the previous write (rule E4).
+    fn must_wait(&self, sub: &SubRequest, pg: &Pg) -> bool {
+        mutant!(RowWrittenBeforeCommit => return false);
+        let Range { start, end } = sub.range();
+        pg.uncommitted.writes.iter().any(|(_, blocks)| blocks.start < end && start < blocks.end)
+    }
+
+    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, _: &mut Context) -> Next {
         let mut blocks = std::mem::take(&mut sub.fetch.found);
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
         let Range { start, end } = patch.range();
@@ -127,8 +117,8 @@ impl Head {
                     BlockState::Data { data: buffer::slice_or_copy(data, bytes), crc: 0 }
                 }
                 (_, BlockState::Lost { .. }) => {
-                    let offset = sub.block * BLOCK_BYTES as u64 + base as u64;
-                    return self.finish_sub_request(key, Err(ClientError::BadBlock { offset }));
+                    let offset = sub.block * BLOCK + base as u64;
+                    return Next::Finish(Err(ClientError::BadBlock { offset }));
                 }
                 (Patch::Zeros { .. }, old) => {
                     BlockState::Data { data: patched(old, &Patch::Zeros { at, len }), crc: 0 }
@@ -141,27 +131,49 @@ impl Head {
             siblings.remove(index);
         }
         sub.work = Work::Rows(blocks, siblings);
-        self.move_to_level(key, 0);
-        self.ready.push_back(key);
+        Next::Restart { level: 0 }
     }
 
-    /// Builds one target's part of a write. A joiner gets its shard even if it does not change, because
-    /// it may not have copied the row yet (rule E2).
-    pub(in crate::head) fn shard_request(
-        &self,
-        sub: &SubRequest,
-        write: &RowWrite,
-        disk: DiskId,
-    ) -> Request {
-        let pg = &self.pgs[sub.pg];
-        let (row, rows, role) =
-            (write.rows.start, (write.rows.end - write.rows.start) as u32, pg.role(disk));
+    fn encode(&self, sub: &mut SubRequest, pg: &Pg) {
+        let layout = pg.layout();
+        let rows = layout.rows_of(sub.range());
+        let content = match &sub.work {
+            Work::Raw(data) => {
+                let block =
+                    |at| BlockState::Data { data: data.slice(at..at + BLOCK_BYTES), crc: 0 };
+                let blocks: Vec<BlockState> =
+                    (0..data.len()).step_by(BLOCK_BYTES).map(block).collect();
+                encode_rows(layout, sub.layer, rows.clone(), &blocks, 0)
+            }
+            Work::Rows(blocks, siblings) => {
+                let unchanged = siblings.stored_in(sub.layer, sub.is_bottom);
+                encode_rows(layout, sub.layer, rows.clone(), blocks, unchanged)
+            }
+            Work::Write(Body::Zero { .. }) => Content::Zero,
+            Work::Write(Body::Pass { .. }) => Content::Pass,
+            _ => unreachable!("the sub-request is not a write of whole rows"),
+        };
+        sub.work = RowWrite::work(rows, content);
+    }
+
+    /// A void withdraws the write without reading anything, so a probe would gain little.
+    fn probe_target(&self, _: &SubRequest, _: &Context) -> Option<u8> {
+        None
+    }
+
+    /// A joiner gets its shard even if it does not change, because it may not have copied the row yet
+    /// (rule E2).
+    fn request(&self, sub: &SubRequest, disk: DiskId, watermark: Version, cx: &Context) -> Request {
+        let Work::Shards(write) = &sub.work else { unreachable!("the write is not encoded") };
+        let pg = &cx.pgs[sub.pg];
+        let role = pg.role(disk);
+        let row = write.rows.start;
+        let rows = (write.rows.end - row) as u32;
         let body = match &write.content {
             Content::Shards { bodies, unchanged } => {
-                let (shard, has_old) = (pg.shard_on(disk, row), role == Role::InSync);
-
-                (!has_old || unchanged >> shard & 1 == 0)
-                    .then(|| bodies[usize::from(shard)].clone())
+                let shard = pg.shard_on(disk, row);
+                let has_shard = role == Role::InSync && unchanged >> shard & 1 == 1;
+                if has_shard { None } else { Some(bodies[usize::from(shard)].clone()) }
             }
             Content::Zero if may_clear(pg, role, sub) => Some(Body::Clear { blocks: rows }),
             Content::Zero => Some(Body::Zero { blocks: rows }),
@@ -169,66 +181,69 @@ impl Head {
             Content::Void | Content::Restamp => None,
         };
         Request::WriteShard(ShardWrite {
-            volume: self.config.volume,
+            volume: cx.grant.volume,
             pg: pg.id,
             layer: sub.layer,
             row,
             rows,
-            head_epoch: self.head_epoch,
+            head_epoch: cx.grant.head_epoch,
             version: sub.write.version,
             pg_epoch: sub.write.stamp,
-            watermark: self.watermark(sub.pg),
-            chain_epoch: self.layers.chain().epoch,
+            watermark,
+            chain_epoch: cx.layers.chain().epoch,
             role,
             body,
         })
     }
 
-    /// Handles a member that has no space for its shard, or for the layer (rule E5).
-    pub(in crate::head) fn on_shard_refused(&mut self, key: Key, target: u8, disk: DiskId) {
-        let SubRequest { pg: pg_ref, layer, .. } =
-            *self.sub_requests.get(key).expect("sub-request exists");
-        self.reopen_layer(disk, layer);
-        let (sub, pg) = (self.sub_requests.get_mut(key).expect("checked above"), &self.pgs[pg_ref]);
+    /// The write is voided, unless it can do without the space (rule E5).
+    fn on_no_space(
+        &self,
+        sub: &mut SubRequest,
+        target: Target,
+        _: Refusal,
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Next {
+        cx.reopen_layer(target.disk, sub.layer);
+        let pg = &cx.pgs[sub.pg];
+        if pg.role(target.disk) != Role::InSync {
+            return no_space::report_and_retry(sub, target, writer, cx);
+        }
         let has_tombstones = sub.is_bottom && !may_clear(pg, Role::InSync, sub);
         let Work::Shards(write) = &mut sub.work else { unreachable!("a shard was refused") };
         match write.content {
-            _ if pg.role(disk) != Role::InSync => {
-                self.report_full(disk, pg_ref);
-                return self.retry_write(key, target);
-            }
             // Only a member that holds nothing of the volume in this PG refuses a void.
-            Content::Void => return self.accept_refused_zeros(key, target),
+            Content::Void => return no_space::accept_refused_zeros(sub, target, writer, cx),
             Content::Zero if has_tombstones => sub.write.skip_tombstones = true,
             _ => {
                 cover!("shards: write voided for lack of space");
                 write.content = Content::Void;
                 mutant!(VoidNotSent => sub.write.pending = 0);
-                mutant!(VoidNotSent => return self.try_complete(key));
+                mutant!(VoidNotSent => return writer.try_complete(sub, cx));
             }
         }
-        self.send_new_version(key);
+        writer.send_new_version(sub, cx)
     }
 
-    /// Records that a write has completed, and wakes the writes whose rows the watermark has passed.
-    pub(in crate::head) fn track_uncommitted(&mut self, key: Key) {
-        let sub = self.sub_requests.get(key).expect("sub-request exists");
-        let pg = &mut self.pgs[sub.pg];
-        if pg.layout.is_none() || !pg.is_active() {
+    /// Records the write as uncommitted, and wakes the writes whose rows the watermark has passed.
+    fn on_complete(&self, sub: &SubRequest, cx: &mut Context) {
+        let pg = &mut cx.pgs[sub.pg];
+        if !pg.is_active {
             return;
         }
-        let (writes, watermark) = (&mut pg.uncommitted.writes, pg.seqs.watermark());
         if !sub.write.withdraw_seqs {
-            writes.push((sub.write.version.seq, sub.block..sub.block + u64::from(sub.blocks)));
+            pg.uncommitted.writes.push((sub.write.version.seq, sub.range()));
         }
-        writes.retain(|(seq, _)| *seq > watermark);
-        self.ready.extend(pg.parked.drain(..));
+        let watermark = pg.seqs.watermark();
+        pg.uncommitted.writes.retain(|(seq, _)| *seq > watermark);
+        cx.unpark(sub.pg);
     }
 }
 
 /// Encodes `rows`, whose blocks are `blocks`. A shard without data takes no space. A lost block makes
 /// the parity of its row lost too, until the block is overwritten (rule E6).
-pub(super) fn encode(
+pub(in crate::head) fn encode_rows(
     layout: Layout,
     layer: LayerId,
     rows: Range<u64>,
@@ -274,35 +289,4 @@ fn gather(blocks: &[Option<&BlockState>]) -> Option<Bytes> {
         }
     }
     Some(shard.freeze())
-}
-
-/// Returns the runs that a sweep writes in a unit, each as its first block and its length. A run
-/// consists of whole rows that have data in the same shards, so their zeros take no space.
-pub(in crate::head) fn row_runs(
-    layout: Layout,
-    unit: u64,
-    blocks: &mut [BlockState],
-) -> Vec<(u64, u32)> {
-    let (mut runs, mut previous) = (Vec::<(u64, u32)>::new(), None);
-    for row in layout.rows_of(unit..unit + blocks.len() as u64) {
-        let Range { start, end } = layout.blocks_of(row..row + 1);
-        let row = &mut blocks[(start - unit) as usize..(end - unit) as usize];
-        if row.iter().all(|state| *state == BlockState::Absent) {
-            previous = None;
-            continue;
-        }
-        row.iter_mut()
-            .filter(|state| **state == BlockState::Absent)
-            .for_each(|state| *state = BlockState::Zero);
-        let zeros = row
-            .iter()
-            .rev()
-            .fold(0u16, |mask, state| mask << 1 | u16::from(*state == BlockState::Zero));
-        match runs.last_mut().filter(|_| previous == Some(zeros)) {
-            Some((_, len)) => *len += row.len() as u32,
-            None => runs.push((start, row.len() as u32)),
-        }
-        previous = Some(zeros);
-    }
-    runs
 }

@@ -1,0 +1,289 @@
+//! Admits client requests, splits them into sub-requests, and completes them.
+//!
+//! A sub-request lies within one extent and fits in one message. [`Admission`] owns the requests in
+//! flight: it queues their sub-requests for their locks, gathers the results, and orders flushes
+//! behind earlier writes.
+
+mod flush_order;
+mod op;
+mod segments;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use shoal_types::{BLOCK_BYTES, Body, Presence, buffer};
+
+use super::api::{ClientError, ClientOp, HeadCommand};
+use super::context::{Context, Env};
+use super::layers::Scope;
+use super::read;
+use super::sub_request::{Owner, Patch, SubRequest, SubRequests, Work};
+use crate::common::{Key, Slab};
+use crate::cover::cover;
+use flush_order::FlushOrder;
+use op::{Op, OpClass};
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+/// The maximum number of sub-requests that read data for one `Map` request.
+const MAP_SUB_REQUESTS_MAX: u32 = 4;
+
+/// The maximum number of sub-requests for one `Allocation` or `Changes` request. The client issues
+/// another request for the rest.
+const ALLOCATION_SUB_REQUESTS_MAX: u32 = 16;
+
+/// What a request does with its byte range.
+#[derive(Clone, Debug)]
+enum Effect {
+    Read,
+    Map,
+    Allocation(Scope),
+    Data(Bytes),
+    Zero,
+}
+
+impl Effect {
+    /// Returns the layers that the request concerns.
+    fn scope(&self) -> Scope {
+        match self {
+            Self::Allocation(scope) => *scope,
+            Self::Read | Self::Map | Self::Data(_) | Self::Zero => Scope::All,
+        }
+    }
+
+    fn is_write(&self) -> bool {
+        matches!(self, Self::Data(_) | Self::Zero)
+    }
+}
+
+/// The client requests in flight.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Admission {
+    ops: Slab<Op>,
+    flushes: FlushOrder,
+}
+
+impl Admission {
+    /// Checks a client request, and either fails it or creates its sub-requests.
+    pub(super) fn admit(
+        &mut self,
+        op_id: u64,
+        op: ClientOp,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) {
+        let (offset, len, effect) = match op {
+            ClientOp::Flush => return self.admit_flush(op_id, &mut cx.env),
+            ClientOp::Read { offset, len } => (offset, len.into(), Effect::Read),
+            ClientOp::Write { offset, data } => (offset, data.len() as u64, Effect::Data(data)),
+            ClientOp::Zero { offset, len } => (offset, len, Effect::Zero),
+            ClientOp::Map { offset, len } => (offset, len, Effect::Map),
+            ClientOp::Allocation { offset, len } => (offset, len, Effect::Allocation(Scope::All)),
+            ClientOp::Changes { since, offset, len } => {
+                (offset, len, Effect::Allocation(Scope::Since(since)))
+            }
+        };
+        if offset.checked_add(len).is_none_or(|end| end > cx.size_bytes) {
+            return cx.env.refuse(op_id, ClientError::OutOfRange);
+        }
+        if effect.is_write() && cx.layers.is_read_only() {
+            return cx.env.refuse(op_id, ClientError::ReadOnly);
+        }
+        if !cx.layers.has_scope(effect.scope()) {
+            return cx.env.refuse(op_id, ClientError::Deleted);
+        }
+        let class = if effect.is_write() {
+            OpClass::Write { generation: self.flushes.write_arrived() }
+        } else {
+            OpClass::Read
+        };
+        let key = self.ops.insert(Op::new(op_id, class, offset..offset + len, cx.env.now_us));
+        let skips_holes = match effect {
+            Effect::Map | Effect::Allocation(_) => len > 0,
+            Effect::Zero => len >= cx.extents.extent_bytes(),
+            Effect::Read | Effect::Data(_) => false,
+        };
+        if skips_holes {
+            self.list_extents(key, effect, subs, cx);
+        } else {
+            self.split(key, &effect, false, subs, cx);
+        }
+    }
+
+    fn admit_flush(&mut self, op_id: u64, env: &mut Env) {
+        let key = self.ops.insert(Op::new(op_id, OpClass::Flush, 0..0, env.now_us));
+        if self.flushes.flush_arrived(key) {
+            self.complete(key, env);
+        }
+    }
+
+    /// Starts the extent lists that a request needs. It is split after all of them have completed.
+    fn list_extents(&mut self, key: Key, effect: Effect, subs: &mut SubRequests, cx: &mut Context) {
+        let op = self.ops.get_mut(key).expect("the request is in flight");
+        let owner = |part| Owner::Op { op: key, part };
+        let lists = read::start_lists(effect.scope(), op.bytes.clone(), owner, subs, cx);
+        op.deferred_effect = Some(effect);
+        op.listed_under = cx.layers.ancestor_changes();
+        op.expect_parts(lists, Vec::new());
+    }
+
+    /// Splits a request into sub-requests, and requests their locks.
+    ///
+    /// If `is_listed` is set, the allocated extents are known and the unallocated ones are skipped
+    /// (rule 33).
+    fn split(
+        &mut self,
+        key: Key,
+        effect: &Effect,
+        is_listed: bool,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) {
+        let op = self.ops.get_mut(key).expect("the request is in flight");
+        let Range { start: mut at, end } = op.bytes;
+        let scope = effect.scope();
+        let sub_requests_max = match effect {
+            Effect::Map => MAP_SUB_REQUESTS_MAX,
+            Effect::Allocation(_) => ALLOCATION_SUB_REQUESTS_MAX,
+            Effect::Read | Effect::Data(_) | Effect::Zero => u32::MAX,
+        };
+        let mut part = 0;
+        let mut holes = Vec::new();
+        while at < end {
+            let hole_end = if is_listed { cx.extents.hole_end(scope, at, end) } else { at };
+            if hole_end > at {
+                let len = (hole_end - at) as usize;
+                holes.push((part, segments::status(Presence::Absent, scope, len)));
+                at = hole_end;
+            } else if part - holes.len() as u32 == sub_requests_max {
+                break;
+            } else {
+                let owner = Owner::Op { op: key, part };
+                at = add_sub_request(owner, effect, op.bytes.start, at..end, subs, cx);
+            }
+            part += 1;
+        }
+        let has_holes = !holes.is_empty();
+        op.expect_parts(part, holes);
+        if op.open == 0 {
+            if has_holes {
+                cover!("unwritten range served by the head");
+            }
+            self.complete(key, &mut cx.env);
+        }
+    }
+
+    /// Takes the result of a sub-request that has ended. After the last one of a request, it
+    /// completes the request, or splits it if those were its extent lists.
+    pub(super) fn finish_part(
+        &mut self,
+        sub: SubRequest,
+        result: Result<(), ClientError>,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) {
+        let Owner::Op { op: key, part } = sub.owner else { unreachable!("not a client's") };
+        let op = self.ops.get_mut(key).expect("the request outlives its sub-requests");
+        op.record_times(&sub.times, cx.pgs[sub.pg].id);
+        op.finish_part(part, sub, result);
+        if op.open > 0 {
+            return;
+        }
+        match op.deferred_effect.take() {
+            None => self.complete(key, &mut cx.env),
+            Some(_) if op.has_failed() => self.complete(key, &mut cx.env),
+            Some(effect) if op.listed_under != cx.layers.ancestor_changes() => {
+                self.list_extents(key, effect, subs, cx);
+            }
+            Some(effect) => self.split(key, &effect, true, subs, cx),
+        }
+    }
+
+    /// Sends the client its result, and completes the flushes that waited only for this request.
+    fn complete(&mut self, key: Key, env: &mut Env) {
+        let op = self.ops.remove(key).expect("a request completes only once");
+        assert!(op.open == 0, "a request completes after its sub-requests");
+        let class = op.class;
+        env.emit(op.into_completion());
+        if let OpClass::Write { generation } = class {
+            let mut flushes = Vec::new();
+            self.flushes.write_done(generation, &mut flushes);
+            flushes.into_iter().for_each(|flush| self.complete(flush, env));
+        }
+    }
+
+    /// Fails all requests with `error`, in arrival order.
+    pub(super) fn fail_all(&mut self, error: ClientError, env: &mut Env) {
+        let mut ops: Vec<&Op> = self.ops.iter().map(|(_, op)| op).collect();
+        ops.sort_by_key(|op| (op.trace.arrived_us, op.id));
+        for op in ops {
+            env.emit(HeadCommand::Complete { op_id: op.id, result: Err(error), trace: op.trace });
+        }
+        self.clear();
+    }
+
+    /// Drops all requests without completing them.
+    pub(super) fn clear(&mut self) {
+        self.ops.clear();
+        self.flushes.clear();
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.ops.len()
+    }
+
+    pub(super) fn contains(&self, op_id: u64) -> bool {
+        self.ops.iter().any(|(_, op)| op.id == op_id)
+    }
+
+    pub(super) fn oldest_arrived_us(&self) -> Option<u64> {
+        self.ops.iter().map(|(_, op)| op.trace.arrived_us).min()
+    }
+}
+
+/// Creates the first sub-request for `bytes`, the rest of a request that starts at byte `offset`.
+/// Returns the byte at which the sub-request ends.
+fn add_sub_request(
+    owner: Owner,
+    effect: &Effect,
+    offset: u64,
+    bytes: Range<u64>,
+    subs: &mut SubRequests,
+    cx: &mut Context,
+) -> u64 {
+    let scheme = cx.pgs.own_scheme();
+    let at = bytes.start;
+    let limit = bytes.end.min(scheme.message_end(at / BLOCK, cx) * BLOCK);
+    let (stop, blocks) = if effect.is_write() {
+        scheme.first_piece(at..limit, cx)
+    } else {
+        (limit, at / BLOCK..limit.div_ceil(BLOCK))
+    };
+    assert!(stop > at, "a sub-request is never empty");
+    let work = work_of(effect, offset, at..stop, &blocks);
+    if effect.is_write() {
+        cx.extents.record_write(blocks.start, !matches!(work, Work::Write(_)));
+    }
+    let pg = cx.pgs.of_block(cx.layers.first_level(), blocks.start);
+    let mut sub = SubRequest::new(owner, pg, cx.layers.written(), blocks, work);
+    sub.scope = effect.scope();
+    let key = subs.insert(sub);
+    subs.lock(key, cx);
+    stop
+}
+
+/// Returns the work for some `bytes` of a request that starts at byte `offset`. They lie in `blocks`.
+fn work_of(effect: &Effect, offset: u64, bytes: Range<u64>, blocks: &Range<u64>) -> Work {
+    let is_whole = bytes == (blocks.start * BLOCK..blocks.end * BLOCK);
+    let in_request = (bytes.start - offset) as usize..(bytes.end - offset) as usize;
+    let at = (bytes.start - blocks.start * BLOCK) as usize;
+    let len = in_request.len();
+    match effect {
+        Effect::Read | Effect::Map => Work::Read,
+        Effect::Allocation(_) => Work::Allocation,
+        Effect::Data(data) if is_whole => Work::Raw(buffer::slice_or_copy(data, in_request)),
+        Effect::Data(data) => Work::Merge(Patch::Data { at, data: data.slice(in_request) }),
+        Effect::Zero if is_whole => Work::Write(Body::Zero { blocks: (len / BLOCK_BYTES) as u32 }),
+        Effect::Zero => Work::Merge(Patch::Zeros { at, len }),
+    }
+}

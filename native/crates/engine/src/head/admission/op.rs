@@ -1,0 +1,122 @@
+//! A client request in flight: the results and the timestamps of its sub-requests.
+
+use std::ops::Range;
+
+use shoal_types::PgId;
+
+use super::{Effect, segments};
+use crate::head::api::{ClientError, ClientReply, HeadCommand, OpTrace, Segment};
+use crate::head::sub_request::{SubRequest, Times};
+
+/// Determines the reply to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OpClass {
+    Read,
+    /// A write or a discard, with its generation in the `FlushOrder`.
+    Write {
+        generation: u64,
+    },
+    Flush,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Op {
+    pub(super) id: u64,
+    pub(super) class: OpClass,
+    pub(super) bytes: Range<u64>,
+    /// The number of sub-requests that have not completed.
+    pub(super) open: u32,
+    /// Set while the request waits for extent lists. It is split with this effect once they have
+    /// arrived.
+    pub(super) deferred_effect: Option<Effect>,
+    /// `Layers::ancestor_changes` when those lists were requested.
+    pub(super) listed_under: u32,
+    pub(super) trace: OpTrace,
+    /// The first error of a sub-request.
+    error: Option<ClientError>,
+    /// For a read, the result of each part.
+    parts: Vec<Vec<Segment>>,
+}
+
+impl Op {
+    pub(super) fn new(id: u64, class: OpClass, bytes: Range<u64>, now_us: u64) -> Self {
+        Self {
+            id,
+            class,
+            bytes,
+            open: 0,
+            deferred_effect: None,
+            listed_under: 0,
+            trace: OpTrace { arrived_us: now_us, ..OpTrace::default() },
+            error: None,
+            parts: Vec::new(),
+        }
+    }
+
+    /// Prepares for `parts` results. `holes` lists the parts that need no sub-request, each
+    /// with its part number.
+    pub(super) fn expect_parts(&mut self, parts: u32, holes: Vec<(u32, Segment)>) {
+        assert!(self.open == 0, "the request still has sub-requests");
+        self.open = parts - holes.len() as u32;
+        self.trace.sub_requests += self.open;
+        if self.class == OpClass::Read {
+            self.parts.resize_with(parts as usize, Vec::new);
+            holes.into_iter().for_each(|(part, hole)| self.parts[part as usize].push(hole));
+        }
+    }
+
+    pub(super) fn finish_part(
+        &mut self,
+        part: u32,
+        sub: SubRequest,
+        result: Result<(), ClientError>,
+    ) {
+        assert!(self.open > 0, "more sub-requests have ended than were created");
+        self.open -= 1;
+        if let Err(error) = result {
+            self.error.get_or_insert(error);
+        } else if self.class == OpClass::Read {
+            self.parts[part as usize] = segments::of(sub, &self.bytes);
+        }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// Merges the timestamps of a completed sub-request into the trace.
+    pub(super) fn record_times(&mut self, times: &Times, pg: PgId) {
+        let trace = &mut self.trace;
+        trace.resends += times.resends;
+        trace.sent_us = trace.sent_us.max(times.sent_us);
+        if times.first_ack_us != 0
+            && (trace.first_ack_us == 0 || times.first_ack_us < trace.first_ack_us)
+        {
+            trace.first_ack_us = times.first_ack_us;
+        }
+        if times.waited_us > trace.waited_us {
+            trace.waited_us = times.waited_us;
+            trace.waited_disk = times.waited_disk;
+        }
+        if times.last_ack_us >= trace.last_ack_us {
+            trace.last_ack_us = times.last_ack_us;
+            trace.last_disk = times.last_disk;
+            trace.last_pg = pg;
+        }
+    }
+
+    pub(super) fn into_completion(mut self) -> HeadCommand {
+        let result = match (self.error, self.class) {
+            (Some(error), _) => Err(error),
+            (None, OpClass::Read) if self.parts.len() == 1 => {
+                Ok(ClientReply::Read(self.parts.swap_remove(0)))
+            }
+            (None, OpClass::Read) => {
+                Ok(ClientReply::Read(self.parts.into_iter().flatten().collect()))
+            }
+            (None, OpClass::Write { .. }) => Ok(ClientReply::Written),
+            (None, OpClass::Flush) => Ok(ClientReply::Flushed),
+        };
+        HeadCommand::Complete { op_id: self.id, result, trace: self.trace }
+    }
+}

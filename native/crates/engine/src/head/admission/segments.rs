@@ -1,0 +1,60 @@
+//! Converts what a sub-request has fetched to the segments of the client's reply.
+
+use std::ops::Range;
+
+use shoal_types::{BLOCK_BYTES, BlockState, Presence};
+
+use crate::head::api::Segment;
+use crate::head::layers::Scope;
+use crate::head::sub_request::{SubRequest, Work};
+
+/// Returns the part of a read's result that lies within the volume's `bytes`. No data is copied.
+pub(super) fn of(sub: SubRequest, bytes: &Range<u64>) -> Vec<Segment> {
+    match sub.work {
+        Work::Allocation => of_presence(&sub.fetch.presence, sub.scope, sub.block, bytes),
+        _ => of_blocks(sub.fetch.found, sub.block, bytes),
+    }
+}
+
+fn of_blocks(found: Vec<BlockState>, first_block: u64, bytes: &Range<u64>) -> Vec<Segment> {
+    let mut segments: Vec<Segment> = Vec::with_capacity(found.len());
+    for (block, state) in (first_block..).zip(found) {
+        let base = block * BLOCK_BYTES as u64;
+        let from = bytes.start.saturating_sub(base) as usize;
+        let to = (bytes.end - base).min(BLOCK_BYTES as u64) as usize;
+        match (state, segments.last_mut()) {
+            (BlockState::Data { data, .. }, _) => {
+                segments.push(Segment::Data(data.slice(from..to)));
+            }
+            (BlockState::Lost { .. }, _) => unreachable!("a read never returns a lost block"),
+            (_, Some(Segment::Zeros(len))) => *len += to - from,
+            (_, _) => segments.push(Segment::Zeros(to - from)),
+        }
+    }
+    segments
+}
+
+fn of_presence(
+    blocks: &[Presence],
+    scope: Scope,
+    first_block: u64,
+    bytes: &Range<u64>,
+) -> Vec<Segment> {
+    let mut at = first_block * BLOCK_BYTES as u64;
+    let segment = |run: &[Presence]| {
+        let from = at.max(bytes.start);
+        at += (run.len() * BLOCK_BYTES) as u64;
+        status(run[0], scope, (at.min(bytes.end) - from) as usize)
+    };
+    let is_same = |a: &Presence, b: &Presence| status(*a, scope, 0) == status(*b, scope, 0);
+    blocks.chunk_by(is_same).map(segment).collect()
+}
+
+/// Describes `len` bytes. A block that no layer holds is a hole, unless only changes were requested.
+pub(super) fn status(presence: Presence, scope: Scope, len: usize) -> Segment {
+    match (presence, scope) {
+        (Presence::Data, _) => Segment::Allocated(len),
+        (Presence::Absent, Scope::Since(_)) => Segment::Unchanged(len),
+        (Presence::Absent | Presence::Zero, _) => Segment::Zeros(len),
+    }
+}

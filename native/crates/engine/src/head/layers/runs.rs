@@ -1,0 +1,88 @@
+//! Divides the blocks that a sweep has read into the runs that it writes, for each scheme.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use shoal_types::buffer::AlignedBuf;
+use shoal_types::{BLOCK_BYTES, BlockState, Body};
+
+use crate::head::pg::Pg;
+use crate::head::read::Siblings;
+use crate::head::scheme::{ErasureCoded, Replicated, SweepScheme};
+use crate::head::sub_request::Work;
+
+impl SweepScheme for Replicated {
+    /// A run consists of data or of zeros.
+    fn runs(&self, unit: u64, blocks: &mut [BlockState], _: &Pg) -> Vec<Range<u64>> {
+        let mut runs = Vec::new();
+        let mut start = unit;
+        for run in blocks.chunk_by(|a, b| std::mem::discriminant(a) == std::mem::discriminant(b)) {
+            let end = start + run.len() as u64;
+            if run[0] != BlockState::Absent {
+                runs.push(start..end);
+            }
+            start = end;
+        }
+        runs
+    }
+
+    fn smallest_runs(&self, run: Range<u64>, _: &Pg) -> Vec<Range<u64>> {
+        run.map(|block| block..block + 1).collect()
+    }
+
+    fn copy_work(&self, blocks: &[BlockState]) -> Work {
+        match blocks[0] {
+            BlockState::Zero => Work::Write(Body::Zero { blocks: blocks.len() as u32 }),
+            _ => Work::Raw(concatenate(blocks)),
+        }
+    }
+}
+
+impl SweepScheme for ErasureCoded {
+    /// A run consists of whole rows that have data in the same shards, so their zeros take no space.
+    fn runs(&self, unit: u64, blocks: &mut [BlockState], pg: &Pg) -> Vec<Range<u64>> {
+        let layout = pg.layout();
+        let mut runs = Vec::<Range<u64>>::new();
+        let mut previous_zeros = None;
+        for row in layout.rows_of(unit..unit + blocks.len() as u64) {
+            let Range { start, end } = layout.blocks_of(row..row + 1);
+            let row = &mut blocks[(start - unit) as usize..(end - unit) as usize];
+            if row.iter().all(|state| *state == BlockState::Absent) {
+                previous_zeros = None;
+                continue;
+            }
+            let mut zeros = 0u16;
+            for (shard, state) in row.iter_mut().enumerate() {
+                if matches!(state, BlockState::Absent | BlockState::Zero) {
+                    *state = BlockState::Zero;
+                    zeros |= 1 << shard;
+                }
+            }
+            match runs.last_mut() {
+                Some(run) if previous_zeros == Some(zeros) => run.end = end,
+                _ => runs.push(start..end),
+            }
+            previous_zeros = Some(zeros);
+        }
+        runs
+    }
+
+    fn smallest_runs(&self, run: Range<u64>, pg: &Pg) -> Vec<Range<u64>> {
+        let layout = pg.layout();
+        layout.rows_of(run).map(|row| layout.blocks_of(row..row + 1)).collect()
+    }
+
+    fn copy_work(&self, blocks: &[BlockState]) -> Work {
+        Work::Rows(blocks.to_vec(), Siblings::default())
+    }
+}
+
+/// Copies data blocks into one buffer.
+fn concatenate(states: &[BlockState]) -> Bytes {
+    let mut buffer = AlignedBuf::zeroed(states.len() * BLOCK_BYTES);
+    for (to, state) in buffer.chunks_exact_mut(BLOCK_BYTES).zip(states) {
+        let BlockState::Data { data, .. } = state else { unreachable!("a run has one kind") };
+        to.copy_from_slice(data);
+    }
+    buffer.freeze()
+}

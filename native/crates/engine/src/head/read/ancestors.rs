@@ -1,0 +1,96 @@
+//! Continues a fetch in the snapshots that a clone descends from (`docs/internals/snapshots.md`,
+//! rule S8).
+//!
+//! A sub-request that finds absent blocks keeps its lock and moves to the PG of the next ancestor.
+//! A sealed snapshot never changes, so these reads need neither a lease nor a confirmation.
+
+use shoal_types::{BlockState, Presence};
+
+use crate::common::Key;
+use crate::cover::cover;
+use crate::head::context::Context;
+use crate::head::layers::{Chain, Scope};
+use crate::head::sub_request::{Fetch, Next, SubRequest, SubRequests, Work};
+
+/// The result of the levels that a sub-request has already read, with one element per block.
+#[derive(Clone, Debug, Default)]
+pub(in crate::head) struct Above {
+    blocks: Vec<BlockState>,
+    presence: Vec<Presence>,
+}
+
+impl Above {
+    /// Returns whether a higher level has supplied the block with this index.
+    pub(super) fn covers(&self, index: usize) -> bool {
+        self.blocks.get(index).is_some_and(|state| *state != BlockState::Absent)
+    }
+
+    /// Lays these results over those of the next level.
+    fn cover(self, fetch: &mut Fetch) {
+        let blocks = fetch.found.iter_mut().zip(self.blocks);
+        blocks
+            .filter(|(_, above)| *above != BlockState::Absent)
+            .for_each(|(at, above)| *at = above);
+        let presence = fetch.presence.iter_mut().zip(self.presence);
+        presence
+            .filter(|(_, above)| *above != Presence::Absent)
+            .for_each(|(at, above)| *at = above);
+    }
+}
+
+/// Returns the step that continues a completed fetch in the next ancestor, if it has absent blocks.
+/// Otherwise the fetch holds the combined result of all levels.
+pub(in crate::head) fn descend(sub: &mut SubRequest, cx: &Context) -> Option<Next> {
+    if let Some(above) = sub.above.take() {
+        above.cover(&mut sub.fetch);
+    }
+    let level = cx.pgs[sub.pg].level;
+    if level >= cx.layers.last_level() || !wants_ancestors(sub) {
+        return None;
+    }
+    cover!("read continues in an ancestor");
+    sub.above = Some(Box::new(Above {
+        blocks: std::mem::take(&mut sub.fetch.found),
+        presence: std::mem::take(&mut sub.fetch.presence),
+    }));
+    Some(Next::Restart { level: level + 1 })
+}
+
+/// Stops the fetches in ancestors if those differ from the `old` chain's, and returns the
+/// sub-requests to restart. They begin again at the first level, to which a flatten may have copied
+/// their blocks.
+pub(in crate::head) fn interrupt_ancestor_reads(
+    old: &Chain,
+    subs: &mut SubRequests,
+    cx: &mut Context,
+) -> Vec<Key> {
+    if old.ancestors == cx.layers.chain().ancestors {
+        return Vec::new();
+    }
+    let mut keys = Vec::new();
+    for pg_ref in cx.pgs.refs() {
+        let pg = &mut cx.pgs[pg_ref];
+        if pg.level > 0 {
+            keys.append(&mut pg.parked);
+            keys.extend(&pg.active);
+            cx.extents.invalidate(pg_ref);
+        }
+    }
+    // A cancelled sweep leaves its keys in the parked lists.
+    keys.retain(|key| subs.get(*key).is_some());
+    for &key in &keys {
+        subs[key].above = None;
+        subs.rewind(key, cx.layers.first_level(), cx);
+    }
+    keys
+}
+
+fn wants_ancestors(sub: &SubRequest) -> bool {
+    let reaches_ancestors = match sub.work {
+        Work::Sweep { is_flatten } => is_flatten,
+        _ => sub.scope == Scope::All,
+    };
+    let fetch = &sub.fetch;
+    reaches_ancestors
+        && (fetch.found.contains(&BlockState::Absent) || fetch.presence.contains(&Presence::Absent))
+}

@@ -1,0 +1,148 @@
+//! Reads the blocks of a sub-request from one replica (rule 27).
+//!
+//! The head reads from one in-sync member, and prefers a local one unless it was slow recently. It
+//! verifies the checksum of every block.
+
+use std::borrow::Cow;
+
+use shoal_types::{BlockState, DiskId, LayerId, Refusal, Reply, mutant};
+
+use super::listing::{self, Page};
+use super::{FetchStep, is_usable, passes_checksum, request};
+use crate::head::context::Context;
+use crate::head::pg::Pg;
+use crate::head::scheme::{ReadScheme, Replicated};
+use crate::head::sub_request::{SubRequest, Work};
+
+/// Reads move on to the next remote replica after this many blocks, which spreads their load.
+const ROTATION_BLOCKS: u64 = 32;
+
+impl ReadScheme for Replicated {
+    fn fetch(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
+        let pg = &cx.pgs[sub.pg];
+        if let Work::Undo(undo) = &sub.work
+            && !pg.in_sync().contains(&undo.holder)
+        {
+            return FetchStep::HolderLeft;
+        }
+        if sub.fetch.block_by_block
+            && sub.above.as_ref().is_some_and(|above| above.covers(sub.fetch.found.len()))
+        {
+            // The clone has its own block, so corruption in the ancestor does not matter.
+            return FetchStep::Blocks(vec![BlockState::Absent]);
+        }
+        let replicas = replicas(sub, pg);
+        let Some(disk) = choose(&replicas, sub, cx) else {
+            let are_corrupt = replicas.iter().all(|disk| sub.fetch.corrupt.contains(disk));
+            return if are_corrupt { FetchStep::AllCorrupt } else { FetchStep::Starved };
+        };
+        let Some(request) = request::send(sub, disk, cx) else { return FetchStep::Deleted };
+        sub.fetch.request = Some(request);
+        FetchStep::Sent
+    }
+
+    fn on_reply(
+        &self,
+        sub: &mut SubRequest,
+        disk: DiskId,
+        reply: Reply,
+        cx: &mut Context,
+    ) -> FetchStep {
+        let now_us = cx.env.now_us;
+        let layer = sub.layer;
+        if matches!(sub.work, Work::Allocation) {
+            sub.record_reply(disk, now_us);
+            return match reply {
+                Reply::Allocation { blocks } if blocks.len() == sub.blocks as usize => {
+                    FetchStep::Presence(blocks)
+                }
+                _ => FetchStep::Failed(disk),
+            };
+        }
+        match reply {
+            Reply::Blocks { blocks } => verify(sub, disk, blocks, |_| layer, now_us),
+            Reply::Entry { state } => verify(sub, disk, vec![state], |_| layer, now_us),
+            Reply::ChainBlocks { blocks } => {
+                let (layers, blocks): (Vec<_>, _) = blocks.into_iter().unzip();
+                verify(sub, disk, blocks, |index| layers[index], now_us)
+            }
+            Reply::Extents { extents, after } => {
+                let range_blocks = cx.extents.blocks_per_extent();
+                let page = Page { indexes: extents, range_blocks, next: after };
+                listing::on_page(sub, disk, page, cx).unwrap_or_else(|| listing::complete(sub, cx))
+            }
+            Reply::Refused(Refusal::BadBlock) => FetchStep::Corrupt { disk, block: None },
+            _ => FetchStep::Failed(disk),
+        }
+    }
+
+    fn on_new_view(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
+        let in_sync = cx.pgs[sub.pg].in_sync();
+        let source = sub.fetch.request.and_then(|request| cx.links.get(request));
+        if source.is_some_and(|sent| !in_sync.contains(&sent.disk)) {
+            sub.cancel_reads(cx);
+            return FetchStep::Send;
+        }
+        FetchStep::Sent
+    }
+
+    fn stored_range(&self, sub: &SubRequest, _: &Pg) -> (u64, u32) {
+        sub.fetch_range()
+    }
+
+    fn listed_size(&self, _: &SubRequest, cx: &Context) -> u32 {
+        cx.extents.blocks_per_extent() as u32
+    }
+
+    fn tolerates_lost_block(&self, _: &SubRequest, _: &Pg) -> bool {
+        false
+    }
+}
+
+/// Returns the replicas that may serve this fetch under the current view.
+fn replicas<'a>(sub: &SubRequest, pg: &'a Pg) -> Cow<'a, [DiskId]> {
+    match &sub.work {
+        Work::Undo(undo) => vec![undo.holder].into(),
+        Work::RollForward(candidates) => candidates.replicas(pg, &sub.fetch.corrupt).into(),
+        Work::Read => {
+            mutant!(JoinerServesReads => return pg.targets().iter().rev().copied().collect());
+            pg.in_sync().into()
+        }
+        _ => pg.in_sync().into(),
+    }
+}
+
+/// Returns the best replica that the fetch may still use: one that is not slow, then a local one.
+fn choose(replicas: &[DiskId], sub: &SubRequest, cx: &Context) -> Option<DiskId> {
+    let first = (sub.block / ROTATION_BLOCKS) as usize % replicas.len().max(1);
+    let rotated = replicas[first..].iter().chain(&replicas[..first]).copied();
+    rotated
+        .filter(|disk| is_usable(*disk, sub, cx))
+        .min_by_key(|disk| (cx.links.is_slow(*disk, cx.env.now_us), !cx.links.is_local(*disk)))
+}
+
+/// Checks the blocks of a reply. `layer_of` returns the layer of the block with an index.
+fn verify(
+    sub: &mut SubRequest,
+    disk: DiskId,
+    blocks: Vec<BlockState>,
+    layer_of: impl Fn(usize) -> LayerId,
+    now_us: u64,
+) -> FetchStep {
+    sub.record_reply(disk, now_us);
+    let (first, count) = sub.fetch_range();
+    if blocks.is_empty() || blocks.len() != count as usize {
+        return FetchStep::Failed(disk);
+    }
+    if let [BlockState::Lost { crc }] = blocks[..]
+        && crc != 0
+    {
+        sub.fetch.lost_crc = crc;
+    }
+    let is_corrupt =
+        |(i, state): (usize, &BlockState)| !passes_checksum(layer_of(i), first + i as u64, state);
+    match blocks.iter().enumerate().position(is_corrupt) {
+        Some(at) => FetchStep::Corrupt { disk, block: Some((layer_of(at), first + at as u64)) },
+        None => FetchStep::Blocks(blocks),
+    }
+}

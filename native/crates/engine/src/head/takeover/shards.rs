@@ -1,0 +1,152 @@
+//! Resolves the pending writes that a collect round found in an erasure-coded PG (rules E7 and E8).
+//!
+//! A write that k in-sync members have is completed under its own version, and any other is voided.
+//! Members keep their committed shards until then, so a void loses nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use shoal_types::message::EntryKind;
+use shoal_types::{DiskId, LayerId, Version, mutant};
+
+use super::collect::{Collected, Holders};
+use super::{RollForward, Unresolved};
+use crate::cover::cover;
+use crate::head::context::Context;
+use crate::head::pg::Pg;
+use crate::head::read::FetchStep;
+use crate::head::scheme::{ErasureCoded, TakeoverScheme};
+use crate::head::sub_request::{Next, Stage, SubRequest, Work};
+use crate::head::write::{Content, RowWrite, Writer, encode_rows};
+
+/// A write above the watermark of every member, which may or may not have been acknowledged.
+#[derive(Clone, Debug)]
+pub(in crate::head) struct InDoubt {
+    version: Version,
+    rows: Range<u64>,
+    /// The in-sync members that have all of its rows.
+    holders: Vec<DiskId>,
+    /// Whether the PG has a joiner that lacks some of its rows.
+    joiner_lacks: bool,
+    /// What the members that listed it hold.
+    kinds: BTreeSet<EntryKind>,
+}
+
+impl InDoubt {
+    /// Describes a write from the `entries` that list it, which are ordered by row.
+    fn new(version: Version, entries: &Holders, pg: &Pg) -> Self {
+        let rows = entries[0].1.block..entries[entries.len() - 1].1.block + 1;
+        let has_all = |disk: &DiskId| {
+            let listed: BTreeSet<u64> =
+                entries.iter().filter(|(of, _)| of == disk).map(|(_, e)| e.block).collect();
+            listed.len() as u64 == rows.end - rows.start
+        };
+        let holders = pg.in_sync().iter().copied().filter(has_all).collect();
+        let joiner_lacks = !pg.targets()[pg.in_sync().len()..].iter().all(has_all);
+        let kinds = entries.iter().map(|(_, entry)| entry.kind).collect();
+        Self { version, rows, holders, joiner_lacks, kinds }
+    }
+
+    pub(in crate::head) fn holders(&self) -> &[DiskId] {
+        &self.holders
+    }
+
+    fn is_kept(&self, pg: &Pg) -> bool {
+        let view = pg.view().expect("a PG is collected under a view");
+        let holders = view.count_in_sync(|disk| self.holders.contains(&disk));
+        mutant!(PendingAlwaysVoided => return false);
+
+        // A write changes more than m shards, so k holders without content have a void.
+        holders >= view.needed() && self.kinds.iter().any(|kind| *kind != EntryKind::Absent)
+    }
+}
+
+impl TakeoverScheme for ErasureCoded {
+    /// The writes up to the highest watermark of any target need nothing but that watermark.
+    fn plan(&self, collected: Collected, pg: &mut Pg) -> RollForward {
+        let watermark = collected.watermarks.iter().map(|(_, version)| *version).max();
+        let watermark = watermark.unwrap_or_default();
+        mutant!(TakeoverIgnoresWatermarks => let watermark = Version::ZERO);
+        pg.uncommitted.raise_floor(watermark);
+        let mut by_write = BTreeMap::<(LayerId, Version), Holders>::new();
+        for ((layer, _), entries) in collected.entries {
+            // An older entry of the row is either below the watermark, or withdrawn by the newest.
+            let newest = entries.iter().map(|(_, entry)| entry.version).max();
+            if let Some(version) = newest.filter(|version| *version > watermark) {
+                let listed = entries.into_iter().filter(|(_, entry)| entry.version == version);
+                by_write.entry((layer, version)).or_default().extend(listed);
+            }
+        }
+        let newest = by_write.keys().map(|(_, version)| *version).max().unwrap_or_default();
+        let unresolved = |((layer, version), entries)| {
+            let write = InDoubt::new(version, &entries, pg);
+            let blocks = pg.layout().blocks_of(write.rows.clone());
+            Unresolved { layer, blocks, work: Work::Complete(Box::new(write)) }
+        };
+        RollForward::new(by_write.into_iter().rev().map(unresolved).collect(), newest)
+    }
+
+    fn resolve(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
+        let pg = &cx.pgs[sub.pg];
+        let write = in_doubt(sub);
+        let content = if !write.is_kept(pg) {
+            Content::Void
+        } else if write.holders.len() == pg.in_sync().len() && !write.joiner_lacks {
+            Content::Restamp
+        } else if write.kinds.contains(&EntryKind::Pass) {
+            Content::Pass
+        } else {
+            return Next::Fetch(FetchStep::Send);
+        };
+        send_resolution(sub, content, writer, cx)
+    }
+
+    fn rewrite(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
+        cover!("shards: takeover completes a write");
+        let blocks = std::mem::take(&mut sub.fetch.found);
+        let rows = in_doubt(sub).rows.clone();
+        let content = encode_rows(cx.pgs[sub.pg].layout(), sub.layer, rows, &blocks, 0);
+        send_resolution(sub, content, writer, cx)
+    }
+
+    /// If an in-sync member lacks the write, it was never acknowledged. Otherwise only the joiner
+    /// does, and the takeover needs no data once its join is cancelled.
+    fn on_unreadable(
+        &self,
+        sub: &mut SubRequest,
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Option<Next> {
+        let pg = &cx.pgs[sub.pg];
+        if in_doubt(sub).holders.len() < pg.in_sync().len() {
+            return Some(send_resolution(sub, Content::Void, writer, cx));
+        }
+        cx.report_full(*pg.targets().last().expect("the PG has a joiner"), sub.pg);
+        None
+    }
+}
+
+fn in_doubt(sub: &SubRequest) -> &InDoubt {
+    let Work::Complete(write) = &sub.work else { unreachable!("only a takeover resolves writes") };
+    write
+}
+
+/// Sends a void under a new version, and any other content under the version of the earlier write.
+fn send_resolution(
+    sub: &mut SubRequest,
+    content: Content,
+    writer: &mut Writer,
+    cx: &mut Context,
+) -> Next {
+    let version = in_doubt(sub).version;
+    let is_void = matches!(content, Content::Void);
+    sub.work = RowWrite::work(in_doubt(sub).rows.clone(), content);
+    if is_void {
+        cover!("shards: takeover voids a write");
+        return writer.send_new_version(sub, cx);
+    }
+    sub.stage = Stage::Writing;
+    sub.write.version = version;
+    sub.write.is_inherited = true;
+    writer.send_to_all(sub, cx)
+}

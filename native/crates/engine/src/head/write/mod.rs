@@ -1,0 +1,478 @@
+//! Sends a write to the members of its PG, and decides when it is complete (rules 6–9).
+//!
+//! A write goes to every target of the PG's view. It is complete when all of them have acknowledged
+//! its version under that view's epoch. [`Writer`] does this for both schemes. The replicated
+//! scheme follows it in this file, and the erasure-coded one is in `shards`.
+
+mod discard_queue;
+mod no_space;
+mod shards;
+mod watermarks;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use shoal_types::buffer::AlignedBuf;
+use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
+use shoal_types::message::{Encoding, WriteRequest};
+use shoal_types::{
+    BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Refusal, Reply, Request, Role, Version,
+    checksum, mutant,
+};
+
+use super::api::ClientError;
+use super::context::{Context, Deposed, RefusalAction};
+use super::links::Purpose;
+use super::pg::Pg;
+use super::read;
+use super::scheme::{Replicated, WriteScheme};
+use super::sub_request::{Next, Patch, SpaceProbe, Stage, SubRequest, SubRequests, Work};
+use crate::common::Key;
+use crate::cover::cover;
+use discard_queue::DiscardQueue;
+
+pub(super) use no_space::on_old_data_unreadable;
+pub(super) use shards::{Content, RowWrite, Uncommitted, encode_rows};
+pub(super) use watermarks::{SettleState, Watermarks};
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+/// Runs the sub-requests that write.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Writer {
+    pub(super) watermarks: Watermarks,
+    discards: DiscardQueue,
+    /// The writes to resend, ordered by time.
+    retries: VecDeque<Retry>,
+}
+
+/// A member that has replied to a write.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Target {
+    /// The position in `Pg::targets`.
+    pub(super) index: u8,
+    pub(super) disk: DiskId,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    due_us: u64,
+    sub: Key,
+    target: u8,
+}
+
+impl Writer {
+    /// Returns whether the PG can serve a write that holds its lock.
+    pub(super) fn may_start(sub: &SubRequest, cx: &Context) -> bool {
+        let pg = &cx.pgs[sub.pg];
+        cx.pgs.accepts_writes(sub.pg) && !pg.scheme.must_wait(sub, pg)
+    }
+
+    /// Encodes and sends a write that may start and has chosen its layer.
+    pub(super) fn start(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        assert!(cx.pgs[sub.pg].level == 0, "an ancestor is never written");
+        sub.is_bottom = cx.layers.is_bottom(sub.layer);
+        if cx.lacks_layer(sub) {
+            cover!("no space: layer cannot be created");
+            return Next::Finish(Err(ClientError::NoSpace));
+        }
+        if !self.discards.admit(sub, cx) {
+            return Next::Wait;
+        }
+        let pg = &cx.pgs[sub.pg];
+        pg.scheme.encode(sub, pg);
+        cx.pgs.activate(sub);
+        self.send_first_version(sub, cx)
+    }
+
+    /// Sends a new write to all targets, or first only to a member that may be out of space.
+    fn send_first_version(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        self.watermarks.assign_version(sub, cx);
+        stamp(sub, cx);
+        if let Some(target) = cx.pgs[sub.pg].scheme.probe_target(sub, cx) {
+            cover!("no space: one member probed first");
+            sub.write.space_probe = Some(SpaceProbe::SentOnce);
+            self.send(sub, target, cx);
+        } else {
+            self.send_to_pending(sub, cx);
+        }
+        Next::Wait
+    }
+
+    /// Sends the write to every target that has not acknowledged it.
+    fn send_to_pending(&self, sub: &mut SubRequest, cx: &mut Context) {
+        for target in 0..cx.pgs[sub.pg].targets().len() as u8 {
+            self.send(sub, target, cx);
+        }
+    }
+
+    /// Sends or resends the write to one target, unless that target has acknowledged it.
+    fn send(&self, sub: &mut SubRequest, target: u8, cx: &mut Context) {
+        if let Some(request) = self.request(sub, target, cx) {
+            let disk = cx.pgs[sub.pg].targets()[usize::from(target)];
+            let sent = cx.send(disk, Purpose::Write { sub: sub.key, target }, request);
+            *sub.write.requests.slot(target) = Some(sent);
+        }
+    }
+
+    /// Builds the message for one target. Returns `None` if no acknowledgement is pending from it.
+    pub(super) fn request(&self, sub: &SubRequest, target: u8, cx: &Context) -> Option<Request> {
+        if sub.stage != Stage::Writing || sub.write.pending & (1 << target) == 0 {
+            return None;
+        }
+        let pg = &cx.pgs[sub.pg];
+        let watermark = self.watermarks.of(pg, &cx.grant);
+        Some(pg.scheme.request(sub, pg.targets()[usize::from(target)], watermark, cx))
+    }
+
+    pub(super) fn on_reply(
+        &mut self,
+        sub: &mut SubRequest,
+        target: Target,
+        reply: Reply,
+        cx: &mut Context,
+    ) -> Result<Next, Deposed> {
+        let disk = target.disk;
+        *sub.write.requests.slot(target.index) = None;
+        match reply {
+            Reply::Written { version, pg_epoch, free_blocks } => {
+                cx.links.set_free_space(disk, free_blocks);
+                if version == sub.write.version && pg_epoch == sub.write.stamp {
+                    self.on_acknowledged(sub, target, cx);
+                } else {
+                    // A correct member never causes this, because replies to earlier sends are
+                    // dropped by request ID.
+                    self.retry(sub, target.index, cx);
+                }
+                return Ok(self.try_complete(sub, cx));
+            }
+            Reply::Refused(refusal) => {
+                let lacks_layer =
+                    refusal == Refusal::Deleted && cx.open_layers.is_refused(disk, sub.layer);
+                if refusal == Refusal::NoSpace || lacks_layer {
+                    return Ok(cx.pgs[sub.pg].scheme.on_no_space(sub, target, refusal, self, cx));
+                }
+                if cx.on_refusal(sub.pg, disk, &refusal, sub.layer)? == RefusalAction::Retry {
+                    self.retry(sub, target.index, cx);
+                }
+            }
+            _ => self.retry(sub, target.index, cx),
+        }
+        Ok(Next::Wait)
+    }
+
+    fn on_acknowledged(&self, sub: &mut SubRequest, target: Target, cx: &mut Context) {
+        sub.write.pending &= !(1 << target.index);
+        mutant!(DuplicateCounted => sub.count_ack_twice());
+        sub.record_reply(target.disk, cx.env.now_us);
+        if sub.write.space_probe.take().is_some() {
+            self.send_to_pending(sub, cx);
+        }
+    }
+
+    /// Completes the write if every target of the stamp's epoch has acknowledged it under that
+    /// stamp (rule 7).
+    ///
+    /// A client's write also needs `min_in_sync` in-sync members. A roll-forward does not, because
+    /// it acknowledges nothing new.
+    pub(super) fn try_complete(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        let pg = &cx.pgs[sub.pg];
+        let pending = sub.write.pending;
+        mutant!(H1AckWithoutJoiner => let pending = pending & ((1 << pg.in_sync().len()) - 1));
+        mutant!(AckWithoutAll => let pending = without_one_target(pending, pg));
+        if sub.stage != Stage::Writing || pending != 0 {
+            return Next::Wait;
+        }
+        if sub.is_client() && !cx.pgs.has_min_in_sync(pg) {
+            return Next::Wait;
+        }
+        assert!(sub.write.stamp == pg.epoch(), "a write completed under a stale stamp");
+        let result = match &sub.work {
+            Work::Undo(_) => return no_space::on_undo_run_done(sub, self, cx),
+            Work::Shards(write) if write.is_void() => Err(ClientError::NoSpace),
+            _ => Ok(()),
+        };
+        self.watermarks.finish(sub, cx);
+        Next::Finish(result)
+    }
+
+    /// Starts the discard that waited behind a client's sub-request, if there is one.
+    pub(super) fn on_finished(&mut self, sub: &SubRequest, cx: &mut Context) {
+        cx.ready.extend(self.discards.end(sub));
+    }
+
+    /// Continues a partial write whose old blocks have arrived. It holds their exclusive lock
+    /// throughout.
+    pub(super) fn merge(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        read::descend(sub, cx).unwrap_or_else(|| cx.pgs.own_scheme().merge(sub, self, cx))
+    }
+
+    /// Starts writing back the old blocks that an undo has fetched.
+    pub(super) fn write_back(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        let old = std::mem::take(&mut sub.fetch.found);
+        no_space::write_back(sub, old, self, cx)
+    }
+
+    /// Abandons an undo and resumes the client's write. This happens if the holder left the in-sync
+    /// set before its data was read, or accepted the write after all. The other members may all
+    /// have the write, so it can only go forward.
+    pub(super) fn resume(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        cover!("no space: undo resumed");
+        let Work::Undo(undo) = &sub.work else { unreachable!("only an undo can be resumed") };
+        sub.work = Work::Write(undo.new_body.clone());
+        // The old sequence number stays open until the new version, which supersedes it, completes.
+        sub.stage = Stage::Writing;
+        self.send_new_version(sub, cx)
+    }
+
+    /// Assigns the head's next version to the write, and sends it to all targets (rule 6).
+    pub(super) fn send_new_version(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        self.watermarks.assign_version(sub, cx);
+        self.send_to_all(sub, cx)
+    }
+
+    /// Stamps the write and sends it to all targets, under the version that it has.
+    pub(super) fn send_to_all(&self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        stamp(sub, cx);
+        self.send_to_pending(sub, cx);
+        Next::Wait
+    }
+
+    /// Applies a new view to a write in flight (rule 8). It gets the new stamp, loses its
+    /// acknowledgements, and is resent to all targets. `before` are those of the previous view.
+    pub(super) fn restamp(
+        &mut self,
+        sub: &mut SubRequest,
+        before: &[DiskId],
+        cx: &mut Context,
+    ) -> Next {
+        cover!("write restamped in flight");
+        sub.times.resends += 1;
+        let pending = sub.write.pending;
+        let next = self.send_to_all(sub, cx);
+        mutant!(H6AcksAcrossEpochs => return self.keep_acks(sub, before, pending, cx));
+        next
+    }
+
+    /// Implements the mutant `H6AcksAcrossEpochs`: keeps the acknowledgements of the previous
+    /// epoch.
+    fn keep_acks(
+        &mut self,
+        sub: &mut SubRequest,
+        before: &[DiskId],
+        pending: u64,
+        cx: &mut Context,
+    ) -> Next {
+        for (i, disk) in cx.pgs[sub.pg].targets().iter().enumerate() {
+            let old = before.iter().position(|d| d == disk);
+            if old.is_some_and(|old| pending & (1 << old) == 0) {
+                sub.write.pending &= !(1 << i);
+            }
+        }
+        self.try_complete(sub, cx)
+    }
+
+    /// Resends the write to one target after `retry_us`.
+    fn retry(&mut self, sub: &mut SubRequest, target: u8, cx: &Context) {
+        let due_us = cx.env.now_us + cx.env.timing.retry_us;
+        self.retries.push_back(Retry { due_us, sub: sub.key, target });
+        sub.times.resends += 1;
+        sub.write.mark_resent();
+    }
+
+    pub(super) fn run_retries(&mut self, subs: &mut SubRequests, cx: &mut Context) {
+        while let Some(retry) = self.retries.pop_front_if(|retry| retry.due_us <= cx.env.now_us) {
+            // There is nothing to do if the write has completed or a view change has resent it.
+            let Some(sub) = subs.get_mut(retry.sub) else { continue };
+            if sub.write.requests.slot(retry.target).is_some() {
+                continue;
+            }
+            if sub.write.needs_new_version {
+                self.watermarks.assign_version(sub, cx);
+                stamp(sub, cx);
+                self.send_to_pending(sub, cx);
+            } else {
+                self.send(sub, retry.target, cx);
+            }
+        }
+    }
+
+    pub(super) fn has_retries(&self) -> bool {
+        !self.retries.is_empty()
+    }
+
+    /// Forgets all queued work. The sequence numbers continue.
+    pub(super) fn clear(&mut self) {
+        self.watermarks.clear();
+        self.discards = DiscardQueue::default();
+        self.retries.clear();
+    }
+}
+
+/// Stamps the write with the view's epoch. Earlier acknowledgements and replies in transit no longer
+/// count (rules 7, 8).
+fn stamp(sub: &mut SubRequest, cx: &mut Context) {
+    assert!(sub.stage == Stage::Writing, "only a write with a version is stamped");
+    assert!(sub.active_index.is_some(), "a view change would miss this write");
+    sub.cancel_writes(cx);
+    let pg = &cx.pgs[sub.pg];
+    sub.write.stamp = pg.epoch();
+    sub.write.pending = (1 << pg.targets().len()) - 1;
+    sub.write.space_probe = None;
+    sub.write.needs_new_version = false;
+    if sub.times.sent_us == 0 {
+        sub.times.sent_us = cx.env.now_us;
+    }
+}
+
+impl WriteScheme for Replicated {
+    fn message_end(&self, block: u64, cx: &Context) -> u64 {
+        if cx.layers.flat().is_none() {
+            return cx.pgs.unit_end(block);
+        }
+        let extent_end = (block + 1).next_multiple_of(cx.extents.blocks_per_extent());
+        extent_end.min(block + u64::from(MESSAGE_BLOCKS_MAX))
+    }
+
+    /// A partly written block at either end forms its own sub-request, so that all the others can use
+    /// slices of the client's buffer without copying.
+    fn first_piece(&self, bytes: Range<u64>, _: &Context) -> (u64, Range<u64>) {
+        let first_whole = bytes.start.next_multiple_of(BLOCK);
+        let last_whole = bytes.end / BLOCK * BLOCK;
+        let stop = if bytes.start < first_whole {
+            first_whole.min(bytes.end)
+        } else if last_whole > bytes.start {
+            last_whole
+        } else {
+            bytes.end
+        };
+        (stop, bytes.start / BLOCK..stop.div_ceil(BLOCK))
+    }
+
+    fn must_wait(&self, _: &SubRequest, _: &Pg) -> bool {
+        false
+    }
+
+    fn encode(&self, sub: &mut SubRequest, _: &Pg) {
+        if let Work::Raw(data) = &mut sub.work {
+            sub.work = Work::Write(data_body(sub.layer, sub.block, std::mem::take(data)));
+        }
+    }
+
+    fn probe_target(&self, sub: &SubRequest, cx: &Context) -> Option<u8> {
+        no_space::probe_target(sub, cx)
+    }
+
+    fn request(&self, sub: &SubRequest, disk: DiskId, watermark: Version, cx: &Context) -> Request {
+        let pg = &cx.pgs[sub.pg];
+        let role = pg.role(disk);
+        let (block, body) = sub.body();
+        let body = match sub.work {
+            Work::Write(Body::Zero { blocks }) if may_clear(pg, role, sub) => {
+                Body::Clear { blocks }
+            }
+            _ => body.clone(),
+        };
+        Request::Write(WriteRequest {
+            volume: cx.grant.volume,
+            pg: pg.id,
+            layer: sub.layer,
+            block,
+            version: sub.write.version,
+            pg_epoch: sub.write.stamp,
+            watermark,
+            chain_epoch: cx.layers.chain().epoch,
+            role,
+            body,
+        })
+    }
+
+    fn on_complete(&self, _: &SubRequest, _: &mut Context) {}
+
+    fn merge(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
+        let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
+        let old = sub.fetch.found.pop().expect("a merge fetches one block");
+        let data = patched(&old, patch);
+        match cx.layers.flat() {
+            Some(layer) if cx.pgs[sub.pg].level == 0 => {
+                sub.layer = layer;
+                sub.is_bottom = true;
+                sub.work = Work::Write(data_body(layer, sub.block, data));
+                writer.send_first_version(sub, cx)
+            }
+            // The block may come from an ancestor, and a cut may be holding writes.
+            _ => {
+                sub.work = Work::Raw(data);
+                Next::Restart { level: 0 }
+            }
+        }
+    }
+
+    fn on_no_space(
+        &self,
+        sub: &mut SubRequest,
+        target: Target,
+        refusal: Refusal,
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Next {
+        match refusal {
+            Refusal::NoSpace => no_space::on_write_refused(sub, target, writer, cx),
+            _ => no_space::on_layer_refused(sub, target, writer, cx),
+        }
+    }
+}
+
+/// Builds the body of a write. This is the only place on the write path where checksums originate.
+fn data_body(layer: LayerId, block: u64, data: Bytes) -> Body {
+    assert!(data.len().is_multiple_of(BLOCK_BYTES), "a write consists of whole blocks");
+    let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
+    let crcs = data.chunks_exact(BLOCK_BYTES).enumerate().map(sum).collect();
+    Body::Data { data, crcs, encoding: Encoding::PLAIN }
+}
+
+/// Converts one block to the body of a write. `Absent` becomes a body that reads the same but
+/// carries a version: zeros in the bottom layer, and `Pass` above it (rule S2).
+pub(super) fn body_of(state: BlockState, is_bottom: bool) -> Body {
+    mutant!(AbsentRolledAsZero => let is_bottom = true);
+    match state {
+        BlockState::Data { data, crc } => {
+            Body::Data { data, crcs: vec![crc], encoding: Encoding::PLAIN }
+        }
+        BlockState::Absent | BlockState::Pass if !is_bottom => Body::Pass { blocks: 1 },
+        BlockState::Zero | BlockState::Absent | BlockState::Pass => Body::Zero { blocks: 1 },
+        BlockState::Lost { crc } => Body::Lost { crc },
+    }
+}
+
+/// Returns whether zeros may be sent to a target in this role as `Clear`, which leaves no tombstones
+/// on unwritten blocks (rule 31).
+///
+/// That is allowed while all members are in sync, and for in-sync members after one had no space
+/// for a tombstone. The zeros of an undo always leave tombstones, so that they supersede a late
+/// duplicate of the undone write. So do zeros above another layer (rule S3).
+fn may_clear(pg: &Pg, role: Role, sub: &SubRequest) -> bool {
+    let allowed = pg.is_fully_in_sync() || (sub.write.skip_tombstones && role == Role::InSync);
+    mutant!(TombstonesSkipped => let allowed = true);
+    allowed && sub.is_bottom
+}
+
+fn patched(old: &BlockState, patch: &Patch) -> Bytes {
+    let mut block = match old {
+        BlockState::Data { data, .. } => AlignedBuf::from_slice(data),
+        BlockState::Absent | BlockState::Pass | BlockState::Zero => AlignedBuf::zeroed(BLOCK_BYTES),
+        BlockState::Lost { .. } => unreachable!("a read never returns a lost block"),
+    };
+    match patch {
+        Patch::Data { at, data } => block[*at..at + data.len()].copy_from_slice(data),
+        Patch::Zeros { at, len } => block[*at..at + len].fill(0),
+    }
+    Bytes::from_owner(block)
+}
+
+/// Implements the mutant `AckWithoutAll`: clears the lowest pending bit if there are several
+/// targets.
+fn without_one_target(pending: u64, pg: &Pg) -> u64 {
+    if pg.targets().len() > 1 { pending & pending.wrapping_sub(1) } else { pending }
+}
