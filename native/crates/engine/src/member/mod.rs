@@ -9,169 +9,89 @@
 //! Epochs advance in memory as soon as the operation that raises them is submitted. Later requests
 //! are checked against them immediately, and cannot become durable before them (rule 5).
 //!
-//! - `write`, `read`, `install` and `layers` serve heads, and `job` handles the store's results.
-//! - `views` starts a resync, `resync` holds its state, and `join` and `copy` run it. `source`
-//!   serves the other side.
-//! - `verify` compares each replica with the others after a start.
-//! - `chain` serves reads through several layers, for heads and snapshot readers.
-//! - `shards` adds what erasure-coded PGs need: pending writes, and decoding.
-//! - `repair` restores corrupt blocks from other replicas, and `audit` compares chunks with them.
+//! [`Member`] only routes each event to the part that owns it:
+//!
+//! - `write`, `read` and `control` serve heads.
+//! - `resync` copies a replica into this store, and serves the joiners of other stores.
+//! - `integrity` verifies replicas after a start, compares them for a scrub, and repairs blocks.
+//!
+//! Those parts do not call each other, except that a write registers with the resync that it
+//! belongs to. They build on these:
+//!
+//! - `state` holds the epochs, marks and layers of the store, and checks requests against them.
+//! - `shards` holds what an erasure-coded replica has in addition: its pending writes.
+//! - `outbox` collects the outputs, and keeps a `job` for each one that has a result.
 
 mod api;
-mod audit;
-mod chain;
-mod copy;
-mod deleted_layers;
-mod history;
-mod install;
+mod blocks;
+mod control;
+mod integrity;
 mod job;
-mod join;
-mod layers;
+mod outbox;
 mod read;
-mod refused;
-mod repair;
 mod resync;
 mod shards;
-mod source;
-mod verify;
-mod views;
+mod state;
 mod write;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
+use shoal_types::message::WriteRequest;
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreOp,
-    Version, VolumeId, mutant,
+    DiskId, LayerId, MapEpoch, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError, StoreOp,
+    StoreReply, VolumeId,
 };
 
 pub use api::{
     ApprovedRead, AuditOutcome, JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent,
     MemberOutput, ReadLayers, Recovered, RepairOutcome, ReplyTo, ResyncNeeded,
 };
-pub use audit::AUDIT_BLOCKS;
-pub use verify::COMPARISON_RETRY_US;
+pub use integrity::{AUDIT_BLOCKS, COMPARISON_RETRY_US};
+pub use state::{ChainTable, VolumeChains};
 
-pub use chain::{ChainTable, VolumeChains};
-
-use crate::common::{FastMap, FastSet, Key, Slab};
-use audit::{Audit, ChunkAt};
-use chain::{ChainEpochs, ChainRead};
-use deleted_layers::DeletedLayers;
-use history::History;
-use job::Job;
-use refused::RefusedVersions;
-use repair::{BlockAt, Repair};
-use resync::{RemoteCall, Resync};
-use shards::{Gather, PgShards};
-use source::PAGE_CHUNKS;
-use verify::{Comparison, Trust};
+use crate::common::Key;
+use blocks::{BlockAt, ChunkAt, Run};
+use control::{EntryRead, Round};
+use integrity::{Audits, Comparisons, DigestRead, ParityCheck, Repairs};
+use job::{CallPurpose, Job, RequestStep, StoreResult, refusal_of};
+use outbox::Outbox;
+use read::{BlockRead, ChainReads, ExtentList, ReadAccess};
+use resync::source::{self, CopyRead, JoinOpen};
+use resync::{JoinId, JoinStep, Resyncs};
+use shards::{Gather, Goal, LoadStep, ShardRead};
+use state::{Replicas, Volumes};
+use write::WritePath;
 
 /// The state machine that enforces the replication protocol for one store.
 #[derive(Clone, Debug)]
 pub struct Member {
-    config: MemberConfig,
-    fenced: bool,
-    /// The PGs that the store may serve even without `admit_all_pgs`. Any PG with a durable epoch
-    /// qualifies, because only an admitted store can have made one durable (rule 30).
-    admitted: FastSet<PgId>,
-    /// The PGs in which the cluster record marks this store's data as invalid, because it is an old
-    /// image or lost the tail of its log. They are refused regardless of any durable epoch.
-    unfit_pgs: FastSet<PgId>,
-    heads: FastMap<VolumeId, HeadEpoch>,
-    pgs: FastMap<PgId, PgState>,
-    marks: FastMap<(PgId, VolumeId), Marks>,
-    /// The PGs in which the disk may have lost the last writes that it acknowledged before this
-    /// start. See `fetch_recent`.
-    reopened: FastSet<PgId>,
-    /// The writes that were refused for lack of space and may arrive again.
-    refused: FastMap<(PgId, VolumeId), RefusedVersions>,
-    layers: FastMap<LayerId, VolumeId>,
-    deleted_layers: DeletedLayers,
-    comparisons: BTreeMap<PgId, Comparison>,
-    chain_epochs: ChainEpochs,
-    chain_reads: Slab<ChainRead>,
-    resyncs: FastMap<PgId, Resync>,
-    /// The erasure-coded PGs of which the member has had a view.
-    shards: FastMap<PgId, PgShards>,
-    gathers: Slab<Gather>,
-    /// The number of parity checks in progress.
-    parity_checks: usize,
-    repairs: FastMap<BlockAt, Repair>,
-    audits: Slab<Audit>,
-    jobs: Slab<Job>,
-    remote_calls: Slab<RemoteCall>,
-    disconnected: FastSet<DiskId>,
-    free_blocks: u32,
+    replicas: Replicas,
+    volumes: Volumes,
+    writes: WritePath,
+    chain_reads: ChainReads,
+    resyncs: Resyncs,
+    comparisons: Comparisons,
+    repairs: Repairs,
+    audits: Audits,
+    outbox: Outbox,
     map_epoch: MapEpoch,
-    /// The remaining space is left to clients and to the replicas that the store already holds.
-    is_nearly_full: bool,
-    out: Vec<MemberOutput>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct PgState {
-    /// The newest PG epoch in any accepted request. Older requests are refused.
-    seen: PgEpoch,
-    /// The value of `seen` at startup. A resync of this epoch or an older one may have run before
-    /// the restart.
-    seen_at_start: PgEpoch,
-    view: Option<PgView>,
-    /// The number of failed resyncs. It rotates the choice of the source.
-    failures: u32,
-    history: History,
-    trust: Trust,
-}
-
-/// The watermark and the newest version of one volume in one PG.
-#[derive(Clone, Copy, Debug, Default)]
-struct Marks {
-    watermark: Version,
-    newest: Version,
-}
-
-impl Marks {
-    /// Returns the highest version that the replica has stored or knows to be complete.
-    fn latest(&self) -> Version {
-        self.newest.max(self.watermark)
-    }
 }
 
 impl Member {
     /// Creates a member from the state that its store recovered at startup.
     pub fn new(config: MemberConfig, recovered: Recovered) -> Self {
-        let pg = |(pg, seen)| (pg, PgState { seen, seen_at_start: seen, ..PgState::default() });
-        let mark = |(volume, pg, watermark, newest)| ((pg, volume), Marks { watermark, newest });
-        let mut member = Self {
-            config,
-            fenced: false,
-            admitted: recovered.pgs.iter().map(|(pg, _)| *pg).collect(),
-            unfit_pgs: recovered.unfit_pgs.into_iter().collect(),
-            heads: recovered.heads.into_iter().collect(),
-            pgs: recovered.pgs.into_iter().map(pg).collect(),
-            reopened: recovered.watermarks.iter().map(|(_, pg, ..)| *pg).collect(),
-            marks: recovered.watermarks.into_iter().map(mark).collect(),
-            refused: FastMap::default(),
-            layers: recovered.layers.into_iter().map(|(volume, layer)| (layer, volume)).collect(),
-            deleted_layers: DeletedLayers::new(recovered.deleted_layers),
-            comparisons: BTreeMap::new(),
-            resyncs: FastMap::default(),
-            shards: FastMap::default(),
-            gathers: Slab::default(),
-            parity_checks: 0,
-            repairs: FastMap::default(),
-            audits: Slab::default(),
-            chain_epochs: ChainEpochs::default(),
-            chain_reads: Slab::default(),
-            jobs: Slab::default(),
-            remote_calls: Slab::default(),
-            disconnected: FastSet::default(),
-            free_blocks: 0,
-            is_nearly_full: false,
+        Self {
+            replicas: Replicas::new(&config, &recovered),
+            volumes: Volumes::new(recovered),
+            writes: WritePath::default(),
+            chain_reads: ChainReads::default(),
+            resyncs: Resyncs::new(config),
+            comparisons: Comparisons::default(),
+            repairs: Repairs::default(),
+            audits: Audits::default(),
+            outbox: Outbox::default(),
             map_epoch: MapEpoch::ZERO,
-            out: Vec::new(),
-        };
-        member.load_histories();
-        member
+        }
     }
 
     /// Processes one event, and appends the resulting outputs to `outputs`.
@@ -180,46 +100,45 @@ impl Member {
     /// If a [`MemberEvent::Store`] has an unknown token, or a reply that does not match its
     /// operation.
     pub fn handle(&mut self, event: MemberEvent, outputs: &mut Vec<MemberOutput>) {
+        let Self { replicas, volumes, outbox, .. } = self;
         match event {
             MemberEvent::Request { to, request } => self.on_request(to, request),
-            MemberEvent::Store { token, result } => self.on_store(token, result),
+            MemberEvent::Store { token, result } => self.on_store(Key(token), result),
             MemberEvent::View(view) => self.on_view(view),
             MemberEvent::RemoteReply { disk, request_id, reply } => {
-                self.on_remote_reply(disk, request_id, reply);
+                self.on_remote_reply(disk, Key(request_id), reply);
             }
             MemberEvent::Disconnected { disk } => self.on_disconnected(disk),
-            MemberEvent::Connected { disk } => self.on_connected(disk),
-            MemberEvent::Chains(chains) => self.chain_epochs.update(chains),
+            MemberEvent::Connected { disk } => outbox.on_connected(disk),
+            MemberEvent::Chains(chains) => volumes.chain_epochs_mut().update(chains),
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
             MemberEvent::RemovedFromPg { pg, epoch } => self.on_removed_from_pg(pg, epoch),
-            MemberEvent::ForgetLayer { layer } => self.on_forget_layer(layer),
-            MemberEvent::ResetLayer { layer } => self.on_reset_layer(layer),
-            MemberEvent::ForgetVolume { volume } => self.on_forget_volume(volume),
+            MemberEvent::ForgetLayer { layer } => volumes.forget_layer(layer, replicas, outbox),
+            MemberEvent::ResetLayer { layer } => volumes.reset_layer(layer, replicas, outbox),
+            MemberEvent::ForgetVolume { volume } => volumes.forget_volume(volume, replicas, outbox),
             MemberEvent::Repair { pg, layer, block } => {
-                self.start_repair(BlockAt { pg, layer, block }, None);
+                self.repairs.start(BlockAt { pg, layer, block }, None, replicas, volumes, outbox);
             }
             MemberEvent::Audit { pg, layer, block } => {
-                self.start_audit(ChunkAt { pg, layer, block })
+                self.audits.start(ChunkAt { pg, layer, block }, replicas, volumes, outbox);
             }
-            MemberEvent::Admit { pg, epoch } => self.admit(pg, epoch),
-            MemberEvent::RetryComparisons => self.retry_comparisons(),
-            MemberEvent::MarkUnfit { pg } => {
-                self.unfit_pgs.insert(pg);
-            }
-            MemberEvent::StoreFenced => self.fenced = true,
+            MemberEvent::Admit { pg, epoch } => self.on_admit(pg, epoch),
+            MemberEvent::RetryComparisons => self.comparisons.retry(replicas, outbox),
+            MemberEvent::MarkUnfit { pg } => replicas.entry(pg).mark_unfit(),
+            MemberEvent::StoreFenced => replicas.fence(),
         }
-        outputs.append(&mut self.out);
+        self.outbox.drain_into(outputs);
     }
 
     /// Sets the number of blocks that the store can still admit within its soft limit. Every write
     /// acknowledgement reports it to the head.
     pub fn set_free_blocks(&mut self, free_blocks: u32) {
-        self.free_blocks = free_blocks;
+        self.writes.set_free_blocks(free_blocks);
     }
 
     /// Sets whether the store is too full for new replicas, whose joins then fail with `NoSpace`.
     pub fn set_nearly_full(&mut self, is_nearly_full: bool) {
-        self.is_nearly_full = is_nearly_full;
+        self.resyncs.set_nearly_full(is_nearly_full);
     }
 
     /// Sets the topology map epoch that the member returns in reply to a ping.
@@ -227,40 +146,77 @@ impl Member {
         self.map_epoch = map_epoch;
     }
 
-    /// Returns the installed head epoch of a volume, which may not be durable yet.
-    fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
-        self.heads.get(&volume).copied().unwrap_or(HeadEpoch::ZERO)
-    }
-
-    /// Returns the newest epoch seen in a PG, which may not be durable yet.
-    fn pg_epoch(&self, pg: PgId) -> PgEpoch {
-        self.pgs.get(&pg).map_or(PgEpoch::ZERO, |p| p.seen)
+    /// Returns what the store has to read for a head's request, if this member would answer it with
+    /// exactly those blocks. The caller may then read them without passing the request to the member.
+    ///
+    /// Returns `None` for other requests, for reads that would be refused, and for shards.
+    pub fn approve_read<'a>(&self, request: &'a Request) -> Option<ApprovedRead<'a>> {
+        read::approve(request, &self.replicas, &self.volumes)
     }
 
     /// Returns the progress of all resyncs into this store, sorted by PG.
     pub fn progress(&self) -> Vec<JoinProgress> {
-        let mut all: Vec<JoinProgress> = self.resyncs.values().map(Resync::progress).collect();
-        all.sort_by_key(|p| p.pg);
-        all
+        self.resyncs.progress()
     }
 
     /// Returns the number of bytes that resyncs into this store have requested and not yet stored.
     pub fn copying_bytes(&self) -> u64 {
-        self.resyncs.values().filter(|s| !s.failed).map(|s| s.in_flight_bytes).sum()
+        self.resyncs.copying_bytes()
     }
 
+    /// Returns whether any replica is being compared. The caller must then send
+    /// [`MemberEvent::RetryComparisons`] periodically.
+    pub fn is_comparing(&self) -> bool {
+        !self.comparisons.is_empty()
+    }
+
+    /// Returns the disks whose answer a comparison is waiting for.
+    pub fn awaited_disks(&self) -> BTreeSet<DiskId> {
+        self.comparisons.awaited_disks()
+    }
+
+    /// Returns whether another [`MemberEvent::Repair`] would start now rather than be postponed.
+    pub fn can_repair(&self) -> bool {
+        self.repairs.has_capacity()
+    }
+
+    /// Returns whether any repair is in progress.
+    pub fn is_repairing(&self) -> bool {
+        !self.repairs.is_empty()
+    }
+
+    /// Returns whether another [`MemberEvent::Audit`] would start now rather than be skipped.
+    pub fn can_audit(&self) -> bool {
+        self.audits.has_capacity()
+    }
+
+    /// Returns whether any audit is in progress.
+    pub fn is_auditing(&self) -> bool {
+        !self.audits.is_empty()
+    }
+}
+
+/// Requests from heads and from other members.
+impl Member {
     fn on_request(&mut self, to: ReplyTo, request: Request) {
+        if let Err(refusal) = self.serve(to, request) {
+            self.outbox.refuse(to, refusal);
+        }
+    }
+
+    fn serve(&mut self, to: ReplyTo, request: Request) -> Result<(), Refusal> {
+        let Self { replicas, volumes, outbox, .. } = self;
         match request {
-            Request::Write(write) => self.on_write(to, write),
-            Request::WriteShard(write) => self.on_write_shard(to, write),
-            Request::ReadShards { pg, join_at, layer, row: block, rows: blocks } => {
-                self.on_read_shards(to, join_at, read::Run { pg, layer, block, blocks });
+            Request::Write(write) if write::is_lost(&write) => write::read_own(to, write, outbox),
+            Request::Write(write) => self.write(to, write)?,
+            Request::WriteShard(write) => {
+                let live = self.resyncs.live_writes(write.pg);
+                self.writes.write_shard(to, write, live, replicas, volumes, outbox)?;
             }
             Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
-                let run = read::Run { pg, layer, block, blocks };
-                self.on_read(to, volume, run, head_epoch, pg_epoch);
+                let access = ReadAccess { volume, pg, layer, head_epoch, pg_epoch };
+                BlockRead::start(to, access, block, blocks, replicas, volumes, outbox)?;
             }
-            Request::Chain(request) => self.on_chain_request(to, request),
             Request::Extents {
                 volume,
                 pg,
@@ -270,96 +226,336 @@ impl Member {
                 pg_epoch,
                 after,
             } => {
-                let within = read::Extents { layer, blocks_per_extent };
-                self.on_extents(to, (volume, pg), within, (head_epoch, pg_epoch), after);
+                let access = ReadAccess { volume, pg, layer, head_epoch, pg_epoch };
+                ExtentList::start(to, access, blocks_per_extent, after, replicas, volumes, outbox)?;
             }
+            Request::Chain(request) => ChainReads::start(to, request, replicas, volumes, outbox)?,
             Request::Install { volume, pg, head_epoch, pg_epoch, role, after } => {
-                let round = install::Round { volume, pg, head_epoch, pg_epoch, role, after };
-                self.on_install(to, round);
+                let round = Round { volume, pg, head_epoch, pg_epoch, role, after };
+                round.install(to, replicas, volumes, outbox)?;
             }
             Request::ReadEntry { volume, pg, head_epoch, entry } => {
-                self.on_read_entry(to, volume, pg, head_epoch, entry);
+                EntryRead { pg, entry }.start(to, volume, head_epoch, replicas, volumes, outbox)?;
             }
             Request::Confirm { volume, head_epoch, pgs } => {
-                self.on_confirm(to, volume, head_epoch, &pgs);
+                control::confirm(to, volume, head_epoch, &pgs, replicas, volumes, outbox)?;
             }
             Request::Settle { volume, head_epoch, pgs } => {
-                self.on_settle(to, volume, head_epoch, pgs);
-            }
-            Request::JoinOpen { pg, join_at, joiner, after } => {
-                self.on_join_open(to, pg, join_at, joiner, after);
-            }
-            Request::CopyList { pg, join_at, since, after } => {
-                let list = StoreOp::Changed { pg, since, after, limit: PAGE_CHUNKS };
-                self.on_copy_list(to, (pg, join_at), after, list);
-            }
-            Request::CopyRecent { pg, join_at, until, above, after } => {
-                let list = StoreOp::Recent { pg, until, above, after, limit: PAGE_CHUNKS };
-                self.on_copy_list(to, (pg, join_at), after, list);
-            }
-            Request::CopyRead { pg, join_at, layer, block, blocks } => {
-                let run = read::Run { pg, layer, block, blocks };
-                self.on_copy_read(to, join_at, run);
+                control::settle(to, volume, head_epoch, &pgs, replicas, volumes, outbox)?;
             }
             Request::OpenLayer { volume, layer, head_epoch } => {
-                self.on_open_layer(to, volume, layer, head_epoch);
+                volumes.open_layer(to, volume, layer, head_epoch, replicas, outbox)?;
             }
-            Request::Compare { pg, pg_epoch, after } => self.on_compare(to, pg, pg_epoch, after),
+            Request::Ping => outbox.reply(to, Reply::Pong { map_epoch: self.map_epoch }),
+            Request::JoinOpen { .. }
+            | Request::CopyList { .. }
+            | Request::CopyRecent { .. }
+            | Request::CopyRead { .. }
+            | Request::ReadShards { .. }
+            | Request::Compare { .. }
+            | Request::Digest { .. } => self.serve_member(to, request)?,
+        }
+        Ok(())
+    }
+
+    fn serve_member(&mut self, to: ReplyTo, request: Request) -> Result<(), Refusal> {
+        let Self { replicas, volumes, outbox, .. } = self;
+        match request {
+            Request::JoinOpen { pg, join_at, joiner, after } => {
+                JoinOpen { pg, after }.start(to, join_at, joiner, replicas, outbox)
+            }
+            Request::CopyList { pg, join_at, since, after } => {
+                let list = StoreOp::Changed { pg, since, after, limit: source::PAGE_CHUNKS };
+                source::list(to, JoinId { pg, join_at }, after, list, replicas, outbox)
+            }
+            Request::CopyRecent { pg, join_at, until, above, after } => {
+                let list = StoreOp::Recent { pg, until, above, after, limit: source::PAGE_CHUNKS };
+                source::list(to, JoinId { pg, join_at }, after, list, replicas, outbox)
+            }
+            Request::CopyRead { pg, join_at, layer, block, blocks } => {
+                let run = Run { pg, layer, block, blocks };
+                CopyRead::start(to, join_at, run, replicas, volumes, outbox)
+            }
+            Request::ReadShards { pg, join_at, layer, row, rows } => {
+                let run = Run { pg, layer, block: row, blocks: rows };
+                ShardRead::start(to, join_at, run, replicas, volumes, outbox)
+            }
+            Request::Compare { pg, pg_epoch, after } => {
+                self.comparisons.answer(to, pg, pg_epoch, after, replicas, volumes, outbox)
+            }
             Request::Digest { pg, layer, block, from, digest } => {
-                self.on_digest(to, ChunkAt { pg, layer, block }, from, digest)
+                let read = DigestRead { at: ChunkAt { pg, layer, block }, from, theirs: digest };
+                read.start(to, replicas, volumes, outbox)
             }
-            Request::Ping => self.reply(to, Reply::Pong { map_epoch: self.map_epoch }),
+            _ => unreachable!("only heads send {request:?}"),
         }
     }
 
-    fn reply(&mut self, to: ReplyTo, reply: Reply) {
-        self.out.push(MemberOutput::Reply { to, reply });
-    }
-
-    fn refuse(&mut self, to: ReplyTo, refusal: Refusal) {
-        self.reply(to, Reply::Refused(refusal));
-    }
-
-    fn submit(&mut self, job: Job, op: StoreOp) -> Key {
-        let key = self.jobs.insert(job);
-        self.out.push(MemberOutput::Store { token: key.0, op });
-        key
-    }
-
-    /// Checks that the store may take part in this PG at all (rules 30, 34).
-    fn check_fit(&self, pg: PgId) -> Result<(), Refusal> {
-        if self.fenced {
-            return Err(Refusal::Fenced);
+    fn write(&mut self, to: ReplyTo, write: WriteRequest) -> Result<(), Refusal> {
+        let Self { replicas, volumes, outbox, .. } = self;
+        let live = self.resyncs.live_writes(write.pg);
+        if let Some(written) = self.writes.write(to, write, live, replicas, volumes, outbox)? {
+            self.audits.cancel_overlapping(written, outbox);
         }
-        let is_admitted = self.config.admit_all_pgs || self.admitted.contains(&pg);
-        mutant!(ReformattedStoreAdmitted => let is_admitted = true);
-        let is_loaded = self.shards.get(&pg).is_none_or(PgShards::is_loaded);
-        let is_fit =
-            is_admitted && is_loaded && !self.unfit_pgs.contains(&pg) && self.is_verified(pg);
-        if is_fit { Ok(()) } else { Err(Refusal::Unfit) }
+        Ok(())
+    }
+}
+
+/// Results of the store.
+impl Member {
+    fn on_store(&mut self, key: Key, result: StoreResult) {
+        let Self { replicas, volumes, outbox, .. } = self;
+        let job = outbox.take_job(key);
+        if matches!(result, Err(StoreError::Fenced)) && !replicas.is_fenced() {
+            replicas.fence();
+            outbox.emit(MemberOutput::StoreLost { error: StoreError::Fenced });
+        }
+        if let Some(at) = job.block_to_repair(&result) {
+            match job {
+                Job::Request { to, step } if step.waits_for_repair() => {
+                    return self.repairs.start(at, Some((to, step)), replicas, volumes, outbox);
+                }
+                _ => self.repairs.start(at, None, replicas, volumes, outbox),
+            }
+        }
+        match job {
+            Job::Write(write) => {
+                let pg = write.pg();
+                self.resyncs.check_live_write(pg, &result, outbox);
+                self.writes.on_written(write, result, replicas, outbox);
+                self.resyncs.on_live_write_done(pg, key, replicas, volumes, outbox);
+            }
+            Job::Stage(stage) => {
+                let pg = stage.write.pg;
+                self.resyncs.check_live_write(pg, &result, outbox);
+                let live = self.resyncs.live_writes(pg);
+                self.writes.on_staged(stage, result, live, replicas.entry(pg), outbox);
+                self.resyncs.on_live_write_done(pg, key, replicas, volumes, outbox);
+            }
+            // A commit fails only with its layer or with the whole store.
+            Job::Commit { pg, volume, id } => {
+                let (shards, _) = replicas.entry(pg).shards_mut();
+                shards.on_committed(volume, id);
+                self.resyncs.on_live_write_done(pg, key, replicas, volumes, outbox);
+            }
+            Job::Request { to, step } => self.on_request_step(to, step, result),
+            Job::ChainRun(run) => {
+                self.chain_reads.on_run_read(run, result, replicas, volumes, outbox)
+            }
+            Job::Load { pg, step } => self.on_load_step(pg, step, result),
+            Job::Join { id, step } => self.on_join_step(id, step, result),
+            Job::Repair(offer) => self.repairs.on_offer_result(offer, result, replicas, outbox),
+            Job::Audit(audit) => self.audits.on_store(audit, result, replicas.disk(), outbox),
+            Job::CheckParity(check) => self.audits.on_parity_read(*check, result, replicas, outbox),
+            Job::DeleteLayer { layer } if result.is_ok() => {
+                outbox.emit(MemberOutput::LayerDeleted { layer });
+            }
+            Job::DeleteLayer { .. } | Job::Background => {}
+        }
     }
 
-    /// Refuses a head that is older than the installed one (rule 4).
-    fn check_head(&self, volume: VolumeId, head_epoch: HeadEpoch) -> Result<(), Refusal> {
-        let installed = self.head_epoch(volume);
-        mutant!(StaleHeadAccepted => return Ok(()));
-        if head_epoch < installed { Err(Refusal::StaleHead { installed }) } else { Ok(()) }
+    fn on_request_step(&mut self, to: ReplyTo, step: RequestStep, result: StoreResult) {
+        let served = match (step, result) {
+            (step, Ok(reply)) => self.continue_request(to, step, reply),
+            (RequestStep::Read(read), Err(StoreError::BadBlock { block })) => {
+                read.on_corrupt(to, block, &self.replicas, &mut self.outbox)
+            }
+            (RequestStep::OpenLayer(layer), Err(error)) => {
+                self.volumes.on_open_failed(layer);
+                Err(refusal_of(error))
+            }
+            (_, Err(error)) => Err(refusal_of(error)),
+        };
+        if let Err(refusal) = served {
+            self.outbox.refuse(to, refusal);
+        }
     }
 
-    /// Refuses a PG epoch that is older than the newest one seen (rule 4).
-    fn check_pg(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
-        let seen = self.pg_epoch(pg);
-        mutant!(StalePgAccepted => return Ok(()));
-        if pg_epoch < seen { Err(Refusal::StalePg { seen }) } else { Ok(()) }
+    fn continue_request(
+        &mut self,
+        to: ReplyTo,
+        step: RequestStep,
+        reply: StoreReply,
+    ) -> Result<(), Refusal> {
+        use StoreReply::{Blocks, Changed, Done, Resolved, Unsettled, Versioned};
+        let Self { replicas, volumes, outbox, .. } = self;
+        match (step, reply) {
+            (RequestStep::Reply(reply), Done) => outbox.reply(to, reply),
+            (RequestStep::OpenLayer(_), Done) => outbox.reply(to, Reply::LayerOpened),
+            (RequestStep::CheckOwnBlock(write), Versioned(own)) => {
+                self.write(to, write::keep_own_data(*write, own))?;
+            }
+            (RequestStep::Read(read), Blocks(blocks)) => outbox.reply(to, read.reply(blocks)),
+            (RequestStep::DescribeCorrupt(read), Versioned(metadata)) => {
+                outbox.reply(to, read.describe(metadata, replicas)?);
+            }
+            (RequestStep::Extents(list), Changed { entries, more }) => {
+                outbox.reply(to, list.reply(&entries, more));
+            }
+            (RequestStep::Chain(query), Resolved(found)) => {
+                self.chain_reads.on_resolved(to, query, found, replicas, volumes, outbox)?;
+            }
+            (RequestStep::Chain(query), Changed { entries, more }) => {
+                outbox.reply(to, query.list_extents(&entries, more, replicas, volumes)?);
+            }
+            (RequestStep::Install(round), Done) => round.list(to, replicas, volumes, outbox)?,
+            (RequestStep::ListUnsettled(round), Unsettled { entries, more }) => {
+                outbox.reply(to, round.reply(entries, more, replicas, volumes)?);
+            }
+            (RequestStep::Entry(read), Versioned(blocks)) => outbox.reply(to, read.reply(blocks)?),
+            (RequestStep::JoinOpen(open), Done) => outbox.reply(to, open.reply(replicas, volumes)),
+            (RequestStep::CopyList { pending }, Changed { entries, more }) => {
+                outbox.reply(to, Reply::CopyList { entries: [pending, entries].concat(), more });
+            }
+            (RequestStep::CopyRead(_), Versioned(found)) => {
+                outbox.reply(to, CopyRead::reply(found))
+            }
+            (RequestStep::ReadShards(read), Versioned(found)) => {
+                outbox.reply(to, read.reply(found))
+            }
+            (RequestStep::Digest(read), Versioned(own)) => {
+                self.audits.on_digest_read(to, read, &own, replicas, volumes, outbox);
+            }
+            (step, reply) => panic!("unexpected store reply to {step:?}: {reply:?}"),
+        }
+        Ok(())
     }
 
-    fn raise_head(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
-        let installed = self.heads.entry(volume).or_default();
-        *installed = (*installed).max(head_epoch);
+    /// Continues loading the pending shards of a PG. Its resync waits for the last step.
+    fn on_load_step(&mut self, pg: PgId, step: LoadStep, result: StoreResult) {
+        let Self { replicas, volumes, outbox, .. } = self;
+        let replica = replicas.entry(pg);
+        let (shards, marks) = replica.shards_mut();
+        shards.on_load_step(step, result, marks, volumes, outbox);
+        if replica.is_loaded() {
+            self.resyncs.open(replica, outbox);
+            replica.clear_suspects(outbox);
+        }
     }
 
-    fn raise_pg(&mut self, pg: PgId, pg_epoch: PgEpoch) {
-        let state = self.pgs.entry(pg).or_default();
-        state.seen = state.seen.max(pg_epoch);
+    fn on_join_step(&mut self, id: JoinId, step: JoinStep, result: StoreResult) {
+        let Self { replicas, volumes, outbox, .. } = self;
+        if let JoinStep::OpenLayer { layer } = step
+            && result.is_err()
+        {
+            volumes.on_open_failed(layer);
+        }
+        // The resync may have failed or ended while the store worked on the step.
+        let Some(resync) = self.resyncs.current(id) else { return };
+        if let Some(parked) = resync.on_step(step, result, replicas.entry(id.pg), volumes, outbox) {
+            for (to, request) in parked {
+                self.on_request(to, request);
+            }
+            let resync = self.resyncs.current(id).expect("a request does not end a resync");
+            resync.start_cleaning(self.replicas.entry(id.pg), &self.volumes, &mut self.outbox);
+        }
+    }
+}
+
+/// Replies of other members.
+impl Member {
+    fn on_remote_reply(&mut self, disk: DiskId, call: Key, reply: Reply) {
+        let Self { replicas, volumes, outbox, .. } = self;
+        // The call was cancelled, or this is the second reply to a request that was resent.
+        let Some(purpose) = outbox.take_call(call, disk) else { return };
+        match purpose {
+            CallPurpose::Resync { id, call } => {
+                if let Some(resync) = self.resyncs.current(id) {
+                    resync.on_reply(call, disk, reply, replicas.entry(id.pg), volumes, outbox);
+                }
+            }
+            CallPurpose::Compare { pg, after } => {
+                self.comparisons.on_reply(disk, after, reply, replicas.entry(pg), volumes, outbox);
+            }
+            CallPurpose::Repair { at, in_sync } => {
+                self.repairs.on_reply(at, disk, in_sync, reply, replicas.get(at.pg), outbox);
+            }
+            CallPurpose::Audit(audit) => self.audits.on_reply(audit, reply, outbox),
+            CallPurpose::Gather(gather) => self.on_gather_reply(gather, disk, reply),
+        }
+    }
+
+    fn on_gather_reply(&mut self, gather: Key, disk: DiskId, reply: Reply) {
+        if let Some(complete) = self.outbox.add_gather_reply(gather, disk, reply) {
+            self.on_gathered(complete);
+        }
+    }
+
+    fn on_gathered(&mut self, gather: Gather) {
+        let Self { replicas, volumes, outbox, .. } = self;
+        let replica = replicas.entry(gather.run.pg);
+        match gather.goal {
+            Goal::Rebuild(copy) => {
+                if let Some(resync) = self.resyncs.current(copy.id) {
+                    resync.on_rows_gathered(copy, gather, replica, volumes, outbox);
+                }
+            }
+            Goal::Repair => self.repairs.on_gathered(&gather, replica, outbox),
+            Goal::Scrub => ParityCheck::read_own(gather, replica, volumes, outbox),
+        }
+    }
+
+    /// Ends the reads of shards that match `is_lost`, because their members may never reply.
+    fn abandon_gathers(&mut self, is_lost: impl Fn(PgId, DiskId) -> bool) {
+        for (gather, call, disk) in self.outbox.gather_calls(is_lost) {
+            self.outbox.cancel_call(call);
+            self.on_gather_reply(gather, disk, Reply::Refused(Refusal::NotMember));
+        }
+    }
+}
+
+/// Changes of the cluster state and of the connections.
+impl Member {
+    /// Starts and ends resyncs and comparisons. A view does not raise the epochs that the member
+    /// enforces: those come from requests and resyncs, which make them durable.
+    fn on_view(&mut self, view: PgView) {
+        let Self { replicas, outbox, .. } = self;
+        let pg = view.pg;
+        // Views arrive repeatedly, and not always in order.
+        let Some(replica) = replicas.set_view(view, outbox) else { return };
+        self.comparisons.cancel(pg, outbox);
+        self.resyncs.on_view(replica, outbox);
+        if !replica.is_verified() {
+            self.comparisons.start(replica, outbox);
+        } else if replica.is_in_sync() {
+            replica.record_resync_end(outbox);
+        }
+        self.audits.cancel(|at, _| at.pg == pg, outbox);
+        // An evicted member may never reply.
+        let targets: Vec<DiskId> = replica.current_view().targets().collect();
+        let is_evicted = |of: PgId, disk: DiskId| of == pg && !targets.contains(&disk);
+        self.repairs.redirect(is_evicted, replicas, outbox);
+        self.abandon_gathers(is_evicted);
+    }
+
+    fn on_admit(&mut self, pg: PgId, epoch: PgEpoch) {
+        let replica = self.replicas.entry(pg);
+        replica.admit(epoch);
+        if replica.is_verified() {
+            self.comparisons.cancel(pg, &mut self.outbox);
+        }
+    }
+
+    fn on_removed_from_pg(&mut self, pg: PgId, epoch: PgEpoch) {
+        if self.replicas.get(pg).is_removed_at(epoch) {
+            self.replicas.entry(pg).drop_data(epoch, &mut self.outbox);
+            self.writes.forget_refusals(|of, _| of == pg);
+        }
+    }
+
+    fn on_delete_layer(&mut self, volume: VolumeId, layer: LayerId) {
+        self.volumes.delete_layer(volume, layer, &mut self.replicas, &mut self.outbox);
+        if !self.volumes.has_layer_of(volume) {
+            self.writes.forget_refusals(|_, of| of == volume);
+        }
+    }
+
+    fn on_disconnected(&mut self, disk: DiskId) {
+        let Self { replicas, outbox, .. } = self;
+        outbox.on_disconnected(disk);
+        self.repairs.redirect(|_, other| other == disk, replicas, outbox);
+        self.audits.cancel(|_, other| other == disk, outbox);
+        self.resyncs.on_disconnected(disk, replicas, outbox);
+        self.abandon_gathers(|_, other| other == disk);
     }
 }

@@ -1,22 +1,295 @@
-//! A member's part in erasure-coded PGs. Rule numbers with an E refer to
+//! What a replica of an erasure-coded PG has beyond any other. Rule numbers with an E refer to
 //! `docs/internals/erasure-coding.md`.
 //!
-//! - `pending` holds the writes that are not committed, `write` stages and commits them, and `load`
-//!   finds them again after a start.
-//! - `read` lays them over the committed shards, and serves other members.
-//! - `gather` reads the same rows from several members, for `rebuild` (a resync) and for `scrub`
-//!   (repairs and parity checks).
+//! [`Shards`] stages writes, and commits them when the watermark passes (rules E3 to E5).
+//!
+//! - `pending` holds the writes that are not committed, and `load` finds them again after a start.
+//! - `overlay` lays them over the committed shards for a read.
+//! - `gather` reads the same rows from several members, for a resync, a repair or a parity check.
+//!   `read` serves the other side.
 
 mod gather;
 mod load;
+mod overlay;
 mod pending;
 mod read;
-mod rebuild;
-mod scrub;
-mod write;
 
-pub(super) use gather::Gather;
-pub(super) use pending::{Overlay, PgShards};
-pub(super) use read::ShardRead;
-pub(super) use rebuild::Rebuild;
-pub(super) use write::ShardJob;
+use std::collections::BTreeMap;
+
+use shoal_types::erasure::Area;
+use shoal_types::store_op::Assignment;
+use shoal_types::{Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, mutant};
+
+pub use gather::{Gather, Goal};
+pub use load::LoadStep;
+pub use overlay::Overlay;
+pub use pending::Rows;
+pub use read::ShardRead;
+
+use super::ReplyTo;
+use super::blocks::WriteId;
+use super::job::{Job, StoreResult};
+use super::outbox::Outbox;
+use super::resync::LiveWrites;
+use super::state::MarkTable;
+use crate::common::Key;
+use crate::cover::cover;
+use pending::{Pending, PendingWrites, Stage};
+
+/// The uncommitted state of one erasure-coded replica.
+#[derive(Clone, Debug)]
+pub struct Shards {
+    pg: PgId,
+    pending: PendingWrites,
+    /// The rows whose pending writes were discarded, until a resync has copied them (rule E10).
+    suspects: Vec<(VolumeId, Rows)>,
+    /// The number of store operations that have yet to report what is pending since the last start.
+    open_loads: u32,
+    /// The watermarks of a resync, once that has discarded the pending writes. They start at zero,
+    /// and take the place of the replica's marks (rule E10).
+    join_watermarks: Option<BTreeMap<VolumeId, Version>>,
+}
+
+/// A write that the store is staging.
+#[derive(Clone, Debug)]
+pub struct StageJob {
+    /// `None` if a resync has copied the write.
+    pub to: Option<ReplyTo>,
+    pub write: WriteId,
+    /// The IDs of its pending parts.
+    ids: Vec<u64>,
+}
+
+/// Staging and committing.
+impl Shards {
+    pub fn pending(&self) -> &PendingWrites {
+        &self.pending
+    }
+
+    /// Returns the watermark that decides which writes are committed.
+    pub fn watermark(&self, volume: VolumeId, marks: &MarkTable) -> Version {
+        match &self.join_watermarks {
+            Some(watermarks) => watermarks.get(&volume).copied().unwrap_or_default(),
+            None => marks.get(volume).watermark,
+        }
+    }
+
+    /// Stages a write above the watermark. It replaces the pending writes of its rows. `body` is
+    /// `None` if the committed shard stands.
+    pub fn stage(
+        &mut self,
+        to: Option<ReplyTo>,
+        write: WriteId,
+        head_epoch: HeadEpoch,
+        rows: Rows,
+        body: Option<Body>,
+        marks: &mut MarkTable,
+        outbox: &mut Outbox,
+    ) -> Key {
+        let needs_no_room = matches!(body, None | Some(Body::Clear { .. } | Body::Pass { .. }));
+        let WriteId { version, stamp, .. } = write;
+        let part = Pending { id: 0, stage: Stage::Staging, rows, version, stamp, body };
+        self.submit_parts(to, write, head_epoch, vec![part], needs_no_room, marks, outbox)
+    }
+
+    /// Stages the parts of a write again under a new stamp. The store has them already.
+    pub fn restamp(
+        &mut self,
+        to: ReplyTo,
+        write: WriteId,
+        head_epoch: HeadEpoch,
+        mut parts: Vec<Pending>,
+        marks: &mut MarkTable,
+        outbox: &mut Outbox,
+    ) {
+        for part in &mut parts {
+            part.stage = Stage::Staging;
+            part.stamp = write.stamp;
+        }
+        self.submit_parts(Some(to), write, head_epoch, parts, true, marks, outbox);
+    }
+
+    fn submit_parts(
+        &mut self,
+        to: Option<ReplyTo>,
+        write: WriteId,
+        head_epoch: HeadEpoch,
+        parts: Vec<Pending>,
+        is_reserved: bool,
+        marks: &mut MarkTable,
+        outbox: &mut Outbox,
+    ) -> Key {
+        let WriteId { volume, pg, version, stamp } = write;
+        assert!(self.is_loaded(), "a write could miss the one that it replaces");
+        assert!(version > self.watermark(volume, marks), "a committed write is not staged again");
+        let op = Assignment {
+            volume,
+            pg,
+            layer: parts[0].rows.layer,
+            head_epoch,
+            version,
+            stamp,
+            watermark: durable_watermark(volume, marks),
+            removals: self.pending.replaced_runs(volume, &parts),
+            writes: parts.iter().map(Pending::stored).collect(),
+            is_reserved,
+        };
+        let ids = parts.into_iter().map(|part| self.pending.add(volume, part)).collect();
+        marks.raise_newest(volume, version);
+        outbox.submit(Job::Stage(StageJob { to, write, ids }), StoreOp::Assign(Box::new(op)))
+    }
+
+    /// Marks a write as durable, or drops it if the store has refused it.
+    pub fn on_staged(&mut self, job: &StageJob, result: &StoreResult) {
+        let volume = job.write.volume;
+        match result {
+            Ok(_) => job.ids.iter().for_each(|id| self.pending.finish_staging(volume, *id)),
+            Err(_) => self.pending.remove(volume, |write| job.ids.contains(&write.id)),
+        }
+    }
+
+    /// Raises the watermark in memory, and commits the writes that it passes. The caller's next store
+    /// operation makes it durable, unless a commit does. `live` belongs to the PG's resync.
+    pub fn advance_watermark(
+        &mut self,
+        volume: VolumeId,
+        watermark: Version,
+        marks: &mut MarkTable,
+        live: Option<&mut LiveWrites>,
+        outbox: &mut Outbox,
+    ) {
+        let mut live = match &mut self.join_watermarks {
+            Some(watermarks) => {
+                let known = watermarks.entry(volume).or_default();
+                *known = watermark.max(*known);
+                Some(live.expect("a resync is running"))
+            }
+            None => None,
+        };
+        // A joiner's durable watermark does not advance until its resync is clean (rule 21).
+        let is_durable = live.as_ref().is_none_or(|live| live.is_clean());
+        if is_durable && watermark != Version::ZERO {
+            marks.raise_watermark(volume, watermark);
+        }
+        let watermark = self.watermark(volume, marks);
+        for write in self.pending.start_commits(volume, watermark) {
+            let rows = write.rows.clone();
+            let is_live = write.body.is_some();
+            mutant!(VoidCountsAsLive => let is_live = true);
+            let key = self.commit(volume, write, marks, outbox);
+            if is_live && let Some(live) = &mut live {
+                live.mark_written(rows.layer, rows.range.start, rows.len());
+                live.track(key);
+            }
+        }
+    }
+
+    fn commit(
+        &self,
+        volume: VolumeId,
+        write: Pending,
+        marks: &MarkTable,
+        outbox: &mut Outbox,
+    ) -> Key {
+        let removals = vec![write.rows.in_area(write.area())];
+        let Pending { id, rows, version, stamp, body, .. } = write;
+        let op = Assignment {
+            volume,
+            pg: self.pg,
+            layer: rows.layer,
+            head_epoch: version.head_epoch,
+            version,
+            stamp,
+            watermark: durable_watermark(volume, marks),
+            removals,
+            writes: body.map(|body| (rows.range.start, body)).into_iter().collect(),
+            is_reserved: true,
+        };
+        outbox.submit(Job::Commit { pg: self.pg, volume, id }, StoreOp::Assign(Box::new(op)))
+    }
+
+    pub fn on_committed(&mut self, volume: VolumeId, id: u64) {
+        self.pending.remove(volume, |write| write.id == id);
+    }
+
+    pub fn forget_layer(&mut self, volume: VolumeId, layer: LayerId) {
+        self.pending.remove(volume, |write| write.rows.layer == layer);
+        self.suspects.retain(|(_, rows)| rows.layer != layer);
+    }
+
+    /// Forgets all rows, because the store drops the PG's blocks.
+    pub fn clear(&mut self) {
+        self.pending.clear();
+        self.suspects.clear();
+    }
+}
+
+/// Resyncs (rule E10).
+impl Shards {
+    /// Discards the pending writes at the start of a resync, because they may have been voided since.
+    /// Their rows become suspects, which every resync copies until one has completed.
+    pub fn begin_join(&mut self, outbox: &mut Outbox) {
+        assert!(self.is_loaded() && !self.is_joining(), "a resync discards all leftovers, once");
+        self.join_watermarks = Some(BTreeMap::new());
+        mutant!(LeftoversKept => return);
+        for (volume, write) in self.pending.take_uncommitted() {
+            cover!("shards: leftover discarded");
+            let (address, blocks) = write.rows.in_area(Area::Suspect);
+            let op = Assignment {
+                removals: vec![write.rows.in_area(write.area())],
+                writes: vec![(address, Body::Zero { blocks })],
+                stamp: write.stamp,
+                ..self.empty_assignment(volume, write.rows.layer)
+            };
+            outbox.submit(Job::Background, StoreOp::Assign(Box::new(op)));
+            self.suspects.push((volume, write.rows));
+        }
+    }
+
+    pub fn end_join(&mut self) {
+        self.join_watermarks = None;
+    }
+
+    /// Returns whether a resync is running, and has discarded the earlier pending writes.
+    pub fn is_joining(&self) -> bool {
+        self.join_watermarks.is_some()
+    }
+
+    /// Iterates over the watermarks up to which the resync has committed writes.
+    pub fn join_watermarks(&self) -> impl Iterator<Item = (VolumeId, Version)> {
+        self.join_watermarks.iter().flatten().map(|(volume, watermark)| (*volume, *watermark))
+    }
+
+    pub fn suspects(&self) -> &[(VolumeId, Rows)] {
+        &self.suspects
+    }
+
+    pub fn clear_suspects(&mut self, outbox: &mut Outbox) {
+        for (volume, rows) in std::mem::take(&mut self.suspects) {
+            let removals = vec![rows.in_area(Area::Suspect)];
+            let op = Assignment { removals, ..self.empty_assignment(volume, rows.layer) };
+            outbox.submit(Job::Background, StoreOp::Assign(Box::new(op)));
+        }
+    }
+
+    fn empty_assignment(&self, volume: VolumeId, layer: LayerId) -> Assignment {
+        Assignment {
+            volume,
+            pg: self.pg,
+            layer,
+            head_epoch: HeadEpoch::ZERO,
+            version: Version::ZERO,
+            stamp: PgEpoch::ZERO,
+            watermark: None,
+            removals: Vec::new(),
+            writes: Vec::new(),
+            is_reserved: true,
+        }
+    }
+}
+
+/// Returns the watermark to store with an operation.
+fn durable_watermark(volume: VolumeId, marks: &MarkTable) -> Option<Version> {
+    let watermark = marks.get(volume).watermark;
+    (watermark != Version::ZERO).then_some(watermark)
+}

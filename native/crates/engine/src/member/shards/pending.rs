@@ -1,26 +1,27 @@
 //! The writes of one erasure-coded PG that a member has not committed (rule E3).
 //!
-//! The store has each of them in the pending area of its layer. [`PgShards`] keeps them in memory too,
+//! The store has each of them in the pending area of its layer. [`PendingWrites`] keeps them in memory too,
 //! with their data, so that neither a commit nor a read has to fetch them from there.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use shoal_types::erasure::{Area, PendingShard};
+use shoal_types::erasure::{Area, MESSAGE_ROWS_MAX};
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
-use shoal_types::{BlockState, Body, LayerId, PgEpoch, Version, VolumeId, mutant};
+use shoal_types::{BlockState, Body, LayerId, PgEpoch, Refusal, Version, VolumeId, mutant};
 
-use crate::member::resync::GROUP_BLOCKS;
+use super::Overlay;
+use crate::member::blocks::GROUP_BLOCKS;
 
 /// A run of rows in one layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::member) struct Rows {
+pub struct Rows {
     pub(super) layer: LayerId,
     pub(super) range: Range<u64>,
 }
 
 impl Rows {
-    pub(super) fn new(layer: LayerId, row: u64, rows: u32) -> Self {
+    pub fn new(layer: LayerId, row: u64, rows: u32) -> Self {
         Self { layer, range: row..row + u64::from(rows) }
     }
 
@@ -40,7 +41,7 @@ impl Rows {
     }
 
     /// Describes the run as entries of a copy list.
-    pub(super) fn chunks(&self, volume: VolumeId) -> impl Iterator<Item = CopyEntry> + '_ {
+    pub fn chunks(&self, volume: VolumeId) -> impl Iterator<Item = CopyEntry> + '_ {
         self.range.clone().step_by(GROUP_BLOCKS as usize).map(move |block| {
             let mask = u32::MAX >> (GROUP_BLOCKS - (self.range.end - block).min(GROUP_BLOCKS));
             CopyEntry { volume, layer: self.layer, block, mask, stamp: PgEpoch::ZERO }
@@ -59,7 +60,7 @@ pub(super) enum Stage {
 
 /// This member's part of one write.
 #[derive(Clone, Debug)]
-pub(in crate::member) struct Pending {
+pub struct Pending {
     /// Identifies the entry while the store works on it.
     pub(super) id: u64,
     pub(super) stage: Stage,
@@ -86,38 +87,85 @@ impl Pending {
         (self.area().address(self.rows.range.start), body)
     }
 
-    fn state_of(&self, row: u64) -> Option<BlockState> {
+    pub(super) fn state_of(&self, row: u64) -> Option<BlockState> {
         Some(self.body.as_ref()?.state_at((row - self.rows.range.start) as usize))
     }
 }
 
-/// A member's state in one erasure-coded PG, beyond what it has for any PG.
+/// The pending writes of one PG.
 #[derive(Clone, Debug, Default)]
-pub(in crate::member) struct PgShards {
+pub struct PendingWrites {
     /// The writes of each volume, in the order of their arrival.
     writes: BTreeMap<VolumeId, Vec<Pending>>,
-    /// The rows whose pending writes were discarded, until a resync has copied them (rule E10).
-    pub(super) suspects: Vec<(VolumeId, Rows)>,
-    /// The number of store operations that have yet to report what is pending since the last start.
-    pub(super) open_loads: u32,
     last_id: u64,
 }
 
-impl PgShards {
-    pub(in crate::member) fn is_loaded(&self) -> bool {
-        self.open_loads == 0
-    }
-
-    pub(super) fn of(&self, volume: VolumeId) -> &[Pending] {
+impl PendingWrites {
+    fn of(&self, volume: VolumeId) -> &[Pending] {
         self.writes.get(&volume).map_or(&[], |writes| writes)
     }
 
-    pub(super) fn of_mut(&mut self, volume: VolumeId) -> &mut [Pending] {
+    fn of_mut(&mut self, volume: VolumeId) -> &mut [Pending] {
         self.writes.get_mut(&volume).map_or(&mut [], |writes| writes)
     }
 
     pub(super) fn volumes(&self) -> Vec<VolumeId> {
         self.writes.keys().copied().collect()
+    }
+
+    /// Returns whether a write of at least `version` touches `rows`.
+    pub fn has_at_least(&self, volume: VolumeId, version: Version, rows: &Rows) -> bool {
+        self.of(volume).iter().any(|own| own.version >= version && own.rows.overlaps(rows))
+    }
+
+    /// Returns the parts of the write `version` if they cover `rows` already.
+    ///
+    /// # Errors
+    /// `NotFound` if a newer write has replaced it, or if the store is still staging it.
+    pub fn held_parts(
+        &self,
+        volume: VolumeId,
+        version: Version,
+        rows: &Rows,
+    ) -> Result<Option<Vec<Pending>>, Refusal> {
+        let others = || {
+            let all = self.of(volume).iter();
+            all.filter(|one| one.stage != Stage::Committing && one.rows.overlaps(rows))
+        };
+        let is_late = others().any(|one| one.version > version);
+        mutant!(VoidWithoutTrace => let is_late = false);
+        if is_late || others().any(|one| one.version == version && one.stage == Stage::Staging) {
+            return Err(Refusal::NotFound);
+        }
+        let own = || others().filter(|one| one.version == version);
+        let is_held = own().map(|one| one.rows.len()).sum::<u32>() >= rows.len();
+        Ok(is_held.then(|| own().cloned().collect()))
+    }
+
+    /// Returns the stored runs of the writes that `parts` replace, except where they are overwritten.
+    pub(super) fn replaced_runs(&self, volume: VolumeId, parts: &[Pending]) -> Vec<(u64, u32)> {
+        let is_replaced = |old: &&Pending| {
+            old.stage != Stage::Committing && parts.iter().any(|part| part.rows.overlaps(&old.rows))
+        };
+        let mut addresses = Vec::new();
+        for old in self.of(volume).iter().filter(is_replaced) {
+            let is_overwritten = |row: &u64| {
+                parts.iter().any(|part| part.area() == old.area() && part.rows.range.contains(row))
+            };
+            addresses.extend(
+                old.rows
+                    .range
+                    .clone()
+                    .filter(|row| !is_overwritten(row))
+                    .map(|row| old.area().address(row)),
+            );
+        }
+        addresses.sort_unstable();
+        addresses.dedup();
+        let runs = addresses
+            .chunk_by(|one, next| one + 1 == *next)
+            .flat_map(|run| run.chunks(MESSAGE_ROWS_MAX as usize));
+        runs.map(|run| (run[0], run.len() as u32)).collect()
     }
 
     /// Adds a write, and returns the ID that it was given.
@@ -139,6 +187,7 @@ impl PgShards {
     /// Marks a write as durable, and drops the ones that it has replaced in the store.
     pub(super) fn finish_staging(&mut self, volume: VolumeId, id: u64) {
         let is_staging = |write: &&mut Pending| write.id == id && write.stage == Stage::Staging;
+        // The write may have been passed by the watermark, discarded, or dropped with its layer.
         let Some(write) = self.of_mut(volume).iter_mut().find(is_staging) else { return };
         write.stage = Stage::Staged;
         let rows = write.rows.clone();
@@ -147,18 +196,40 @@ impl PgShards {
         });
     }
 
-    pub(in crate::member) fn forget_layer(&mut self, volume: VolumeId, layer: LayerId) {
-        self.remove(volume, |write| write.rows.layer == layer);
-        self.suspects.retain(|(_, rows)| rows.layer != layer);
+    /// Marks the writes that `watermark` passes as committing, and returns them.
+    pub(super) fn start_commits(&mut self, volume: VolumeId, watermark: Version) -> Vec<Pending> {
+        let mut due = Vec::new();
+        for write in self.of_mut(volume) {
+            let is_passed = write.version <= watermark;
+            mutant!(CommittedAtOnce => let is_passed = is_passed || write.stage == Stage::Staged);
+            // A commit that waited for the staging would remove the next write of its rows.
+            let is_due = write.stage != Stage::Committing;
+            mutant!(CommitAfterNextWrite => let is_due = write.stage == Stage::Staged);
+            if is_passed && is_due {
+                write.stage = Stage::Committing;
+                due.push(write.clone());
+            }
+        }
+        due
     }
 
-    /// Forgets everything, because the store drops the PG's blocks.
-    pub(in crate::member) fn clear(&mut self) {
-        (self.writes, self.suspects) = Default::default();
+    /// Removes and returns the writes that are not being committed.
+    pub(super) fn take_uncommitted(&mut self) -> Vec<(VolumeId, Pending)> {
+        let mut taken = Vec::new();
+        self.writes.retain(|volume, writes| {
+            let open = writes.extract_if(.., |write| write.stage != Stage::Committing);
+            taken.extend(open.map(|write| (*volume, write)));
+            !writes.is_empty()
+        });
+        taken
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.writes.clear();
     }
 
     /// Lists the pending writes of a volume for a collect round, by layer and row.
-    pub(in crate::member) fn entries(&self, volume: VolumeId) -> Vec<EntryInfo> {
+    pub fn entries(&self, volume: VolumeId) -> Vec<EntryInfo> {
         let mut entries = Vec::new();
         for write in self.of(volume).iter().filter(|write| write.stage == Stage::Staged) {
             let kind = match write.body {
@@ -182,7 +253,7 @@ impl PgShards {
 
     /// Lists the rows of all writes. A list of the store may miss them, because a commit moves them to
     /// lower addresses while its pages are being fetched.
-    pub(in crate::member) fn chunks(&self) -> Vec<CopyEntry> {
+    pub fn chunks(&self) -> Vec<CopyEntry> {
         mutant!(PendingNotListed => return Vec::new());
         let all = self
             .writes
@@ -192,47 +263,11 @@ impl PgShards {
     }
 
     /// Returns the durable writes of a volume that touch `rows` in any layer.
-    pub(in crate::member) fn overlay(&self, volume: VolumeId, row: u64, rows: u32) -> Overlay {
+    pub fn overlay(&self, volume: VolumeId, row: u64, rows: u32) -> Overlay {
         let touches = |write: &&Pending| {
             let range = &write.rows.range;
             write.stage != Stage::Staging && range.start < row + u64::from(rows) && row < range.end
         };
         Overlay(self.of(volume).iter().filter(touches).cloned().collect())
-    }
-}
-
-/// The pending writes that a read must see, as they were when it was submitted to the store.
-#[derive(Clone, Debug, Default)]
-pub(in crate::member) struct Overlay(Vec<Pending>);
-
-impl Overlay {
-    fn covering(&self, row: u64) -> impl DoubleEndedIterator<Item = &Pending> {
-        self.0.iter().filter(move |write| write.rows.range.contains(&row))
-    }
-
-    /// Returns the content of a row in one layer, if a pending write changes it.
-    pub(in crate::member) fn get(&self, layer: LayerId, row: u64) -> Option<BlockState> {
-        mutant!(PendingNotRead => return None);
-        self.covering(row)
-            .rev()
-            .filter(|write| write.rows.layer == layer)
-            .find_map(|write| write.state_of(row))
-    }
-
-    /// Iterates over the layers in which a pending write touches a row.
-    pub(super) fn layers(&self, row: u64) -> impl Iterator<Item = LayerId> {
-        self.covering(row).map(|write| write.rows.layer)
-    }
-
-    /// Returns the write of a row that is above the watermark.
-    pub(super) fn uncommitted(&self, layer: LayerId, row: u64) -> Option<PendingShard> {
-        let write = self
-            .covering(row)
-            .rfind(|write| write.rows.layer == layer && write.stage == Stage::Staged)?;
-        Some(PendingShard {
-            version: write.version,
-            stamp: write.stamp,
-            state: write.state_of(row),
-        })
     }
 }

@@ -15,7 +15,7 @@ use crate::common::FastMap;
 const FORGOTTEN_MAX: usize = 65_536;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct DeletedLayers {
+pub struct DeletedLayers {
     /// The deleted layers that the store also records. They survive a restart.
     deleted: FastMap<LayerId, VolumeId>,
     /// The layers that the store has forgotten, each with its volume if that was known.
@@ -61,6 +61,7 @@ impl DeletedLayers {
 
     /// Stops rejecting a layer that is forgotten.
     pub fn remove_forgotten(&mut self, layer: LayerId) {
+        // A layer that this store never had is forgotten without a volume.
         let Some(Some(volume)) = self.forgotten.remove(&layer) else { return };
         let layers = self.volumes.get_mut(&volume).expect("counted with its layers");
         *layers -= 1;

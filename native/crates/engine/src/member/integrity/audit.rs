@@ -1,0 +1,331 @@
+//! Compares chunks with another in-sync replica for a scrub, and repairs them by version (rule 36).
+//!
+//! Two members exchange digests of a chunk. If they differ, the member that is not newer reads both
+//! replicas, and replaces its own blocks if the other chunk is newer. A member only ever changes its
+//! own replica, and only chunks that no write has touched since before its watermark.
+
+use shoal_types::message::{ChunkDigest, CopyBlock};
+use shoal_types::{
+    BlockState, CopyItem, DiskId, PgEpoch, Refusal, Reply, Request, StoreOp, StoreReply, Version,
+    VolumeId, mutant,
+};
+
+use super::ParityCheck;
+use crate::common::{Key, Slab};
+use crate::member::blocks::{ChunkAt, Run, VersionedBlocks, is_valid_state};
+use crate::member::job::{CallPurpose, Job, RequestStep, StoreResult};
+use crate::member::outbox::Outbox;
+use crate::member::state::{Replicas, Volumes};
+use crate::member::{AuditOutcome, MemberOutput, ReplyTo};
+
+/// The number of blocks that one audit covers, which is one chunk. A store keeps the versions of
+/// settled blocks only per chunk, so no smaller unit can be ordered.
+pub const AUDIT_BLOCKS: u32 = 32;
+/// The maximum number of concurrent audits.
+const AUDITS_MAX: usize = 32;
+/// A parity check counts as this many audits, because it reads the chunk from every member.
+const PARITY_CHECK_WEIGHT: usize = 8;
+
+/// The audits and parity checks in progress.
+#[derive(Clone, Debug, Default)]
+pub struct Audits {
+    running: Slab<Audit>,
+    parity_checks: usize,
+}
+
+/// The comparison of one chunk with one other member.
+#[derive(Clone, Debug)]
+struct Audit {
+    at: ChunkAt,
+    volume: VolumeId,
+    other: DiskId,
+    /// The local watermark before either replica was read. Both must have all writes up to it.
+    watermark: Version,
+    /// The outstanding request to `other`.
+    call: Option<Key>,
+    step: Step,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    OwnDigest,
+    OtherDigest { own: ChunkDigest },
+    OwnBlocks,
+    OtherBlocks { own: VersionedBlocks },
+    Repairing { blocks: u32 },
+}
+
+/// Another member's request for the digest of a chunk.
+#[derive(Clone, Debug)]
+pub struct DigestRead {
+    pub at: ChunkAt,
+    pub from: DiskId,
+    pub theirs: ChunkDigest,
+}
+
+impl DigestRead {
+    pub fn start(
+        self,
+        to: ReplyTo,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) -> Result<(), Refusal> {
+        let ChunkAt { pg, layer, block } = self.at;
+        replicas.source(pg, PgEpoch::ZERO)?;
+        let is_chunk = block.is_multiple_of(AUDIT_BLOCKS.into()) && block < u64::MAX / 2;
+        if !is_chunk || volumes.owner(layer).is_none() {
+            return Err(Refusal::NotFound);
+        }
+        let op = StoreOp::Checksums { pg, layer, block, blocks: AUDIT_BLOCKS };
+        outbox.submit_for(to, RequestStep::Digest(self), op);
+        Ok(())
+    }
+}
+
+impl Audits {
+    pub fn has_capacity(&self) -> bool {
+        self.running.len() + self.parity_checks * PARITY_CHECK_WEIGHT < AUDITS_MAX
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.running.len() + self.parity_checks == 0
+    }
+
+    /// Compares a chunk with the next reachable in-sync member, or checks its parity. Each member of
+    /// the PG does so in its own scrub, which covers all of them.
+    pub fn start(
+        &mut self,
+        at: ChunkAt,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) {
+        if !self.has_capacity() {
+            return;
+        }
+        let replica = replicas.get(at.pg);
+        if replica.shards().is_none() {
+            let others = replica.others_in_sync().filter(|disk| outbox.is_connected(*disk));
+            if let Some(other) = others.min_by_key(|disk| (*disk < replica.disk(), *disk)) {
+                self.begin(at, other, Step::OwnDigest, replicas, volumes, outbox);
+            }
+        } else if ParityCheck::is_due(at, replica) && replicas.fit(at.pg).is_ok() {
+            self.parity_checks += 1;
+            ParityCheck::start(at, replica, volumes, outbox);
+        }
+    }
+
+    fn begin(
+        &mut self,
+        at: ChunkAt,
+        other: DiskId,
+        step: Step,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) {
+        let ChunkAt { pg, layer, block } = at;
+        let replica = replicas.get(pg);
+        let may_start = replica.is_in_sync()
+            && replica.current_view().is_in_sync(other)
+            && replicas.source(pg, PgEpoch::ZERO).is_ok()
+            && outbox.is_connected(other)
+            && !self.running.iter().any(|(_, audit)| audit.at == at && audit.other == other);
+        if may_start && let Some(volume) = volumes.owner(layer) {
+            let watermark = replica.marks().get(volume).watermark;
+            let op = match step {
+                Step::OwnDigest => StoreOp::Checksums { pg, layer, block, blocks: AUDIT_BLOCKS },
+                _ => StoreOp::ReadVersioned { pg, layer, block, blocks: AUDIT_BLOCKS },
+            };
+            let key = self.running.insert(Audit { at, volume, other, watermark, call: None, step });
+            outbox.submit(Job::Audit(key), op);
+        }
+    }
+
+    /// Ends the audits that match `is_outdated`. The next scrub compares their chunks again.
+    pub fn cancel(&mut self, is_outdated: impl Fn(ChunkAt, DiskId) -> bool, outbox: &mut Outbox) {
+        let outdated = self.running.iter().filter(|(_, audit)| {
+            is_outdated(audit.at, audit.other) && !matches!(audit.step, Step::Repairing { .. })
+        });
+        for key in outdated.map(|(key, _)| key).collect::<Vec<_>>() {
+            if let Some(call) = self.running.remove(key).and_then(|audit| audit.call) {
+                outbox.cancel_call(call);
+            }
+        }
+    }
+
+    /// Ends the audits of the chunks that a write touches, so that no repair overwrites it.
+    pub fn cancel_overlapping(&mut self, written: Run, outbox: &mut Outbox) {
+        mutant!(AuditOverwritesWrite => return);
+        if self.running.len() > 0 {
+            let Run { layer, block, .. } = written;
+            let end = block + u64::from(written.blocks);
+            let overlaps = |at: ChunkAt, _| {
+                at.layer == layer && at.block < end && block < at.block + u64::from(AUDIT_BLOCKS)
+            };
+            self.cancel(overlaps, outbox);
+        }
+    }
+
+    /// Continues an audit with a result of the local store, which is on the disk `own`. The scrub
+    /// itself handles corrupt blocks.
+    pub fn on_store(&mut self, key: Key, result: StoreResult, own: DiskId, outbox: &mut Outbox) {
+        // A write or a view may have cancelled the audit.
+        let Some(audit) = self.running.get_mut(key) else { return };
+        assert!(audit.call.is_none(), "an audit takes one step at a time");
+        let ChunkAt { pg, layer, block } = audit.at;
+        let request = match (&audit.step, result) {
+            (Step::OwnDigest, Ok(StoreReply::Versioned(blocks))) => {
+                let digest = digest_of(&blocks);
+                audit.step = Step::OtherDigest { own: digest };
+                Request::Digest { pg, layer, block, from: own, digest }
+            }
+            (Step::OwnBlocks, Ok(StoreReply::Versioned(blocks))) => {
+                audit.step = Step::OtherBlocks { own: blocks };
+                Request::CopyRead { pg, join_at: PgEpoch::ZERO, layer, block, blocks: AUDIT_BLOCKS }
+            }
+            (&Step::Repairing { blocks }, result) => {
+                let outcome =
+                    if result.is_ok() { AuditOutcome::Repaired } else { AuditOutcome::Unresolved };
+                return self.report(key, blocks, outcome, outbox);
+            }
+            _ => return drop(self.running.remove(key)),
+        };
+        audit.call = Some(outbox.call(audit.other, request, CallPurpose::Audit(key)));
+    }
+
+    pub fn on_reply(&mut self, key: Key, reply: Reply, outbox: &mut Outbox) {
+        let audit = self.running.get_mut(key).expect("an audit outlives its calls");
+        audit.call = None;
+        let ChunkAt { pg, layer, block } = audit.at;
+        match (std::mem::replace(&mut audit.step, Step::OwnBlocks), reply) {
+            // If the other replica is the older one, it has started an audit of its own.
+            (Step::OtherDigest { own }, Reply::Digest(other))
+                if own.content != other.content
+                    && (own.newest..=audit.watermark).contains(&other.newest) =>
+            {
+                let op = StoreOp::ReadVersioned { pg, layer, block, blocks: AUDIT_BLOCKS };
+                outbox.submit(Job::Audit(key), op);
+            }
+            (Step::OtherBlocks { own }, Reply::CopyBlocks { blocks }) => {
+                match audit.compare(&own, blocks) {
+                    Verdict::Nothing => drop(self.running.remove(key)),
+                    Verdict::Unordered { blocks } => {
+                        self.report(key, blocks, AuditOutcome::Unresolved, outbox)
+                    }
+                    Verdict::Older(items) => {
+                        audit.step = Step::Repairing { blocks: items.len() as u32 };
+                        let op = StoreOp::Copy { volume: audit.volume, pg, layer, items };
+                        outbox.submit(Job::Audit(key), op);
+                    }
+                }
+            }
+            _ => drop(self.running.remove(key)),
+        }
+    }
+
+    fn report(&mut self, key: Key, blocks: u32, outcome: AuditOutcome, outbox: &mut Outbox) {
+        let Audit { at, other, .. } = self.running.remove(key).expect("the audit is running");
+        let ChunkAt { pg, layer, block } = at;
+        outbox.emit(MemberOutput::ChunkDiffered { pg, layer, block, other, blocks, outcome });
+    }
+
+    /// Replies with the local digest. The local scrub would miss a chunk that this replica lacks
+    /// entirely, so an older replica starts its repair here.
+    pub fn on_digest_read(
+        &mut self,
+        to: ReplyTo,
+        read: DigestRead,
+        own: &VersionedBlocks,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) {
+        let DigestRead { at, from, theirs } = read;
+        let own = digest_of(own);
+        outbox.reply(to, Reply::Digest(own));
+        let marks = volumes.owner(at.layer).map(|volume| replicas.get(at.pg).marks().get(volume));
+        let is_settled = marks.is_some_and(|marks| theirs.newest <= marks.watermark);
+        let is_older = own.content != theirs.content && own.newest < theirs.newest;
+        // The senders limit their own audits, and with them these.
+        let has_capacity = self.running.len() < 8 * AUDITS_MAX;
+        if is_older && is_settled && has_capacity {
+            self.begin(at, from, Step::OwnBlocks, replicas, volumes, outbox);
+        }
+    }
+
+    pub fn on_parity_read(
+        &mut self,
+        check: ParityCheck,
+        result: StoreResult,
+        replicas: &Replicas,
+        outbox: &mut Outbox,
+    ) {
+        self.parity_checks = self.parity_checks.checked_sub(1).expect("each check was counted");
+        let replica = replicas.get(check.run().pg);
+        check.finish(result, replica, outbox);
+    }
+}
+
+/// What the data of both replicas shows.
+enum Verdict {
+    /// The chunks are equal or cannot be compared now, or the local one is newer.
+    Nothing,
+    /// This many blocks differ, but the versions are equal.
+    Unordered { blocks: u32 },
+    /// The local chunk is older, and these blocks replace its own.
+    Older(Vec<CopyItem>),
+}
+
+impl Audit {
+    /// Decides on the verified data of both replicas, of which the digests were only a hint.
+    fn compare(&self, own: &VersionedBlocks, others: Vec<CopyBlock>) -> Verdict {
+        let ChunkAt { layer, block, .. } = self.at;
+        let own_newest = digest_of(own).newest;
+        let newest = others.iter().map(|other| other.version).max().unwrap_or(Version::ZERO);
+        let is_settled = newest <= self.watermark;
+        mutant!(AuditOfUnsettledChunk => let is_settled = true);
+        let mut states = own.iter().map(|(.., state)| state).chain(others.iter().map(|b| &b.state));
+        let is_intact = others.len() == own.len()
+            && !states.any(|state| matches!(state, BlockState::Lost { .. }))
+            && (block..).zip(&others).all(|(at, other)| is_valid_state(layer, at, &other.state));
+        let differences = (block..)
+            .zip(own.iter().zip(others))
+            .filter(|(_, ((.., own), other))| checksum_of(own) != checksum_of(&other.state));
+        let items: Vec<CopyItem> = differences
+            .map(|(block, (_, CopyBlock { version, stamp, state }))| CopyItem {
+                block,
+                version,
+                stamp,
+                state,
+            })
+            .collect();
+        let blocks = items.len() as u32;
+        if !is_settled || !is_intact || blocks == 0 || own_newest > newest {
+            Verdict::Nothing
+        } else if own_newest == newest {
+            Verdict::Unordered { blocks }
+        } else {
+            Verdict::Older(items)
+        }
+    }
+}
+
+/// Returns `None` for a block that reads as zeros. Replicas may differ in their tombstones (rule 31).
+fn checksum_of(state: &BlockState) -> Option<u32> {
+    match state {
+        BlockState::Data { crc, .. } | BlockState::Lost { crc } => Some(*crc),
+        BlockState::Absent | BlockState::Zero | BlockState::Pass => None,
+    }
+}
+
+fn digest_of(blocks: &VersionedBlocks) -> ChunkDigest {
+    let newest = blocks.iter().map(|(version, ..)| *version).max().unwrap_or(Version::ZERO);
+    let word =
+        |(at, (.., state)): (u64, &(_, _, _))| Some(at << 32 | u64::from(checksum_of(state)?));
+    // FNV-1a, over words instead of bytes.
+    let mix = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x0100_0000_01b3);
+    let content = (0..).zip(blocks).filter_map(word).fold(0xcbf2_9ce4_8422_2325, mix);
+    ChunkDigest { newest, content }
+}

@@ -1,0 +1,111 @@
+//! Verifies the parity of a chunk of an erasure-coded PG, for a scrub (rule E13).
+//!
+//! Only the holder of a row's first parity shard that is in sync does, so that a scrub of all members
+//! reads each row once more. It gathers the other shards, and then reads its own.
+
+use shoal_types::erasure::{AREA_BLOCKS, ShardRow};
+use shoal_types::message::CopyBlock;
+use shoal_types::{DiskId, StoreOp, StoreReply, mutant};
+
+use super::AUDIT_BLOCKS;
+use crate::member::blocks::{ChunkAt, Run};
+use crate::member::job::{Job, StoreResult};
+use crate::member::outbox::Outbox;
+use crate::member::shards::{Gather, Goal, Overlay};
+use crate::member::state::{Replica, Volumes};
+use crate::member::{AuditOutcome, MemberOutput};
+
+/// A parity check that waits for this member's own shards.
+#[derive(Clone, Debug)]
+pub struct ParityCheck {
+    gather: Gather,
+    overlay: Overlay,
+}
+
+impl ParityCheck {
+    /// Returns whether this member is responsible for any row of the chunk.
+    pub(super) fn is_due(at: ChunkAt, replica: &Replica) -> bool {
+        mutant!(ParityNotChecked => return false);
+        at.block < AREA_BLOCKS
+            && (at.block..at.block + u64::from(AUDIT_BLOCKS)).any(|row| checks_row(replica, row))
+    }
+
+    pub(super) fn start(at: ChunkAt, replica: &Replica, volumes: &Volumes, outbox: &mut Outbox) {
+        let run = Run { pg: at.pg, layer: at.layer, block: at.block, blocks: AUDIT_BLOCKS };
+        let gather = Gather::new(run, Goal::Scrub, replica, volumes);
+        if let Some(gather) = gather.send_to_others(replica, outbox) {
+            Self::read_own(gather, replica, volumes, outbox);
+        }
+    }
+
+    /// Reads this member's shards, now that the others have replied.
+    pub fn read_own(gather: Gather, replica: &Replica, volumes: &Volumes, outbox: &mut Outbox) {
+        let Run { pg, layer, block, blocks } = gather.run;
+        let overlay = volumes.owner(layer).map(|volume| replica.overlay(volume, block, blocks));
+        let check = Box::new(Self { gather, overlay: overlay.unwrap_or_default() });
+        outbox.submit(Job::CheckParity(check), StoreOp::ReadVersioned { pg, layer, block, blocks });
+    }
+
+    pub(super) fn run(&self) -> Run {
+        self.gather.run
+    }
+
+    /// Compares the shards of the rows that no write has touched since before the check began.
+    pub(super) fn finish(self, result: StoreResult, replica: &Replica, outbox: &mut Outbox) {
+        let Self { mut gather, overlay } = self;
+        let Run { pg, layer, block, blocks } = gather.run;
+        // A shard is corrupt, which the scrub itself handles, or the layer was deleted.
+        let Ok(StoreReply::Versioned(own)) = result else { return };
+        // Under a newer epoch, some of the others may have been evicted before their replies.
+        if replica.view_epoch() != gather.epoch || replica.epoch() > gather.epoch {
+            return;
+        }
+        let held = |(row, (version, stamp, state))| ShardRow {
+            committed: CopyBlock { version, stamp, state },
+            pending: overlay.uncommitted(layer, row),
+        };
+        gather.add_own((block..).zip(own).map(held).collect());
+        let is_at_rest = |row: &u64| {
+            gather.row(*row).all(|(_, held)| {
+                held.committed.version <= gather.watermark
+                    && held.pending.as_ref().is_none_or(|one| one.version <= gather.watermark)
+            })
+        };
+        let differing: Vec<u64> = (block..block + u64::from(blocks))
+            .filter(|row| checks_row(replica, *row))
+            .filter(is_at_rest)
+            .filter(|row| !gather.layout.is_consistent(&gather.shards_at(*row, gather.watermark)))
+            .collect();
+        if let Some(row) = differing.first() {
+            let other = odd_member(&gather, *row, replica);
+            let blocks = differing.len() as u32;
+            let outcome = AuditOutcome::Unresolved;
+            outbox.emit(MemberOutput::ChunkDiffered { pg, layer, block, other, blocks, outcome });
+        }
+    }
+}
+
+/// Returns whether this member holds the first parity shard of a row that is in sync.
+fn checks_row(replica: &Replica, row: u64) -> bool {
+    let view = replica.current_view();
+    let layout = view.shards.as_ref().expect("the PG is erasure-coded").layout;
+    let shard = |disk: &DiskId| Some((layout.shard_at(view.position(*disk)?, row), *disk));
+    let parity = view.in_sync.iter().filter_map(shard).filter(|(shard, _)| *shard >= layout.data);
+    parity.min().is_some_and(|(_, disk)| disk == replica.disk())
+}
+
+/// Returns the only member without which a row is consistent. If no single one stands out, as with
+/// one parity shard, it returns this member.
+fn odd_member(gather: &Gather, row: u64, replica: &Replica) -> DiskId {
+    let view = replica.current_view();
+    let explains = |disk: &&DiskId| {
+        let mut shards = gather.shards_at(row, gather.watermark);
+        let shard = gather.layout.shard_at(view.position(**disk).unwrap_or(0), row);
+        shards[usize::from(shard)] = None;
+        gather.layout.is_consistent(&shards)
+    };
+    match view.in_sync.iter().filter(explains).collect::<Vec<_>>()[..] {
+        [disk] => *disk,
+        _ => replica.disk(),
+    }
+}

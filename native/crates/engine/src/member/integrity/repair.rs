@@ -1,0 +1,264 @@
+//! Repairs corrupt blocks (`docs/internals/protocol.md`, "Bad blocks", and rule E13).
+//!
+//! A repair fetches the block from another replica, or decodes it from the other shards. The store
+//! accepts the data only if it matches the checksum that was recorded when the block was written.
+//! Neither the other member's epochs nor ordering matter, and the version and stamp stay unchanged.
+//! A block that is overwritten meanwhile keeps the newer data.
+
+use bytes::Bytes;
+use shoal_types::erasure::{AREA_BLOCKS, row_at};
+use shoal_types::{
+    BLOCK_BYTES, BlockState, DiskId, PgEpoch, PgId, Refusal, Reply, Request, StoreError, StoreOp,
+    checksum,
+};
+
+use crate::common::{FastMap, Key};
+use crate::cover::cover;
+use crate::member::blocks::{BlockAt, Run};
+use crate::member::job::{CallPurpose, Job, RequestStep, StoreResult};
+use crate::member::outbox::Outbox;
+use crate::member::shards::{Gather, Goal};
+use crate::member::state::{Replica, Replicas, Volumes};
+use crate::member::{MemberOutput, RepairOutcome, ReplyTo};
+
+/// The maximum number of concurrent repairs. Further ones are postponed.
+const REPAIRS_MAX: usize = 256;
+
+/// A read that waits for the outcome of a repair.
+type Waiter = (ReplyTo, RequestStep);
+
+/// The repairs in progress. Each waits for exactly one call, gather or store operation.
+#[derive(Clone, Debug, Default)]
+pub struct Repairs {
+    running: FastMap<BlockAt, Repair>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Repair {
+    /// The outstanding request to another replica.
+    call: Option<(Key, DiskId)>,
+    tried: Vec<DiskId>,
+    /// The members that reported their replica as corrupt too.
+    corrupt: Vec<DiskId>,
+    waiters: Vec<Waiter>,
+}
+
+/// Data that was offered to the store in place of a corrupt block.
+#[derive(Clone, Debug)]
+pub struct RepairOffer {
+    at: BlockAt,
+    /// Whether another member may have different data, if the store rejects this.
+    has_alternatives: bool,
+}
+
+/// The start and the end of any repair.
+impl Repairs {
+    pub fn has_capacity(&self) -> bool {
+        self.running.len() < REPAIRS_MAX
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    /// Starts repairing a block, unless that is already in progress. `waiter` is answered once the
+    /// outcome is known.
+    pub fn start(
+        &mut self,
+        at: BlockAt,
+        waiter: Option<Waiter>,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) {
+        if let Some(repair) = self.running.get_mut(&at) {
+            return repair.waiters.extend(waiter);
+        }
+        let has_capacity = self.has_capacity() || waiter.is_some();
+        self.running
+            .insert(at, Repair { waiters: waiter.into_iter().collect(), ..Repair::default() });
+        let replica = replicas.get(at.pg);
+        if replicas.is_fenced() || !has_capacity {
+            self.finish(at, RepairOutcome::Postponed, outbox);
+        } else if replica.shards().is_some() {
+            self.decode(at, replica, volumes, outbox);
+        } else {
+            self.request_data(at, replica, outbox);
+        }
+    }
+
+    pub fn on_offer_result(
+        &mut self,
+        offer: RepairOffer,
+        result: StoreResult,
+        replicas: &Replicas,
+        outbox: &mut Outbox,
+    ) {
+        let at = offer.at;
+        match result {
+            Ok(_) | Err(StoreError::NoLayer) => self.finish(at, RepairOutcome::Repaired, outbox),
+            // The data does not match the recorded checksum. Another replica's may.
+            Err(StoreError::BadBlock { .. }) if offer.has_alternatives => {
+                self.request_data(at, replicas.get(at.pg), outbox);
+            }
+            Err(_) => self.finish(at, RepairOutcome::Postponed, outbox),
+        }
+    }
+
+    fn get_mut(&mut self, at: BlockAt) -> &mut Repair {
+        self.running.get_mut(&at).expect("a repair outlives its calls and its offer")
+    }
+
+    fn finish(&mut self, at: BlockAt, outcome: RepairOutcome, outbox: &mut Outbox) {
+        let repair = self.running.remove(&at).expect("a repair ends only once");
+        assert!(repair.call.is_none(), "a repair outlives its calls");
+        let BlockAt { pg, layer, block } = at;
+        outbox.emit(MemberOutput::RepairEnded { pg, layer, block, outcome });
+        for (to, step) in repair.waiters {
+            // A takeover eventually declares the block lost, so it needs the checksum even now.
+            // Without it, the lost block would overwrite the good data of a disk that returns.
+            if outcome == RepairOutcome::Postponed && !matches!(step, RequestStep::Entry(_)) {
+                outbox.refuse(to, Refusal::BadBlock);
+            } else {
+                // Return the repaired block, or else its expected checksum.
+                outbox.submit_for(to, step, StoreOp::Describe { pg, layer, block });
+            }
+        }
+    }
+}
+
+/// Replicated PGs.
+impl Repairs {
+    /// Requests the block from the next untried member. The in-sync members come first. The joiner
+    /// comes last, because it may still have what the others lost.
+    ///
+    /// If this member is not in sync itself, the repair is postponed: its resync brings the data.
+    fn request_data(&mut self, at: BlockAt, replica: &Replica, outbox: &mut Outbox) {
+        if !replica.is_in_sync() {
+            return self.finish(at, RepairOutcome::Postponed, outbox);
+        }
+        let repair = self.get_mut(at);
+        assert!(repair.call.is_none(), "a repair queries one member at a time");
+        let joiner = replica.current_view().joining.map(|joining| (joining.disk, joining.join_at));
+        // These requests carry no epoch, because any data that matches the checksum is correct.
+        let mut members = replica.others_in_sync().map(|disk| (disk, PgEpoch::ZERO)).chain(joiner);
+        let next =
+            members.find(|(disk, _)| !repair.tried.contains(disk) && outbox.is_connected(*disk));
+        if let Some((disk, join_at)) = next {
+            let BlockAt { pg, layer, block } = at;
+            let request = Request::CopyRead { pg, join_at, layer, block, blocks: 1 };
+            let purpose = CallPurpose::Repair { at, in_sync: join_at == PgEpoch::ZERO };
+            repair.tried.push(disk);
+            repair.call = Some((outbox.call(disk, request, purpose), disk));
+        } else if !replica.others_in_sync().all(|disk| repair.corrupt.contains(&disk)) {
+            self.finish(at, RepairOutcome::Postponed, outbox);
+        } else if replica.view_epoch() < replica.epoch() {
+            // A joiner's request can deliver an epoch before its view arrives, and a member with
+            // good data may have become in sync in between.
+            cover!("block not declared lost under a stale view");
+            self.finish(at, RepairOutcome::Postponed, outbox);
+        } else {
+            self.finish(at, RepairOutcome::Lost, outbox);
+        }
+    }
+
+    /// Handles another member's reply to a repair read. `in_sync` is whether it was queried as an
+    /// in-sync member.
+    pub fn on_reply(
+        &mut self,
+        at: BlockAt,
+        disk: DiskId,
+        in_sync: bool,
+        reply: Reply,
+        replica: &Replica,
+        outbox: &mut Outbox,
+    ) {
+        let BlockAt { pg, layer, block } = at;
+        let repair = self.get_mut(at);
+        repair.call = None;
+        match reply {
+            Reply::CopyBlocks { mut blocks } if blocks.len() == 1 => {
+                if let BlockState::Data { data, crc } = blocks.remove(0).state
+                    && checksum::block_crc(layer, block, &data) == crc
+                {
+                    cover!("repair from another replica");
+                    let op = StoreOp::Repair { pg, layer, block, data, crc, in_sync };
+                    outbox.submit(Job::Repair(RepairOffer { at, has_alternatives: true }), op);
+                    return;
+                }
+            }
+            Reply::Refused(Refusal::BadBlock) => repair.corrupt.push(disk),
+            _ => {}
+        }
+        self.request_data(at, replica, outbox);
+    }
+
+    /// Redirects the outstanding repair reads that match `is_lost` to the next member.
+    pub fn redirect(
+        &mut self,
+        is_lost: impl Fn(PgId, DiskId) -> bool,
+        replicas: &Replicas,
+        outbox: &mut Outbox,
+    ) {
+        let calls = self.running.iter().filter_map(|(at, repair)| Some((*at, repair.call?)));
+        let mut lost: Vec<_> = calls.filter(|(at, (_, disk))| is_lost(at.pg, *disk)).collect();
+        lost.sort_unstable();
+        for (at, (call, _)) in lost {
+            outbox.cancel_call(call);
+            self.get_mut(at).call = None;
+            self.request_data(at, replicas.get(at.pg), outbox);
+        }
+    }
+}
+
+/// Erasure-coded PGs.
+impl Repairs {
+    /// Reads the row from all other in-sync members that are connected.
+    fn decode(&mut self, at: BlockAt, replica: &Replica, volumes: &Volumes, outbox: &mut Outbox) {
+        let BlockAt { pg, layer, block } = at;
+        if block >= AREA_BLOCKS {
+            // The data of a pending shard is in memory, unless it was already corrupt at the start.
+            let row = row_at(block);
+            let overlay = volumes.owner(layer).map(|volume| replica.overlay(volume, row, 1));
+            return match overlay.and_then(|overlay| overlay.get(layer, row)) {
+                Some(BlockState::Data { data, .. }) => offer_shard(at, data, outbox),
+                _ => self.finish(at, RepairOutcome::Postponed, outbox),
+            };
+        }
+        if !replica.is_in_sync() {
+            return self.finish(at, RepairOutcome::Postponed, outbox);
+        }
+        let gather =
+            Gather::new(Run { pg, layer, block, blocks: 1 }, Goal::Repair, replica, volumes);
+        if let Some(gather) = gather.send_to_others(replica, outbox) {
+            self.on_gathered(&gather, replica, outbox);
+        }
+    }
+
+    /// Offers the decoded shard to the store, which accepts it only if it has the recorded checksum.
+    pub fn on_gathered(&mut self, gather: &Gather, replica: &Replica, outbox: &mut Outbox) {
+        let at = gather.run.at(gather.run.block);
+        match gather.own_shard(at.block, &gather.shards_at(at.block, gather.watermark)) {
+            Some(BlockState::Data { data, .. }) => {
+                cover!("shards: repair by decoding");
+                offer_shard(at, data, outbox);
+            }
+            Some(_) => offer_shard(at, Bytes::from_static(&[0; BLOCK_BYTES]), outbox),
+            None => {
+                let view = replica.current_view();
+                let is_lost = view.position(replica.disk()).is_some()
+                    && view.epoch >= replica.epoch()
+                    && gather.reply_count() + 1 == view.in_sync.len();
+                let outcome = if is_lost { RepairOutcome::Lost } else { RepairOutcome::Postponed };
+                self.finish(at, outcome, outbox);
+            }
+        }
+    }
+}
+
+fn offer_shard(at: BlockAt, data: Bytes, outbox: &mut Outbox) {
+    let BlockAt { pg, layer, block } = at;
+    let crc = checksum::block_crc(layer, block, &data);
+    let op = StoreOp::Repair { pg, layer, block, data, crc, in_sync: true };
+    outbox.submit(Job::Repair(RepairOffer { at, has_alternatives: false }), op);
+}

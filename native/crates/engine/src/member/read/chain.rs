@@ -1,0 +1,283 @@
+//! The member's handlers for queries through a chain of layers (`docs/internals/snapshots.md`, rules
+//! S1 and S8).
+//!
+//! The store first resolves each block to its layer, from memory. The member then reads each run
+//! from its layer. It checks the request again before it replies, because a snapshot may have been
+//! deleted and overwritten in between.
+
+use shoal_types::chain::{Access, ChainQuery, ChainRequest};
+use shoal_types::message::CopyEntry;
+use shoal_types::{
+    BlockState, LayerId, PgEpoch, Presence, Refusal, Reply, StoreError, StoreOp, StoreReply,
+    Version, mutant,
+};
+
+use super::{PAGE_CHUNKS, cursor_before, extents_of};
+use crate::common::{Key, Slab};
+use crate::cover::cover;
+use crate::member::ReplyTo;
+use crate::member::blocks::{Run, is_valid_range};
+use crate::member::job::{Job, RequestStep, StoreResult};
+use crate::member::outbox::Outbox;
+use crate::member::shards::Overlay;
+use crate::member::state::{Replica, Replicas, Volumes};
+
+/// The layer that supplies each block of a range, and what it holds there.
+type Resolution = Vec<(LayerId, Presence)>;
+
+/// A query that waits for the store to resolve or to list blocks.
+#[derive(Clone, Debug)]
+pub struct ChainLookup {
+    request: ChainRequest,
+    /// The pending shards in the range of a read or of a block status.
+    overlay: Overlay,
+    /// The rows of all pending shards, for the first page of a list.
+    pending: Vec<CopyEntry>,
+    /// A layer that a pending write frees, and the result in which some rows were resolved to it.
+    freed: Option<(LayerId, Resolution)>,
+}
+
+/// The chain reads whose runs are being fetched from their layers.
+#[derive(Clone, Debug, Default)]
+pub struct ChainReads {
+    reads: Slab<ChainRead>,
+}
+
+#[derive(Clone, Debug)]
+struct ChainRead {
+    to: ReplyTo,
+    request: ChainRequest,
+    first_block: u64,
+    blocks: Vec<(LayerId, BlockState)>,
+    open_runs: u32,
+    error: Option<StoreError>,
+}
+
+/// The part of a chain read that one layer supplies.
+#[derive(Clone, Debug)]
+pub struct ChainRun {
+    read: Key,
+    run: Run,
+}
+
+impl ChainRun {
+    pub fn run(&self) -> Run {
+        self.run
+    }
+}
+
+impl ChainReads {
+    /// Checks a query, and has the store resolve its blocks or list its chunks.
+    pub fn start(
+        to: ReplyTo,
+        request: ChainRequest,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) -> Result<(), Refusal> {
+        let replica = check(&request, replicas, volumes)?;
+        let ChainRequest { volume, pg, .. } = request;
+        let mut lookup =
+            ChainLookup { request, overlay: Overlay::default(), pending: Vec::new(), freed: None };
+        let layers = &lookup.request.layers;
+        let op = match lookup.request.query {
+            ChainQuery::Read { block, blocks } | ChainQuery::Allocation { block, blocks } => {
+                if !is_valid_range(block, blocks) {
+                    return Err(Refusal::NotFound);
+                }
+                lookup.overlay = replica.overlay(volume, block, blocks);
+                StoreOp::Resolve { volume, pg, layers: layers.clone(), block, blocks }
+            }
+            ChainQuery::Extents { after, .. } => {
+                lookup.pending = replica.pending_chunks(after);
+                let after = after.or(layers.lowest().and_then(cursor_before));
+                let above = vec![(volume, Version::ZERO)];
+                StoreOp::Recent { pg, until: PgEpoch(u32::MAX), above, after, limit: PAGE_CHUNKS }
+            }
+        };
+        outbox.submit_for(to, RequestStep::Chain(Box::new(lookup)), op);
+        Ok(())
+    }
+
+    /// Answers a block status, or reads the data of the resolved blocks from their layers.
+    pub fn on_resolved(
+        &mut self,
+        to: ReplyTo,
+        mut lookup: Box<ChainLookup>,
+        mut found: Resolution,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) -> Result<(), Refusal> {
+        if let Some(op) = lookup.apply_pending(&mut found) {
+            outbox.submit_for(to, RequestStep::Chain(lookup), op);
+            return Ok(());
+        }
+        let ChainLookup { request, overlay, .. } = *lookup;
+        let ChainQuery::Read { block: first_block, .. } = request.query else {
+            check(&request, replicas, volumes)?;
+            let blocks = found.into_iter().map(|(_, presence)| presence).collect();
+            outbox.reply(to, Reply::Allocation { blocks });
+            return Ok(());
+        };
+        let mut blocks = Vec::with_capacity(found.len());
+        for (row, (layer, presence)) in (first_block..).zip(&mut found) {
+            let state = match overlay.get(*layer, row) {
+                Some(pending) => {
+                    // The store has nothing to read for this row.
+                    *presence = Presence::Absent;
+                    pending
+                }
+                None if *presence == Presence::Zero => BlockState::Zero,
+                None => BlockState::Absent,
+            };
+            blocks.push((*layer, state));
+        }
+        let runs = || found.chunk_by(|a, b| a == b);
+        let open_runs = runs().filter(|run| run[0].1 == Presence::Data).count() as u32;
+        let pg = request.pg;
+        let read = ChainRead { to, request, first_block, blocks, open_runs, error: None };
+        if open_runs == 0 {
+            read.finish(replicas, volumes, outbox);
+            return Ok(());
+        }
+        let read = self.reads.insert(read);
+        let mut block = first_block;
+        for run in runs() {
+            let (layer, presence) = run[0];
+            let blocks = run.len() as u32;
+            if presence == Presence::Data {
+                let part = ChainRun { read, run: Run { pg, layer, block, blocks } };
+                outbox.submit(Job::ChainRun(part), StoreOp::Read { pg, layer, block, blocks });
+            }
+            block += u64::from(blocks);
+        }
+        Ok(())
+    }
+
+    /// Records the result of one run. A corrupt block never falls through to a lower layer.
+    pub fn on_run_read(
+        &mut self,
+        part: ChainRun,
+        result: StoreResult,
+        replicas: &Replicas,
+        volumes: &Volumes,
+        outbox: &mut Outbox,
+    ) {
+        let read = self.reads.get_mut(part.read).expect("a read outlives its runs");
+        read.open_runs -= 1;
+        match result {
+            // A merge has moved a block since it was resolved.
+            Ok(StoreReply::Blocks(states)) if states.contains(&BlockState::Absent) => {
+                read.error = Some(StoreError::NoLayer);
+            }
+            Ok(StoreReply::Blocks(states)) => {
+                assert_eq!(states.len(), part.run.blocks as usize, "the store reads a whole run");
+                let offset = (part.run.block - read.first_block) as usize;
+                for ((_, slot), state) in read.blocks[offset..].iter_mut().zip(states) {
+                    *slot = state;
+                }
+            }
+            Ok(reply) => panic!("unexpected store reply to {part:?}: {reply:?}"),
+            Err(error) => {
+                let kept = Some(error);
+                mutant!(BadFallsThrough => let kept = read.error);
+                read.error = kept;
+            }
+        }
+        if read.open_runs == 0 {
+            self.reads.remove(part.read).expect("found above").finish(replicas, volumes, outbox);
+        }
+    }
+}
+
+impl ChainRead {
+    fn finish(self, replicas: &Replicas, volumes: &Volumes, outbox: &mut Outbox) {
+        let reply = match (check(&self.request, replicas, volumes), self.error) {
+            (Err(refusal), _) => Reply::Refused(refusal),
+            (Ok(_), None) => Reply::ChainBlocks { blocks: self.blocks },
+            (Ok(replica), Some(StoreError::BadBlock { .. })) => {
+                Reply::Refused(replica.corrupt_read_refusal(self.request.pg_epoch))
+            }
+            (Ok(_), Some(_)) => Reply::Refused(Refusal::NotFound),
+        };
+        outbox.reply(self.to, reply);
+    }
+}
+
+impl ChainLookup {
+    /// Builds the reply to a query for extents from a page of chunks.
+    pub fn list_extents(
+        &self,
+        chunks: &[CopyEntry],
+        more: bool,
+        replicas: &Replicas,
+        volumes: &Volumes,
+    ) -> Result<Reply, Refusal> {
+        let request = &self.request;
+        let ChainQuery::Extents { blocks_per_extent, .. } = request.query else {
+            unreachable!("only this query lists chunks")
+        };
+        check(request, replicas, volumes)?;
+        let pending = self.pending.iter().filter(|chunk| chunk.volume == request.volume);
+        let selected = pending.chain(chunks).filter(|chunk| request.layers.contains(chunk.layer));
+        let mut extents = extents_of(selected, blocks_per_extent);
+        extents.sort_unstable();
+        extents.dedup();
+        let last = chunks.last().filter(|c| more && Some(c.layer) <= request.layers.highest());
+        Ok(Reply::Extents { extents, after: last.map(|chunk| (chunk.layer, chunk.block)) })
+    }
+
+    /// Applies the pending shards to the store's result. If they free some rows, it keeps the result
+    /// and returns the operation that resolves the range again, below the freed layer.
+    fn apply_pending(&mut self, found: &mut Resolution) -> Option<StoreOp> {
+        let ChainRequest { volume, pg, .. } = self.request;
+        let (ChainQuery::Read { block, blocks } | ChainQuery::Allocation { block, blocks }) =
+            self.request.query
+        else {
+            unreachable!("only these queries resolve blocks")
+        };
+        assert_eq!(found.len(), blocks as usize, "the store resolves every block");
+        if let Some((freed, earlier)) = self.freed.take() {
+            for (row, (below, above)) in (block..).zip(found.iter_mut().zip(earlier)) {
+                let is_freed =
+                    above.0 == freed && self.overlay.get(freed, row) == Some(BlockState::Pass);
+                if !is_freed {
+                    *below = above;
+                }
+            }
+        }
+        let freed = self.overlay.resolve(&self.request.layers, block, found)?;
+        cover!("shards: read below a freed row");
+        let layers = self.request.layers.up_to(LayerId(freed.0 - 1));
+        self.freed = Some((freed, std::mem::take(found)));
+        Some(StoreOp::Resolve { volume, pg, layers, block, blocks })
+    }
+}
+
+/// Returns the replica if it may serve the query now.
+pub(super) fn check<'a>(
+    request: &ChainRequest,
+    replicas: &'a Replicas,
+    volumes: &Volumes,
+) -> Result<&'a Replica, Refusal> {
+    let ChainRequest { volume, pg, pg_epoch, .. } = *request;
+    let replica = replicas.fit(pg)?;
+    match request.access {
+        Access::Head(head_epoch) => {
+            volumes.check_installed(volume, head_epoch)?;
+            // A head that was rolled back or deleted must not see what lay beneath its top.
+            if request.layers.highest().is_some_and(|top| volumes.is_layer_deleted(top)) {
+                return Err(Refusal::Deleted);
+            }
+        }
+        Access::Snapshot(epoch) if volumes.chain_epochs().admits(volume, epoch) => {}
+        Access::Snapshot(_) => {
+            cover!("stale chain refused");
+            return Err(Refusal::StaleChain);
+        }
+    }
+    replica.check_epoch(pg_epoch)?;
+    replica.check_in_sync(pg_epoch)?;
+    Ok(replica)
+}

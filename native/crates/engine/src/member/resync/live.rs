@@ -1,0 +1,152 @@
+//! The writes that heads send to a joiner during its resync (rules 22, 24).
+//!
+//! The write path registers each of them here, so that no copy overwrites it, and so that the
+//! resync does not finish before a write is durable for which it skipped a copy.
+
+use shoal_types::{LayerId, PgEpoch, Refusal, Request};
+
+use crate::common::{FastMap, FastSet, Key};
+use crate::cover::cover;
+use crate::member::ReplyTo;
+use crate::member::blocks::GROUP_BLOCKS;
+use crate::member::outbox::Outbox;
+
+/// The maximum number of live writes that may wait for the resync to open.
+const PARKED_MAX: usize = 4096;
+
+/// The live writes that arrived before the resync could accept them.
+pub type Parked = Vec<(ReplyTo, Request)>;
+
+/// What happens to a live write that arrives now.
+#[derive(Clone, Debug)]
+enum Gate {
+    Parking(Parked),
+    Open,
+    /// The resync has failed before it opened, or a live write has failed.
+    Closed,
+}
+
+/// The live writes of one resync.
+#[derive(Clone, Debug)]
+pub struct LiveWrites {
+    join_at: PgEpoch,
+    gate: Gate,
+    is_clean: bool,
+    /// The blocks that were written, as one mask per layer and group.
+    written: FastMap<(LayerId, u64), u32>,
+    /// The jobs of the writes that the store has not completed yet.
+    in_flight: FastSet<Key>,
+    /// The subset of `in_flight` for which a copy may have been skipped. Until they are durable, the
+    /// store could end up with neither.
+    awaited: FastSet<Key>,
+}
+
+/// The interface for the write path.
+impl LiveWrites {
+    pub fn join_at(&self) -> PgEpoch {
+        self.join_at
+    }
+
+    /// Refuses a write that is meant for another resync.
+    pub fn check_join(&self, join_at: PgEpoch) -> Result<(), Refusal> {
+        if join_at == self.join_at { Ok(()) } else { Err(Refusal::NoResync) }
+    }
+
+    /// Returns whether live writes are accepted (rule 22).
+    pub fn is_open(&self) -> bool {
+        matches!(self.gate, Gate::Open)
+    }
+
+    /// Returns whether all leftovers have been replaced, so that watermarks may advance (rule 5).
+    pub fn is_clean(&self) -> bool {
+        self.is_clean
+    }
+
+    /// Holds a write until the resync accepts it. Refuses it if the resync has failed or too many
+    /// writes are waiting.
+    pub fn park(&mut self, to: ReplyTo, request: Request) -> Result<(), Refusal> {
+        match &mut self.gate {
+            Gate::Parking(parked) if parked.len() < PARKED_MAX => {
+                cover!("live write parked");
+                parked.push((to, request));
+                Ok(())
+            }
+            Gate::Parking(_) | Gate::Closed => Err(Refusal::NoResync),
+            Gate::Open => unreachable!("an open resync parks no write"),
+        }
+    }
+
+    /// Protects blocks from being overwritten by a copy.
+    pub fn mark_written(&mut self, layer: LayerId, block: u64, blocks: u32) {
+        for block in block..block + u64::from(blocks) {
+            let mask = self.written.entry((layer, block / GROUP_BLOCKS)).or_default();
+            *mask |= 1 << (block % GROUP_BLOCKS);
+        }
+    }
+
+    /// Registers the job of a write that was submitted to the store.
+    pub fn track(&mut self, job: Key) {
+        let is_new = self.in_flight.insert(job);
+        assert!(is_new, "a job is submitted once");
+    }
+}
+
+/// The interface for the resync.
+impl LiveWrites {
+    pub(super) fn new(join_at: PgEpoch) -> Self {
+        Self {
+            join_at,
+            gate: Gate::Parking(Vec::new()),
+            is_clean: false,
+            written: FastMap::default(),
+            in_flight: FastSet::default(),
+            awaited: FastSet::default(),
+        }
+    }
+
+    /// Starts accepting writes, and returns those that were parked.
+    pub(super) fn open(&mut self) -> Parked {
+        match std::mem::replace(&mut self.gate, Gate::Open) {
+            Gate::Parking(parked) => parked,
+            gate => unreachable!("a resync opens once, and not when it is {gate:?}"),
+        }
+    }
+
+    /// Refuses the parked writes, and all later ones.
+    pub(super) fn close(&mut self, outbox: &mut Outbox) {
+        if let Gate::Parking(parked) = std::mem::replace(&mut self.gate, Gate::Closed) {
+            parked.into_iter().for_each(|(to, _)| outbox.refuse(to, Refusal::NoResync));
+        }
+    }
+
+    pub(super) fn set_clean(&mut self) {
+        assert!(self.is_open(), "leftovers are replaced only while live writes are accepted");
+        self.is_clean = true;
+    }
+
+    pub(super) fn is_written(&self, layer: LayerId, block: u64) -> bool {
+        let mask = self.written.get(&(layer, block / GROUP_BLOCKS)).copied().unwrap_or(0);
+        mask & (1 << (block % GROUP_BLOCKS)) != 0
+    }
+
+    /// Waits for all writes in flight, because a copy was skipped in favor of one of them.
+    pub(super) fn await_all(&mut self) {
+        self.awaited.extend(&self.in_flight);
+    }
+
+    /// Registers a job, and waits for it.
+    pub(super) fn await_job(&mut self, job: Key) {
+        self.track(job);
+        self.awaited.insert(job);
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// Registers the completion of a job. Returns `true` if it was the last awaited one.
+    pub(super) fn complete(&mut self, job: Key) -> bool {
+        self.in_flight.remove(&job);
+        self.awaited.remove(&job) && self.awaited.is_empty()
+    }
+}

@@ -1,0 +1,83 @@
+//! The durable history of each replica: up to which epoch it was in sync, and whether a resync into
+//! it is unfinished (rule 32).
+//!
+//! The store reports this after a cluster recovery, when the cluster record may be out of date. The
+//! newest PG epoch seen cannot replace it, because a joiner installs that epoch before it has any
+//! data.
+
+use std::collections::BTreeMap;
+
+use shoal_types::pg::HeldReplica;
+use shoal_types::{PgEpoch, PgId, Raise, Version, VolumeId, mutant};
+
+use crate::member::Recovered;
+
+/// A volume ID that is never assigned. Its marks store the history of the PG's replica
+/// (`docs/internals/formats/store.md`).
+pub const HISTORY_VOLUME: VolumeId = VolumeId(0);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct History {
+    /// The newest epoch in which this replica served as in-sync. It is stored as the watermark.
+    in_sync_at: PgEpoch,
+    /// The epoch of the newest resync that started here. It is stored as the newest version.
+    resync_started_at: PgEpoch,
+}
+
+impl History {
+    pub fn is_partial(&self) -> bool {
+        self.resync_started_at > self.in_sync_at
+    }
+
+    /// Returns the last epoch whose writes need no copy in a resync (rule 23).
+    ///
+    /// That is the record's `out_at`, unless a resync is unfinished here. The store may then be an
+    /// image from the middle of a resync that the record saw complete (rule 34).
+    pub fn complete_until(&self, out_at: PgEpoch) -> PgEpoch {
+        mutant!(PartialReplicaTrusted => return out_at);
+        if self.is_partial() { out_at.min(self.in_sync_at) } else { out_at }
+    }
+
+    /// Decodes the marks of [`HISTORY_VOLUME`].
+    pub fn from_marks(watermark: Version, newest: Version) -> Self {
+        let epoch = |version: Version| PgEpoch(version.head_epoch.0);
+        Self { in_sync_at: epoch(watermark), resync_started_at: epoch(newest) }
+    }
+
+    /// Records the start of a resync, and returns the operation that makes this durable.
+    pub fn start_resync(&mut self, pg: PgId, join_at: PgEpoch) -> Raise {
+        self.resync_started_at = join_at;
+        Raise { newest: vec![(HISTORY_VOLUME, pg, version_of(join_at))], ..Raise::default() }
+    }
+
+    /// Records that the replica is in sync. If that is new, returns the operation that makes it
+    /// durable.
+    pub fn set_in_sync(&mut self, pg: PgId, epoch: PgEpoch) -> Option<Raise> {
+        if epoch <= self.in_sync_at {
+            return None;
+        }
+        self.in_sync_at = epoch;
+        let watermarks = vec![(HISTORY_VOLUME, pg, version_of(epoch))];
+        Some(Raise { watermarks, ..Raise::default() })
+    }
+}
+
+impl Recovered {
+    /// Describes every replica in the store, for the comparison after a cluster recovery (rule 32).
+    /// `newest` returns the newest stamp of any block in a PG.
+    pub fn replicas(&self, newest: impl Fn(PgId) -> PgEpoch) -> Vec<HeldReplica> {
+        let own = self.watermarks.iter().filter(|(volume, ..)| *volume == HISTORY_VOLUME);
+        let histories: BTreeMap<PgId, History> = own
+            .map(|(_, pg, watermark, newest)| (*pg, History::from_marks(*watermark, *newest)))
+            .collect();
+        let replica = |(pg, history): (PgId, History)| {
+            let (until, is_partial) = (history.in_sync_at, history.is_partial());
+            HeldReplica { pg, until, newest: newest(pg), is_partial }
+        };
+        histories.into_iter().map(replica).collect()
+    }
+}
+
+fn version_of(epoch: PgEpoch) -> Version {
+    Version::new(epoch.0, 0)
+}
