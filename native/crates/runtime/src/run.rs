@@ -23,7 +23,10 @@ use crate::supervisor::{
     ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, PeerFiles, StoreDirectory,
     Supervisor, event_channel, install_credentials,
 };
-use crate::threads::io::{self as io_thread, ExportDirectory, IoMessage, IoParts, IoThread};
+use crate::threads::io::fronts::FrontParts;
+use crate::threads::io::fronts::nbd::{self, ExportDirectory};
+use crate::threads::io::volumes::VolumeParts;
+use crate::threads::io::{self as io_thread, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
 
 /// The buffer pool may keep this fraction of the memory budget idle. That is about what the dirty
@@ -138,32 +141,29 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
         let port: ReplyPort = Arc::new(move |message: LinkMessage| {
             sender.send(IoMessage::Link(message));
         });
-        let links = Links::new(port, context.book.clone(), context.dialer.clone());
         let events = context.events.clone();
-        let (threads, directory) = (senders.clone(), context.exports.clone());
-        let (pool, slow) = (context.pool.clone(), context.slow_log.clone());
+        let fronts = FrontParts {
+            thread: index,
+            threads: senders.clone(),
+            exports: context.exports.clone(),
+            pool: context.pool.clone(),
+        };
+        let volumes = VolumeParts {
+            inbox: senders[index].clone(),
+            pool: context.pool.clone(),
+            links: Links::new(port, context.book.clone(), context.dialer.clone()),
+            notices: Arc::new(move |notice| events.post(Event::Head(notice))),
+            slow: context.slow_log.clone(),
+        };
         thread::Builder::new().name(format!("io-{index}")).spawn(move || {
             // A ring must be created by the thread that uses it.
             let reactor = Reactor::new(io_thread::RING_ENTRIES, inbox.wake_fd())
                 .expect("an I/O thread cannot run without its ring");
             process::drop_admin().expect("dropping a capability cannot fail");
-            let notices = Arc::new(move |notice| events.post(Event::Head(notice)));
-            let parts = IoParts {
-                index,
-                reactor,
-                inbox,
-                threads,
-                directory,
-                pool,
-                links,
-                notices,
-                slow,
-                poll_us,
-            };
-            IoThread::new(parts).run();
+            IoThread::new(IoParts { reactor, inbox, fronts, volumes, poll_us }).run();
         })?;
     }
     let listener = socket_file::listen(&context.config.nbd_socket, context.config.nbd_socket_mode)?;
-    senders[0].send(IoMessage::Listen(listener));
+    senders[0].send(IoMessage::Front(nbd::listen(listener)));
     Ok(senders)
 }

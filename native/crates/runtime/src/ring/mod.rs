@@ -22,7 +22,7 @@ pub(crate) use busy_poll::BusyPoll;
 pub use mailbox::{Mailbox, Sender, mailbox};
 pub use reactor::{Completion, Reactor};
 pub use sends::Sends;
-pub use tag::Tag;
+pub use tag::{FrontTag, Tag};
 
 /// `IORING_RECVSEND_POLL_FIRST`. A receive that directly follows another usually finds no data, so
 /// the kernel should poll without first attempting it.

@@ -15,17 +15,17 @@ pub enum Tag {
     PeerRecv(usize),
     /// A send on the peer connection with this key.
     PeerSend(usize),
-    /// A receive from the NBD client with this key.
-    NbdRecv(usize),
-    /// A send to the NBD client with this key.
-    NbdSend(usize),
-    /// An accept on the NBD socket.
-    NbdAccept,
-    /// A fetch or commit on a ublk queue.
-    Ublk {
-        /// The key of the queue.
-        queue: usize,
-        /// The request slot within the queue.
-        tag: u16,
-    },
+    /// An operation of a front end.
+    Front(FrontTag),
+}
+
+/// Identifies an operation of one of an I/O thread's front ends.
+#[derive(Clone, Copy, Debug)]
+pub struct FrontTag {
+    /// The position of the front end in the thread's list.
+    pub front: u8,
+    /// The front end's key of a socket or a queue.
+    pub key: usize,
+    /// Distinguishes the operations with the same key.
+    pub detail: u16,
 }

@@ -18,7 +18,8 @@ use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, Listener, TrustRoot};
 use crate::ring::Sender;
-use crate::threads::io::{ExportDirectory, IoMessage};
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::nbd::ExportDirectory;
 use crate::threads::meta::{MetaError, MetaHandle};
 
 /// The result of a proposal. The outer error means that the outcome is unknown, and the inner one

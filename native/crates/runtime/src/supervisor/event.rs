@@ -15,7 +15,7 @@ use super::shutdown::ShutdownEvent;
 use super::volumes::VolumeEvent;
 use super::volumes::exports::ExportEvent;
 use crate::control::Call;
-use crate::threads::io::HeadNotice;
+use crate::threads::io::volumes::HeadNotice;
 use crate::threads::meta::MetaNotice;
 use crate::threads::store::StoreNotice;
 

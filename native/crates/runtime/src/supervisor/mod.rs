@@ -62,7 +62,7 @@ use shutdown::Shutdown;
 use volumes::{Heads, VolumeEvent};
 
 use crate::os::clock;
-use crate::threads::io::{HeadNotice, IoMessage};
+use crate::threads::io::volumes::{HeadNotice, VolumeMessage};
 use crate::threads::meta::MetaNotice;
 use crate::threads::store::StoreNotice;
 
@@ -326,7 +326,7 @@ impl Supervisor {
         match notice {
             MetaNotice::StateChanged => self.on_state_changed(),
             MetaNotice::Lease { valid_until_us } => {
-                self.context.send_to_io_threads(|| IoMessage::Lease { valid_until_us });
+                self.context.send_to_io_threads(|| VolumeMessage::Lease { valid_until_us }.into());
             }
             MetaNotice::KeyWanted { from } => self.membership.share_authority_key(from),
             MetaNotice::Key { seed } => self.membership.receive_authority_key(&seed),

@@ -28,7 +28,9 @@ use super::{DeviceEvent, Devices, RETRY_MS, StepError, THREAD_NAME};
 use crate::devices::{nbd, ublk};
 use crate::os::clock;
 use crate::supervisor::volumes::{HeadState, Heads, exports};
-use crate::threads::io::{IoMessage, MovedClient, NewDevice};
+use crate::threads::io::fronts::ublk::NewDevice;
+use crate::threads::io::volumes::PortKey;
+use crate::threads::io::{IoMessage, fronts};
 
 impl Devices {
     /// Starts the bring-up if the device is waiting and its head is ready, or grows the device.
@@ -99,8 +101,8 @@ impl Devices {
                 Err(error) => DeviceEvent::BringUpFailed { volume, error: error.into() },
             });
         });
-        let device = Box::new(NewDevice { volume, device, fenced, done });
-        self.send_to_io_thread(volume, IoMessage::AddDevice(device));
+        let message = fronts::ublk::serve(NewDevice { volume, device, fenced, done });
+        self.send_to_io_thread(volume, IoMessage::Front(message));
     }
 
     pub(super) fn start_ublk(&self, volume: VolumeId, number: u32, is_new: bool) {
@@ -118,7 +120,7 @@ impl Devices {
             self.on_up(volume);
             return self.disconnect_fenced_nbd(volume);
         };
-        let (key, thread) = (head.key, self.context.io_thread_of(volume));
+        let key = head.key;
         let (kernel_end, server_end) = match UnixStream::pair() {
             Ok(pair) => pair,
             Err(error) => return self.on_bring_up_failed(volume, error.to_string(), heads),
@@ -127,15 +129,9 @@ impl Devices {
         let token = Arc::new(());
         let connection = KernelConnection { head: key, alive: Arc::downgrade(&token) };
         // The server starts first, because the kernel sends requests as soon as it has its end.
-        let client = MovedClient {
-            head: key,
-            socket: server_end.into(),
-            connection: Connection::for_kernel(export.clone(), Limits::default(), pool),
-            requests: Vec::new(),
-            is_kernel: true,
-            token: Some(token),
-        };
-        self.context.io_threads[thread].send(IoMessage::AdoptNbd(Box::new(client)));
+        let server = Connection::for_kernel(export.clone(), Limits::default(), pool);
+        let message = fronts::nbd::serve_kernel(PortKey(key), server_end.into(), server, token);
+        self.send_to_io_thread(volume, IoMessage::Front(message));
 
         let (dir, spec) = (self.context.config.device_dir.clone(), entry.spec.clone());
         let existing = match &entry.kernel {

@@ -12,7 +12,7 @@ use shoal_ublk::DeviceRecord;
 use super::grow::Growth;
 use crate::devices::nbd::{self, NbdDevice};
 use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk, ublk_path};
-use crate::threads::io::HeadKey;
+use crate::threads::io::volumes::HeadKey;
 
 pub struct DeviceEntry {
     /// The properties that the attachment asks for.

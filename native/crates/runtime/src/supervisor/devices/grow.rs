@@ -11,6 +11,7 @@ use crate::devices::{DeviceError, size_of_device};
 use crate::os::clock;
 use crate::supervisor::volumes::Heads;
 use crate::threads::io::IoMessage;
+use crate::threads::io::volumes::PortKey;
 
 /// The capacity of one device, and the state of the attempt to increase it.
 #[derive(Default)]
@@ -73,7 +74,8 @@ impl Devices {
         let done = Box::new(move |is_responsive| {
             events.post(DeviceEvent::FrontGrown { volume, size_bytes, is_responsive });
         });
-        self.send_to_io_thread(volume, IoMessage::GrowDevice { key: head.key, size_bytes, done });
+        let port = PortKey(head.key);
+        self.send_to_io_thread(volume, IoMessage::GrowDevice { port, size_bytes, done });
     }
 
     /// Announces the size to the kernel. The nbd driver drains the device first, during which it

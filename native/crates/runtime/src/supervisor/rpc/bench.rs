@@ -2,14 +2,16 @@
 //! request. The head's I/O thread generates the load and replies.
 
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
-use shoal_engine::head::ClientError;
+use shoal_engine::client::ClientError;
 use shoal_meta::state::{ClusterState, Via};
 use shoal_types::BLOCK_BYTES;
 use shoal_types::VolumeId;
 
 use crate::supervisor::Context;
 use crate::supervisor::volumes::{HeadEntry, HeadState, Heads, serve_state};
-use crate::threads::io::{IoMessage, Load, LoadError, LoadReport, LoadRequest};
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::load::{self, Load, LoadError, LoadReport, LoadRequest};
+use crate::threads::io::volumes::PortKey;
 
 const BLOCK_BYTES_MAX: u32 = 4 << 20;
 const DEPTH_MAX: u32 = 256;
@@ -31,8 +33,8 @@ pub(super) fn start(
     let reply = move |result: Result<LoadReport, LoadError>| {
         responder.answer(result.map(bench_result).map_err(|error| load_error(&name, error)));
     };
-    let order = Box::new(LoadRequest::new(head.key, load, is_disconnected, reply));
-    context.io_threads[context.io_thread_of(volume)].send(IoMessage::Load(order));
+    let message = load::start(LoadRequest::new(PortKey(head.key), load, is_disconnected, reply));
+    context.io_threads[context.io_thread_of(volume)].send(IoMessage::Front(message));
 }
 
 fn prepare<'a>(

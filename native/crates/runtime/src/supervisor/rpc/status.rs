@@ -16,7 +16,8 @@ use crate::supervisor::Context;
 use crate::supervisor::disks::{Disks, StoreEntry, Stores};
 use crate::supervisor::integrity::Integrity;
 use crate::supervisor::volumes::{HeadEntry, Heads, serve_state};
-use crate::threads::io::HeadReport;
+use crate::threads::io::PortReport;
+use crate::threads::io::volumes::PortKey;
 use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
 
 /// A store that does not reply in this time is left out, so that it cannot block the supervisor.
@@ -89,7 +90,7 @@ impl<'a> Reporter<'a> {
         let socket = &self.context.config.nbd_socket;
         let line = |(volume, entry): (VolumeId, &HeadEntry)| {
             let report = reports.get(&volume);
-            let exported = self.context.exports.has(entry.key);
+            let exported = self.context.exports.has(PortKey(entry.key));
             ServedDevice {
                 volume_id: volume,
                 volume: entry.name.clone(),
@@ -100,7 +101,7 @@ impl<'a> Reporter<'a> {
                 head_epoch: report.map(|r| r.status.head_epoch),
                 generation: entry.generation,
                 reason: entry.state.reason().map(str::to_owned),
-                clients: report.map_or(0, |r| r.nbd_clients),
+                clients: report.map_or(0, |r| r.clients),
                 read_only: None,
                 size_bytes: None,
                 resize_error: None,
@@ -267,7 +268,7 @@ fn startup_stats(figures: shoal_store::RecoveryStats) -> reply::StartupStats {
     }
 }
 
-fn head_metrics(out: &mut Exposition, volume: &str, report: &HeadReport) {
+fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport) {
     let labels = format!("volume=\"{volume}\"");
     let status = report.status;
     let gauges = [
@@ -279,7 +280,7 @@ fn head_metrics(out: &mut Exposition, volume: &str, report: &HeadReport) {
             status.pgs_below_min,
         ),
         ("shoal_volume_ops_in_flight", "Operations in flight.", status.ops_in_flight),
-        ("shoal_volume_nbd_clients", "NBD connections.", report.nbd_clients),
+        ("shoal_volume_nbd_clients", "NBD connections.", report.clients),
     ];
     for (name, help, value) in gauges {
         out.add(name, help, &labels, value);

@@ -26,9 +26,11 @@ use crate::os::clock;
 use crate::ring::Sender;
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::{Context, Event, Followup};
-use crate::threads::io::{
-    ExportTarget, HeadKey, HeadReport, IoMessage, NewHead, NewShared, SharedMessage,
+use crate::threads::io::fronts::nbd::ExportTarget;
+use crate::threads::io::volumes::{
+    HeadKey, NewHead, NewPort, NewRoute, NewShared, PortKey, SharedMessage, VolumeMessage,
 };
+use crate::threads::io::{IoMessage, PortReport};
 
 /// How long a status report waits for an I/O thread, which must never block the supervisor.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -201,7 +203,10 @@ impl Heads {
         for (volume, entry) in self.iter() {
             let Some(key) = entry.head_key() else { continue };
             for view in views.iter().filter(|view| entry.uses(view.pg.policy)) {
-                self.send(volume, IoMessage::Head { key, event: HeadEvent::View(view.clone()) });
+                self.send(
+                    volume,
+                    VolumeMessage::Head { key, event: HeadEvent::View(view.clone()) },
+                );
             }
         }
     }
@@ -253,17 +258,18 @@ impl Heads {
 
     fn execute(&mut self, volume: VolumeId, action: Action) {
         match action {
-            Action::StartHead(key, config) => self.start_head(volume, key, *config),
+            Action::StartHead(key, config) => {
+                self.add_port(volume, key, NewRoute::Head(self.new_head(key, *config)));
+            }
             Action::StartForwarder(key) => self.start_forwarder(volume, key),
             Action::StartSharedHead { forwarder, key, config } => {
-                // Each forwarder measures the requests of its own clients.
-                let head = self.new_head(key, *config, String::new(), Arc::default());
+                let head = self.new_head(key, *config);
                 self.send_shared(volume, forwarder, SharedMessage::AddHead(head));
             }
             Action::DropSharedHead { forwarder, key } => {
                 self.send_shared(volume, forwarder, SharedMessage::DropHead(key));
             }
-            Action::Head(key, event) => self.send(volume, IoMessage::Head { key, event }),
+            Action::Head(key, event) => self.send(volume, VolumeMessage::Head { key, event }),
             Action::Forwarder(key, event) => {
                 self.send_shared(volume, key, SharedMessage::Event(event));
             }
@@ -272,9 +278,9 @@ impl Heads {
             }
             Action::Remove(key) => {
                 // The export goes first, so that a disconnected client cannot find this head again.
-                self.context.exports.remove(key);
+                self.context.exports.remove(PortKey(key));
                 self.metrics.remove(&key);
-                self.send(volume, IoMessage::RemoveHead { key });
+                self.send(volume, IoMessage::RemovePort { port: PortKey(key) });
             }
             Action::TakeHead { purpose, generation, expected } => {
                 let events = self.context.events.clone();
@@ -287,19 +293,27 @@ impl Heads {
                 self.context
                     .propose(command, move |result| VolumeEvent::answer(volume, purpose, result));
             }
-            Action::Export(head) => {
+            Action::Export(key) => {
                 if let Some(export) = exports::describe(&self.context, volume) {
                     let thread = self.context.io_thread_of(volume);
-                    self.context.exports.insert(ExportTarget { export, thread, head });
+                    self.context.exports.insert(ExportTarget {
+                        export,
+                        thread,
+                        port: PortKey(key),
+                    });
                 }
             }
             Action::Unexport(key) => {
-                if self.context.exports.remove(key) {
-                    self.send(volume, IoMessage::EndExport { key });
+                if self.context.exports.remove(PortKey(key)) {
+                    self.send(volume, IoMessage::EndExport { port: PortKey(key) });
                 }
             }
-            Action::Disconnect(key) => self.send(volume, IoMessage::CloseClients { key }),
-            Action::Rename(key, name) => self.send(volume, IoMessage::Rename { key, name }),
+            Action::Disconnect(key) => {
+                self.send(volume, IoMessage::Disconnect { port: PortKey(key) })
+            }
+            Action::Rename(key, name) => {
+                self.send(volume, VolumeMessage::Rename { port: PortKey(key), name })
+            }
             Action::Changed(name, state) => {
                 let state = state.as_ref().map_or(ServeState::Gone, serve_state);
                 self.context.broadcast(&ControlEvent::HeadChanged { volume: name, state });
@@ -310,46 +324,36 @@ impl Heads {
         }
     }
 
-    fn start_head(&mut self, volume: VolumeId, key: HeadKey, config: HeadConfig) {
-        let metrics = self.metrics.entry(key).or_default().clone();
-        let name = self.get(volume).map(|entry| entry.name.clone()).unwrap_or_default();
-        self.send(volume, IoMessage::AddHead(self.new_head(key, config, name, metrics)));
-    }
-
-    fn new_head(
-        &self,
-        key: HeadKey,
-        config: HeadConfig,
-        name: String,
-        metrics: Arc<VolumeMetrics>,
-    ) -> Box<NewHead> {
+    fn new_head(&self, key: HeadKey, config: HeadConfig) -> Box<NewHead> {
         let config = HeadConfig { local_disks: self.local_disks.clone(), ..config };
-        Box::new(NewHead { key, volume: config.volume, name, config, metrics })
+        Box::new(NewHead { key, config })
     }
 
     fn start_forwarder(&mut self, volume: VolumeId, key: HeadKey) {
-        let metrics = self.metrics.entry(key).or_default().clone();
         let (Some(me), Some(entry)) = (self.context.peer_id(), self.get(volume)) else { return };
         let events = self.context.events.clone();
         let notify = move |notice| {
             events.post(VolumeEvent::Input(volume, VolumeInput::Notice(key, notice)));
         };
-        let new = NewShared {
-            volume,
-            name: entry.name.clone(),
-            machine: SharedVolume::new(me, entry.size_bytes, SharedTiming::default()),
-            metrics,
-            notify: Box::new(notify),
-        };
-        self.send_shared(volume, key, SharedMessage::Add(Box::new(new)));
+        let machine = SharedVolume::new(me, entry.size_bytes, SharedTiming::default());
+        let new = NewShared { machine, notify: Box::new(notify) };
+        self.add_port(volume, key, NewRoute::Forwarder(Box::new(new)));
+    }
+
+    /// Creates the port of the entry `key`, or changes its route.
+    fn add_port(&mut self, volume: VolumeId, key: HeadKey, route: NewRoute) {
+        let metrics = self.metrics.entry(key).or_default().clone();
+        let name = self.get(volume).map(|entry| entry.name.clone()).unwrap_or_default();
+        let new = NewPort { key: PortKey(key), volume, name, metrics, route };
+        self.send(volume, IoMessage::AddPort(Box::new(new)));
     }
 
     fn send_shared(&self, volume: VolumeId, key: HeadKey, message: SharedMessage) {
-        self.send(volume, IoMessage::Shared { key, message });
+        self.send(volume, VolumeMessage::Shared { port: PortKey(key), message });
     }
 
-    fn send(&self, volume: VolumeId, message: IoMessage) {
-        self.thread_of(volume).send(message);
+    fn send(&self, volume: VolumeId, message: impl Into<IoMessage>) {
+        self.thread_of(volume).send(message.into());
     }
 
     fn thread_of(&self, volume: VolumeId) -> &Sender<IoMessage> {
@@ -359,7 +363,7 @@ impl Heads {
     // Reporting.
 
     /// Queries the I/O threads for the status of their heads. A thread that times out is left out.
-    pub fn reports(&self) -> HashMap<VolumeId, HeadReport> {
+    pub fn reports(&self) -> HashMap<VolumeId, PortReport> {
         let reports = self.context.io_threads.iter().filter_map(query_reports).flatten();
         reports.map(|report| (report.volume, report)).collect()
     }
@@ -368,21 +372,21 @@ impl Heads {
     /// thread timed out, so there may be some.
     pub fn count_nbd_clients(&self, volume: VolumeId) -> Option<u32> {
         let Some(entry) = self.get(volume) else { return Some(0) };
-        query_nbd_clients(self.thread_of(volume), entry.key)
+        query_nbd_clients(self.thread_of(volume), PortKey(entry.key))
     }
 }
 
 /// Returns `None` if the thread times out.
-fn query_reports(thread: &Sender<IoMessage>) -> Option<Vec<HeadReport>> {
+fn query_reports(thread: &Sender<IoMessage>) -> Option<Vec<PortReport>> {
     let (reply, reports) = sync_channel(1);
     thread.send(IoMessage::Status(reply));
     reports.recv_timeout(REPORT_TIMEOUT).ok()
 }
 
-fn query_nbd_clients(thread: &Sender<IoMessage>, head: HeadKey) -> Option<u32> {
+fn query_nbd_clients(thread: &Sender<IoMessage>, port: PortKey) -> Option<u32> {
     let reports = query_reports(thread)?;
-    let report = reports.iter().find(|report| report.key == head);
-    Some(report.map_or(0, |report| report.nbd_clients))
+    let report = reports.iter().find(|report| report.port == port);
+    Some(report.map_or(0, |report| report.clients))
 }
 
 #[cfg(test)]
@@ -393,7 +397,7 @@ mod tests {
     #[test]
     fn an_unresponsive_thread_may_have_clients() {
         let (thread, mut inbox) = mailbox().unwrap();
-        assert_eq!(query_nbd_clients(&thread, 7), None);
+        assert_eq!(query_nbd_clients(&thread, PortKey(7)), None);
         let idle = std::thread::spawn(move || {
             let mut messages = Vec::new();
             while messages.len() < 2 {
@@ -403,7 +407,7 @@ mod tests {
             let Some(IoMessage::Status(reply)) = messages.pop() else { panic!("not a query") };
             reply.send(Vec::new()).unwrap();
         });
-        assert_eq!(query_nbd_clients(&thread, 7), Some(0), "the thread has no such head");
+        assert_eq!(query_nbd_clients(&thread, PortKey(7)), Some(0), "the thread has no such port");
         idle.join().unwrap();
     }
 }

@@ -1,94 +1,44 @@
-//! The I/O thread, which runs the heads of some volumes, serves their NBD and ublk clients, and
-//! owns their connections to the stores. Each volume stays on one thread, so its I/O path has no
-//! lock and no thread hop. The supervisor controls the thread through [`IoMessage`].
+//! The I/O thread, which serves the clients of some volumes. Each volume stays on one thread, so its
+//! I/O path has no lock and no thread hop.
+//!
+//! This module is the event loop. It passes the requests of the [`fronts`] to the [`volumes`], and
+//! their results back. The supervisor controls the thread through [`IoMessage`].
 
-mod action;
-mod direct_reads;
-mod exports;
-mod head_table;
-mod hosted_head;
-mod load_front;
+mod context;
+pub mod fronts;
 mod message;
-mod nbd_client;
-mod nbd_front;
-mod shared;
-mod translate;
-mod ublk_front;
+#[cfg(test)]
+mod tests;
+pub mod volumes;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_engine::client::{ClientError, ClientReply, OpKind};
-use shoal_engine::head::{HeadCommand, HeadEvent, ReportReason};
-use shoal_engine::shared::SharedEvent;
-use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, PgView, VolumeId};
+use context::IoContext;
+use fronts::{FrontParts, Fronts, Submission, VolumeChange};
+pub use message::{IoMessage, PortReport};
+use volumes::{NewPort, PortKey, VolumeParts, Volumes};
 
-use action::{Completed, FrontAction};
-use direct_reads::DirectReads;
-pub use exports::{ExportDirectory, ExportTarget};
-use head_table::HeadTable;
-use hosted_head::HostedHead;
-use load_front::LoadFront;
-pub use load_front::{Load, LoadError, LoadReport, LoadRequest};
-pub use message::{HeadNotice, HeadReport, IoMessage, MovedClient, NewHead};
-use nbd_front::NbdFront;
-use shared::{LocalWork, SharedVolumes};
-pub use shared::{NewShared, SharedMessage};
-pub use ublk_front::NewDevice;
-use ublk_front::UblkFront;
-
-use crate::metrics::SlowLog;
-use crate::net::{ConnEvent, DirectRead, LinkEvent, Links, LocalReply, LocalRequest, PeerConns};
 use crate::os::clock;
-use crate::ring::Tag;
-use crate::ring::{BusyPoll, Completion, Mailbox, Reactor, Sender};
-
-pub use shoal_meta::local::HeadKey;
-
-/// Delivers the heads' notices to the supervisor. It must not block.
-pub type HeadSink = Arc<dyn Fn(HeadNotice) + Send + Sync>;
+use crate::ring::{BusyPoll, Completion, Mailbox, Reactor, Tag};
 
 /// The size of an I/O thread's submission queue.
 pub const RING_ENTRIES: u32 = 1024;
 
 /// The state of one I/O thread.
 pub struct IoThread {
-    reactor: Reactor<Tag>,
+    context: IoContext,
     inbox: Mailbox<IoMessage>,
-    /// The senders of all I/O threads, including this one, by index.
-    threads: Vec<Sender<IoMessage>>,
-    heads: HeadTable,
-    shared: SharedVolumes,
-    nbd: NbdFront,
-    ublk: UblkFront,
-    load: LoadFront,
-    conns: PeerConns,
-    links: Links,
-    direct_reads: DirectReads,
-    busy_poll: BusyPoll,
-    notices: HeadSink,
-    slow: Arc<SlowLog>,
-    stopping: bool,
-    now_us: u64,
-    lease_until_us: u64,
-    conn_events: Vec<ConnEvent>,
-    link_events: Vec<LinkEvent>,
-    actions: Vec<FrontAction>,
+    fronts: Fronts,
+    volumes: Volumes,
+    is_stopping: bool,
 }
 
 /// The components from which an [`IoThread`] is built.
 pub struct IoParts {
-    /// This thread's position in `threads`.
-    pub index: usize,
     pub reactor: Reactor<Tag>,
     pub inbox: Mailbox<IoMessage>,
-    pub threads: Vec<Sender<IoMessage>>,
-    pub directory: Arc<ExportDirectory>,
-    pub pool: BufferPool,
-    pub links: Links,
-    pub notices: HeadSink,
-    pub slow: Arc<SlowLog>,
+    pub fronts: FrontParts,
+    pub volumes: VolumeParts,
     /// How long the thread may poll instead of sleeping, in microseconds.
     pub poll_us: u64,
 }
@@ -96,27 +46,13 @@ pub struct IoParts {
 impl IoThread {
     /// Builds the thread's state. Call it on the thread that created the reactor.
     pub fn new(parts: IoParts) -> Self {
+        let busy_poll = BusyPoll::new(parts.poll_us);
         Self {
-            reactor: parts.reactor,
+            context: IoContext { now_us: clock::now_us(), reactor: parts.reactor, busy_poll },
             inbox: parts.inbox,
-            shared: SharedVolumes::new(parts.threads[parts.index].clone()),
-            threads: parts.threads,
-            heads: HeadTable::default(),
-            nbd: NbdFront::new(parts.index, parts.directory, parts.pool.clone()),
-            direct_reads: DirectReads::new(parts.pool.clone()),
-            ublk: UblkFront::new(parts.pool),
-            load: LoadFront::default(),
-            busy_poll: BusyPoll::new(parts.poll_us),
-            conns: PeerConns::new(),
-            links: parts.links,
-            notices: parts.notices,
-            slow: parts.slow,
-            stopping: false,
-            now_us: clock::now_us(),
-            lease_until_us: 0,
-            conn_events: Vec::new(),
-            link_events: Vec::new(),
-            actions: Vec::new(),
+            fronts: Fronts::new(&parts.fronts),
+            volumes: Volumes::new(parts.volumes),
+            is_stopping: false,
         }
     }
 
@@ -127,82 +63,76 @@ impl IoThread {
     pub fn run(mut self) {
         let mut done = Vec::new();
         loop {
-            self.settle();
-            if self.stopping && self.reactor.in_flight() == 0 {
+            let deadline_us = self.settle();
+            if self.is_finished() {
                 return;
             }
-            let timeout = self.timeout();
-            self.busy_poll
-                .wait(&mut self.reactor, &self.inbox, timeout, &mut done)
-                .expect("io_uring failed");
-            self.now_us = clock::now_us();
+            self.wait(deadline_us, &mut done);
             for Completion { tag, result } in done.drain(..) {
                 self.on_completion(tag, result);
             }
             self.take_messages();
-            self.tick();
+            self.volumes.tick(self.context.now_us);
         }
     }
 
-    fn timeout(&self) -> Option<Duration> {
-        let (links, nbd) = (self.links.next_deadline_us(), self.nbd.next_deadline_us());
-        let (heads, shared) = (self.heads.next_deadline_us(), self.shared.next_deadline_us());
-        let all = [heads, shared, links, nbd, self.load.next_deadline_us()];
-        let due_us = all.into_iter().flatten().min()?;
-        Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
+    /// Returns whether the thread has been stopped, and the kernel has released all of its buffers.
+    fn is_finished(&self) -> bool {
+        self.is_stopping && self.context.reactor.in_flight() == 0
     }
 
-    fn tick(&mut self) {
-        self.links.tick(self.now_us);
-        self.nbd.tick(self.now_us, &mut self.reactor);
-        self.load.tick(self.now_us);
-        self.heads.tick(self.now_us);
-        self.shared.tick(self.now_us);
+    /// Sleeps until there is a completion or a message, but at most until `deadline_us`.
+    fn wait(&mut self, deadline_us: Option<u64>, done: &mut Vec<Completion<Tag>>) {
+        let IoContext { now_us, reactor, busy_poll } = &mut self.context;
+        let timeout =
+            deadline_us.map(|at_us| Duration::from_micros(at_us.saturating_sub(*now_us).max(1)));
+        busy_poll.wait(reactor, &self.inbox, timeout, done).expect("io_uring failed");
+        *now_us = clock::now_us();
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
-        match tag {
-            Tag::NbdAccept if self.stopping => {}
-            Tag::NbdAccept => self.nbd.on_accept(result, self.now_us, &mut self.reactor),
-            Tag::NbdRecv(client) => self.nbd.on_recv(client, result, &mut self.actions),
-            Tag::NbdSend(client) => self.nbd.on_send(client, result, &mut self.actions),
-            Tag::Ublk { queue, tag } => {
-                let (reactor, actions) = (&mut self.reactor, &mut self.actions);
-                self.ublk.on_cqe(queue, tag, result, reactor, actions);
-            }
-            Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
-            Tag::PeerSend(conn) => self.conns.on_send(conn, result),
-            Tag::DirectRead(key) => self.on_direct_read(key, result),
-            Tag::Disk(_) | Tag::Timed(..) => unreachable!("an I/O thread has no store"),
+        if let Tag::Front(tag) = tag {
+            self.fronts.on_completion(tag, result, &mut self.context, self.volumes.ports());
+        } else {
+            self.volumes.on_completion(tag, result, self.context.now_us);
         }
     }
 
-    /// Starts a head's request, as a direct read if the store is local and permits one.
-    fn start_request(&mut self, disk: DiskId, local: LocalRequest) {
-        match self.links.plan_read(disk, &local.request, self.now_us) {
-            Some(DirectRead::Done(reply)) => {
-                let reply = LocalReply { owner: local.owner, request_id: local.request_id, reply };
-                self.links.on_local_reply(self.now_us, disk, reply, &mut self.link_events);
+    /// Runs until no work remains, and starts the resulting I/O. Returns the time of the next timer.
+    fn settle(&mut self) -> Option<u64> {
+        loop {
+            self.volumes.take_network_events(self.context.now_us);
+            self.submit_requests();
+            self.complete_requests();
+            if self.is_settled() {
+                let fronts_us = self.fronts.flush(&mut self.context, self.volumes.ports());
+                let volumes_us = self.volumes.flush(&mut self.context.reactor);
+                if self.is_settled() {
+                    return fronts_us.into_iter().chain(volumes_us).min();
+                }
             }
-            Some(DirectRead::Disk(read)) => {
-                self.direct_reads.start(disk, local, read, &mut self.reactor);
-            }
-            None => self.send_to_store(disk, local),
         }
     }
 
-    fn on_direct_read(&mut self, key: usize, result: i32) {
-        match self.direct_reads.finish(key, result) {
-            (disk, Ok(reply)) => {
-                self.links.on_local_reply(self.now_us, disk, reply, &mut self.link_events)
-            }
-            (disk, Err(request)) => self.send_to_store(disk, request),
+    fn is_settled(&self) -> bool {
+        self.fronts.is_settled() && self.volumes.is_settled()
+    }
+
+    /// Passes the requests that the front ends have queued to their ports.
+    fn submit_requests(&mut self) {
+        let requests = self.fronts.take_requests(&mut self.context, self.volumes.ports());
+        for Submission { port, id, op } in requests {
+            self.volumes.submit(port, id.into(), op, &mut self.context);
         }
     }
 
-    fn send_to_store(&mut self, disk: DiskId, local: LocalRequest) {
-        let LocalRequest { owner, request_id, request } = local;
-        self.links.send(disk, owner, request_id, request, &mut self.conns, &mut self.link_events);
+    /// Executes the volumes' commands, and passes each result to the front end of its request.
+    fn complete_requests(&mut self) {
+        while let Some(finished) = self.volumes.run(&mut self.context) {
+            self.volumes.complete(finished, &mut self.context, |op_id, result, context| {
+                self.fronts.on_result(op_id.into(), result, context, self.volumes.ports())
+            });
+        }
     }
 
     fn take_messages(&mut self) {
@@ -215,328 +145,64 @@ impl IoThread {
 
     fn on_message(&mut self, message: IoMessage) {
         match message {
-            IoMessage::AddHead(new) => self.add_head(*new),
-            IoMessage::Head { key, event } => self.dispatch_to_head(key, event),
-            IoMessage::Shared { key, message } => self.on_shared_message(key, message),
-            IoMessage::Lease { valid_until_us } => {
-                self.lease_until_us = valid_until_us;
-                self.broadcast(&HeadEvent::Lease { valid_until_us });
+            IoMessage::AddPort(new) => self.add_port(*new),
+            IoMessage::RemovePort { port } => self.remove_port(port),
+            IoMessage::Volume(message) => {
+                // The message may replace a head, whose queued commands must be executed first.
+                self.complete_requests();
+                self.volumes.on_message(message, &mut self.context);
             }
-            IoMessage::Rename { key, name } => {
-                self.shared.rename(key, &name);
-                self.heads.rename(key, name);
+            IoMessage::Link(message) => self.volumes.on_link_message(message, &mut self.context),
+            IoMessage::Front(message) => {
+                self.fronts.on_message(message, &mut self.context, self.volumes.ports());
             }
-            IoMessage::RemoveHead { key } => self.remove_head(key),
-            IoMessage::CloseClients { key } => self.nbd.close_clients(key),
-            IoMessage::EndExport { key } => self.nbd.end_export(key),
-            IoMessage::Listen(listener) => self.nbd.listen(listener, &mut self.reactor),
-            IoMessage::AdoptNbd(client) => {
-                let has_head = self.volume_of(client.head).is_some();
-                self.nbd.adopt(*client, has_head, &mut self.actions);
-            }
-            IoMessage::Link(message) => self.links.on_message(
-                self.now_us,
-                message,
-                &mut self.conns,
-                &mut self.reactor,
-                &mut self.link_events,
-            ),
-            IoMessage::AddDevice(new) => self.ublk.add(*new),
+            IoMessage::Disconnect { port } => self.announce(VolumeChange::Disconnected { port }),
+            IoMessage::EndExport { port } => self.announce(VolumeChange::Unexported { port }),
             IoMessage::FenceDevice { volume, done } => {
-                self.ublk.fence(volume, &mut self.reactor);
+                self.announce(VolumeChange::Fenced { volume });
                 done();
             }
-            IoMessage::GrowDevice { key, size_bytes, done } => {
-                self.ublk.grow(key, size_bytes);
-                self.nbd.grow_kernel_client(key, size_bytes);
-                done(self.is_responsive(key));
+            IoMessage::GrowDevice { port, size_bytes, done } => {
+                self.announce(VolumeChange::Grown { port, size_bytes });
+                done(self.volumes.is_responsive(port, self.context.now_us));
             }
-            IoMessage::Load(request) => self.start_load(*request),
+            // The supervisor may have timed out, and then no longer receives the answer.
             IoMessage::Status(answer) => drop(answer.send(self.reports())),
             IoMessage::Stop => {
-                self.stopping = true;
-                self.nbd.stop(&mut self.reactor);
-                self.ublk.stop();
-                self.conns.close_all();
+                self.is_stopping = true;
+                self.fronts.stop(&mut self.context, self.volumes.ports());
+                self.volumes.stop();
             }
         }
     }
 
-    fn remove_head(&mut self, key: HeadKey) {
-        // Deliver the requests that are already queued for the head.
-        self.take_actions();
-        // Closing fails the queued requests of a head that was never granted.
-        self.dispatch_to_head(key, HeadEvent::Close { deadline_us: 0 });
-        self.run_heads();
-        self.heads.remove(key);
-        self.shared.remove(key, &mut self.conns);
-        self.nbd.head_removed(key);
-        self.ublk.head_removed(key);
-        self.load.head_removed(key, self.now_us);
+    fn add_port(&mut self, new: NewPort) {
+        let opened = VolumeChange::Opened { port: new.key, volume: new.volume };
+        self.volumes.add(new, self.context.now_us);
+        self.announce(opened);
     }
 
-    fn on_shared_message(&mut self, key: HeadKey, message: SharedMessage) {
-        let net = (&mut self.conns, &mut self.reactor);
-        match message {
-            SharedMessage::Add(new) => {
-                self.ublk.head_added(new.volume, key, &mut self.reactor, &mut self.actions);
-                self.shared.add(key, *new);
-            }
-            SharedMessage::Event(event) => self.shared.dispatch(self.now_us, key, event),
-            SharedMessage::AddHead(new) => {
-                // No command that was meant for the previous head may reach this one.
-                self.run_heads();
-                self.shared.set_head(key, Some(new.key));
-                self.insert_head(*new);
-            }
-            SharedMessage::DropHead(head) => {
-                self.run_heads();
-                self.shared.set_head(key, None);
-                self.heads.remove(head);
-            }
-            SharedMessage::Accepted(_) | SharedMessage::Dialled { .. } if self.stopping => {}
-            SharedMessage::Accepted(established) => {
-                self.shared.on_accepted(key, *established, net, &mut self.conn_events);
-            }
-            SharedMessage::Dialled { attempt, result } => {
-                let established = result.ok().map(|established| *established);
-                if let Some(event) = self.shared.on_dialled((key, attempt), established, net) {
-                    self.shared.dispatch(self.now_us, key, event);
-                }
-            }
-        }
+    /// Removes a port. The front ends receive the results of its requests first, including those of
+    /// requests that were still queued, so that they can resubmit the others without duplicates.
+    fn remove_port(&mut self, port: PortKey) {
+        self.submit_requests();
+        self.volumes.close(port, self.context.now_us);
+        self.complete_requests();
+        self.volumes.remove(port);
+        self.announce(VolumeChange::Removed { port });
     }
 
-    /// Returns the volume whose clients use `key`.
-    fn volume_of(&self, key: HeadKey) -> Option<VolumeId> {
-        let shared = self.shared.get(key).map(|hosted| hosted.volume);
-        shared.or_else(|| self.heads.get(key).map(|hosted| hosted.volume))
+    fn announce(&mut self, change: VolumeChange) {
+        self.fronts.on_change(change, &mut self.context, self.volumes.ports());
     }
 
-    fn is_responsive(&self, key: HeadKey) -> bool {
-        match self.shared.get(key) {
-            Some(hosted) => hosted.is_responsive(self.now_us),
-            None => self.heads.get(key).is_some_and(|head| head.is_responsive(self.now_us)),
-        }
-    }
-
-    /// Returns one report per volume. That of a shared volume includes its head.
-    fn reports(&self) -> Vec<HeadReport> {
-        let is_direct =
-            |key| self.shared.get(key).is_none() && self.shared.served_by(key).is_none();
-        let direct = self.heads.iter().filter(|(key, _)| is_direct(*key));
-        let direct = direct.map(|(key, hosted)| hosted.report(key, self.nbd.count(key)));
-        let shared = self.shared.iter().map(|(key, hosted)| HeadReport {
-            key,
-            volume: hosted.volume,
-            status: hosted.status(&self.heads),
-            nbd_clients: self.nbd.count(key),
-        });
-        direct.chain(shared).collect()
-    }
-
-    fn start_load(&mut self, mut request: LoadRequest) {
-        if request.load.writes && self.is_used(request.head) {
-            return request.answer(Err(LoadError::InUse));
-        }
-        let has_head = self.volume_of(request.head).is_some();
-        self.load.start(request, has_head, self.now_us, &mut self.actions);
-    }
-
-    /// Returns whether the head has an NBD client or a device, even an idle one.
-    fn is_used(&self, head: HeadKey) -> bool {
-        let volume = self.volume_of(head);
-        self.nbd.has_clients(head) || volume.is_some_and(|volume| self.ublk.has_device(volume))
-    }
-
-    fn add_head(&mut self, new: NewHead) {
-        self.ublk.head_added(new.volume, new.key, &mut self.reactor, &mut self.actions);
-        self.insert_head(new);
-    }
-
-    fn insert_head(&mut self, new: NewHead) {
-        let (key, valid_until_us) = (new.key, self.lease_until_us);
-        self.heads.insert(key, HostedHead::new(new));
-        self.dispatch_to_head(key, HeadEvent::Lease { valid_until_us });
-    }
-
-    fn dispatch_to_head(&mut self, key: HeadKey, event: HeadEvent) {
-        let views = match &event {
-            HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => {
-                std::slice::from_ref(view)
-            }
-            HeadEvent::Granted { views, .. } | HeadEvent::Chain { views, .. } => views,
-            _ => &[],
+    fn reports(&self) -> Vec<PortReport> {
+        let report = |(port, volume, status)| PortReport {
+            port,
+            volume,
+            status,
+            clients: self.fronts.clients(port),
         };
-        for disk in views.iter().flat_map(PgView::targets) {
-            self.links.reset_backoff(self.now_us, disk);
-        }
-        self.heads.dispatch(self.now_us, key, event);
-    }
-
-    /// Runs until no work remains: passes connection events and client requests to the heads, and
-    /// executes the heads' commands.
-    fn settle(&mut self) {
-        loop {
-            self.take_conn_events();
-            self.take_link_events();
-            self.take_actions();
-            self.run_heads();
-            if self.is_settled() {
-                self.start_devices();
-                self.links.flush();
-                self.nbd.flush(&mut self.reactor, &mut self.actions);
-                self.conns.flush(&mut self.reactor, &mut self.conn_events);
-                if self.is_settled() {
-                    return;
-                }
-            }
-        }
-    }
-
-    fn start_devices(&mut self) {
-        let head_of = |volume| {
-            let shared = self.shared.iter().map(|(key, hosted)| (key, hosted.volume));
-            let mut all = shared.chain(self.heads.iter().map(|(key, hosted)| (key, hosted.volume)));
-            all.find(|(_, served)| *served == volume).map(|(key, _)| key)
-        };
-        self.ublk.start(&mut self.reactor, head_of);
-    }
-
-    fn is_settled(&self) -> bool {
-        self.conn_events.is_empty()
-            && self.link_events.is_empty()
-            && self.actions.is_empty()
-            && self.heads.commands.is_empty()
-            && self.shared.is_settled()
-    }
-
-    fn take_conn_events(&mut self) {
-        let mut events = std::mem::take(&mut self.conn_events);
-        for event in events.drain(..) {
-            if let Some(event) = self.links.on_conn(self.now_us, event, &mut self.link_events) {
-                self.shared.on_conn(self.now_us, event);
-            }
-        }
-        self.conn_events = events;
-    }
-
-    fn take_link_events(&mut self) {
-        let mut events = std::mem::take(&mut self.link_events);
-        for event in events.drain(..) {
-            match event {
-                LinkEvent::Reply { disk, owner, request_id, reply } => {
-                    self.dispatch_to_head(owner, HeadEvent::Reply { disk, request_id, reply });
-                }
-                LinkEvent::Connected { disk } => self.broadcast(&HeadEvent::Connected { disk }),
-                LinkEvent::Disconnected { disk } => {
-                    self.broadcast(&HeadEvent::Disconnected { disk });
-                }
-            }
-        }
-        self.link_events = events;
-    }
-
-    fn broadcast(&mut self, event: &HeadEvent) {
-        self.heads.broadcast(self.now_us, event);
-    }
-
-    fn take_actions(&mut self) {
-        // Stop a write load before a user's first request reaches the head. Any user with a queued
-        // request is already registered with its front end.
-        if self.load.writes_to().is_some_and(|head| self.is_used(head)) {
-            self.load.yield_to_user(self.now_us);
-        }
-        let mut actions = std::mem::take(&mut self.actions);
-        for action in actions.drain(..) {
-            match action {
-                FrontAction::Move { thread, client } => {
-                    self.threads[thread].send(IoMessage::AdoptNbd(client));
-                }
-                FrontAction::Submit { head, op_id, op } => {
-                    self.busy_poll.on_started(self.now_us);
-                    let is_wanted = !self.load.is_obsolete(op_id);
-                    if is_wanted && self.shared.get(head).is_some() {
-                        self.shared.dispatch(self.now_us, head, SharedEvent::Request { op_id, op });
-                    } else if is_wanted && self.heads.has(head) {
-                        self.heads.dispatch(self.now_us, head, HeadEvent::Request { op_id, op });
-                    } else {
-                        self.complete(op_id, Err(ClientError::Closed));
-                    }
-                }
-            }
-        }
-        actions.append(&mut self.actions);
-        self.actions = actions;
-    }
-
-    /// Passes a result to the operation's front end. Returns `None` if it no longer has a
-    /// requester.
-    fn complete(
-        &mut self,
-        op_id: u64,
-        result: Result<ClientReply, ClientError>,
-    ) -> Option<Completed> {
-        self.busy_poll.on_finished(self.now_us);
-        if UblkFront::owns(op_id) {
-            Some(self.ublk.complete(op_id, result, &mut self.reactor))
-        } else if LoadFront::owns(op_id) {
-            self.load.complete(op_id, result, clock::now_us(), &mut self.actions)
-        } else {
-            Some(self.nbd.complete(op_id, result, &mut self.actions))
-        }
-    }
-
-    fn run_heads(&mut self) {
-        loop {
-            while let Some((key, command)) = self.heads.commands.pop_front() {
-                self.execute(key, command);
-            }
-            match self.shared.run(&mut self.conns, &self.links) {
-                None => return,
-                Some(LocalWork::Submit { head, op_id, op }) => {
-                    self.busy_poll.on_started(self.now_us);
-                    self.heads.dispatch(self.now_us, head, HeadEvent::Request { op_id, op });
-                }
-                Some(LocalWork::Complete { key, op_id, result, trace }) => {
-                    let failed = result.is_err();
-                    let completed = self.complete(op_id, result);
-                    if let (Some(completed), Some(hosted)) = (completed, self.shared.get(key)) {
-                        let now_us = clock::now_us();
-                        hosted.meter.measure(&completed, failed, &trace, now_us, &self.slow);
-                    }
-                }
-            }
-        }
-    }
-
-    fn execute(&mut self, key: HeadKey, command: HeadCommand) {
-        match command {
-            HeadCommand::Send { disk, request_id, request } => {
-                self.start_request(disk, LocalRequest { owner: key, request_id, request });
-            }
-            HeadCommand::Complete { op_id, result, trace } => {
-                if let Some(shared) = self.shared.served_by(key) {
-                    self.busy_poll.on_finished(self.now_us);
-                    let event = SharedEvent::Completed { op_id, result };
-                    return self.shared.dispatch(self.now_us, shared, event);
-                }
-                let failed = result.is_err();
-                let completed = self.complete(op_id, result);
-                if let (Some(completed), Some(hosted)) = (completed, self.heads.get(key)) {
-                    // Read the clock again, because the latency includes part of this iteration.
-                    hosted.meter.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
-                }
-            }
-            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
-                if self.links.is_responsive(disk, self.now_us) => {}
-            command => {
-                let Some(hosted) = self.heads.get(key) else { return };
-                (self.notices)(HeadNotice { key, volume: hosted.volume, command });
-            }
-        }
+        self.volumes.statuses().map(report).collect()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -251,12 +251,7 @@ impl StoreThread {
             Tag::Timed(op, issued_us) => self.on_disk_completion(op, issued_us, result),
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.on_send(conn, result),
-            Tag::Disk(_)
-            | Tag::DirectRead(_)
-            | Tag::NbdRecv(_)
-            | Tag::NbdSend(_)
-            | Tag::NbdAccept
-            | Tag::Ublk { .. } => {
+            Tag::Disk(_) | Tag::DirectRead(_) | Tag::Front(_) => {
                 unreachable!("a store thread has only timed disk commands and peer connections")
             }
         }

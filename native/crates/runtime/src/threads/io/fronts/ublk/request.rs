@@ -1,4 +1,5 @@
-//! Translates ublk requests into head operations, and copies their data from and to the kernel.
+//! Translates ublk requests into the operations of a port, and copies their data from and to the
+//! kernel.
 
 use std::io::{self, IoSlice};
 
@@ -7,7 +8,7 @@ use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::BufferPool;
 use shoal_ublk::{Op, Queue, Request};
 
-use super::super::translate::whole_blocks;
+use crate::threads::io::fronts::discard;
 
 /// The source of zeros for reads of holes.
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
@@ -22,7 +23,7 @@ pub fn kind(request: &Request) -> OpKind {
     }
 }
 
-/// Returns the head operation for a request, or `None` if there is nothing to do. A write's data is
+/// Returns the operation for a request, or `None` if there is nothing to do. A write's data is
 /// copied from the kernel into a buffer that sockets and `O_DIRECT` files can use directly.
 ///
 /// # Errors
@@ -32,14 +33,12 @@ pub fn client_op(
     request: &Request,
     pool: &BufferPool,
 ) -> io::Result<Option<ClientOp>> {
-    let (offset, len) = (request.offset, request.len);
+    let Request { offset, len, .. } = *request;
     Ok(match request.op {
         Op::Read => Some(ClientOp::Read { offset, len: data_bytes(request) }),
         Op::Write => Some(write(queue, request, pool)?),
         Op::Flush => Some(ClientOp::Flush),
-        Op::Discard => {
-            whole_blocks(offset, len).map(|(offset, len)| ClientOp::Zero { offset, len })
-        }
+        Op::Discard => discard(offset, len),
         // `may_free` is ignored. mkfs clears whole journals without it, and a thin volume would
         // have to write those zeros although it never reserves space.
         Op::WriteZeroes { .. } => Some(ClientOp::Zero { offset, len }),
@@ -103,7 +102,7 @@ fn data_bytes(request: &Request) -> u32 {
     u32::try_from(request.len).expect("checked against the largest I/O")
 }
 
-/// Maps a head's error to a positive errno.
+/// Maps a port's error to a positive errno.
 pub fn errno(error: ClientError) -> i32 {
     match error {
         ClientError::NoSpace => libc::ENOSPC,

@@ -3,31 +3,18 @@
 
 use std::io;
 
-use shoal_types::VolumeId;
 use shoal_ublk::{Features, Queue};
 
 use super::{NewDevice, ServedDevice, Slot, UblkFront};
 use crate::process;
-use crate::ring::Reactor;
-use crate::ring::Tag;
-use crate::threads::io::HeadKey;
+use crate::threads::io::fronts::FrontIo;
+use crate::threads::io::volumes::PortKey;
 
 impl UblkFront {
-    /// Queues a device for the next call of `start`.
-    pub fn add(&mut self, new: NewDevice) {
-        self.starting.push(new);
-    }
-
     /// Starts the queued devices. One that does not fit into the ring waits for the next call.
-    /// `head_of` returns a volume's head on this thread.
-    pub fn start(
-        &mut self,
-        reactor: &mut Reactor<Tag>,
-        head_of: impl Fn(VolumeId) -> Option<HeadKey>,
-    ) {
+    pub(super) fn start_devices(&mut self, io: &mut FrontIo) {
         for new in std::mem::take(&mut self.starting) {
-            let head = head_of(new.volume);
-            match self.fetch(&new, head, reactor) {
+            match self.fetch(&new, io) {
                 Ok(true) => (new.done)(Ok(())),
                 Ok(false) => self.starting.push(new),
                 Err(error) => (new.done)(Err(error)),
@@ -37,20 +24,15 @@ impl UblkFront {
 
     /// Submits the fetches of all queues in one system call, and only then maps the descriptors, as
     /// docs/internals/formats/ublk.md requires. Returns false if the caller must retry later.
-    fn fetch(
-        &mut self,
-        new: &NewDevice,
-        head: Option<HeadKey>,
-        reactor: &mut Reactor<Tag>,
-    ) -> io::Result<bool> {
-        let device = self.insert(new, head)?;
+    fn fetch(&mut self, new: &NewDevice, io: &mut FrontIo) -> io::Result<bool> {
+        let device = self.insert(new, io.ports.find(new.volume))?;
         let mut entries = Vec::new();
         for key in self.devices[device].queues.clone() {
             let fetches = self.queues[key].queue.fetch_all();
-            entries.extend(fetches.map(|(tag, entry)| (entry, Tag::Ublk { queue: key, tag })));
+            entries.extend(fetches.map(|(tag, entry)| (entry, io.tag(key, tag))));
         }
-        // SAFETY: with user copy, the entries contain no pointers.
-        let submit = || unsafe { reactor.submit_together(entries.into_iter()) };
+        // SAFETY: the entries contain no pointers.
+        let submit = || unsafe { io.reactor.submit_together(entries.into_iter()) };
         // An unprivileged fetch disables partition scans permanently. That is needed only if the
         // driver would otherwise scan during START_DEV.
         let may_scan = new.device.info().features.has(Features::NO_AUTO_PART_SCAN);
@@ -65,7 +47,7 @@ impl UblkFront {
         Ok(true)
     }
 
-    fn insert(&mut self, new: &NewDevice, head: Option<HeadKey>) -> io::Result<usize> {
+    fn insert(&mut self, new: &NewDevice, port: Option<PortKey>) -> io::Result<usize> {
         let info = new.device.info();
         let mut queues = Vec::new();
         for index in 0..info.queues {
@@ -75,8 +57,12 @@ impl UblkFront {
             }
             queues.push(queue);
         }
-        let (volume, number) = (new.volume, info.device);
-        let device = self.devices.insert(ServedDevice { volume, number, head, queues: Vec::new() });
+        let device = self.devices.insert(ServedDevice {
+            volume: new.volume,
+            number: info.device,
+            port,
+            queues: Vec::new(),
+        });
         for queue in queues {
             let key = self.queues.insert(Slot { queue, device });
             self.devices[device].queues.push(key);

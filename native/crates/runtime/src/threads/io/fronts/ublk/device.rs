@@ -6,7 +6,7 @@ use std::sync::Arc;
 use shoal_types::VolumeId;
 use shoal_ublk::{Device, Request};
 
-use super::super::HeadKey;
+use crate::threads::io::volumes::PortKey;
 
 /// An opened ublk device that an I/O thread is to serve.
 pub struct NewDevice {
@@ -24,8 +24,8 @@ pub struct ServedDevice {
     pub volume: VolumeId,
     /// The number in /dev/ublkbN.
     pub number: u32,
-    /// The volume's head. While there is none, requests are parked.
-    pub head: Option<HeadKey>,
+    /// The volume's port. While there is none, requests are parked.
+    pub port: Option<PortKey>,
     /// The keys of its open queues.
     pub queues: Vec<usize>,
 }
@@ -40,10 +40,10 @@ pub struct PendingOp {
 /// The progress of a [`PendingOp`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpState {
-    /// It was submitted to this head.
-    InHead(HeadKey),
-    /// It is waiting for a head.
+    /// It was submitted to this port.
+    Submitted(PortKey),
+    /// It is waiting for a port.
     Parked,
-    /// It was failed with EIO while this head was still processing it.
-    Abandoned(HeadKey),
+    /// It was failed with EIO while this port was still processing it.
+    Abandoned(PortKey),
 }

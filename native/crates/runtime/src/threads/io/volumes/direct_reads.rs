@@ -37,7 +37,8 @@ impl DirectReads {
         read: DiskRead,
         reactor: &mut Reactor<Tag>,
     ) {
-        let (fd, length) = (types::Fd(read.file.fd()), read.cells.bytes());
+        let fd = types::Fd(read.file.fd());
+        let length = read.cells.bytes();
         let mut buffer = self.pool.take(length);
         let start = buffer.spare_mut().as_mut_ptr().cast::<u8>();
         let entry = opcode::Read::new(fd, start, length as u32).offset(read.cells.offset()).build();

@@ -1,30 +1,28 @@
 //! The shared volumes of one I/O thread, and their connections to other peers
 //! (docs/internals/shared-volumes.md).
 //!
-//! To the front ends, a shared volume looks like a head and has a head's key. Its local head, if
-//! this peer runs one, is an ordinary entry of the thread's head table under a key of its own.
+//! Each has a port that leads to its forwarder. Its local head, if this peer runs one, is an ordinary
+//! entry of the thread's head table.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::Arc;
 
-use shoal_engine::client::{ClientOp, OpResult};
-use shoal_engine::head::{HeadStatus, OpTrace};
+use shoal_engine::client::ClientOp;
+use shoal_engine::head::HeadStatus;
 use shoal_engine::shared::{Notice, SharedCommand, SharedEvent, SharedVolume};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::forward::{encode_from_head, encode_to_head};
 use shoal_wire::hello::Purpose;
 
-use super::hosted_head::{Meter, RESPONSIVE_US_MAX};
-use super::message::{IoMessage, NewHead};
-use super::{HeadKey, HeadTable};
-use crate::metrics::VolumeMetrics;
-use crate::net::{ConnEvent, DialError, Established, Forwarded, Links, PeerConns};
-use crate::ring::{Reactor, Sender, Tag};
+use super::heads::HeadTable;
+use super::network::Network;
+use super::{Finished, HeadKey, NewHead, PortKey, VolumeMessage};
+use crate::net::{ConnEvent, DialError, Established, Forwarded, PeerConns};
+use crate::ring::Sender;
+use crate::threads::io::IoMessage;
+use crate::threads::io::context::IoContext;
 
 /// A message for one shared volume of an I/O thread.
 pub enum SharedMessage {
-    /// Creates the shared volume. If a head has the same key, it gets no further requests.
-    Add(Box<NewShared>),
     Event(SharedEvent),
     /// Creates the local head.
     AddHead(Box<NewHead>),
@@ -39,25 +37,21 @@ pub enum SharedMessage {
     },
 }
 
-/// The parameters of [`SharedMessage::Add`].
+/// The parameters of a new shared volume.
 pub struct NewShared {
-    pub volume: VolumeId,
-    pub name: String,
     pub machine: SharedVolume,
-    pub metrics: Arc<VolumeMetrics>,
     /// Delivers the volume's notices to the supervisor. It must not block.
     pub notify: Box<dyn Fn(Notice) + Send>,
 }
 
 /// A command of a shared volume that concerns the other components of the thread.
 pub enum LocalWork {
-    Complete { key: HeadKey, op_id: u64, result: OpResult, trace: OpTrace },
+    Complete(Finished),
     Submit { head: HeadKey, op_id: u64, op: ClientOp },
 }
 
-pub struct Hosted {
-    pub volume: VolumeId,
-    pub meter: Meter,
+struct Hosted {
+    volume: VolumeId,
     machine: SharedVolume,
     notify: Box<dyn Fn(Notice) + Send>,
     head: Option<HeadKey>,
@@ -65,27 +59,6 @@ pub struct Hosted {
     dialling: Option<u64>,
     /// The forwarder's connection.
     outbound: Option<usize>,
-}
-
-impl Hosted {
-    /// Returns the status of the local head, if there is one, with the local clients' requests.
-    pub fn status(&self, heads: &HeadTable) -> HeadStatus {
-        let own = self.machine.status();
-        let head = self.head.and_then(|key| heads.get(key)).map(|hosted| hosted.head.status());
-        HeadStatus {
-            head_epoch: own.head_epoch,
-            ops_in_flight: own.ops_in_flight,
-            oldest_arrived_us: own.oldest_arrived_us,
-            ..head.unwrap_or_default()
-        }
-    }
-
-    /// Returns whether a head serves the forwarder, and no request in flight is slow.
-    pub fn is_responsive(&self, now_us: u64) -> bool {
-        let status = self.machine.status();
-        let waited_us = now_us.saturating_sub(status.oldest_arrived_us);
-        status.is_joined && (status.ops_in_flight == 0 || waited_us <= RESPONSIVE_US_MAX)
-    }
 }
 
 /// This peer's end of a connection.
@@ -101,16 +74,14 @@ enum End {
     },
 }
 
-/// The shared volumes of one thread, by key.
+/// The shared volumes of one thread, by port.
 pub struct SharedVolumes {
     /// The thread's own inbox, for the results of dials.
     inbox: Sender<IoMessage>,
-    volumes: BTreeMap<HeadKey, Hosted>,
-    /// The shared volume of each head that serves one.
-    by_head: BTreeMap<HeadKey, HeadKey>,
-    by_conn: HashMap<usize, (HeadKey, End)>,
+    volumes: BTreeMap<PortKey, Hosted>,
+    by_conn: HashMap<usize, (PortKey, End)>,
     accepted: u64,
-    commands: VecDeque<(HeadKey, SharedCommand)>,
+    commands: VecDeque<(PortKey, SharedCommand)>,
     /// No volume has an earlier deadline.
     due_us: Option<u64>,
     scratch: Vec<SharedCommand>,
@@ -121,7 +92,6 @@ impl SharedVolumes {
         Self {
             inbox,
             volumes: BTreeMap::new(),
-            by_head: BTreeMap::new(),
             by_conn: HashMap::new(),
             accepted: 0,
             commands: VecDeque::new(),
@@ -130,55 +100,53 @@ impl SharedVolumes {
         }
     }
 
-    pub fn get(&self, key: HeadKey) -> Option<&Hosted> {
-        self.volumes.get(&key)
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (HeadKey, &Hosted)> {
-        self.volumes.iter().map(|(key, hosted)| (*key, hosted))
-    }
-
-    /// Returns the key of the shared volume that a head serves.
-    pub fn served_by(&self, head: HeadKey) -> Option<HeadKey> {
-        self.by_head.get(&head).copied()
-    }
-
     pub fn is_settled(&self) -> bool {
         self.commands.is_empty()
     }
 
-    pub fn add(&mut self, key: HeadKey, new: NewShared) {
-        let NewShared { volume, name, machine, metrics, notify } = new;
-        let (meter, head, dialling, outbound) = (Meter { name, metrics }, None, None, None);
-        self.volumes
-            .insert(key, Hosted { volume, meter, machine, notify, head, dialling, outbound });
+    /// Returns the status of the local head, if there is one, with the local clients' requests.
+    ///
+    /// # Panics
+    /// If the volume does not exist.
+    pub fn status(&self, key: PortKey, heads: &HeadTable) -> HeadStatus {
+        let hosted = &self.volumes[&key];
+        let own = hosted.machine.status();
+        HeadStatus {
+            head_epoch: own.head_epoch,
+            ops_in_flight: own.ops_in_flight,
+            oldest_arrived_us: own.oldest_arrived_us,
+            ..hosted.head.map(|head| heads.status(head)).unwrap_or_default()
+        }
+    }
+
+    /// Returns whether a head serves the volume's forwarder.
+    pub fn is_joined(&self, key: PortKey) -> bool {
+        self.volumes.get(&key).is_some_and(|hosted| hosted.machine.status().is_joined)
+    }
+
+    pub fn add(&mut self, key: PortKey, volume: VolumeId, new: NewShared) {
+        let NewShared { machine, notify } = new;
+        let hosted = Hosted { volume, machine, notify, head: None, dialling: None, outbound: None };
+        self.volumes.insert(key, hosted);
     }
 
     /// Removes a volume and closes its connections.
-    pub fn remove(&mut self, key: HeadKey, conns: &mut PeerConns) {
+    pub fn remove(&mut self, key: PortKey, conns: &mut PeerConns) {
         self.volumes.remove(&key);
         for (conn, _) in self.by_conn.extract_if(|_, (owner, _)| *owner == key) {
             conns.close(conn);
         }
     }
 
-    pub fn rename(&mut self, key: HeadKey, name: &str) {
-        if let Some(hosted) = self.volumes.get_mut(&key) {
-            name.clone_into(&mut hosted.meter.name);
-        }
-    }
-
     /// Records which head serves the volume.
-    pub fn set_head(&mut self, key: HeadKey, head: Option<HeadKey>) {
-        let Some(hosted) = self.volumes.get_mut(&key) else { return };
-        if let Some(old) = std::mem::replace(&mut hosted.head, head) {
-            self.by_head.remove(&old);
+    pub fn set_head(&mut self, key: PortKey, head: Option<HeadKey>) {
+        if let Some(hosted) = self.volumes.get_mut(&key) {
+            hosted.head = head;
         }
-        self.by_head.extend(head.map(|head| (head, key)));
     }
 
     /// Passes an event to a volume and queues its commands. Does nothing if the volume is gone.
-    pub fn dispatch(&mut self, now_us: u64, key: HeadKey, event: SharedEvent) {
+    pub fn dispatch(&mut self, now_us: u64, key: PortKey, event: SharedEvent) {
         let Some(hosted) = self.volumes.get_mut(&key) else { return };
         hosted.machine.handle(now_us, event, &mut self.scratch);
         self.commands.extend(self.scratch.drain(..).map(|command| (key, command)));
@@ -199,51 +167,60 @@ impl SharedVolumes {
 
     // Connections.
 
+    /// Takes the connection of another peer's forwarder, or drops it if the volume is gone.
     pub fn on_accepted(
         &mut self,
-        key: HeadKey,
+        key: PortKey,
         established: Established,
-        (conns, reactor): (&mut PeerConns, &mut Reactor<Tag>),
-        events: &mut Vec<ConnEvent>,
+        network: &mut Network,
+        context: &mut IoContext,
     ) {
         if self.volumes.contains_key(&key) {
             let peer = established.greeting.peer;
-            let conn = conns.adopt(established, reactor, events);
+            let conn = network.accept(established, &mut context.reactor);
             self.accepted += 1;
             let link = self.accepted << 32 | conn as u64;
             self.by_conn.insert(conn, (key, End::Head { link, peer }));
         }
     }
 
-    /// Returns the event for the volume, unless its forwarder has abandoned the attempt.
+    /// Handles the end of a dial. It is ignored if the volume is gone or has abandoned the attempt.
     pub fn on_dialled(
         &mut self,
-        (key, attempt): (HeadKey, u64),
+        key: PortKey,
+        attempt: u64,
         established: Option<Established>,
-        (conns, reactor): (&mut PeerConns, &mut Reactor<Tag>),
-    ) -> Option<SharedEvent> {
-        let hosted = self.volumes.get_mut(&key)?;
-        hosted.dialling.take_if(|dialling| *dialling == attempt)?;
+        network: &mut Network,
+        context: &mut IoContext,
+    ) {
+        let Some(hosted) = self.volumes.get_mut(&key) else { return };
+        if hosted.dialling != Some(attempt) {
+            return;
+        }
+        hosted.dialling = None;
         let Some(established) = established else {
-            return Some(SharedEvent::Disconnected { attempt });
+            return self.dispatch(context.now_us, key, SharedEvent::Disconnected { attempt });
         };
         // The head's peer only replies, so there are no early frames.
-        let conn = conns.adopt(established, reactor, &mut Vec::new());
+        let conn = network.conns.adopt(established, &mut context.reactor, &mut Vec::new());
         hosted.outbound = Some(conn);
         self.by_conn.insert(conn, (key, End::Forwarder { attempt }));
-        Some(SharedEvent::Connected { attempt })
+        self.dispatch(context.now_us, key, SharedEvent::Connected { attempt });
     }
 
     /// Handles an event of a connection that is not a link to a store.
     pub fn on_conn(&mut self, now_us: u64, event: ConnEvent) {
-        let (found, message) = match event {
+        let found = match event {
             ConnEvent::Forwarded { conn, message } => {
-                (self.by_conn.get(&conn).copied(), Some(message))
+                self.by_conn.get(&conn).map(|(key, end)| (*key, *end, Some(message)))
             }
-            ConnEvent::Closed { conn } => (self.by_conn.remove(&conn), None),
-            _ => return,
+            ConnEvent::Closed { conn } => {
+                self.by_conn.remove(&conn).map(|(key, end)| (key, end, None))
+            }
+            _ => None,
         };
-        let Some((key, end)) = found else { return };
+        // The volume may have closed the connection after this event was queued.
+        let Some((key, end, message)) = found else { return };
         let event = match (end, message) {
             (End::Head { link, peer }, Some(Forwarded::ToHead(message))) => {
                 SharedEvent::ToHead { link, peer, message }
@@ -262,9 +239,9 @@ impl SharedVolumes {
     }
 
     /// Executes the queued commands up to the next one that is for another component.
-    pub fn run(&mut self, conns: &mut PeerConns, links: &Links) -> Option<LocalWork> {
+    pub fn run(&mut self, network: &mut Network) -> Option<LocalWork> {
         while let Some((key, command)) = self.commands.pop_front() {
-            if let Some(work) = self.execute(key, command, conns, links) {
+            if let Some(work) = self.execute(key, command, network) {
                 return Some(work);
             }
         }
@@ -273,15 +250,15 @@ impl SharedVolumes {
 
     fn execute(
         &mut self,
-        key: HeadKey,
+        key: PortKey,
         command: SharedCommand,
-        conns: &mut PeerConns,
-        links: &Links,
+        network: &mut Network,
     ) -> Option<LocalWork> {
+        let Network { conns, links, .. } = network;
         let hosted = self.volumes.get_mut(&key)?;
         match command {
             SharedCommand::Complete { op_id, result, trace } => {
-                return Some(LocalWork::Complete { key, op_id, result, trace });
+                return Some(LocalWork::Complete(Finished { port: key, op_id, result, trace }));
             }
             SharedCommand::Submit { op_id, op } => {
                 return Some(LocalWork::Submit { head: hosted.head?, op_id, op });
@@ -292,7 +269,7 @@ impl SharedVolumes {
                 let inbox = self.inbox.clone();
                 links.dial_peer(peer, Purpose::Forwarding(hosted.volume), move |result| {
                     let message = SharedMessage::Dialled { attempt, result };
-                    inbox.send(IoMessage::Shared { key, message });
+                    inbox.send(VolumeMessage::Shared { port: key, message }.into());
                 });
             }
             SharedCommand::Send(message) => {

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use shoal_engine::head::ClientError;
+use shoal_engine::client::ClientError;
 
 use crate::metrics::Latencies;
-use crate::threads::io::HeadKey;
+use crate::threads::io::volumes::PortKey;
 
 /// The shape of a load.
 #[derive(Clone, Copy, Debug)]
@@ -53,9 +53,9 @@ pub enum LoadError {
 
 type Done = Box<dyn FnOnce(Result<LoadReport, LoadError>) + Send>;
 
-/// A load to run on a head, with the callback for its result.
+/// A load to run on a port, with the callback for its result.
 pub struct LoadRequest {
-    pub head: HeadKey,
+    pub port: PortKey,
     pub load: Load,
     /// Set when the requester has disconnected.
     is_cancelled: Arc<AtomicBool>,
@@ -66,12 +66,12 @@ impl LoadRequest {
     /// Creates a request. Setting `is_cancelled` ends the load early. `done` runs once, on the I/O
     /// thread, and must not block.
     pub fn new(
-        head: HeadKey,
+        port: PortKey,
         load: Load,
         is_cancelled: Arc<AtomicBool>,
         done: impl FnOnce(Result<LoadReport, LoadError>) + Send + 'static,
     ) -> Self {
-        Self { head, load, is_cancelled, done: Some(Box::new(done)) }
+        Self { port, load, is_cancelled, done: Some(Box::new(done)) }
     }
 
     pub fn is_cancelled(&self) -> bool {

@@ -1,14 +1,14 @@
-//! The socket I/O of one NBD client, with at most one receive and one send in flight on the ring.
-//! The protocol itself is in [`Connection`].
+//! The socket I/O of one client, with at most one receive and one send in flight on the ring. The
+//! bytes come from and go to its [`Connection`].
 
 use std::io::IoSlice;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use io_uring::{opcode, types};
-use shoal_nbd::Connection;
 
-use crate::ring::Tag;
-use crate::ring::{POLL_FIRST, Reactor, Sends};
+use super::{Connection, RECV, SEND};
+use crate::ring::{POLL_FIRST, Sends};
+use crate::threads::io::fronts::FrontIo;
 
 /// The most buffers in one send.
 const SEND_PARTS_MAX: usize = 64;
@@ -22,22 +22,20 @@ struct Vectors {
 }
 
 /// One client's socket and protocol state.
-pub struct NbdClient {
-    socket: OwnedFd,
-    pub connection: Connection,
+pub struct Socket<C> {
+    fd: OwnedFd,
+    pub connection: C,
     vectors: Box<Vectors>,
-    receiving: bool,
+    is_receiving: bool,
     sends: Sends,
-    /// The connection closes once all replies are sent.
-    ending: bool,
     /// The socket failed or was closed, so nothing more is received or sent.
-    dead: bool,
+    is_closed: bool,
     /// Receiving is paused for lack of buffer space, so a disconnect would go unnoticed.
-    pub is_recv_paused: bool,
+    is_recv_paused: bool,
 }
 
-impl NbdClient {
-    pub fn new(socket: OwnedFd, connection: Connection) -> Self {
+impl<C: Connection> Socket<C> {
+    pub fn new(fd: OwnedFd, connection: C) -> Self {
         let empty = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
         // SAFETY: all zeros is a valid empty message header.
         let header: libc::msghdr = unsafe { std::mem::zeroed() };
@@ -48,34 +46,33 @@ impl NbdClient {
             send_header: header,
         };
         Self {
-            socket,
+            fd,
             connection,
             vectors: Box::new(vectors),
-            receiving: false,
+            is_receiving: false,
             sends: Sends::default(),
-            ending: false,
-            dead: false,
+            is_closed: false,
             is_recv_paused: false,
         }
     }
 
-    /// Starts a receive and a send where possible. `key` identifies this client in completions. If
-    /// `leaving` is set, the client is about to move to another thread, and no receive starts.
-    pub fn pump(&mut self, key: usize, reactor: &mut Reactor<Tag>, leaving: bool) {
-        if !self.dead && self.connection.finished().is_some() {
+    /// Starts a send, and a receive if `may_receive` is set, or closes the socket if the connection is
+    /// finished. `key` identifies the client in completions.
+    pub fn start_io(&mut self, key: usize, may_receive: bool, io: &mut FrontIo) {
+        if !self.is_closed && self.connection.is_finished() {
             self.close();
         }
-        if self.dead {
+        if self.is_closed {
             return;
         }
-        if !leaving {
-            self.start_recv(key, reactor);
+        if may_receive {
+            self.start_recv(key, io);
         }
-        self.start_send(key, reactor);
+        self.start_send(key, io);
     }
 
-    fn start_recv(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
-        if self.receiving {
+    fn start_recv(&mut self, key: usize, io: &mut FrontIo) {
+        if self.is_receiving {
             return;
         }
         let Some(targets) = self.connection.recv_targets() else {
@@ -88,21 +85,22 @@ impl NbdClient {
                 libc::iovec { iov_base: target.as_mut_ptr().cast(), iov_len: target.len() };
             parts += 1;
         }
-        let fd = types::Fd(self.socket.as_raw_fd());
+        let fd = types::Fd(self.fd.as_raw_fd());
         self.vectors.recv_header.msg_iov = self.vectors.recv.as_mut_ptr();
         self.vectors.recv_header.msg_iovlen = parts as _;
         let entry =
             opcode::RecvMsg::new(fd, &raw mut self.vectors.recv_header).ioprio(POLL_FIRST).build();
+        let tag = io.tag(key, RECV);
         // SAFETY: the connection keeps its buffers in place until `received`, and the client is not
         // dropped until the completion.
-        unsafe { reactor.push(entry, Tag::NbdRecv(key)) };
-        self.receiving = true;
+        unsafe { io.reactor.push(entry, tag) };
+        self.is_receiving = true;
     }
 
-    fn start_send(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
+    fn start_send(&mut self, key: usize, io: &mut FrontIo) {
         if self.sends.in_flight() {
             if self.connection.outgoing_bytes() > self.sends.length() {
-                reactor.expedite_quiet();
+                io.reactor.expedite_quiet();
             }
             return;
         }
@@ -117,37 +115,39 @@ impl NbdClient {
         }
         self.vectors.send_header.msg_iov = self.vectors.send.as_mut_ptr();
         self.vectors.send_header.msg_iovlen = count as _;
-        let fd = types::Fd(self.socket.as_raw_fd());
+        let fd = types::Fd(self.fd.as_raw_fd());
         let length: usize = slices[..count].iter().map(|slice| slice.len()).sum();
         let has_more = (length as u64) < self.connection.outgoing_bytes();
         // Without a receive in flight, the client is closing or waiting for buffer space.
-        let is_awaited = self.ending || !self.receiving || has_more;
+        let is_awaited = self.connection.is_ending() || !self.is_receiving || has_more;
         let flags = self.sends.prepare(length, is_awaited);
         let entry = opcode::SendMsg::new(fd, (&raw const self.vectors.send_header).cast())
             .flags(flags as u32)
             .build();
         // SAFETY: the connection keeps the slices in place until `advance`, the vectors are on the
         // heap, and the client is not dropped until the completion.
-        unsafe { self.sends.start(entry, Tag::NbdSend(key), reactor) };
+        unsafe { self.sends.start(entry, io.tag(key, SEND), io.reactor) };
     }
 
     /// Returns whether the client has disconnected, polling the socket if receiving is paused. A
     /// client that closed only its sending side still counts as connected.
     pub fn is_gone(&mut self) -> bool {
-        let mut pollfd = libc::pollfd { fd: self.socket.as_raw_fd(), events: 0, revents: 0 };
-        // SAFETY: the pointer refers to exactly one `pollfd`.
-        if self.is_recv_paused && !self.dead && unsafe { libc::poll(&raw mut pollfd, 1, 0) } > 0 {
-            self.close();
+        if self.is_recv_paused && !self.is_closed {
+            let mut pollfd = libc::pollfd { fd: self.fd.as_raw_fd(), events: 0, revents: 0 };
+            // SAFETY: the pointer refers to exactly one `pollfd`.
+            if unsafe { libc::poll(&raw mut pollfd, 1, 0) } > 0 {
+                self.close();
+            }
         }
-        self.dead
+        self.is_closed
     }
 
     /// Handles the completion of a receive.
     pub fn on_recv(&mut self, result: i32) {
-        self.receiving = false;
+        self.is_receiving = false;
         match result {
             // SAFETY: the kernel has written `result` bytes to the receive buffers.
-            1.. if !self.dead => unsafe { self.connection.received(result as usize) },
+            1.. if !self.is_closed => unsafe { self.connection.received(result as usize) },
             0 => self.close(),
             _ if is_transient(result) => {}
             _ => self.close(),
@@ -164,34 +164,31 @@ impl NbdClient {
         }
     }
 
-    pub fn is_dead(&self) -> bool {
-        self.dead
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// Returns whether no ring operation is in flight, so that the client can be moved or dropped.
     pub fn is_idle(&self) -> bool {
-        !self.receiving && !self.sends.in_flight()
+        !self.is_receiving && !self.sends.in_flight()
     }
 
-    /// Shuts down gracefully: answers the requests received so far, and then closes.
-    pub fn end(&mut self) {
-        self.ending = true;
-        self.connection.shutdown();
+    /// Returns whether the socket is open and idle, and has nothing to send.
+    pub fn can_move(&self) -> bool {
+        !self.is_closed && self.is_idle() && self.connection.outgoing_bytes() == 0
     }
 
-    /// Sends the replies already queued, and then closes. The client resends its other requests
-    /// after reconnecting.
-    pub fn leave(&mut self) {
-        self.ending = true;
-        self.connection.leave();
+    /// Records that a disconnect would be noticed again, because a receive has completed.
+    pub fn end_pause(&mut self) {
+        self.is_recv_paused = false;
     }
 
     /// Closes both directions immediately. Operations in flight complete with an error or zero.
     pub fn close(&mut self) {
-        if !self.dead {
-            self.dead = true;
+        if !self.is_closed {
+            self.is_closed = true;
             // SAFETY: the descriptor is open; shutting a socket down twice is harmless.
-            unsafe { libc::shutdown(self.socket.as_raw_fd(), libc::SHUT_RDWR) };
+            unsafe { libc::shutdown(self.fd.as_raw_fd(), libc::SHUT_RDWR) };
         }
     }
 
@@ -199,9 +196,9 @@ impl NbdClient {
     ///
     /// # Panics
     /// If a ring operation is in flight.
-    pub fn into_parts(self) -> (OwnedFd, Connection) {
+    pub fn into_parts(self) -> (OwnedFd, C) {
         assert!(self.is_idle(), "an operation is still in flight");
-        (self.socket, self.connection)
+        (self.fd, self.connection)
     }
 }
 

@@ -1,19 +1,20 @@
-//! Translates NBD requests into head operations, and head results into NBD replies. The ublk front
-//! end shares the discard rounding and the operation kinds.
+//! Translates NBD requests into the operations of a port, and their results into NBD replies.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use shoal_engine::client::{ClientError, ClientOp, OpKind, Segment};
+use shoal_engine::client::{ClientError, ClientOp, Segment};
 use shoal_nbd::{Command, Errno, Extent, MetaContext, ReadPart, Request};
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::AlignedBuf;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 
+use crate::threads::io::fronts::discard;
+
 /// The size of the sequential writes that implement `WRITE_ZEROES` with `NO_HOLE`.
 const ZEROS_BYTES_MAX: usize = MESSAGE_BLOCKS_MAX as usize * BLOCK_BYTES;
 
-/// Returns the head operation for an NBD request, or `None` if there is nothing to do. For
+/// Returns the operation for an NBD request, or `None` if there is nothing to do. For
 /// `WRITE_ZEROES` with `NO_HOLE` it returns only the first piece, and for a block status only the
 /// query for `context`.
 ///
@@ -22,27 +23,18 @@ const ZEROS_BYTES_MAX: usize = MESSAGE_BLOCKS_MAX as usize * BLOCK_BYTES;
 pub fn client_op(
     request: &Request,
     context: Option<MetaContext>,
-) -> Result<Option<(OpKind, ClientOp)>, Errno> {
-    let (offset, len) = (request.offset, request.length);
+) -> Result<Option<ClientOp>, Errno> {
+    let offset = request.offset;
+    let len = u64::from(request.length);
     Ok(match &request.command {
-        Command::Read => Some((OpKind::Read, ClientOp::Read { offset, len })),
-        Command::Write { data, .. } => {
-            Some((OpKind::Write, ClientOp::Write { offset, data: data.clone() }))
-        }
-        Command::Flush => Some((OpKind::Flush, ClientOp::Flush)),
-        Command::Trim { .. } => whole_blocks(offset, u64::from(len))
-            .map(|(offset, len)| (OpKind::Zero, ClientOp::Zero { offset, len })),
+        Command::Read => Some(ClientOp::Read { offset, len: request.length }),
+        Command::Write { data, .. } => Some(ClientOp::Write { offset, data: data.clone() }),
+        Command::Flush => Some(ClientOp::Flush),
+        Command::Trim { .. } => discard(offset, len),
         Command::WriteZeroes { no_hole: true, fast: true, .. } => return Err(Errno::NotSupported),
-        Command::WriteZeroes { no_hole: true, .. } => {
-            Some((OpKind::Write, write_zeros(offset, u64::from(len))))
-        }
-        Command::WriteZeroes { .. } => {
-            Some((OpKind::Zero, ClientOp::Zero { offset, len: u64::from(len) }))
-        }
-        Command::BlockStatus => {
-            let context = context.ok_or(Errno::Invalid)?;
-            Some((OpKind::Status, block_status(context, offset, u64::from(len))))
-        }
+        Command::WriteZeroes { no_hole: true, .. } => Some(write_zeros(offset, len)),
+        Command::WriteZeroes { .. } => Some(ClientOp::Zero { offset, len }),
+        Command::BlockStatus => Some(block_status(context.ok_or(Errno::Invalid)?, offset, len)),
         Command::Cache => None,
     })
 }
@@ -66,15 +58,6 @@ pub fn write_zeros(offset: u64, len: u64) -> ClientOp {
     ClientOp::Write { offset, data: ZEROS.slice(lead..end) }
 }
 
-/// Shrinks a discard's byte range to whole blocks; `None` if it contains none. A discard is only a
-/// hint, and skipping partial blocks avoids a read-modify-write.
-pub fn whole_blocks(offset: u64, len: u64) -> Option<(u64, u64)> {
-    let block = BLOCK_BYTES as u64;
-    let first = offset.next_multiple_of(block);
-    let end = (offset + len) / block * block;
-    (first < end).then(|| (first, end - first))
-}
-
 /// Converts a read result into the parts of an NBD reply.
 pub fn read_parts(segments: Vec<Segment>) -> Vec<ReadPart> {
     let part = |segment| match segment {
@@ -95,7 +78,7 @@ pub fn extents(segments: &[Segment]) -> Vec<Extent> {
     segments.iter().map(extent).collect()
 }
 
-/// Maps a head's error to an NBD error code.
+/// Maps a port's error to an NBD error code.
 pub fn errno(error: ClientError) -> Errno {
     match error {
         ClientError::NoSpace => Errno::NoSpace,
@@ -112,7 +95,8 @@ mod tests {
 
     #[test]
     fn no_hole_zeros_are_written_in_aligned_pieces() {
-        let (mut offset, end) = (512, (5 << 20) + 512);
+        let mut offset = 512;
+        let end = (5 << 20) + 512;
         let mut pieces = Vec::new();
         while offset < end {
             let ClientOp::Write { offset: at, data } = write_zeros(offset, end - offset) else {
@@ -125,13 +109,5 @@ mod tests {
         }
         assert_eq!(offset, end);
         assert_eq!(pieces, [(1 << 20) - 512, 1 << 20, 1 << 20, 1 << 20, 1 << 20, 512]);
-    }
-
-    #[test]
-    fn a_discard_skips_partial_blocks() {
-        assert_eq!(whole_blocks(0, 4096), Some((0, 4096)));
-        assert_eq!(whole_blocks(1, 8191), Some((4096, 4096)));
-        assert_eq!(whole_blocks(512, 4096), None);
-        assert_eq!(whole_blocks(4095, 4098), Some((4096, 4096)));
     }
 }

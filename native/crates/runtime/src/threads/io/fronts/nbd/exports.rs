@@ -6,15 +6,15 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
 
-use super::HeadKey;
+use crate::threads::io::volumes::PortKey;
 
-/// An export, and the head that serves it.
+/// An export, and the port that serves it.
 #[derive(Clone, Debug)]
 pub struct ExportTarget {
     pub export: Export,
-    /// The index of the I/O thread that runs the head.
+    /// The index of the I/O thread that has the port.
     pub thread: usize,
-    pub head: HeadKey,
+    pub port: PortKey,
 }
 
 /// The exports of this peer, shared by all threads.
@@ -23,44 +23,44 @@ pub struct ExportDirectory {
     table: RwLock<Table>,
 }
 
-/// A one-to-one mapping between names and heads. An exported volume can be renamed, and its old
+/// A one-to-one mapping between names and ports. An exported volume can be renamed, and its old
 /// name may already belong to a new volume.
 #[derive(Debug, Default)]
 struct Table {
     by_name: BTreeMap<String, ExportTarget>,
-    names: HashMap<HeadKey, String>,
+    names: HashMap<PortKey, String>,
 }
 
 impl Table {
     fn insert(&mut self, target: ExportTarget) {
-        if self.names.get(&target.head) != Some(&target.export.name) {
-            self.remove(target.head);
+        if self.names.get(&target.port) != Some(&target.export.name) {
+            self.remove(target.port);
         }
         let name = target.export.name.clone();
-        self.names.insert(target.head, name.clone());
+        self.names.insert(target.port, name.clone());
         if let Some(other) = self.by_name.insert(name, target.clone())
-            && other.head != target.head
+            && other.port != target.port
         {
-            self.names.remove(&other.head);
+            self.names.remove(&other.port);
         }
     }
 
-    fn remove(&mut self, head: HeadKey) -> bool {
-        let name = self.names.remove(&head);
+    fn remove(&mut self, port: PortKey) -> bool {
+        let name = self.names.remove(&port);
         name.is_some_and(|name| self.by_name.remove(&name).is_some())
     }
 }
 
 impl ExportDirectory {
-    /// Adds or updates an export. It replaces the head's previous name and the name's previous
-    /// head.
+    /// Adds or updates an export. It replaces the port's previous name and the name's previous
+    /// port.
     pub fn insert(&self, target: ExportTarget) {
         self.write().insert(target);
     }
 
-    /// Removes a head's export. Returns false if it had none.
-    pub fn remove(&self, head: HeadKey) -> bool {
-        self.write().remove(head)
+    /// Removes a port's export. Returns false if it had none.
+    pub fn remove(&self, port: PortKey) -> bool {
+        self.write().remove(port)
     }
 
     /// Looks up an export by name.
@@ -68,9 +68,9 @@ impl ExportDirectory {
         self.read().by_name.get(name).cloned()
     }
 
-    /// Returns whether the head is exported.
-    pub fn has(&self, head: HeadKey) -> bool {
-        self.read().names.contains_key(&head)
+    /// Returns whether the port is exported.
+    pub fn has(&self, port: PortKey) -> bool {
+        self.read().names.contains_key(&port)
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Table> {
@@ -108,54 +108,58 @@ mod tests {
 
     use super::*;
 
-    fn target(name: &str, head: HeadKey) -> ExportTarget {
-        let (name, description) = (name.to_owned(), String::new());
-        let blocks = BlockSizes::BLOCKS;
-        let export =
-            Export { name, description, size: 4096, blocks, read_only: false, bitmaps: [].into() };
-        ExportTarget { export, thread: 0, head }
+    fn target(name: &str, port: u64) -> ExportTarget {
+        let export = Export {
+            name: name.to_owned(),
+            description: String::new(),
+            size: 4096,
+            blocks: BlockSizes::BLOCKS,
+            read_only: false,
+            bitmaps: [].into(),
+        };
+        ExportTarget { export, thread: 0, port: PortKey(port) }
     }
 
-    /// Returns the name and head of every export.
-    fn all(directory: &ExportDirectory) -> Vec<(String, HeadKey)> {
+    /// Returns the name and port of every export.
+    fn all(directory: &ExportDirectory) -> Vec<(String, u64)> {
         let names = directory.list().into_iter().map(|entry| entry.name);
-        names.map(|name| (name.clone(), directory.get(&name).unwrap().head)).collect()
+        names.map(|name| (name.clone(), directory.get(&name).unwrap().port.0)).collect()
     }
 
     #[test]
-    fn a_renamed_head_is_found_under_its_new_name_only() {
+    fn a_renamed_port_is_found_under_its_new_name_only() {
         let directory = ExportDirectory::default();
         directory.insert(target("a", 1));
         directory.insert(target("a", 1));
         directory.insert(target("b", 1));
         assert_eq!(all(&directory), [("b".to_owned(), 1)]);
-        assert!(directory.has(1));
-        assert!(directory.remove(1));
-        assert!(!directory.remove(1) && !directory.has(1));
+        assert!(directory.has(PortKey(1)));
+        assert!(directory.remove(PortKey(1)));
+        assert!(!directory.remove(PortKey(1)) && !directory.has(PortKey(1)));
         assert_eq!(all(&directory), []);
     }
 
     #[test]
-    fn removing_a_head_does_not_remove_the_new_owner_of_its_name() {
+    fn removing_a_port_does_not_remove_the_new_owner_of_its_name() {
         let directory = ExportDirectory::default();
         directory.insert(target("a", 1));
         // The new "a" may be inserted before the old one is renamed.
         directory.insert(target("a", 2));
-        assert!(!directory.remove(1), "its name is another's");
+        assert!(!directory.remove(PortKey(1)), "its name is another's");
         directory.insert(target("b", 1));
         assert_eq!(all(&directory), [("a".to_owned(), 2), ("b".to_owned(), 1)]);
-        assert!(directory.remove(1));
+        assert!(directory.remove(PortKey(1)));
         assert_eq!(all(&directory), [("a".to_owned(), 2)]);
     }
 
     #[test]
-    fn two_heads_can_swap_names() {
+    fn two_ports_can_swap_names() {
         let directory = ExportDirectory::default();
         directory.insert(target("a", 1));
         directory.insert(target("b", 2));
         directory.insert(target("b", 1));
         directory.insert(target("a", 2));
         assert_eq!(all(&directory), [("a".to_owned(), 2), ("b".to_owned(), 1)]);
-        assert!(directory.remove(2) && directory.remove(1));
+        assert!(directory.remove(PortKey(2)) && directory.remove(PortKey(1)));
     }
 }

@@ -1,0 +1,184 @@
+//! The NBD front end. It serves the clients of exports, and the kernel's nbd client where there is no
+//! ublk. The crate `nbd` implements the protocol and [`StreamFront`] owns the sockets; this module
+//! connects them, and translates between NBD requests and the operations of a port.
+
+mod exports;
+mod session;
+#[cfg(test)]
+mod tests;
+mod translate;
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
+use shoal_nbd::{Connection, Limits, MemoryBudget};
+use shoal_types::buffer::BufferPool;
+
+pub use exports::{ExportDirectory, ExportTarget};
+pub(super) use session::Session;
+
+use super::stream::{
+    ClientToken, Connection as _, Event, MovedClient, Protocol, Reaction, Request, StreamFront,
+};
+use super::{FrontEnd, FrontMessage, FrontParts, VolumeChange};
+use crate::threads::io::volumes::{Completed, PortKey};
+
+type NbdFront = StreamFront<Nbd>;
+
+pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
+    Box::new(NbdFront::new(Nbd::new(parts), parts))
+}
+
+/// Returns the message that makes an I/O thread accept NBD clients on a listening socket.
+pub fn listen(listener: impl Into<OwnedFd>) -> FrontMessage {
+    NbdFront::listen(listener.into())
+}
+
+/// Returns the message that makes the thread of `port` serve the kernel's nbd client on `socket`. The
+/// thread drops `token` when the connection has ended.
+pub fn serve_kernel(
+    port: PortKey,
+    socket: OwnedFd,
+    connection: Connection,
+    token: ClientToken,
+) -> FrontMessage {
+    let connection = Session::for_kernel(connection);
+    NbdFront::hand_over(MovedClient { port, socket, connection, token })
+}
+
+/// One thread's instance of the protocol.
+pub(super) struct Nbd {
+    directory: Arc<ExportDirectory>,
+    pool: BufferPool,
+    /// The memory budget of all clients accepted by this thread, including moved ones.
+    budget: Arc<MemoryBudget>,
+}
+
+/// An operation that was submitted for an NBD request.
+#[derive(Clone, Copy)]
+pub(super) struct PendingOp {
+    tag: shoal_nbd::Tag,
+    kind: OpKind,
+    offset: u64,
+    length: u64,
+    /// The bytes still to write after this piece, for a `WRITE_ZEROES` with `NO_HOLE`.
+    left: u64,
+}
+
+impl Nbd {
+    pub(super) fn new(parts: &FrontParts) -> Self {
+        // The budget equals the pool's idle limit, which is a share of the peer's memory.
+        let budget = MemoryBudget::new(parts.pool.idle_bytes_max() as u64);
+        Self { directory: parts.exports.clone(), pool: parts.pool.clone(), budget }
+    }
+}
+
+impl Protocol for Nbd {
+    type Connection = Session;
+    type Op = PendingOp;
+
+    fn accept(&self) -> Session {
+        let connection =
+            Connection::new(self.directory.clone(), Limits::default(), self.pool.clone());
+        Session::new(connection.with_budget(self.budget.clone()))
+    }
+
+    fn next_event(&self, session: &mut Session) -> Option<Event<PendingOp>> {
+        loop {
+            match session.nbd.next_event()? {
+                shoal_nbd::Event::Opened(export) => match self.directory.get(&export.name) {
+                    Some(ExportTarget { port, thread, .. }) => {
+                        return Some(Event::Opened { port, thread });
+                    }
+                    // The export has ended since the connection looked it up.
+                    None => session.leave(),
+                },
+                shoal_nbd::Event::Request(request) => {
+                    let shoal_nbd::Request { tag, offset, length, .. } = request;
+                    match translate::client_op(&request, session.nbd.first_context()) {
+                        Ok(Some(op)) => {
+                            return Some(Event::Request(piece(tag, offset, length.into(), op)));
+                        }
+                        Ok(None) => session.nbd.reply_ok(tag),
+                        Err(errno) => session.nbd.reply_error(tag, errno),
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_result(
+        &self,
+        session: &mut Session,
+        op: PendingOp,
+        result: OpResult,
+    ) -> (Completed, Option<Request<PendingOp>>) {
+        let mut completed = Completed { kind: op.kind, offset: op.offset, length: op.length };
+        let mut next = None;
+        let nbd = &mut session.nbd;
+        match result {
+            Ok(ClientReply::Read(segments)) if op.kind == OpKind::Status => {
+                // The result may cover only a prefix of the range; the client then asks for the
+                // rest.
+                completed.length = segments.iter().map(Segment::len).sum::<usize>() as u64;
+                let extents = translate::extents(&segments);
+                if let Some(context) = nbd.reply_block_status(op.tag, &extents) {
+                    let query = translate::block_status(context, op.offset, op.length);
+                    next = Some(Request { op: query, pending: op });
+                }
+            }
+            Ok(ClientReply::Read(segments)) => {
+                nbd.reply_read(op.tag, translate::read_parts(segments));
+            }
+            Ok(ClientReply::Written) if op.left > 0 => {
+                let offset = op.offset + op.length;
+                next =
+                    Some(piece(op.tag, offset, op.left, translate::write_zeros(offset, op.left)));
+            }
+            Ok(ClientReply::Written | ClientReply::Flushed) => nbd.reply_ok(op.tag),
+            // The port is closing, probably with the process. Its removal disconnects the client,
+            // which resends the request after the restart.
+            Err(ClientError::Closed) if !nbd.is_shut_down() => {}
+            Err(error) => nbd.reply_error(op.tag, translate::errno(error)),
+        }
+        (completed, next)
+    }
+
+    fn on_change(&self, session: &mut Session, change: VolumeChange) -> Reaction {
+        // The kernel's client never gets a shutdown error, because only fencing may make its device
+        // fail I/O. It is also the only client that can learn of a new size while it is connected.
+        match change {
+            VolumeChange::Grown { size_bytes, .. } if session.is_kernel => {
+                session.nbd.grow(size_bytes);
+            }
+            VolumeChange::Disconnected { .. } if session.is_kernel => return Reaction::Close,
+            VolumeChange::Disconnected { .. } | VolumeChange::Unexported { .. }
+                if !session.is_kernel =>
+            {
+                session.shut_down();
+            }
+            _ => {}
+        }
+        Reaction::Continue
+    }
+
+    fn is_device(&self, session: &Session) -> bool {
+        session.is_kernel
+    }
+
+    fn is_exported(&self, port: PortKey) -> bool {
+        self.directory.has(port)
+    }
+}
+
+/// Returns the request for `op`, which starts the `length` bytes at `offset` that remain of an NBD
+/// request. Only a write of zeros can be shorter than that.
+fn piece(tag: shoal_nbd::Tag, offset: u64, length: u64, op: ClientOp) -> Request<PendingOp> {
+    let kind = op.kind();
+    let covered = if kind == OpKind::Write { op.data_bytes() } else { length };
+    Request {
+        op,
+        pending: PendingOp { tag, kind, offset, length: covered, left: length - covered },
+    }
+}

@@ -1,0 +1,405 @@
+//! The front end for protocols whose clients connect through a stream socket.
+//!
+//! [`StreamFront`] does everything that is independent of the protocol. It accepts clients on any
+//! number of listeners, limits their number and the duration of their negotiation, performs their
+//! socket I/O, and moves each to the thread of its volume. A [`Protocol`] supplies a sans-IO
+//! [`Connection`] for each client, and translates its requests and their results.
+//!
+//! No request of a client that has disconnected is submitted, because the client may have resent it
+//! elsewhere and written newer data since.
+
+mod listeners;
+mod socket;
+#[cfg(test)]
+pub mod tests;
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use shoal_engine::client::{ClientOp, OpResult};
+use shoal_types::VolumeId;
+use slab::Slab;
+
+use listeners::Listeners;
+use socket::Socket;
+
+use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
+use crate::ring::{FrontTag, Sender};
+use crate::threads::io::IoMessage;
+use crate::threads::io::volumes::{Completed, PortKey};
+
+/// The limit on clients accepted by this thread, including moved ones. Others are closed at once.
+const CLIENTS_MAX: usize = 1024;
+/// A client that has not selected a volume by then is closed, so that it cannot hold its slot.
+const NEGOTIATION_TIMEOUT_US: u64 = 10_000_000;
+
+/// The details of this front end's ring tags. The key is that of a listener or a client.
+const ACCEPT: u16 = 0;
+const RECV: u16 = 1;
+const SEND: u16 = 2;
+
+/// The server's side of one byte stream, without its socket. A layer such as TLS can wrap one
+/// connection in another.
+///
+/// # Safety
+/// The kernel accesses the buffers while other methods are called, and while the connection itself is
+/// moved. Those of `recv_targets` must stay in place until `received`, and those of `slices` until
+/// `advance`.
+pub unsafe trait Connection: Send + 'static {
+    /// Returns the two buffers to receive into, in order. One may be empty. `None` applies backpressure.
+    fn recv_targets(&mut self) -> Option<[&mut [MaybeUninit<u8>]; 2]>;
+
+    /// Parses `count` newly received bytes.
+    ///
+    /// # Safety
+    /// The caller must have written `count` bytes, in order, to the buffers from `recv_targets`.
+    unsafe fn received(&mut self, count: usize);
+
+    /// Fills `slices` with the bytes to send, in order, and returns the number of slices used.
+    fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize;
+
+    /// Returns the number of bytes that wait to be sent.
+    fn outgoing_bytes(&self) -> u64;
+
+    /// Removes `count` sent bytes.
+    fn advance(&mut self, count: usize);
+
+    /// Finishes once the queued replies are sent. Other requests get no reply, so that the client
+    /// resends them after reconnecting.
+    fn leave(&mut self);
+
+    /// Returns whether the client has yet to select a volume.
+    fn is_negotiating(&self) -> bool;
+
+    /// Returns whether the server is ending the connection, so that a send may be the last event.
+    fn is_ending(&self) -> bool;
+
+    /// Returns whether the socket should be closed.
+    fn is_finished(&self) -> bool;
+}
+
+/// The meaning of the bytes on a [`Connection`]. Each thread has one instance.
+pub trait Protocol: 'static {
+    type Connection: Connection;
+    /// What the protocol remembers about a request until it has its result.
+    type Op;
+
+    /// Returns the connection for a client that was just accepted.
+    fn accept(&self) -> Self::Connection;
+
+    /// Returns the next event that the received bytes contain.
+    fn next_event(&self, connection: &mut Self::Connection) -> Option<Event<Self::Op>>;
+
+    /// Handles a result as [`FrontEnd::on_result`] describes. Also returns the next operation if the
+    /// client's request takes several.
+    fn on_result(
+        &self,
+        connection: &mut Self::Connection,
+        op: Self::Op,
+        result: OpResult,
+    ) -> (Completed, Option<Request<Self::Op>>);
+
+    /// Handles a change of the client's port, other than its removal.
+    fn on_change(&self, connection: &mut Self::Connection, change: VolumeChange) -> Reaction;
+
+    /// Returns whether the client is a block device of this peer, which needs no export.
+    fn is_device(&self, connection: &Self::Connection) -> bool;
+
+    /// Returns whether clients can currently select the port.
+    fn is_exported(&self, port: PortKey) -> bool;
+}
+
+/// What a client has done.
+pub enum Event<Op> {
+    /// It has selected the volume of this port, which is on the I/O thread with this index.
+    Opened { port: PortKey, thread: usize },
+    /// It has sent a request for that port.
+    Request(Request<Op>),
+}
+
+/// An operation to submit, with the record that [`Protocol::on_result`] receives for it.
+pub struct Request<Op> {
+    pub op: ClientOp,
+    pub pending: Op,
+}
+
+/// What happens to a client's socket after a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Reaction {
+    /// The socket stays open until the connection is finished.
+    Continue,
+    /// The socket is closed at once, and queued replies are lost.
+    Close,
+}
+
+/// Held by each connected client. Its creator counts or watches clients by the reference count.
+pub type ClientToken = Arc<()>;
+
+/// A client that has selected its port, on its way to the port's thread.
+pub struct MovedClient<C> {
+    pub port: PortKey,
+    pub socket: OwnedFd,
+    /// It may hold requests that arrived together with the end of the negotiation.
+    pub connection: C,
+    pub token: ClientToken,
+}
+
+struct Client<C> {
+    socket: Socket<C>,
+    port: Option<PortKey>,
+    /// The number of its operations in flight. Their results refer to this client.
+    ops: usize,
+    /// The thread that the client is waiting to move to.
+    moving_to: Option<usize>,
+    token: ClientToken,
+    /// `None` if the client negotiated on another thread.
+    accepted_at_us: Option<u64>,
+}
+
+/// One thread's clients of a protocol, and their requests in flight.
+pub struct StreamFront<P: Protocol> {
+    protocol: P,
+    /// This thread's position in `threads`.
+    thread: usize,
+    threads: Vec<Sender<IoMessage>>,
+    listeners: Listeners,
+    clients: Slab<Client<P::Connection>>,
+    /// The token of the clients that this thread has accepted.
+    tokens: ClientToken,
+    /// The accept time and key of each client whose negotiation timeout has not expired.
+    accepted: VecDeque<(u64, usize)>,
+    /// The operations in flight, each with the key of its client.
+    ops: Slab<(usize, P::Op)>,
+    /// The clients that the next `flush` must visit.
+    touched: Vec<usize>,
+}
+
+impl<P: Protocol> StreamFront<P> {
+    pub fn new(protocol: P, parts: &FrontParts) -> Self {
+        Self {
+            protocol,
+            thread: parts.thread,
+            threads: parts.threads.clone(),
+            listeners: Listeners::default(),
+            clients: Slab::new(),
+            tokens: ClientToken::default(),
+            accepted: VecDeque::new(),
+            ops: Slab::new(),
+            touched: Vec::new(),
+        }
+    }
+
+    /// Returns the message that makes a thread accept clients on a listening socket.
+    pub fn listen(listener: OwnedFd) -> FrontMessage {
+        FrontMessage::new(|front: &mut Self, io| front.listeners.add(listener, io))
+    }
+
+    /// Returns the message that hands a client to the thread of its port.
+    pub fn hand_over(client: MovedClient<P::Connection>) -> FrontMessage {
+        FrontMessage::new(|front: &mut Self, io| front.adopt(client, io))
+    }
+
+    /// Starts the negotiation with a new client, or closes its socket if there are too many.
+    fn admit(&mut self, socket: OwnedFd, now_us: u64) {
+        if Arc::strong_count(&self.tokens) > CLIENTS_MAX {
+            return;
+        }
+        let key = self.insert(socket, self.protocol.accept(), self.tokens.clone());
+        self.clients[key].accepted_at_us = Some(now_us);
+        self.accepted.push_back((now_us, key));
+    }
+
+    /// Takes over a client that negotiated elsewhere. If its port or its export has ended in the
+    /// meantime, it is disconnected and must reconnect.
+    fn adopt(&mut self, moved: MovedClient<P::Connection>, io: &mut FrontIo) {
+        let MovedClient { port, socket, connection, token } = moved;
+        let is_offered = self.protocol.is_device(&connection) || self.protocol.is_exported(port);
+        let key = self.insert(socket, connection, token);
+        self.clients[key].port = Some(port);
+        if is_offered && io.ports.volume(port).is_some() {
+            self.take_events(key, io);
+        } else {
+            self.clients[key].socket.connection.leave();
+        }
+    }
+
+    fn insert(&mut self, socket: OwnedFd, connection: P::Connection, token: ClientToken) -> usize {
+        let key = self.clients.insert(Client {
+            socket: Socket::new(socket, connection),
+            port: None,
+            ops: 0,
+            moving_to: None,
+            token,
+            accepted_at_us: None,
+        });
+        self.touched.push(key);
+        key
+    }
+
+    /// Handles the events of a client. Those of a moving client wait for its new thread.
+    fn take_events(&mut self, key: usize, io: &mut FrontIo) {
+        loop {
+            let client = &mut self.clients[key];
+            if client.moving_to.is_some() || client.socket.is_gone() {
+                return;
+            }
+            match self.protocol.next_event(&mut client.socket.connection) {
+                None => return,
+                Some(Event::Opened { port, thread }) => {
+                    client.port = Some(port);
+                    if thread != self.thread {
+                        client.moving_to = Some(thread);
+                    }
+                }
+                Some(Event::Request(request)) => self.submit(key, request, io),
+            }
+        }
+    }
+
+    fn submit(&mut self, key: usize, request: Request<P::Op>, io: &mut FrontIo) {
+        let client = &mut self.clients[key];
+        let port = client.port.expect("a client selects its volume before it sends requests");
+        client.ops += 1;
+        let op_key = self.ops.insert((key, request.pending));
+        io.submit(port, op_key as u64, request.op);
+    }
+
+    /// Closes the clients whose negotiation has timed out. Returns when the next one may time out.
+    fn expire_negotiations(&mut self, now_us: u64) -> Option<u64> {
+        loop {
+            let &(at_us, key) = self.accepted.front()?;
+            let deadline_us = at_us + NEGOTIATION_TIMEOUT_US;
+            if now_us < deadline_us {
+                return Some(deadline_us);
+            }
+            self.accepted.pop_front();
+            // The key may have been reused by another client.
+            if let Some(client) = self.clients.get_mut(key)
+                && client.accepted_at_us == Some(at_us)
+                && client.socket.connection.is_negotiating()
+            {
+                client.socket.close();
+                self.touched.push(key);
+            }
+        }
+    }
+
+    /// Starts a client's socket I/O, moves the client, or drops it once it is closed.
+    fn flush_client(&mut self, key: usize, io: &mut FrontIo) {
+        // A key can be listed twice, and its client may have been removed by then.
+        let Some(client) = self.clients.get_mut(key) else { return };
+        if let Some(thread) = client.moving_to
+            && client.socket.can_move()
+        {
+            return self.move_client(key, thread);
+        }
+        client.socket.start_io(key, client.moving_to.is_none(), io);
+        if client.socket.is_closed() && client.socket.is_idle() && client.ops == 0 {
+            self.clients.remove(key);
+        }
+    }
+
+    fn move_client(&mut self, key: usize, thread: usize) {
+        let client = self.clients.remove(key);
+        assert_eq!(client.ops, 0, "a client submits requests only on the thread of its port");
+        let port = client.port.expect("a client moves to the thread of its port");
+        let (socket, connection) = client.socket.into_parts();
+        let moved = MovedClient { port, socket, connection, token: client.token };
+        self.threads[thread].send(IoMessage::Front(Self::hand_over(moved)));
+    }
+}
+
+impl<P: Protocol> FrontEnd for StreamFront<P> {
+    fn on_completion(&mut self, tag: FrontTag, result: i32, io: &mut FrontIo) {
+        let key = tag.key;
+        match tag.detail {
+            ACCEPT => {
+                if let Some(socket) = self.listeners.on_accept(key, result, io) {
+                    self.admit(socket, io.now_us);
+                }
+            }
+            RECV => {
+                self.clients[key].socket.on_recv(result);
+                self.take_events(key, io);
+                // Only now, because these bytes may have waited during the pause.
+                self.clients[key].socket.end_pause();
+                self.touched.push(key);
+            }
+            SEND => {
+                self.clients[key].socket.on_send(result);
+                // Free space in the output queue may allow more requests.
+                self.take_events(key, io);
+                self.touched.push(key);
+            }
+            other => unreachable!("no operation has the detail {other}"),
+        }
+    }
+
+    fn on_result(&mut self, op_key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
+        let (key, pending) = self.ops.remove(op_key as usize);
+        let client = &mut self.clients[key];
+        client.ops -= 1;
+        let (completed, next) =
+            self.protocol.on_result(&mut client.socket.connection, pending, result);
+        if let Some(request) = next
+            && !client.socket.is_gone()
+        {
+            self.submit(key, request, io);
+        }
+        self.touched.push(key);
+        Some(completed)
+    }
+
+    fn on_change(&mut self, change: VolumeChange, _io: &mut FrontIo) {
+        // A client belongs to a port, and does not outlive it.
+        let Some(port) = change.port() else { return };
+        for (key, client) in self.clients.iter_mut().filter(|(_, client)| client.port == Some(port))
+        {
+            let connection = &mut client.socket.connection;
+            if matches!(change, VolumeChange::Removed { .. }) {
+                connection.leave();
+            } else if self.protocol.on_change(connection, change) == Reaction::Close {
+                client.socket.close();
+            }
+            self.touched.push(key);
+        }
+    }
+
+    fn flush(&mut self, io: &mut FrontIo) -> Option<u64> {
+        let accept_us = self.listeners.retry(io);
+        let negotiation_us = self.expire_negotiations(io.now_us);
+        let mut touched = std::mem::take(&mut self.touched);
+        for key in touched.drain(..) {
+            self.flush_client(key, io);
+        }
+        assert!(self.touched.is_empty(), "a flush touches no client");
+        self.touched = touched;
+        accept_us.into_iter().chain(negotiation_us).min()
+    }
+
+    fn stop(&mut self, io: &mut FrontIo) {
+        self.listeners.stop(io);
+        self.accepted.clear();
+        for (key, client) in &mut self.clients {
+            client.socket.close();
+            self.touched.push(key);
+        }
+    }
+
+    /// A closing client counts, as it may have received replies.
+    fn is_used(&self, port: PortKey, _volume: VolumeId) -> bool {
+        self.clients.iter().any(|(_, client)| client.port == Some(port))
+    }
+
+    fn clients(&self, port: PortKey) -> u32 {
+        let is_counted = |client: &Client<P::Connection>| {
+            client.port == Some(port)
+                && !client.socket.is_closed()
+                && !self.protocol.is_device(&client.socket.connection)
+        };
+        self.clients.iter().filter(|(_, client)| is_counted(client)).count() as u32
+    }
+}

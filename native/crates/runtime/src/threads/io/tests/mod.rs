@@ -1,0 +1,4 @@
+//! The fixtures for tests of whole I/O threads. Each front end runs the [`suite`] from its own tests.
+
+pub mod rig;
+pub mod suite;

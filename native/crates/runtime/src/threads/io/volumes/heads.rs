@@ -1,0 +1,170 @@
+//! The heads of one I/O thread, and their timers. An event-loop iteration visits only the heads
+//! that have work, so a thousand idle volumes do not slow down an active one.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+use shoal_engine::head::{Head, HeadCommand, HeadConfig, HeadEvent, HeadStatus};
+use shoal_types::VolumeId;
+
+use super::{HeadKey, PortKey};
+
+/// The parameters of a new head.
+pub struct NewHead {
+    pub key: HeadKey,
+    pub config: HeadConfig,
+}
+
+/// The source of a head's requests, which receives their results.
+#[derive(Clone, Copy)]
+pub enum Requester {
+    /// The clients of this port.
+    Clients(PortKey),
+    /// The admission of the shared volume behind this port.
+    Admission(PortKey),
+}
+
+struct HostedHead {
+    volume: VolumeId,
+    head: Head,
+    requester: Requester,
+    /// The time of the head's earliest pending timer.
+    timer_us: Option<u64>,
+}
+
+impl HostedHead {
+    /// Returns a new timer to set if the head's deadline is earlier than its current timer.
+    fn earlier_timer(&mut self) -> Option<u64> {
+        let due_us = self.head.next_deadline_us()?;
+        if self.timer_us.is_some_and(|at_us| at_us <= due_us) {
+            return None;
+        }
+        self.timer_us = Some(due_us);
+        self.timer_us
+    }
+}
+
+/// The heads of one thread, by key. The methods that describe a head panic if it does not exist.
+#[derive(Default)]
+pub struct HeadTable {
+    heads: BTreeMap<HeadKey, HostedHead>,
+    /// The commands that heads have issued and the thread has not executed yet.
+    commands: VecDeque<(HeadKey, HeadCommand)>,
+    /// The pending timers. A postponed deadline keeps its old timer, so that a request does not
+    /// have to update the heap.
+    timers: BinaryHeap<Reverse<(u64, HeadKey)>>,
+    scratch: Vec<HeadCommand>,
+}
+
+impl HeadTable {
+    pub fn insert(&mut self, new: NewHead, requester: Requester) {
+        let volume = new.config.volume;
+        let hosted = HostedHead { volume, head: Head::new(new.config), requester, timer_us: None };
+        self.heads.insert(new.key, hosted);
+    }
+
+    /// Removes a head if it exists.
+    ///
+    /// # Panics
+    /// If a command has not been executed, because it might belong to this head.
+    pub fn remove(&mut self, key: HeadKey) {
+        assert!(self.is_settled(), "commands are executed before a head is removed");
+        self.heads.remove(&key);
+    }
+
+    pub fn volume(&self, key: HeadKey) -> VolumeId {
+        self.heads[&key].volume
+    }
+
+    pub fn requester(&self, key: HeadKey) -> Requester {
+        self.heads[&key].requester
+    }
+
+    pub fn status(&self, key: HeadKey) -> HeadStatus {
+        self.heads[&key].head.status()
+    }
+
+    /// Passes an event to a head and queues its commands. Does nothing if the head is gone.
+    pub fn dispatch(&mut self, now_us: u64, key: HeadKey, event: HeadEvent) {
+        let Some(hosted) = self.heads.get_mut(&key) else { return };
+        hosted.head.handle(now_us, event, &mut self.scratch);
+        self.commands.extend(self.scratch.drain(..).map(|command| (key, command)));
+        self.timers.extend(hosted.earlier_timer().map(|at_us| Reverse((at_us, key))));
+    }
+
+    /// Passes an event to every head.
+    pub fn broadcast(&mut self, now_us: u64, event: &HeadEvent) {
+        for key in self.heads.keys().copied().collect::<Vec<_>>() {
+            self.dispatch(now_us, key, event.clone());
+        }
+    }
+
+    /// Removes the oldest command that has not been executed, and returns it with its head.
+    pub fn next_command(&mut self) -> Option<(HeadKey, HeadCommand)> {
+        self.commands.pop_front()
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    /// Returns the earliest time at which `tick` may have work.
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        self.timers.peek().map(|Reverse((at_us, _))| *at_us)
+    }
+
+    /// Fires the expired timers.
+    pub fn tick(&mut self, now_us: u64) {
+        // The loop is bounded. A timer that is set meanwhile can wait for the next iteration.
+        for _ in 0..self.timers.len() {
+            match self.timers.peek() {
+                Some(&Reverse((at_us, key))) if at_us <= now_us => {
+                    self.timers.pop();
+                    self.fire_timer(now_us, key, at_us);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    fn fire_timer(&mut self, now_us: u64, key: HeadKey, at_us: u64) {
+        // A removed head leaves its timers in the heap.
+        let Some(hosted) = self.heads.get_mut(&key) else { return };
+        if hosted.timer_us == Some(at_us) {
+            hosted.timer_us = None;
+        }
+        match hosted.head.next_deadline_us() {
+            Some(due_us) if due_us <= now_us => self.dispatch(now_us, key, HeadEvent::Tick),
+            _ => self.timers.extend(hosted.earlier_timer().map(|at_us| Reverse((at_us, key)))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_engine::client::ClientOp;
+
+    use super::*;
+    use crate::threads::io::tests::rig::head_config;
+
+    #[test]
+    fn timers_fire_for_a_waiting_head_but_not_for_a_removed_one() {
+        let mut heads = HeadTable::default();
+        heads.insert(NewHead { key: 7, config: head_config() }, Requester::Clients(PortKey(7)));
+        assert_eq!(heads.next_deadline_us(), None);
+        let mut now_us = 1;
+        let op = ClientOp::Read { offset: 0, len: 4096 };
+        heads.dispatch(now_us, 7, HeadEvent::Request { op_id: 1, op });
+        for _ in 0..3 {
+            let due_us = heads.next_deadline_us().expect("a request waits");
+            assert!(due_us > now_us);
+            assert_eq!(heads.heads[&7].head.next_deadline_us(), Some(due_us));
+            now_us = due_us;
+            heads.tick(now_us);
+        }
+        while heads.next_command().is_some() {}
+        heads.remove(7);
+        heads.tick(u64::MAX);
+        assert_eq!(heads.next_deadline_us(), None);
+    }
+}

@@ -1,0 +1,395 @@
+//! The volumes of one I/O thread: their ports, the heads and forwarders behind those, and the
+//! connections to stores and to other peers.
+//!
+//! The event loop passes every client request to [`Volumes::submit`], and every result that
+//! [`Volumes::run`] returns to [`Volumes::complete`]. There is no other way into a volume, and no
+//! other place that measures a request.
+
+mod direct_reads;
+mod heads;
+mod network;
+mod port;
+mod shared;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use shoal_engine::client::{ClientError, ClientOp, OpResult};
+use shoal_engine::head::{HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
+use shoal_engine::shared::SharedEvent;
+pub use shoal_meta::local::HeadKey;
+use shoal_types::buffer::BufferPool;
+use shoal_types::{PgView, VolumeId};
+
+pub use heads::NewHead;
+use heads::{HeadTable, Requester};
+use network::Network;
+use port::Route;
+pub use port::{Completed, NewPort, NewRoute, PortKey, Ports};
+use shared::{LocalWork, SharedVolumes};
+pub use shared::{NewShared, SharedMessage};
+
+use super::IoMessage;
+use super::context::IoContext;
+use crate::metrics::SlowLog;
+use crate::net::{LinkEvent, LinkMessage, Links, LocalRequest};
+use crate::os::clock;
+use crate::ring::{Reactor, Sender, Tag};
+
+/// A port is not responsive while one of its requests is older than this.
+const RESPONSIVE_US_MAX: u64 = 1_000_000;
+
+/// A message for the volumes of an I/O thread. It is ignored if its head or port is gone.
+pub enum VolumeMessage {
+    /// Passes an event to one head.
+    Head { key: HeadKey, event: HeadEvent },
+    /// Passes a message to the shared volume behind a port.
+    Shared { port: PortKey, message: SharedMessage },
+    /// Updates the session lease of every head on this thread.
+    Lease { valid_until_us: u64 },
+    /// Updates the name of a port's volume.
+    Rename { port: PortKey, name: String },
+}
+
+/// A head's command that needs the cluster (`ReportUnreachable`, `RefreshView`, `BadBlock`,
+/// `Report`, `Active`, `Released` or `Fenced`), forwarded to the supervisor.
+#[derive(Debug)]
+pub struct HeadNotice {
+    pub key: HeadKey,
+    pub volume: VolumeId,
+    pub command: HeadCommand,
+}
+
+/// Delivers the heads' notices to the supervisor. It must not block.
+pub type HeadSink = Arc<dyn Fn(HeadNotice) + Send + Sync>;
+
+/// The components from which [`Volumes`] is built.
+pub struct VolumeParts {
+    /// The sender of this thread's own inbox.
+    pub inbox: Sender<IoMessage>,
+    pub pool: BufferPool,
+    pub links: Links,
+    pub notices: HeadSink,
+    pub slow: Arc<SlowLog>,
+}
+
+/// A client request whose result has not been passed to [`Volumes::complete`] yet.
+pub struct Finished {
+    port: PortKey,
+    op_id: u64,
+    result: OpResult,
+    trace: OpTrace,
+}
+
+/// The volumes of one I/O thread.
+pub struct Volumes {
+    ports: Ports,
+    heads: HeadTable,
+    shared: SharedVolumes,
+    network: Network,
+    /// The requests that were submitted to a port that does not exist.
+    refused: VecDeque<Finished>,
+    notices: HeadSink,
+    slow: Arc<SlowLog>,
+    lease_until_us: u64,
+    is_stopped: bool,
+}
+
+impl Volumes {
+    pub fn new(parts: VolumeParts) -> Self {
+        Self {
+            ports: Ports::default(),
+            heads: HeadTable::default(),
+            shared: SharedVolumes::new(parts.inbox),
+            network: Network::new(parts.links, parts.pool),
+            refused: VecDeque::new(),
+            notices: parts.notices,
+            slow: parts.slow,
+            lease_until_us: 0,
+            is_stopped: false,
+        }
+    }
+
+    // The path of a request.
+
+    /// Submits a client request. [`Self::run`] returns its result under `op_id`, which is
+    /// [`ClientError::Closed`] if the port does not exist.
+    pub fn submit(&mut self, port: PortKey, op_id: u64, op: ClientOp, context: &mut IoContext) {
+        let now_us = context.now_us;
+        context.busy_poll.on_started(now_us);
+        match self.ports.get(port).map(|port| port.route) {
+            Some(Route::Head(head)) => {
+                self.heads.dispatch(now_us, head, HeadEvent::Request { op_id, op });
+            }
+            Some(Route::Forwarder { .. }) => {
+                self.shared.dispatch(now_us, port, SharedEvent::Request { op_id, op });
+            }
+            None => {
+                let result = Err(ClientError::Closed);
+                self.refused.push_back(Finished { port, op_id, result, trace: OpTrace::default() });
+            }
+        }
+    }
+
+    /// Executes the commands of heads and forwarders until a client request finishes, and returns that
+    /// request. Returns `None` once no command remains.
+    pub fn run(&mut self, context: &mut IoContext) -> Option<Finished> {
+        if let Some(refused) = self.refused.pop_front() {
+            return Some(refused);
+        }
+        loop {
+            while let Some((key, command)) = self.heads.next_command() {
+                if let Some(finished) = self.execute(key, command, context) {
+                    return Some(finished);
+                }
+            }
+            match self.shared.run(&mut self.network)? {
+                LocalWork::Submit { head, op_id, op } => {
+                    context.busy_poll.on_started(context.now_us);
+                    self.heads.dispatch(context.now_us, head, HeadEvent::Request { op_id, op });
+                }
+                LocalWork::Complete(finished) => return Some(finished),
+            }
+        }
+    }
+
+    /// Passes the ID and the result of a request to `deliver`, and records the request in the metrics
+    /// of its port. `deliver` describes the request, or returns `None` if it has no requester any more.
+    pub fn complete(
+        &self,
+        finished: Finished,
+        context: &mut IoContext,
+        deliver: impl FnOnce(u64, OpResult, &mut IoContext) -> Option<Completed>,
+    ) {
+        let Finished { port, op_id, result, trace } = finished;
+        context.busy_poll.on_finished(context.now_us);
+        let failed = result.is_err();
+        if let Some(completed) = deliver(op_id, result, context)
+            && let Some(port) = self.ports.get(port)
+        {
+            // Read the clock again, because the latency includes part of this iteration.
+            port.meter.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
+        }
+    }
+
+    /// Executes a head's command. Returns the client request that it finishes, if any.
+    fn execute(
+        &mut self,
+        key: HeadKey,
+        command: HeadCommand,
+        context: &mut IoContext,
+    ) -> Option<Finished> {
+        let now_us = context.now_us;
+        match command {
+            HeadCommand::Send { disk, request_id, request } => {
+                let request = LocalRequest { owner: key, request_id, request };
+                self.network.start_request(disk, request, context);
+            }
+            HeadCommand::Complete { op_id, result, trace } => match self.heads.requester(key) {
+                Requester::Clients(port) => return Some(Finished { port, op_id, result, trace }),
+                Requester::Admission(port) => {
+                    context.busy_poll.on_finished(now_us);
+                    self.shared.dispatch(now_us, port, SharedEvent::Completed { op_id, result });
+                }
+            },
+            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
+                if self.network.links.is_responsive(disk, now_us) => {}
+            command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
+        }
+        None
+    }
+
+    // The life cycle of ports and heads.
+
+    pub fn ports(&self) -> &Ports {
+        &self.ports
+    }
+
+    /// Creates a port. A forwarder may replace the head of an existing port, which then completes the
+    /// requests that it has and receives no others.
+    pub fn add(&mut self, new: NewPort, now_us: u64) {
+        let NewPort { key, volume, name, metrics, route } = new;
+        let previous = self.ports.get(key).and_then(|port| port.route.exclusive_head());
+        let route = match route {
+            NewRoute::Head(head) => {
+                let route = Route::Head(head.key);
+                self.add_head(*head, Requester::Clients(key), now_us);
+                route
+            }
+            NewRoute::Forwarder(shared) => {
+                self.shared.add(key, volume, *shared);
+                Route::Forwarder { previous }
+            }
+        };
+        self.ports.insert(key, volume, name, metrics, route);
+    }
+
+    fn add_head(&mut self, new: NewHead, requester: Requester, now_us: u64) {
+        let key = new.key;
+        self.heads.insert(new, requester);
+        self.heads.dispatch(now_us, key, HeadEvent::Lease { valid_until_us: self.lease_until_us });
+    }
+
+    /// Makes the exclusive head of a port fail its requests at once, even if it was never granted. The
+    /// supervisor stops a forwarder itself before it removes the port.
+    pub fn close(&mut self, port: PortKey, now_us: u64) {
+        if let Some(head) = self.ports.get(port).and_then(|port| port.route.exclusive_head()) {
+            self.heads.dispatch(now_us, head, HeadEvent::Close { deadline_us: 0 });
+        }
+    }
+
+    /// Removes a port with its head or forwarder. [`Self::run`] must have returned `None` since the
+    /// port was closed.
+    pub fn remove(&mut self, port: PortKey) {
+        if let Some(head) = self.ports.remove(port).and_then(|port| port.route.exclusive_head()) {
+            self.heads.remove(head);
+        }
+        self.shared.remove(port, &mut self.network.conns);
+    }
+
+    /// Handles a message. [`Self::run`] must have returned `None` since the previous event.
+    pub fn on_message(&mut self, message: VolumeMessage, context: &mut IoContext) {
+        let now_us = context.now_us;
+        match message {
+            VolumeMessage::Head { key, event } => {
+                for disk in views_of(&event).iter().flat_map(PgView::targets) {
+                    self.network.links.reset_backoff(now_us, disk);
+                }
+                self.heads.dispatch(now_us, key, event);
+            }
+            VolumeMessage::Shared { port, message } => {
+                self.on_shared_message(port, message, context);
+            }
+            VolumeMessage::Lease { valid_until_us } => {
+                self.lease_until_us = valid_until_us;
+                self.heads.broadcast(now_us, &HeadEvent::Lease { valid_until_us });
+            }
+            VolumeMessage::Rename { port, name } => self.ports.rename(port, name),
+        }
+    }
+
+    fn on_shared_message(
+        &mut self,
+        port: PortKey,
+        message: SharedMessage,
+        context: &mut IoContext,
+    ) {
+        match message {
+            SharedMessage::Event(event) => self.shared.dispatch(context.now_us, port, event),
+            SharedMessage::AddHead(new) => {
+                self.shared.set_head(port, Some(new.key));
+                self.add_head(*new, Requester::Admission(port), context.now_us);
+            }
+            SharedMessage::DropHead(head) => {
+                self.shared.set_head(port, None);
+                self.heads.remove(head);
+            }
+            SharedMessage::Accepted(_) | SharedMessage::Dialled { .. } if self.is_stopped => {}
+            SharedMessage::Accepted(established) => {
+                self.shared.on_accepted(port, *established, &mut self.network, context);
+            }
+            SharedMessage::Dialled { attempt, result } => {
+                let established = result.ok().map(|established| *established);
+                self.shared.on_dialled(port, attempt, established, &mut self.network, context);
+            }
+        }
+    }
+
+    /// Closes all connections to other peers, and accepts no more forwarders.
+    pub fn stop(&mut self) {
+        self.is_stopped = true;
+        self.network.conns.close_all();
+    }
+
+    // The network and the timers.
+
+    /// Handles a completion that does not belong to a front end.
+    pub fn on_completion(&mut self, tag: Tag, result: i32, now_us: u64) {
+        self.network.on_completion(tag, result, now_us);
+    }
+
+    pub fn on_link_message(&mut self, message: LinkMessage, context: &mut IoContext) {
+        self.network.on_link_message(message, context);
+    }
+
+    /// Passes what has arrived from stores and peers to the heads and forwarders.
+    pub fn take_network_events(&mut self, now_us: u64) {
+        self.network.take_conn_events(now_us, |event| self.shared.on_conn(now_us, event));
+        for event in self.network.take_link_events() {
+            match event {
+                LinkEvent::Reply { disk, owner, request_id, reply } => {
+                    let event = HeadEvent::Reply { disk, request_id, reply };
+                    self.heads.dispatch(now_us, owner, event);
+                }
+                LinkEvent::Connected { disk } => {
+                    self.heads.broadcast(now_us, &HeadEvent::Connected { disk });
+                }
+                LinkEvent::Disconnected { disk } => {
+                    self.heads.broadcast(now_us, &HeadEvent::Disconnected { disk });
+                }
+            }
+        }
+    }
+
+    /// Fires the expired timers.
+    pub fn tick(&mut self, now_us: u64) {
+        self.network.links.tick(now_us);
+        self.heads.tick(now_us);
+        self.shared.tick(now_us);
+    }
+
+    /// Sends what is queued for stores and peers. Returns the time at which `tick` may have work.
+    pub fn flush(&mut self, reactor: &mut Reactor<Tag>) -> Option<u64> {
+        self.network.flush(reactor);
+        let deadlines = [
+            self.heads.next_deadline_us(),
+            self.shared.next_deadline_us(),
+            self.network.links.next_deadline_us(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns whether no event, command or result is queued.
+    pub fn is_settled(&self) -> bool {
+        self.refused.is_empty()
+            && self.network.is_settled()
+            && self.heads.is_settled()
+            && self.shared.is_settled()
+    }
+
+    // Reports.
+
+    /// Returns whether the port exists, accepts writes, and has no slow request in flight.
+    pub fn is_responsive(&self, port: PortKey, now_us: u64) -> bool {
+        let Some(route) = self.ports.get(port).map(|port| port.route) else { return false };
+        let status = self.status(port, route);
+        let accepts_writes = match route {
+            Route::Head(_) => status.pgs_active == status.pgs && status.pgs_below_min == 0,
+            Route::Forwarder { .. } => self.shared.is_joined(port),
+        };
+        let waited_us = now_us.saturating_sub(status.oldest_arrived_us);
+        let is_slow = status.ops_in_flight > 0 && waited_us > RESPONSIVE_US_MAX;
+        accepts_writes && !is_slow
+    }
+
+    /// Returns the key, the volume and the status of every port.
+    pub fn statuses(&self) -> impl Iterator<Item = (PortKey, VolumeId, HeadStatus)> {
+        self.ports.iter().map(|(key, port)| (key, port.volume, self.status(key, port.route)))
+    }
+
+    fn status(&self, port: PortKey, route: Route) -> HeadStatus {
+        match route {
+            Route::Head(head) => self.heads.status(head),
+            Route::Forwarder { .. } => self.shared.status(port, &self.heads),
+        }
+    }
+}
+
+/// Returns the PG views that an event carries.
+fn views_of(event: &HeadEvent) -> &[PgView] {
+    match event {
+        HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => std::slice::from_ref(view),
+        HeadEvent::Granted { views, .. } | HeadEvent::Chain { views, .. } => views,
+        _ => &[],
+    }
+}

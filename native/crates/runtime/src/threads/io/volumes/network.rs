@@ -1,0 +1,103 @@
+//! The ways in which the volumes of one I/O thread reach stores and other peers. This module owns the
+//! connections, the links and the direct reads, and queues their events for [`Volumes`](super::Volumes).
+
+use std::vec::Drain;
+
+use shoal_types::DiskId;
+use shoal_types::buffer::BufferPool;
+
+use super::direct_reads::DirectReads;
+use crate::net::{
+    ConnEvent, DirectRead, Established, LinkEvent, LinkMessage, Links, LocalReply, LocalRequest,
+    PeerConns,
+};
+use crate::ring::{Reactor, Tag};
+use crate::threads::io::context::IoContext;
+
+/// The connections of one I/O thread, other than those of its clients.
+pub struct Network {
+    pub conns: PeerConns,
+    pub links: Links,
+    direct_reads: DirectReads,
+    conn_events: Vec<ConnEvent>,
+    link_events: Vec<LinkEvent>,
+}
+
+impl Network {
+    pub fn new(links: Links, pool: BufferPool) -> Self {
+        Self {
+            conns: PeerConns::new(),
+            links,
+            direct_reads: DirectReads::new(pool),
+            conn_events: Vec::new(),
+            link_events: Vec::new(),
+        }
+    }
+
+    /// Starts a head's request, as a direct read if the store is local and permits one.
+    pub fn start_request(&mut self, disk: DiskId, local: LocalRequest, context: &mut IoContext) {
+        match self.links.plan_read(disk, &local.request, context.now_us) {
+            Some(DirectRead::Done(reply)) => {
+                let reply = LocalReply { owner: local.owner, request_id: local.request_id, reply };
+                self.links.on_local_reply(context.now_us, disk, reply, &mut self.link_events);
+            }
+            Some(DirectRead::Disk(read)) => {
+                self.direct_reads.start(disk, local, read, &mut context.reactor);
+            }
+            None => self.send_to_store(disk, local),
+        }
+    }
+
+    fn send_to_store(&mut self, disk: DiskId, local: LocalRequest) {
+        let LocalRequest { owner, request_id, request } = local;
+        self.links.send(disk, owner, request_id, request, &mut self.conns, &mut self.link_events);
+    }
+
+    /// Takes ownership of a connection that another peer has dialled, and returns its key.
+    pub fn accept(&mut self, established: Established, reactor: &mut Reactor<Tag>) -> usize {
+        self.conns.adopt(established, reactor, &mut self.conn_events)
+    }
+
+    pub fn on_completion(&mut self, tag: Tag, result: i32, now_us: u64) {
+        match tag {
+            Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
+            Tag::PeerSend(conn) => self.conns.on_send(conn, result),
+            Tag::DirectRead(key) => match self.direct_reads.finish(key, result) {
+                (disk, Ok(reply)) => {
+                    self.links.on_local_reply(now_us, disk, reply, &mut self.link_events);
+                }
+                (disk, Err(request)) => self.send_to_store(disk, request),
+            },
+            Tag::Front(_) => unreachable!("the event loop passes this to a front end"),
+            Tag::Disk(_) | Tag::Timed(..) => unreachable!("an I/O thread has no store"),
+        }
+    }
+
+    pub fn on_link_message(&mut self, message: LinkMessage, context: &mut IoContext) {
+        let IoContext { now_us, reactor, .. } = context;
+        self.links.on_message(*now_us, message, &mut self.conns, reactor, &mut self.link_events);
+    }
+
+    /// Turns the events of connections to stores into link events, and passes the others to `other`.
+    pub fn take_conn_events(&mut self, now_us: u64, mut other: impl FnMut(ConnEvent)) {
+        for event in self.conn_events.drain(..) {
+            if let Some(event) = self.links.on_conn(now_us, event, &mut self.link_events) {
+                other(event);
+            }
+        }
+    }
+
+    pub fn take_link_events(&mut self) -> Drain<'_, LinkEvent> {
+        self.link_events.drain(..)
+    }
+
+    /// Submits the queued requests to local stores, and starts the I/O of the connections.
+    pub fn flush(&mut self, reactor: &mut Reactor<Tag>) {
+        self.links.flush();
+        self.conns.flush(reactor, &mut self.conn_events);
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.conn_events.is_empty() && self.link_events.is_empty()
+    }
+}

@@ -1,0 +1,172 @@
+//! Ports. A port is what the clients of one volume on one peer submit to, whichever front end they
+//! use. It leads to the volume's head or forwarder, and has the volume's metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_engine::client::OpKind;
+use shoal_engine::head::OpTrace;
+use shoal_types::VolumeId;
+
+use super::{HeadKey, NewHead, NewShared};
+use crate::metrics::{SlowLog, VolumeMetrics, slow_operation};
+use crate::os::clock;
+
+/// Names a port within one process. It holds the key of the volume's entry in the sequencer, and is
+/// never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PortKey(pub u64);
+
+/// The parameters of a new port.
+pub struct NewPort {
+    pub key: PortKey,
+    pub volume: VolumeId,
+    /// The name of the volume, for the slow log.
+    pub name: String,
+    pub metrics: Arc<VolumeMetrics>,
+    pub route: NewRoute,
+}
+
+/// What a new port leads to.
+pub enum NewRoute {
+    /// A head that serves only this port. It queues requests until it is granted an epoch.
+    Head(Box<NewHead>),
+    /// The forwarder of a shared volume.
+    Forwarder(Box<NewShared>),
+}
+
+/// Where a port's requests go.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    Head(HeadKey),
+    /// `previous` is the head that served the port before its volume became shared. It may still be
+    /// completing requests.
+    Forwarder {
+        previous: Option<HeadKey>,
+    },
+}
+
+impl Route {
+    /// Returns the head that has received requests of the port directly, if any.
+    pub(super) fn exclusive_head(self) -> Option<HeadKey> {
+        match self {
+            Self::Head(head) => Some(head),
+            Self::Forwarder { previous } => previous,
+        }
+    }
+}
+
+pub(super) struct Port {
+    pub volume: VolumeId,
+    pub meter: Meter,
+    pub route: Route,
+}
+
+/// The ports of one I/O thread. A volume has at most one.
+#[derive(Default)]
+pub struct Ports {
+    by_key: BTreeMap<PortKey, Port>,
+}
+
+impl Ports {
+    /// Returns the volume of a port, or `None` if the port does not exist.
+    pub fn volume(&self, key: PortKey) -> Option<VolumeId> {
+        self.get(key).map(|port| port.volume)
+    }
+
+    /// Returns the port of a volume. It takes time linear in the number of ports.
+    pub fn find(&self, volume: VolumeId) -> Option<PortKey> {
+        self.iter().find(|(_, port)| port.volume == volume).map(|(key, _)| key)
+    }
+
+    pub(super) fn get(&self, key: PortKey) -> Option<&Port> {
+        self.by_key.get(&key)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (PortKey, &Port)> {
+        self.by_key.iter().map(|(key, port)| (*key, port))
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        key: PortKey,
+        volume: VolumeId,
+        name: String,
+        metrics: Arc<VolumeMetrics>,
+        route: Route,
+    ) {
+        self.by_key.insert(key, Port { volume, meter: Meter { name, metrics }, route });
+    }
+
+    pub(super) fn remove(&mut self, key: PortKey) -> Option<Port> {
+        self.by_key.remove(&key)
+    }
+
+    pub(super) fn rename(&mut self, key: PortKey, name: String) {
+        if let Some(port) = self.by_key.get_mut(&key) {
+            port.meter.name = name;
+        }
+    }
+
+    /// Returns a table with one port that leads nowhere, for tests of a single front end.
+    #[cfg(test)]
+    pub fn with(key: PortKey, volume: VolumeId) -> Self {
+        let mut ports = Self::default();
+        ports.insert(key, volume, String::new(), Arc::default(), Route::Head(key.0));
+        ports
+    }
+}
+
+/// The kind and byte range of a completed request, as its client sees it.
+pub struct Completed {
+    pub kind: OpKind,
+    pub offset: u64,
+    pub length: u64,
+}
+
+/// The name and the metrics under which a port's requests are recorded.
+pub(super) struct Meter {
+    name: String,
+    metrics: Arc<VolumeMetrics>,
+}
+
+impl Meter {
+    /// Records a completed request in the metrics and, if it was slow, in the slow log.
+    pub fn measure(
+        &self,
+        completed: &Completed,
+        failed: bool,
+        trace: &OpTrace,
+        now_us: u64,
+        slow: &SlowLog,
+    ) {
+        let total_us = now_us.saturating_sub(trace.arrived_us);
+        self.metrics.record_op(completed.kind, completed.length, total_us, failed);
+        if completed.kind == OpKind::Write && trace.sent_us != 0 {
+            let queued_us = trace.sent_us.saturating_sub(trace.arrived_us);
+            let replicated_us = trace.last_ack_us.saturating_sub(trace.sent_us);
+            self.metrics.record_write_stages(queued_us, replicated_us);
+        }
+        if SlowLog::is_slow(total_us) {
+            let range = (completed.offset, completed.length);
+            let times = (now_us, clock::wall_ms());
+            slow.record(slow_operation(&self.name, completed.kind, range, trace, times));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_request_is_logged_under_the_current_volume_name() {
+        let mut ports = Ports::with(PortKey(7), VolumeId(1));
+        ports.rename(PortKey(7), "b".to_owned());
+        let read = Completed { kind: OpKind::Read, offset: 0, length: 4096 };
+        let slow = SlowLog::default();
+        let meter = &ports.get(PortKey(7)).unwrap().meter;
+        meter.measure(&read, false, &OpTrace::default(), 3_600_000_000, &slow);
+        assert_eq!(slow.slowest(1)[0].volume, "b");
+    }
+}
