@@ -3,12 +3,10 @@
 
 mod exposition;
 mod histogram;
-mod latencies;
 mod slow;
 mod volume;
 
 pub use exposition::Exposition;
-pub use histogram::Histogram;
-pub use latencies::Latencies;
+pub use histogram::{CoarseHistogram, FineHistogram};
 pub use slow::{SlowLog, slow_operation};
 pub use volume::VolumeMetrics;

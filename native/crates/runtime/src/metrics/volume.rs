@@ -4,17 +4,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use shoal_engine::client::OpKind;
 
-use super::{Exposition, Histogram};
+use super::{CoarseHistogram, Exposition};
 
 /// The latency, byte and error counts of one volume, by kind of operation.
 #[derive(Debug, Default)]
 pub struct VolumeMetrics {
-    latency: [Histogram; OpKind::ALL.len()],
+    latency: [CoarseHistogram; OpKind::ALL.len()],
     bytes: [AtomicU64; OpKind::ALL.len()],
     errors: [AtomicU64; OpKind::ALL.len()],
     /// The two stages of a write: queued at the head, then waiting for the last member.
-    queued: Histogram,
-    replicated: Histogram,
+    queued: CoarseHistogram,
+    replicated: CoarseHistogram,
 }
 
 impl VolumeMetrics {

@@ -18,7 +18,7 @@ use shoal_types::rng::SeededRng;
 pub use request::{Load, LoadError, LoadReport, LoadRequest};
 
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
-use crate::metrics::Latencies;
+use crate::metrics::FineHistogram;
 use crate::os::{clock, random};
 use crate::ring::FrontTag;
 use crate::threads::io::volumes::{Completed, PortKey};
@@ -58,7 +58,8 @@ struct Run {
     slots: Vec<(u64, u64)>,
     in_flight: u32,
     positions: Positions,
-    latencies: Latencies,
+    latencies: Box<FineHistogram>,
+    max_us: u64,
     failed: Option<LoadError>,
 }
 
@@ -158,7 +159,8 @@ impl LoadFront {
             slots: vec![(0, 0); load.depth as usize],
             in_flight: 0,
             positions,
-            latencies: Latencies::default(),
+            latencies: Box::default(),
+            max_us: 0,
             failed: None,
         });
         for slot in 0..load.depth as usize {
@@ -179,7 +181,10 @@ impl LoadFront {
         let (sent_us, offset) = run.slots[slot];
         run.in_flight -= 1;
         match result {
-            Ok(_) => run.latencies.record(now_us - sent_us),
+            Ok(_) => {
+                run.latencies.record(now_us - sent_us);
+                run.max_us = run.max_us.max(now_us - sent_us);
+            }
             Err(error) => run.fail(LoadError::Failed(error), now_us, io),
         }
         let load = run.request.load;
@@ -237,7 +242,7 @@ impl Run {
         self.request.answer(match self.failed {
             Some(why) => Err(why),
             None if self.in_flight > 0 => Err(LoadError::Unanswered(self.in_flight)),
-            None => Ok(LoadReport::new(&self.latencies, elapsed_us)),
+            None => Ok(LoadReport::new(&self.latencies, self.max_us, elapsed_us)),
         });
     }
 }

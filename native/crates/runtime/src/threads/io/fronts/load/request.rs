@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use shoal_engine::client::ClientError;
 
-use crate::metrics::Latencies;
+use crate::metrics::FineHistogram;
 use crate::threads::io::volumes::PortKey;
 
 /// The shape of a load.
@@ -92,14 +92,16 @@ impl LoadRequest {
 }
 
 impl LoadReport {
-    pub fn new(latencies: &Latencies, elapsed_us: u64) -> Self {
+    /// Summarizes the `latencies` of a load, of which the longest was exactly `max_us`.
+    pub fn new(latencies: &FineHistogram, max_us: u64, elapsed_us: u64) -> Self {
+        let quantile_us = |share| latencies.quantile_us(share).min(max_us);
         Self {
             requests: latencies.count(),
             elapsed_us,
-            p50_us: latencies.quantile_us(0.5),
-            p99_us: latencies.quantile_us(0.99),
-            p999_us: latencies.quantile_us(0.999),
-            max_us: latencies.max_us(),
+            p50_us: quantile_us(0.5),
+            p99_us: quantile_us(0.99),
+            p999_us: quantile_us(0.999),
+            max_us,
         }
     }
 }
