@@ -45,7 +45,6 @@ async function main(): Promise<void> {
   hardCases(report)
   await steps(report)
   lookUp(report)
-  mapSize(report)
   const text = report.lines.join('\n')
   process.stdout.write(`${text}\n`)
   if (process.argv.includes('--print')) return
@@ -310,28 +309,6 @@ function nanosPerLookUp({ slots, pgs, width }: PgTable): number {
   // Keeps the loop from being optimized away.
   if (sum < 0) throw new Error('a sum of indexes cannot be negative')
   return ((user + system) * 1000) / count
-}
-
-/** Reports the encoded size of the topology map, from native/crates/meta/tests/map_size.rs. */
-function mapSize(report: Report): void {
-  const output = cargo(...'test --locked -p shoal-meta --test map_size -- --nocapture'.split(' '))
-  const found = /measured: map (\d+) groups (\d+) topology (\d+) delta (\d+)/.exec(output)
-  if (found === null) throw new Error(`no map size found in: ${output}`)
-  const [map, groups, topology, delta] = found.slice(1).map(Number) as [
-    number,
-    number,
-    number,
-    number,
-  ]
-  const mib = (bytes: number) => (bytes / 2 ** 20).toFixed(2)
-  report.lines.push(
-    '### Size',
-    '',
-    `The encoded map of 10,000 disks in 1,000 peers and 262,144 PGs of 3 members takes ` +
-      `${mib(map)} MiB (budget: 4): ${mib(groups)} for the PGs (5 bytes + 2 per member) and ` +
-      `${mib(topology)} for the topology. Losing a disk causes a delta of ${delta.toLocaleString('en')} bytes.`,
-    '',
-  )
 }
 
 await main()

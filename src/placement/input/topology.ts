@@ -48,7 +48,7 @@ export function checkTopology(topology: Topology): CheckedTopology {
     throw new PlacementError(
       'too_many_disks',
       `${topology.disks.length} disks; the maximum is ${DISKS_MAX}`,
-      'the topology map stores a member in 16 bits: split the cluster',
+      'a PG table stores a member in 16 bits: split the cluster',
     )
   }
   const disks = topology.disks.map(checkDisk)

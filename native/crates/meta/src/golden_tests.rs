@@ -15,7 +15,6 @@ use crate::hex::Hex;
 use crate::log_store::{
     Dir, DirLog, HardState, LogEntry, LogStore, MemDir, Payload, Position, ProposalBytes, Snapshot,
 };
-use crate::map::{MapUpdate, TopologyMap, map_delta};
 use crate::raft::{MessageKind, RaftMessage};
 use crate::service::{ProposeRefused, ReportKind, ServiceMessage};
 use crate::state::fixture::{self, Cluster};
@@ -259,7 +258,7 @@ fn populated_cluster() -> Cluster {
 }
 
 #[test]
-fn state_and_map() {
+fn state_snapshot() {
     let cluster = populated_cluster();
     let bytes = cluster.state.encode();
     check("meta-state.bin", &bytes);
@@ -268,11 +267,6 @@ fn state_and_map() {
     check("meta-state.json", json.as_bytes());
     let rebuilt = ClusterState::from_view(serde_json::from_str(&json).unwrap());
     assert_eq!(state_json(&rebuilt), state_json(&cluster.state));
-    check("meta-map.bin", &TopologyMap::of(&cluster.state).encode());
-    let since = MapEpoch(cluster.state.map_epoch().0 - 2);
-    let delta = map_delta(&cluster.state, since);
-    assert!(matches!(delta, MapUpdate::Delta(_)));
-    check("meta-map-delta.bin", &delta.encode());
 }
 
 /// Covers the parts of the snapshot that only a recovery or the removal of a peer fills.

@@ -6,7 +6,6 @@
 //!
 //! - [`state`]: the deterministic state machine, from [`state::Command`] to [`state::Outcome`].
 //! - [`codec`]: the binary encoding of commands, snapshots and messages.
-//! - [`map`]: the topology map, which is the part of the state that placement and I/O need.
 //! - [`local`]: queries and commands that one peer derives from the state.
 //! - [`log_store`]: the durable Raft log and its snapshots.
 //! - [`raft`]: a wrapper around raft-rs that validates every incoming message.
@@ -23,7 +22,6 @@ pub mod hex;
 pub mod local;
 pub mod log_delta;
 pub mod log_store;
-pub mod map;
 pub mod raft;
 pub mod service;
 pub mod state;

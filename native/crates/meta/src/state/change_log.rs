@@ -1,7 +1,7 @@
-//! Records which parts of the topology map changed in which epoch, for computing deltas.
+//! Records which parts of the topology map changed in which epoch.
 //!
-//! The log is not part of the snapshot. A peer that starts from a snapshot answers requests for
-//! older epochs with the full map.
+//! The log is not part of the snapshot. A caller that asks about an epoch before the snapshot has to
+//! read the whole map.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -11,7 +11,7 @@ pub const TEXT_BYTES_MAX: usize = 255;
 pub const PEERS_MAX: usize = 10_000;
 /// The number of removed peers that are remembered, so that they can be notified if they reconnect.
 pub const REMOVED_MAX: usize = 1_024;
-/// The number of disks. The topology map refers to a disk by a 16-bit position.
+/// The number of disks. Placement refers to a disk by a 16-bit position.
 pub const DISKS_MAX: usize = 65_535;
 /// The number of policies.
 pub const POLICIES_MAX: usize = 256;

@@ -2,7 +2,6 @@
 
 use shoal_types::{DiskId, PgId, PolicyId, VolumeId};
 
-use crate::map::{MapUpdate, TopologyMap, map_delta};
 use crate::state::fixture::{Cluster, POLICY, new_policy};
 use crate::state::*;
 
@@ -72,9 +71,8 @@ fn counts_are_powers_of_two_that_only_grow() {
 }
 
 #[test]
-fn maps_grow_with_their_policies() {
+fn a_new_pg_can_be_assigned() {
     let mut cluster = Cluster::new(3);
-    let mut map = TopologyMap::of(&cluster.state);
     cluster.ok(grow(8, 32));
     cluster.ok(Command::SetPgTable {
         policy: POLICY,
@@ -86,12 +84,8 @@ fn maps_grow_with_their_policies() {
             leaving: vec![],
         }]),
     });
-    let update = map_delta(&cluster.state, map.epoch);
-    let MapUpdate::Delta(delta) = MapUpdate::decode(&update.encode()).unwrap() else { panic!() };
-    delta.apply(&mut map).unwrap();
-    assert_eq!(map, TopologyMap::of(&cluster.state));
-    assert_eq!(map.pg(PgId { policy: POLICY, index: 31 }).unwrap().members, [DiskId(2)]);
-    assert_eq!(TopologyMap::decode(&map.encode()).unwrap(), map);
+    let pg = cluster.state.pg(PgId { policy: POLICY, index: 31 }).unwrap();
+    assert_eq!(pg.view().members, [DiskId(2)]);
 }
 
 #[test]
