@@ -37,6 +37,4 @@ variant() {
 
 echo "variant depth:size:direction thousand-instructions-per-io"
 variant null-user-copy '4k:1 4k:32' --null
-variant null-buffers '4k:1 4k:32' --null --copy buffers
 variant file-user-copy '4k:1 4k:32 128k:4'
-variant file-buffers '4k:1 4k:32 128k:4' --copy buffers

@@ -2,7 +2,7 @@
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 
 check() {
-  serve 3 --size 67108864 --queues 2 "$@" a b c
+  serve 3 --size 67108864 --queues 2 a b c
   for name in a b c; do
     # fio below is pinned to each CPU in turn, so each of the queues has I/O to serve.
     for queue in 0 1; do
@@ -30,10 +30,8 @@ check() {
   ended
 }
 
-step "user copy"
+step "three devices with two queues each"
 check
-step "a buffer per tag"
-check --copy buffers
 
 step "more queues than CPUs: the driver reduces the count and reports it"
 serve 1 --size 67108864 --queues 64 many

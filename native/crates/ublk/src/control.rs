@@ -71,7 +71,7 @@ impl Control {
             _ => Err(error),
         })?;
         let info = DeviceInfo::from(&raw);
-        let missing = info.features.missing(spec.features());
+        let missing = info.features.missing(Features::REQUIRED);
         let result = if missing.is_empty() {
             self.set_params(info.device, spec.params())
         } else {

@@ -15,7 +15,6 @@ pub struct Device {
     file: File,
     info: DeviceInfo,
     limits: Limits,
-    user_copy: bool,
 }
 
 impl Device {
@@ -33,18 +32,12 @@ impl Device {
             max_io_bytes: info.max_io_bytes,
             read_only: spec.read_only,
         };
-        Ok(Self { file, info, limits, user_copy: spec.user_copy })
+        Ok(Self { file, info, limits })
     }
 
     /// Returns the information that the device was opened with.
     pub fn info(&self) -> &DeviceInfo {
         &self.info
-    }
-
-    /// Returns whether data is copied with `pread` and `pwrite` rather than through a buffer per
-    /// tag.
-    pub fn user_copy(&self) -> bool {
-        self.user_copy
     }
 
     pub(crate) fn limits(&self) -> &Limits {

@@ -5,11 +5,11 @@
 use shoal_types::VolumeId;
 use shoal_types::checksum::crc32c;
 
-use crate::device_info::{DeviceInfo, OwnerTag};
+use crate::device_info::{DeviceInfo, Features, OwnerTag};
 use crate::device_spec::{DeviceSpec, SpecError};
 
 const MAGIC: &[u8; 8] = b"SHOALDEV";
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 /// The size of an encoded record.
 pub const RECORD_BYTES: usize = 224;
 /// The maximum length of a volume name or of `VOLUME@SNAPSHOT`, in bytes.
@@ -17,8 +17,7 @@ pub const NAME_BYTES_MAX: usize = 127;
 
 const FLAG_READ_ONLY: u16 = 1;
 const FLAG_FENCED: u16 = 2;
-const FLAG_USER_COPY: u16 = 4;
-const FLAGS_KNOWN: u16 = FLAG_READ_ONLY | FLAG_FENCED | FLAG_USER_COPY;
+const FLAGS_KNOWN: u16 = FLAG_READ_ONLY | FLAG_FENCED;
 
 /// The attachment that a device serves, and the parameters that it was created with.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,8 +49,6 @@ pub struct DeviceRecord {
     pub read_only: bool,
     /// Whether this and every later server must fail all I/O with EIO until the device is detached.
     pub fenced: bool,
-    /// See [`DeviceSpec::user_copy`].
-    pub user_copy: bool,
 }
 
 /// A file is not a valid device record.
@@ -85,9 +82,7 @@ impl DeviceRecord {
     pub fn encode(&self) -> [u8; RECORD_BYTES] {
         assert!(is_name(self.name.as_bytes()), "volume name {:?}", self.name);
         let flag = |on: bool, flag: u16| if on { flag } else { 0 };
-        let flags = flag(self.read_only, FLAG_READ_ONLY)
-            | flag(self.fenced, FLAG_FENCED)
-            | flag(self.user_copy, FLAG_USER_COPY);
+        let flags = flag(self.read_only, FLAG_READ_ONLY) | flag(self.fenced, FLAG_FENCED);
         let mut bytes = [0; RECORD_BYTES];
         bytes[0..8].copy_from_slice(MAGIC);
         bytes[8..10].copy_from_slice(&VERSION.to_le_bytes());
@@ -143,7 +138,6 @@ impl DeviceRecord {
             max_trim_bytes: u32_at(bytes, 60),
             read_only: flags & FLAG_READ_ONLY != 0,
             fenced: flags & FLAG_FENCED != 0,
-            user_copy: flags & FLAG_USER_COPY != 0,
         };
         record.spec(OwnerTag(0)).check().map_err(RecordError::Spec)?;
         Ok(record)
@@ -160,7 +154,6 @@ impl DeviceRecord {
             max_io_bytes: self.max_io_bytes,
             max_trim_bytes: self.max_trim_bytes,
             owner,
-            user_copy: self.user_copy,
         }
     }
 
@@ -172,7 +165,7 @@ impl DeviceRecord {
             && spec.queues == info.queues
             && spec.depth == info.depth
             && spec.max_io_bytes == info.max_io_bytes
-            && info.features.missing(spec.features()).is_empty()
+            && info.features.missing(Features::REQUIRED).is_empty()
     }
 }
 

@@ -39,9 +39,6 @@ pub struct DeviceSpec {
     pub max_trim_bytes: u32,
     /// The tag that marks the device as this daemon's.
     pub owner: OwnerTag,
-    /// Whether data is copied with `pread` and `pwrite` on the character device (the default)
-    /// rather than through a buffer per tag.
-    pub user_copy: bool,
 }
 
 /// A field of a [`DeviceSpec`] is invalid. Each variant holds the offending value.
@@ -68,8 +65,8 @@ pub enum SpecError {
 }
 
 impl DeviceSpec {
-    /// Returns the specification of a writable device with 512-byte blocks, one queue, user copy
-    /// and the default limits.
+    /// Returns the specification of a writable device with 512-byte blocks, one queue and the default
+    /// limits.
     pub fn new(size_bytes: u64, owner: OwnerTag) -> Self {
         Self {
             size_bytes,
@@ -80,7 +77,6 @@ impl DeviceSpec {
             max_io_bytes: IO_BYTES_DEFAULT,
             max_trim_bytes: TRIM_BYTES_DEFAULT,
             owner,
-            user_copy: true,
         }
     }
 
@@ -112,13 +108,6 @@ impl DeviceSpec {
         Ok(())
     }
 
-    /// Returns the features that the driver must enable for this device.
-    pub fn features(&self) -> Features {
-        let user_copy = u64::from(sys::UBLK_F_USER_COPY);
-        let copy = if self.user_copy { user_copy } else { 0 };
-        Features(Features::REQUIRED.0 & !user_copy | copy)
-    }
-
     pub(crate) fn info(&self) -> ublksrv_ctrl_dev_info {
         ublksrv_ctrl_dev_info {
             nr_hw_queues: self.queues,
@@ -126,7 +115,7 @@ impl DeviceSpec {
             max_io_buf_bytes: self.max_io_bytes,
             dev_id: u32::MAX, // The driver picks the number.
             ublksrv_pid: -1,
-            flags: self.features().0 | Features::OPTIONAL.0,
+            flags: Features::REQUIRED.0 | Features::OPTIONAL.0,
             ublksrv_flags: self.owner.to_bits(),
             ..Default::default()
         }
@@ -204,12 +193,5 @@ mod tests {
         assert_eq!(bad(&|s| s.max_trim_bytes = 0), SpecError::TrimBytes(0));
         let big_blocks = DeviceSpec { logical_block_bytes: 4096, size_bytes: 4608, ..spec() };
         assert_eq!(big_blocks.check(), Err(SpecError::Size(4608)));
-    }
-
-    #[test]
-    fn features_follow_the_data_path() {
-        assert_eq!(spec().features(), Features::REQUIRED);
-        let buffers = DeviceSpec { user_copy: false, ..spec() };
-        assert_eq!(buffers.features().0 & u64::from(sys::UBLK_F_USER_COPY), 0);
     }
 }

@@ -16,13 +16,9 @@ use libublk_rs_sys::{self as sys, ublksrv_io_cmd};
 use crate::device::Device;
 use crate::request::{Limits, Request};
 
-mod aligned_buffer;
 mod data;
 mod descriptors;
-mod tag_buffers;
-pub use aligned_buffer::AlignedBuffer;
 use descriptors::Descriptors;
-use tag_buffers::TagBuffers;
 
 /// The server's side of one ublk queue.
 pub struct Queue {
@@ -32,7 +28,6 @@ pub struct Queue {
     tags: Box<[Tag]>,
     /// The number of tags that the kernel has not aborted or failed.
     open: u16,
-    buffers: Option<TagBuffers>,
     limits: Limits,
     fenced: bool,
 }
@@ -75,22 +70,15 @@ pub enum Event {
 impl Queue {
     /// Creates queue `index` of `device`. Call [`Queue::fetch_all`] and then [`Queue::map`] next.
     ///
-    /// # Errors
-    /// The error of `mmap`, if the device needs a buffer per tag.
-    ///
     /// # Panics
     /// If the device has no such queue.
-    pub fn new(device: Arc<Device>, index: u16) -> io::Result<Self> {
+    pub fn new(device: Arc<Device>, index: u16) -> Self {
         let info = device.info();
         assert!(index < info.queues, "queue {index} of {}", info.queues);
-        let depth = info.depth;
-        let buffers = match device.user_copy() {
-            true => None,
-            false => Some(TagBuffers::new(depth, info.max_io_bytes)?),
-        };
-        let tags = vec![Tag::Unused; usize::from(depth)].into_boxed_slice();
-        let (limits, open) = (*device.limits(), depth);
-        Ok(Self { device, index, descriptors: None, tags, open, buffers, limits, fenced: false })
+        let open = info.depth;
+        let tags = vec![Tag::Unused; usize::from(open)].into_boxed_slice();
+        let limits = *device.limits();
+        Self { device, index, descriptors: None, tags, open, limits, fenced: false }
     }
 
     /// Returns the initial fetch entry of each tag.
@@ -206,8 +194,8 @@ impl Queue {
     }
 
     fn entry(&self, op: u32, tag: u16, result: i32) -> squeue::Entry {
-        let address = self.buffers.as_ref().map_or(0, |buffers| buffers.address(tag));
-        let payload = payload(ublksrv_io_cmd { q_id: self.index, tag, result, addr: address });
+        // With user copy, a command has no buffer.
+        let payload = payload(ublksrv_io_cmd { q_id: self.index, tag, result, addr: 0 });
         // The file must not be registered with the ring. Linux 6.12 releases a registered file only
         // after all older commands of the ring have completed, so the pending fetches of other
         // devices would block DEL_DEV indefinitely.

@@ -156,7 +156,6 @@ pub(crate) mod fixture {
             max_trim_bytes: 128 << 20,
             read_only: false,
             fenced: false,
-            user_copy: true,
         }
     }
 }

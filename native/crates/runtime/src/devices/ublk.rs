@@ -103,7 +103,6 @@ fn record_of(request: &DeviceRequest, spec: &DeviceSpec, info: &DeviceInfo) -> D
         max_trim_bytes: spec.max_trim_bytes,
         read_only: spec.read_only,
         fenced: false,
-        user_copy: spec.user_copy,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
@@ -40,6 +41,12 @@ impl Backing {
     pub fn slice_mut(&mut self, offset: u64, len: u64) -> &mut [u8] {
         // SAFETY: as above.
         unsafe { std::slice::from_raw_parts_mut(self.start(offset, len), len as usize) }
+    }
+
+    /// Returns a range as the target of a copy.
+    pub fn target(&mut self, offset: u64, len: u64) -> &mut [MaybeUninit<u8>] {
+        // SAFETY: as above. The caller stores only initialized bytes.
+        unsafe { std::slice::from_raw_parts_mut(self.start(offset, len).cast(), len as usize) }
     }
 
     /// Deallocates a range, which then reads as zeros.

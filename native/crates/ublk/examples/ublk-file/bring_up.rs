@@ -65,7 +65,6 @@ fn add(
         read_only: options.read_only,
         queues: options.queues,
         depth: options.depth,
-        user_copy: !options.tag_buffers,
         ..DeviceSpec::new(options.size, owner)
     };
     let info = control.add(&spec)?;
@@ -84,7 +83,6 @@ fn add(
         max_trim_bytes: spec.max_trim_bytes,
         read_only: spec.read_only,
         fenced: options.fence,
-        user_copy: spec.user_copy,
     };
     dir.write(&record)?;
     open(info, owner, record, true, options)

@@ -19,9 +19,10 @@ pub fn detach(control: &Control, options: &Options) -> AnyResult<()> {
     control.stop(device)?;
     drop(claim);
     dir.remove(device)?;
-    match options.force {
-        true => control.delete_async(device)?,
-        false => control.delete(device)?,
+    if options.force {
+        control.delete_async(device)?;
+    } else {
+        control.delete(device)?;
     }
     println!("detached {name}");
     Ok(())

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Options of serve: --size BYTES, --queues N, --depth N, --block-size N, --read-only, --fence,
-//! --copy user|buffers, --null, --die-after add|begin|open|fetch|map.
+//! --null, --die-after add|begin|open|fetch|map.
 
 mod backing;
 mod bring_up;

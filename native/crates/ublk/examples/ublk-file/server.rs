@@ -69,7 +69,7 @@ impl Server {
         let device = Arc::new(ready.device);
         let first = self.slots.len();
         for index in 0..device.info().queues {
-            let mut queue = Queue::new(device.clone(), index)?;
+            let mut queue = Queue::new(device.clone(), index);
             if ready.record.fenced {
                 queue.fence();
             }
@@ -128,7 +128,7 @@ impl Server {
 
 fn push(ring: &mut IoUring, slot: usize, tag: u16, entry: squeue::Entry) -> io::Result<()> {
     let entry = entry.user_data((slot as u64) << 16 | u64::from(tag));
-    // SAFETY: the entry refers only to tag buffers, which live as long as their queue.
+    // SAFETY: the entry contains no pointers.
     while unsafe { ring.submission().push(&entry) }.is_err() {
         ring.submit()?;
     }
@@ -147,13 +147,7 @@ fn perform(queue: &mut Queue, served: &mut Served, request: Request) -> Result<u
             queue.copy_to_request_vectored(tag, 0, &[IoSlice::new(head), IoSlice::new(tail)])
         }
         Op::Read => queue.copy_to_request(tag, 0, backing.slice(offset, len)),
-        // Even and odd blocks use different copy methods, so that both are exercised.
-        Op::Write if offset & 4096 == 0 => {
-            queue.copy_from_request_into(tag, 0, backing.slice_mut(offset, len))
-        }
-        Op::Write => queue.copy_from_request(tag, len as usize).map(|data| {
-            backing.slice_mut(offset, len).copy_from_slice(data.as_ref());
-        }),
+        Op::Write => queue.copy_from_request(tag, backing.target(offset, len)),
         Op::Flush => return Ok(0),
         Op::WriteZeroes { may_free: false } => {
             backing.slice_mut(offset, len).fill(0);

@@ -18,7 +18,6 @@ pub(crate) fn record() -> DeviceRecord {
         max_trim_bytes: 128 << 20,
         read_only: false,
         fenced: true,
-        user_copy: true,
     }
 }
 
@@ -56,7 +55,6 @@ fn the_encoding_matches_the_golden_file() {
         depth: 4096,
         read_only: true,
         fenced: false,
-        user_copy: false,
         ..record()
     };
     let line = |name: &str, record: DeviceRecord| {
@@ -86,7 +84,7 @@ fn invalid_fields_are_rejected_despite_a_valid_checksum() {
         bytes[at] = byte;
         DeviceRecord::parse(&with_checksum(bytes)).unwrap_err()
     };
-    assert_eq!(with(8, 3), RecordError::Version(3));
+    assert_eq!(with(8, 2), RecordError::Version(2));
     assert_eq!(with(11, 0x80), RecordError::Flags(0x8000));
     assert_eq!(with(64, 0), RecordError::Name);
     assert_eq!(with(64, 8), RecordError::Name, "bytes beyond the name");

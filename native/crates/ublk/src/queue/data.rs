@@ -1,75 +1,24 @@
-//! Copies data from write requests and to read requests. With user copy, `pread` and `pwrite` on
-//! the character device access the caller's memory directly. Otherwise the data passes through the
-//! tag's buffer.
+//! Copies data from write requests and to read requests. The device uses *user copy*: `pread` and
+//! `pwrite` on the character device access the caller's memory directly.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
-use super::AlignedBuffer;
 use super::{Queue, Tag};
 use crate::abi;
 
 impl Queue {
-    /// Returns the first `len` bytes of a held write in a new buffer, which is aligned for
-    /// `O_DIRECT`.
+    /// Fills `into` with the first bytes of a held write. On success, all of `into` is initialized.
     ///
     /// # Errors
     /// The error of `pread`.
     ///
     /// # Panics
-    /// If the tag holds no request, or `len` is 0 or exceeds the maximum I/O size.
-    pub fn copy_from_request(&self, tag: u16, len: usize) -> io::Result<AlignedBuffer> {
-        self.check(tag, 0, len);
-        match &self.buffers {
-            Some(buffers) => Ok(AlignedBuffer::copy_of(&buffers.slice(tag)[..len])),
-            None => {
-                let position = abi::data_position(self.index, tag, 0);
-                AlignedBuffer::read_exact_at(self.device.file(), position, len)
-            }
-        }
-    }
-
-    /// Fills `into` with the data of a held write, starting at byte `offset` of the request.
-    ///
-    /// # Errors
-    /// The error of `pread`.
-    ///
-    /// # Panics
-    /// If the tag holds no request, or the range exceeds the maximum I/O size.
-    pub fn copy_from_request_into(&self, tag: u16, offset: u32, into: &mut [u8]) -> io::Result<()> {
-        self.check(tag, offset, into.len());
-        match &self.buffers {
-            Some(buffers) => {
-                let from = &buffers.slice(tag)[offset as usize..][..into.len()];
-                into.copy_from_slice(from);
-                Ok(())
-            }
-            None => {
-                let position = abi::data_position(self.index, tag, offset);
-                self.device.file().read_exact_at(into, position)
-            }
-        }
-    }
-
-    /// Like [`Queue::copy_from_request_into`] with offset 0, for uninitialized memory. On success,
-    /// all of `into` is initialized.
-    pub fn copy_from_request_uninit(
-        &self,
-        tag: u16,
-        into: &mut [MaybeUninit<u8>],
-    ) -> io::Result<()> {
+    /// If the tag holds no request, or `into` exceeds the maximum I/O size.
+    pub fn copy_from_request(&self, tag: u16, into: &mut [MaybeUninit<u8>]) -> io::Result<()> {
         self.check(tag, 0, into.len());
-        let Some(buffers) = &self.buffers else { return self.read_uninit(tag, into) };
-        let from = &buffers.slice(tag)[..into.len()];
-        for (slot, byte) in into.iter_mut().zip(from) {
-            slot.write(*byte);
-        }
-        Ok(())
-    }
-
-    fn read_uninit(&self, tag: u16, into: &mut [MaybeUninit<u8>]) -> io::Result<()> {
         let mut done = 0;
         while done < into.len() {
             let rest = &mut into[done..];
@@ -105,16 +54,7 @@ impl Queue {
     /// If the tag holds no request, or the range exceeds the maximum I/O size.
     pub fn copy_to_request(&mut self, tag: u16, offset: u32, data: &[u8]) -> io::Result<()> {
         self.check(tag, offset, data.len());
-        match &mut self.buffers {
-            Some(buffers) => {
-                buffers.slice_mut(tag)[offset as usize..][..data.len()].copy_from_slice(data);
-                Ok(())
-            }
-            None => {
-                let position = abi::data_position(self.index, tag, offset);
-                self.device.file().write_all_at(data, position)
-            }
-        }
+        self.device.file().write_all_at(data, abi::data_position(self.index, tag, offset))
     }
 
     /// Like [`Queue::copy_to_request`], but copies several slices, normally with one system call.
@@ -126,10 +66,10 @@ impl Queue {
     ) -> io::Result<()> {
         let len = slices.iter().map(|slice| slice.len()).sum();
         self.check(tag, offset, len);
-        if self.buffers.is_none() && self.write_vectored(tag, offset, slices)? == len {
+        if self.write_vectored(tag, offset, slices)? == len {
             return Ok(());
         }
-        // With a buffer per tag, or after a short write, the slices are copied one at a time.
+        // After a short write, the slices are copied one at a time.
         let mut position = offset;
         for slice in slices {
             self.copy_to_request(tag, position, slice)?;

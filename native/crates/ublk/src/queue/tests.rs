@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use super::*;
-use crate::device_info::{DeviceInfo, DeviceState, OwnerTag};
+use crate::device_info::{DeviceInfo, DeviceState, Features, OwnerTag};
 use crate::device_spec::DeviceSpec;
 
 struct Fixture {
@@ -18,14 +18,14 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(name: &str, user_copy: bool) -> Self {
+    fn new(name: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("shoal-queue-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let path = dir.join("ublkc5");
         let file =
             File::options().read(true).write(true).create(true).truncate(true).open(path).unwrap();
         file.set_len(0x9000_0000).unwrap();
-        let spec = DeviceSpec { depth: 4, user_copy, ..DeviceSpec::new(1 << 20, OwnerTag(1)) };
+        let spec = DeviceSpec { depth: 4, ..DeviceSpec::new(1 << 20, OwnerTag(1)) };
         let info = DeviceInfo {
             device: 5,
             queues: 1,
@@ -33,17 +33,17 @@ impl Fixture {
             state: DeviceState::Dead,
             max_io_bytes: spec.max_io_bytes,
             server: None,
-            features: spec.features(),
+            features: Features::REQUIRED,
             owner: Some(spec.owner),
         };
         let device = Device::open(&dir, info, &spec).unwrap();
-        let queue = Queue::new(Arc::new(device), 0).unwrap();
+        let queue = Queue::new(Arc::new(device), 0);
         Self { dir, file, queue }
     }
 
     /// Returns a fixture whose queue is fetched and mapped.
-    fn started(name: &str, user_copy: bool) -> Self {
-        let mut fixture = Self::new(name, user_copy);
+    fn started(name: &str) -> Self {
+        let mut fixture = Self::new(name);
         let tags: Vec<u16> = fixture.queue.fetch_all().map(|(tag, _)| tag).collect();
         assert_eq!(tags, [0, 1, 2, 3]);
         fixture.queue.map().unwrap();
@@ -77,7 +77,7 @@ fn the_payload_has_the_layout_of_the_kernel_structure() {
 
 #[test]
 fn a_tag_is_reused_until_the_device_stops() {
-    let mut fixture = Fixture::started("round", true);
+    let mut fixture = Fixture::started("round");
     for round in 0..3 {
         let event = fixture.request(2, sys::UBLK_IO_OP_READ, 8, 8);
         let expected = Request { tag: 2, op: crate::Op::Read, offset: 4096, len: 4096 };
@@ -94,7 +94,7 @@ fn a_tag_is_reused_until_the_device_stops() {
 
 #[test]
 fn a_stop_waits_for_held_requests() {
-    let mut fixture = Fixture::started("owed", true);
+    let mut fixture = Fixture::started("owed");
     fixture.request(0, sys::UBLK_IO_OP_WRITE, 0, 8);
     for tag in [1, 2, 3] {
         assert_eq!(fixture.queue.on_cqe(tag, -libc::ENODEV), Event::Draining);
@@ -105,7 +105,7 @@ fn a_stop_waits_for_held_requests() {
 
 #[test]
 fn invalid_requests_are_refused_and_stay_held() {
-    let mut fixture = Fixture::started("bad", true);
+    let mut fixture = Fixture::started("bad");
     let refused = |tag, errno| Event::Refuse { tag, errno };
     assert_eq!(fixture.request(0, sys::UBLK_IO_OP_READ, 2048, 8), refused(0, libc::EINVAL));
     assert_eq!(fixture.request(1, 77, 0, 8), refused(1, libc::EOPNOTSUPP));
@@ -114,7 +114,7 @@ fn invalid_requests_are_refused_and_stay_held() {
 
 #[test]
 fn a_fenced_queue_refuses_new_requests_and_keeps_held_ones() {
-    let mut fixture = Fixture::started("fence", true);
+    let mut fixture = Fixture::started("fence");
     assert!(matches!(fixture.request(0, sys::UBLK_IO_OP_WRITE, 0, 8), Event::Request(_)));
     fixture.queue.fence();
     for (tag, op) in
@@ -127,7 +127,7 @@ fn a_fenced_queue_refuses_new_requests_and_keeps_held_ones() {
 
 #[test]
 fn a_failed_fetch_is_reported() {
-    let mut fixture = Fixture::new("failed", true);
+    let mut fixture = Fixture::new("failed");
     assert_eq!(fixture.queue.fetch_all().count(), 4);
     let failed = Event::Failed { tag: 1, errno: libc::EBUSY };
     assert_eq!(fixture.queue.on_cqe(1, -libc::EBUSY), failed);
@@ -135,7 +135,7 @@ fn a_failed_fetch_is_reported() {
 
 #[test]
 fn user_copies_use_the_position_of_their_tag() {
-    let mut fixture = Fixture::started("copy", true);
+    let mut fixture = Fixture::started("copy");
     fixture.request(3, sys::UBLK_IO_OP_READ, 0, 24);
     let pieces: Vec<Vec<u8>> = (1..=3u8).map(|i| vec![i; 1000 * usize::from(i)]).collect();
     let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
@@ -146,27 +146,17 @@ fn user_copies_use_the_position_of_their_tag() {
 
     let _entry = fixture.queue.commit(3, Ok(24 * 512));
     fixture.request(3, sys::UBLK_IO_OP_WRITE, 0, 24);
-    let taken = fixture.queue.copy_from_request(3, 24 * 512).unwrap();
-    assert_eq!(&taken.as_ref()[512..6512], &back);
-    let mut part = vec![0; 100];
-    fixture.queue.copy_from_request_into(3, 1512, &mut part).unwrap();
-    assert_eq!(part, [2; 100]);
-}
-
-#[test]
-fn tag_buffers_hold_the_data_instead() {
-    let mut fixture = Fixture::started("buffers", false);
-    fixture.request(1, sys::UBLK_IO_OP_READ, 0, 16);
-    let pieces = [IoSlice::new(&[7; 4096]), IoSlice::new(&[8; 4096])];
-    fixture.queue.copy_to_request_vectored(1, 0, &pieces).unwrap();
-    let taken = fixture.queue.copy_from_request(1, 8192).unwrap();
-    assert_eq!(taken.as_ref(), [[7; 4096], [8; 4096]].concat());
+    let mut taken = Vec::with_capacity(24 * 512);
+    fixture.queue.copy_from_request(3, &mut taken.spare_capacity_mut()[..24 * 512]).unwrap();
+    // SAFETY: the copy has initialized this many bytes.
+    unsafe { taken.set_len(24 * 512) };
+    assert_eq!(&taken[512..6512], &back);
 }
 
 #[test]
 #[should_panic(expected = "holds no request")]
 fn committing_twice_panics() {
-    let mut fixture = Fixture::started("twice", true);
+    let mut fixture = Fixture::started("twice");
     fixture.request(0, sys::UBLK_IO_OP_READ, 0, 8);
     let _first = fixture.queue.commit(0, Ok(4096));
     let _second = fixture.queue.commit(0, Ok(4096));
@@ -175,7 +165,7 @@ fn committing_twice_panics() {
 #[test]
 #[should_panic(expected = "without request")]
 fn copying_after_the_commit_panics() {
-    let mut fixture = Fixture::started("late", true);
+    let mut fixture = Fixture::started("late");
     fixture.request(0, sys::UBLK_IO_OP_READ, 0, 8);
     let _entry = fixture.queue.commit(0, Ok(4096));
     let _ = fixture.queue.copy_to_request(0, 0, &[0; 512]);
@@ -184,6 +174,6 @@ fn copying_after_the_commit_panics() {
 #[test]
 #[should_panic(expected = "fetch first")]
 fn mapping_before_the_fetch_panics() {
-    let mut fixture = Fixture::new("early", true);
+    let mut fixture = Fixture::new("early");
     let _ = fixture.queue.map();
 }

@@ -25,7 +25,7 @@ impl UblkFront {
     /// Submits the fetches of all queues in one system call, and only then maps the descriptors, as
     /// docs/internals/formats/ublk.md requires. Returns false if the caller must retry later.
     fn fetch(&mut self, new: &NewDevice, io: &mut FrontIo) -> io::Result<bool> {
-        let device = self.insert(new, io.ports.find(new.volume))?;
+        let device = self.insert(new, io.ports.find(new.volume));
         let mut entries = Vec::new();
         for key in self.devices[device].queues.clone() {
             let fetches = self.queues[key].queue.fetch_all();
@@ -47,27 +47,20 @@ impl UblkFront {
         Ok(true)
     }
 
-    fn insert(&mut self, new: &NewDevice, port: Option<PortKey>) -> io::Result<usize> {
+    fn insert(&mut self, new: &NewDevice, port: Option<PortKey>) -> usize {
         let info = new.device.info();
-        let mut queues = Vec::new();
+        let served =
+            ServedDevice { volume: new.volume, number: info.device, port, queues: Vec::new() };
+        let device = self.devices.insert(served);
         for index in 0..info.queues {
-            let mut queue = Queue::new(new.device.clone(), index)?;
+            let mut queue = Queue::new(new.device.clone(), index);
             if new.fenced {
                 queue.fence();
             }
-            queues.push(queue);
-        }
-        let device = self.devices.insert(ServedDevice {
-            volume: new.volume,
-            number: info.device,
-            port,
-            queues: Vec::new(),
-        });
-        for queue in queues {
             let key = self.queues.insert(Slot { queue, device });
             self.devices[device].queues.push(key);
         }
-        Ok(device)
+        device
     }
 
     /// Removes a device for which nothing has been submitted to the kernel.

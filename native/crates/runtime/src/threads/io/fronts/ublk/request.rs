@@ -51,7 +51,7 @@ fn write(queue: &Queue, request: &Request, pool: &BufferPool) -> io::Result<Clie
     let end = lead + data_bytes(request) as usize;
     let mut buffer = pool.take(end);
     buffer.extend_zeros(lead);
-    queue.copy_from_request_uninit(request.tag, &mut buffer.spare_mut()[..end - lead])?;
+    queue.copy_from_request(request.tag, &mut buffer.spare_mut()[..end - lead])?;
     // SAFETY: the buffer holds `lead` zeros, followed by the bytes that the kernel just copied.
     unsafe { buffer.set_len(end) };
     Ok(ClientOp::Write { offset: request.offset, data: buffer.freeze().slice(lead..) })

@@ -10,7 +10,7 @@ use shoal_engine::client::Segment;
 use shoal_types::rng::SeededRng;
 use shoal_ublk::device_info::DeviceState;
 use shoal_ublk::device_spec::DeviceSpec;
-use shoal_ublk::{Device, DeviceInfo, OwnerTag};
+use shoal_ublk::{Device, DeviceInfo, Features, OwnerTag};
 
 use super::*;
 use crate::os::random;
@@ -40,7 +40,7 @@ fn new_device(volume: VolumeId) -> (NewDevice, File) {
         state: DeviceState::Dead,
         max_io_bytes: spec.max_io_bytes,
         server: None,
-        features: spec.features(),
+        features: Features::REQUIRED,
         owner: Some(spec.owner),
     };
     let device = Arc::new(Device::open(&dir, info, &spec).unwrap());
