@@ -81,7 +81,8 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotOffered`] if the server lacks the export or that snapshot.
     pub fn open(socket: UnixStream, export: &str, base: Option<&str>) -> Result<Self> {
-        let (socket, pending) = (BufReader::new(socket), VecDeque::new());
+        let socket = BufReader::new(socket);
+        let pending = VecDeque::new();
         let mut client =
             Self { socket, size: 0, has_base: base.is_some(), pending, first_cookie: 0 };
         let greeting = client.receive(18)?;
@@ -150,13 +151,16 @@ impl Client {
         self.start(cmd::BLOCK_STATUS, offset, length, Vec::new())?;
         let reply = self.complete()?.expect("started above");
         let extent = |mut fields: &[u8]| {
-            let (length, state) = (u64::from(fields.get_u32()), fields.get_u32());
+            let length = u64::from(fields.get_u32());
+            let state = fields.get_u32();
             let is_zero = state & STATE_ZERO != 0;
             let is_changed = if self.has_base { state & STATE_DIRTY != 0 } else { !is_zero };
-            match (is_changed, is_zero) {
-                (false, _) => (length, Difference::None),
-                (true, false) => (length, Difference::Data),
-                (true, true) => (length, Difference::Zeros),
+            if !is_changed {
+                (length, Difference::None)
+            } else if is_zero {
+                (length, Difference::Zeros)
+            } else {
+                (length, Difference::Data)
             }
         };
         let extents: Vec<_> = reply.data.chunks_exact(8).map(extent).collect();
@@ -178,7 +182,8 @@ impl Client {
             let header = self.receive(20)?;
             let mut fields = &header[..];
             require(fields.get_u64() == OPTION_REPLY_MAGIC && fields.get_u32() == option)?;
-            let (kind, length) = (fields.get_u32(), fields.get_u32());
+            let kind = fields.get_u32();
+            let length = fields.get_u32();
             require(length <= OPTION_BYTES_MAX)?;
             let data = self.receive(length as usize)?;
             match kind {
@@ -205,7 +210,9 @@ impl Client {
     fn receive_reply(&mut self) -> Result<()> {
         let header = self.receive(16)?;
         let mut fields = &header[..];
-        let (magic, word, cookie) = (fields.get_u32(), fields.get_u32(), fields.get_u64());
+        let magic = fields.get_u32();
+        let word = fields.get_u32();
+        let cookie = fields.get_u64();
         let index = cookie.wrapping_sub(self.first_cookie) as usize;
         let offset = self.pending.get(index).ok_or(ClientError::Protocol)?.offset;
         if magic == SIMPLE_REPLY_MAGIC {
@@ -213,7 +220,8 @@ impl Client {
             return if word == 0 { Ok(()) } else { Err(request_error(offset, word)) };
         }
         require(magic == STRUCTURED_REPLY_MAGIC)?;
-        let (flags, kind) = ((word >> 16) as u16, word as u16);
+        let flags = (word >> 16) as u16;
+        let kind = word as u16;
         let length = (&self.receive(4)?[..]).get_u32() as usize;
         self.pending[index].is_done = flags & chunk::FLAG_DONE != 0;
         if kind == chunk::OFFSET_DATA {
@@ -248,9 +256,10 @@ impl Client {
 }
 
 fn request_error(offset: u64, errno: u32) -> ClientError {
-    match errno == Errno::NoSpace.code() {
-        true => ClientError::NoSpace,
-        false => ClientError::Request { offset, errno },
+    if errno == Errno::NoSpace.code() {
+        ClientError::NoSpace
+    } else {
+        ClientError::Request { offset, errno }
     }
 }
 

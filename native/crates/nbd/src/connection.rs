@@ -227,7 +227,8 @@ impl Connection {
         let drained = self.requests.is_empty() && self.out.is_empty();
         match self.closing {
             Some(CloseReason::Violation(_)) => self.closing,
-            Some(CloseReason::Left) => self.closing.filter(|_| self.out.is_empty()),
+            Some(CloseReason::Left) if self.out.is_empty() => self.closing,
+            Some(CloseReason::Left) => None,
             _ if !drained => None,
             Some(reason) => Some(reason),
             None => self.shutting_down.then_some(CloseReason::Shutdown),
@@ -407,7 +408,7 @@ impl Connection {
             cost: header.cost(),
         });
         let command = header.decode_command(data);
-        let (offset, length) = (header.offset, header.length);
+        let Header { offset, length, .. } = *header;
         self.events.push_back(Event::Request(Request { tag, offset, length, command }));
     }
 }

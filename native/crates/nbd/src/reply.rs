@@ -196,7 +196,8 @@ pub fn block_status(
     let count_max = if pending.flags & cmd_flag::REQ_ONE != 0 { 1 } else { EXTENTS_MAX };
     let list = clip(extents, contexts[index], u64::from(pending.length), count_max);
     assert!(!list.is_empty(), "a reply needs at least one extent");
-    let (length, done) = (4 + 8 * list.len() as u64, index + 1 == contexts.len());
+    let length = 4 + 8 * list.len() as u64;
+    let done = index + 1 == contexts.len();
     chunk(out, pending.cookie, (chunk::BLOCK_STATUS, done), length, |buf| {
         buf.put_u32(index as u32 + 1);
         for (length, state) in list {

@@ -77,7 +77,8 @@ fn nbdcopy_copies_in_between_and_out_with_several_connections() {
     let fast = ["--connections=4", "--requests=64"];
     run_ok(LIBNBD, "nbdcopy", &[&fast[..], &[text(&source), &server.uri("vol")]].concat());
     assert!(server.content("vol") == content);
-    let (from, to) = (server.uri("vol"), server.uri("vol2"));
+    let from = server.uri("vol");
+    let to = server.uri("vol2");
     run_ok(LIBNBD, "nbdcopy", &[&fast[..], &["--flush", &from, &to]].concat());
     assert!(server.content("vol2") == content);
     let back = server.path("back");

@@ -63,7 +63,10 @@ fn a_hundred_thousand_hostile_streams() {
         export("b", BlockSizes::BLOCKS, false),
         export("c", BlockSizes::BYTES, true),
     ]);
-    let (mut opened, mut requests, mut violations, mut peak) = (0, 0, 0, 0);
+    let mut opened = 0;
+    let mut requests = 0;
+    let mut violations = 0;
+    let mut peak = 0;
     for seed in 0..STREAMS {
         let mut random = SeededRng::new(seed);
         let kernel = random.below(8) == 0;

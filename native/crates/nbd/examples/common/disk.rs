@@ -39,7 +39,8 @@ impl Disk for FileDisk {
 
     fn zero(&self, offset: u64, length: u64) -> io::Result<()> {
         let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        let (offset, length) = (offset as libc::off_t, length as libc::off_t);
+        let offset = offset as libc::off_t;
+        let length = length as libc::off_t;
         // SAFETY: the call takes no pointers.
         let result = unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, length) };
         if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }

@@ -58,7 +58,8 @@ fn bitmaps_are_listed_by_name_and_by_prefix() {
 #[test]
 fn a_block_status_has_one_chunk_for_each_selected_context() {
     let mut connection = structured(2);
-    let (dirty, changes) = ("qemu:dirty-bitmap:s2", "shoal:changes:s1");
+    let dirty = "qemu:dirty-bitmap:s2";
+    let changes = "shoal:changes:s1";
     let queries = [dirty, "qemu:", "qemu:dirty-bitmap:s3", "base:allocation", dirty, changes];
     let selected = query(&mut connection, opt::SET_META_CONTEXT, &queries);
     assert_eq!(selected, ["1 qemu:dirty-bitmap:s2", "2 base:allocation", "3 shoal:changes:s1"]);

@@ -43,7 +43,8 @@ fn clients_share_the_budget_without_waiting_for_each_other() {
         connection.feed(&request(cmd::READ, 0, 1, 0, READ_BYTES).repeat(20));
         connection
     };
-    let (first, mut second) = (greedy(), greedy());
+    let first = greedy();
+    let mut second = greedy();
     assert_eq!((first.in_flight(), second.in_flight()), (8, 1));
     let serve_one = |connection: &mut Connection| {
         let tag = next_request(connection).tag;
