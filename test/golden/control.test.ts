@@ -77,6 +77,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'log.take': {},
   'log.offer': { delta: 'AQID' },
   'state.barrier': {},
+  'history.list': { before: 9 },
 }
 
 const headerBytes = 4

@@ -321,9 +321,9 @@ export type Command =
     }
   | {
       /**
-       * Deletes a detached volume with its snapshots. Rejected if one of those is locked or attached.
-       * The name is free immediately. The record stays while clones depend on it, and then as a
-       * tombstone until every member has purged its data.
+       * Permanently deletes a detached, unprotected volume with its snapshots. Rejected if one of those
+       * is locked or attached. The name is free immediately. The record stays while clones depend on
+       * it, and then as a tombstone until every member has purged its data.
        */
       type: 'delete_volume'
       /** The volume to delete. */
@@ -908,6 +908,59 @@ export type Command =
       /** The new policy. */
       policy: PolicyId
     }
+  | {
+      /**
+       * Moves a volume to the recycle bin for `volume_retention_ms`, and renames it to `NAME~ID`. Its
+       * job pauses. It is rejected when `delete_volume` would be, and equals it if the retention is 0.
+       */
+      type: 'recycle_volume'
+      /** The volume to delete. */
+      volume: VolumeId
+    }
+  | {
+      /** Takes a volume out of the recycle bin, with its snapshots and schedules. */
+      type: 'restore_volume'
+      /** A volume in the bin. */
+      volume: VolumeId
+      /** A name that no active volume has. */
+      name: string
+      /** The labels that replace the volume's. */
+      labels: { [key in string]: string }
+    }
+  | {
+      /** Applies `delete_volume` to a volume in the recycle bin. */
+      type: 'purge_volume'
+      /** A volume in the bin. */
+      volume: VolumeId
+      /** The time of its deletion in ms, for compare-and-set. */
+      expected: number
+    }
+  | {
+      /**
+       * Applies `delete_volume` to a volume in the recycle bin. Rejected until the cluster time has
+       * reached the volume's expiry.
+       */
+      type: 'expire_volume'
+      /** A volume in the bin. */
+      volume: VolumeId
+    }
+  | {
+      /** Protects a volume from deletion, or ends the protection. */
+      type: 'set_protected'
+      /** The volume to change. */
+      volume: VolumeId
+      /** Whether deleting it is rejected. */
+      protected: boolean
+    }
+  | {
+      /**
+       * Adds reports of API requests to the history. The report of an outcome replaces that of the
+       * request's start.
+       */
+      type: 'record_requests'
+      /** The reports, oldest first. */
+      requests: Array<RequestReport>
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -951,6 +1004,10 @@ export type Fault =
   | 'layered'
   | 'converting'
   | 'extent_mismatch'
+  | 'protected'
+  | 'recycled'
+  | 'not_recycled'
+  | 'not_expired'
 
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
@@ -1343,6 +1400,29 @@ export type RemovalReason =
   | 'ordered'
   | 'leaves'
   | 'unverified'
+
+/** What became of a request. */
+export type RequestOutcome = 'started' | 'done' | 'refused' | 'failed'
+
+/** What a peer reports about one request. */
+export type RequestReport = {
+  /** A random number that links the report of the start to that of the outcome. */
+  key: number
+  /** The name of the peer that served the request. */
+  peer: string
+  /** The sender, such as `token ci` or `user root`. */
+  actor: string
+  /** The sender's address or the forwarding peer; empty for a local request. */
+  origin: string
+  /** The API operation, such as `volume.delete`. */
+  operation: string
+  /** The parameters as JSON, without secrets. */
+  input: string
+  /** What became of the request. */
+  outcome: RequestOutcome
+  /** The code and message of the error; empty if there was none. */
+  error: string
+}
 
 /** The changed rows of a PG table, in ascending order of PG index. */
 export type TableDelta = Array<PgMembers>

@@ -1,6 +1,6 @@
 // Methods and events of the control socket.
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
-import type { Command, Fault, Outcome, PgId, RejectionSubject } from './command.ts'
+import type { Command, Fault, Outcome, PgId, RejectionSubject, RequestReport } from './command.ts'
 import type {
   Address,
   ApiEndpointRecord,
@@ -191,6 +191,8 @@ export type CreatedExport = {
 export type CreatedToken = {
   /** The token, which contains a secret. */
   token: string
+  /** The hash under which the cluster state lists the token. */
+  hash: string
   /** The expiry time, in milliseconds since the Unix epoch. */
   expires_at_ms: number
 }
@@ -272,6 +274,8 @@ export type DataMethods = {
   'state.get': { params: GetStateParams; result: StateReply }
   /** Replies once this peer has applied every command that was committed before the request. */
   'state.barrier': { params: Empty; result: Empty }
+  /** Returns about 256 KiB of the history of API requests, newest first. An empty list is the end. */
+  'history.list': { params: ListHistoryParams; result: Array<HistoryEntry> }
   /** Proposes a command, and replies after this peer has applied it. */
   propose: { params: ProposeParams; result: Proposed }
   /** Returns the signed deltas of the log that this peer has to publish as the leader. */
@@ -464,6 +468,16 @@ export type HelloParams = {
   client: string
 }
 
+/** An entry of the history. */
+export type HistoryEntry = {
+  /** A sequence number, starting at 1. */
+  id: number
+  /** When the request was first reported, in ms of cluster time. */
+  time_ms: number
+  /** The latest report. */
+  request: RequestReport
+}
+
 /** The parameters of `cluster.init`. */
 export type InitClusterParams = {
   /** The name of the new cluster. */
@@ -518,6 +532,12 @@ export type JoinProgress = {
 
 /** The step that a join has reached (docs/internals/protocol.md, rules 20 to 23). */
 export type JoinStage = 'opening' | 'listing' | 'cleaning' | 'copying' | 'done'
+
+/** The parameters of `history.list`. */
+export type ListHistoryParams = {
+  /** Only entries with a lower ID are returned. */
+  before: number
+}
 
 /** The parameters of `slow.list`. */
 export type ListSlowParams = {

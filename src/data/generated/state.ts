@@ -601,6 +601,16 @@ export type PolicyRecord = {
  */
 export type ReadMode = 'lease' | 'confirmed'
 
+/** The stay of a deleted volume in the recycle bin. */
+export type Recycled = {
+  /** The name that the volume had. */
+  name: string
+  /** When the volume was deleted, in ms of cluster time. */
+  deleted_ms: number
+  /** From when on it is purged automatically, in ms of cluster time. */
+  expires_ms: number
+}
+
 /** The scheme that protects data against the loss of disks. */
 export type Redundancy =
   | {
@@ -678,6 +688,8 @@ export type SettingsRecord = {
   rebuild_after_ms: number
   /** After a voter has been down for this long, it is replaced if another peer is eligible. */
   replace_voter_after_ms: number
+  /** A deleted volume stays in the recycle bin for this long. With 0, deletion is final. */
+  volume_retention_ms: number
 }
 
 /** The urgency of an event. */
@@ -808,6 +820,13 @@ export type VolumeRecord = {
   fenced: Array<FencedAttachment>
   /** Metadata by key, set at creation by the operator or a volume driver. */
   labels: { [key in string]: string }
+  /** Whether deleting the volume is refused. */
+  protected: boolean
+  /**
+   * Set while the volume is in the recycle bin. It is still active, so its data keeps its
+   * redundancy, but it is named `NAME~ID` and can be neither used nor changed.
+   */
+  recycled: Recycled | null
 }
 
 /** The life cycle state of a volume. */

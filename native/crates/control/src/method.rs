@@ -6,6 +6,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_meta::log_delta::DeltaVerdict;
+use shoal_meta::state::HistoryEntry;
 use ts_rs::TS;
 
 use crate::params::*;
@@ -71,6 +72,8 @@ methods! {
     "state.get" => GetState(GetStateParams) -> StateReply;
     /// Replies once this peer has applied every command that was committed before the request.
     "state.barrier" => ReadBarrier(Empty) -> Empty;
+    /// Returns about 256 KiB of the history of API requests, newest first. An empty list is the end.
+    "history.list" => ListHistory(ListHistoryParams) -> Vec<HistoryEntry>;
     /// Proposes a command, and replies after this peer has applied it.
     "propose" => Propose(ProposeParams) -> Proposed;
     /// Returns the signed deltas of the log that this peer has to publish as the leader.

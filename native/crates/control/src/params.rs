@@ -269,6 +269,14 @@ pub struct GetStatusParams {
     pub elsewhere: bool,
 }
 
+/// The parameters of `history.list`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ListHistoryParams {
+    /// Only entries with a lower ID are returned.
+    pub before: u64,
+}
+
 /// The parameters of `slow.list`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 77;
+const LAST_OF_LEVEL_1: u16 = 102;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -113,7 +113,7 @@ fn commands_from_34() -> Vec<Command> {
             rules: Some(fixture::rules()),
         },
         Command::SetDiskLabels { disk, labels: ["fast".into()].into() },
-        Command::SetSettings { settings: Settings { rebuild_after_ms: 27, replace_voter_after_ms: 28 } },
+        Command::SetSettings { settings: Settings { rebuild_after_ms: 27, replace_voter_after_ms: 28, volume_retention_ms: 29 } },
         Command::NeverVote { peer },
         Command::LeavePeer { peer, process },
         Command::ReturnPeer { peer },
@@ -170,6 +170,12 @@ fn later_commands() -> Vec<Command> {
         Command::FenceAttachment { volume, generation, reason: FenceReason::LeaseOver, head_epoch: Some(head_epoch) },
         Command::ConfirmFences { volume, head_epoch, generations: vec![generation] },
         Command::ConvertVolume { volume, policy: PolicyId(3) },
+        Command::RecycleVolume { volume },
+        Command::RestoreVolume { volume, name: "back".into(), labels: [("a".into(), "b".into())].into() },
+        Command::PurgeVolume { volume, expected: 9 },
+        Command::ExpireVolume { volume },
+        Command::SetProtected { volume, protected: true },
+        Command::RecordRequests { requests: vec![fixture::request(10, RequestOutcome::Failed)] },
     ]
 }
 
@@ -186,7 +192,7 @@ fn commands() {
     };
     let commands = every_command();
     let tags = commands.iter().map(|c| u16::from_le_bytes([encode(c)[0], encode(c)[1]]));
-    assert!(tags.eq(1..=COMMANDS.len() as u16), "every command, in order");
+    assert!(tags.eq(COMMANDS.iter().map(|command| command.tag)), "every command, in order");
     for (command, tag) in commands.iter().zip(1..) {
         let is_newer = command.level() > 1;
         assert_eq!(
@@ -252,6 +258,12 @@ fn populated_cluster() -> Cluster {
     let snapshot = cluster.begin_snapshot(&[image], "base");
     cluster.ok(fixture::clone(image, snapshot, "copy"));
     cluster.ok(Command::OpenSnapshot { volume: image, snapshot, peer });
+    cluster.ok(Command::SetProtected { volume: image, protected: true });
+    let outcomes = [RequestOutcome::Started, RequestOutcome::Done, RequestOutcome::Refused];
+    let requests = (1..).zip(outcomes).map(|(key, outcome)| fixture::request(key, outcome));
+    cluster.ok(Command::RecordRequests { requests: requests.collect() });
+    let recycled = cluster.create_volume("recycled");
+    cluster.ok(Command::RecycleVolume { volume: recycled });
     cluster.begin_snapshot(&[volume], "pending");
     cluster.refused(Command::RemovePeer { peer });
     cluster

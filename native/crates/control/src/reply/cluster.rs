@@ -1,7 +1,7 @@
 //! The results of the methods that concern membership, recovery and the cluster state.
 
 use serde::Serialize;
-use shoal_meta::hex::ClusterId;
+use shoal_meta::hex::{ClusterId, TokenHash};
 use shoal_meta::state::{OutcomeView, StateChanges, StateView};
 use shoal_types::{DiskId, MapEpoch, PeerId};
 use ts_rs::TS;
@@ -37,6 +37,8 @@ pub struct Membership {
 pub struct CreatedToken {
     /// The token, which contains a secret.
     pub token: String,
+    /// The hash under which the cluster state lists the token.
+    pub hash: TokenHash,
     /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
 }

@@ -71,8 +71,8 @@ impl ClusterState {
         self.volumes.changed_after(cursor.index).filter(|_| self.continues(cursor))
     }
 
-    /// Returns whether every log entry since `cursor` was a request to create an empty volume. Such
-    /// a volume concerns no head, device or disk until a later command uses it.
+    /// Returns whether every log entry since `cursor` created an empty volume or extended the
+    /// history. Such a volume concerns no head, device or disk until a later command uses it.
     pub fn has_only_new_volumes(&self, cursor: &StateCursor) -> bool {
         self.continues(cursor) && self.index - cursor.index <= self.derived.trailing_creations
     }

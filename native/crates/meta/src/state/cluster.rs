@@ -16,7 +16,8 @@ use crate::state::{
     ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Conversion, Counters, Disk, Event, Export,
     FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache,
     Peer, PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
-    RestoreProgress, SnapshotGroup, Token, Touched, Volume, VolumeTable, Voters, check_name,
+    RequestHistory, RestoreProgress, SnapshotGroup, Token, Touched, Volume, VolumeTable, Voters,
+    check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -60,6 +61,7 @@ pub struct ClusterState {
     pub(super) api: ApiAccess,
     pub(super) automatic_policy: Option<PolicyId>,
     pub(super) events: VecDeque<Event>,
+    pub(super) requests: RequestHistory,
     pub(super) outcomes: OutcomeCache,
     pub(super) placement: PlacementSettings,
     pub(super) maintenance: Maintenance,
@@ -83,7 +85,7 @@ pub(super) struct Derived {
     pub(super) touched: BTreeSet<Touched>,
     /// Identifies this copy of the state and its clones, by address.
     pub(super) origin: Arc<()>,
-    /// The number of most recent log entries that were all requests to create a volume.
+    /// The number of most recent log entries that only created volumes or extended the history.
     pub(super) trailing_creations: u64,
 }
 
@@ -123,6 +125,7 @@ impl ClusterState {
             api: ApiAccess::default(),
             automatic_policy: None,
             events: VecDeque::new(),
+            requests: RequestHistory::default(),
             outcomes: OutcomeCache::default(),
             placement: PlacementSettings::default(),
             maintenance: Maintenance { voted: [first].into(), ..Maintenance::default() },
@@ -315,6 +318,11 @@ impl ClusterState {
         &self.events
     }
 
+    /// Returns the history of API requests.
+    pub fn requests(&self) -> &RequestHistory {
+        &self.requests
+    }
+
     /// Returns the parts of the map that changed after `epoch`, or `None` if the change log does
     /// not reach back that far.
     pub fn changed_after(&self, epoch: MapEpoch) -> Option<BTreeSet<Touched>> {
@@ -436,6 +444,7 @@ codec_struct!(ClusterState {
     api,
     automatic_policy,
     events,
+    requests,
     outcomes,
     placement,
     maintenance,

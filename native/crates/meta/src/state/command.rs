@@ -20,8 +20,8 @@ use crate::state::command_table::commands;
 use crate::state::{
     Address, BlockRange, CertificateRequest, ClassRule, Domains, ExportKind, FailureDomain,
     FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer,
-    NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, Role, Rules, Schedule,
-    ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
+    NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, RequestReport, Role, Rules,
+    Schedule, ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
 };
 
 commands! {
@@ -221,9 +221,9 @@ commands! {
         name: String,
     } => cluster.rename_volume(*volume, name);
 
-    /// Deletes a detached volume with its snapshots. Rejected if one of those is locked or attached.
-    /// The name is free immediately. The record stays while clones depend on it, and then as a
-    /// tombstone until every member has purged its data.
+    /// Permanently deletes a detached, unprotected volume with its snapshots. Rejected if one of those
+    /// is locked or attached. The name is free immediately. The record stays while clones depend on
+    /// it, and then as a tombstone until every member has purged its data.
     22 => DeleteVolume {
         /// The volume to delete.
         volume: VolumeId,
@@ -764,6 +764,53 @@ commands! {
         /// The new policy.
         policy: PolicyId,
     } => cluster.convert_volume(*volume, *policy);
+
+    /// Moves a volume to the recycle bin for `volume_retention_ms`, and renames it to `NAME~ID`. Its
+    /// job pauses. It is rejected when `delete_volume` would be, and equals it if the retention is 0.
+    97 => RecycleVolume {
+        /// The volume to delete.
+        volume: VolumeId,
+    } => cluster.recycle_volume(*volume);
+
+    /// Takes a volume out of the recycle bin, with its snapshots and schedules.
+    98 => RestoreVolume {
+        /// A volume in the bin.
+        volume: VolumeId,
+        /// A name that no active volume has.
+        name: String,
+        /// The labels that replace the volume's.
+        labels: BTreeMap<String, String>,
+    } => cluster.restore_volume(*volume, name, labels);
+
+    /// Applies `delete_volume` to a volume in the recycle bin.
+    99 => PurgeVolume {
+        /// A volume in the bin.
+        volume: VolumeId,
+        /// The time of its deletion in ms, for compare-and-set.
+        expected: u64,
+    } => cluster.purge_volume(*volume, *expected);
+
+    /// Applies `delete_volume` to a volume in the recycle bin. Rejected until the cluster time has
+    /// reached the volume's expiry.
+    100 => ExpireVolume {
+        /// A volume in the bin.
+        volume: VolumeId,
+    } => cluster.expire_volume(*volume);
+
+    /// Protects a volume from deletion, or ends the protection.
+    101 => SetProtected {
+        /// The volume to change.
+        volume: VolumeId,
+        /// Whether deleting it is rejected.
+        protected: bool,
+    } => cluster.set_protected(*volume, *protected);
+
+    /// Adds reports of API requests to the history. The report of an outcome replaces that of the
+    /// request's start.
+    102 => RecordRequests {
+        /// The reports, oldest first.
+        requests: Vec<RequestReport>,
+    } => cluster.record_requests(requests);
 }
 
 impl Command {

@@ -212,3 +212,16 @@ pub fn clone(volume: VolumeId, snapshot: shoal_types::SnapshotId, name: &str) ->
         labels: [].into(),
     }
 }
+
+pub fn request(key: u64, outcome: super::RequestOutcome) -> super::RequestReport {
+    super::RequestReport {
+        key,
+        peer: "p1".into(),
+        actor: "token ci".into(),
+        origin: "192.0.2.1".into(),
+        operation: "volume.delete".into(),
+        input: r#"{"name":"db"}"#.into(),
+        outcome,
+        error: String::new(),
+    }
+}

@@ -78,6 +78,7 @@ impl ClusterState {
                 scrubs: view.scrubs,
                 disk_checks: view.disk_checks,
             },
+            requests: Default::default(),
             outcomes: Default::default(),
             leases: Default::default(),
             derived: Derived {

@@ -59,6 +59,14 @@ pub const VOLUME_ALIGN_BYTES: u64 = 4096;
 pub const EVENTS_MAX: usize = 1_000;
 /// The length of an event's message.
 pub const EVENT_BYTES_MAX: usize = 1_024;
+/// The encoded size of the changes in the history of requests: about 30,000 entries.
+pub const HISTORY_CHANGES_BYTES_MAX: usize = 4 << 20;
+/// The encoded size of the refusals in the history of requests.
+pub const HISTORY_REFUSALS_BYTES_MAX: usize = 512 << 10;
+/// The encoded size of the requests in the history whose outcome has not been reported.
+pub const HISTORY_STARTED_BYTES_MAX: usize = 512 << 10;
+/// The length of the parameters of a request in the history, and of its error.
+pub const HISTORY_INPUT_BYTES_MAX: usize = 64 << 10;
 /// The number of volume scrubs that are retained.
 pub const SCRUBS_MAX: usize = 1_000;
 /// The number of scrubs that are retained for one volume.

@@ -46,6 +46,7 @@ pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Pee
 pub use records::pg::PgTable;
 pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
+pub use records::request_history::{HistoryEntry, RequestHistory, RequestOutcome, RequestReport};
 pub use records::sharing::{FenceReason, Forwarder};
 pub use records::snapshot_work::{
     CutStep, GroupMember, HeldLayers, LayerReport, NewSnapshot, Schedule, SnapshotGroup,
@@ -53,7 +54,8 @@ pub use records::snapshot_work::{
 };
 pub use records::token::Token;
 pub use records::volume::{
-    Attachment, Conversion, Export, ExportKind, Fenced, Head, HeadOwner, Via, Volume, VolumeState,
+    Attachment, Conversion, Export, ExportKind, Fenced, Head, HeadOwner, Recycled, Via, Volume,
+    VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};
 pub use recovery::history::Branch;

@@ -433,6 +433,14 @@ pub enum Fault {
     Converting,
     /// The extents of the source are too small for the rows of an erasure-coded policy.
     ExtentMismatch,
+    /// The volume is protected from deletion.
+    Protected,
+    /// The volume is in the recycle bin.
+    Recycled,
+    /// The volume is not in the recycle bin.
+    NotRecycled,
+    /// The volume's time in the recycle bin has not ended.
+    NotExpired,
 }
 
 impl Fault {
@@ -483,6 +491,10 @@ impl Fault {
             Self::Schedule => {
                 "a schedule needs an interval of at least 1 s, and 1 to 8 retention tiers that are no shorter"
             }
+            Self::Protected => "it is protected from deletion",
+            Self::Recycled => "it is in the recycle bin",
+            Self::NotRecycled => "it is not in the recycle bin",
+            Self::NotExpired => "its time in the recycle bin has not ended",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -604,6 +616,10 @@ codec_enum!(Fault: u8 {
     35 => Layered,
     36 => Converting,
     37 => ExtentMismatch,
+    60 => Protected,
+    61 => Recycled,
+    62 => NotRecycled,
+    63 => NotExpired,
 });
 
 impl Codec for Outcome {

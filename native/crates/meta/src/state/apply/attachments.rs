@@ -3,6 +3,7 @@
 
 use shoal_types::{PeerId, VolumeId};
 
+use super::recycle_bin::check_not_recycled;
 use crate::state::limits::{ATTACHMENTS_MAX, EXPORTS_MAX, FENCED_MAX};
 use crate::state::{
     Applied, Attachment, ClusterState, Command, Export, ExportKind, Fault, Fenced, Kind, Outcome,
@@ -32,6 +33,7 @@ impl ClusterState {
 
     fn attachable(&self, id: VolumeId, peer: PeerId) -> Result<&Volume, Rejection> {
         let volume = self.active(id)?;
+        check_not_recycled(volume)?;
         self.peer(peer)?;
         if volume.attachments.len() >= ATTACHMENTS_MAX && volume.attachment_of(peer).is_none() {
             return Err(Rejection::Limit { what: Kind::Attachment, max: ATTACHMENTS_MAX as u64 });

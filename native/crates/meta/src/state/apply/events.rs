@@ -1,8 +1,9 @@
-//! Appends to the bounded event log.
+//! Appends to the bounded event log, and to the history of requests.
 
 use crate::state::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::state::{
-    Applied, ClusterState, Event, Fault, Kind, Outcome, Rejection, Severity, check_text,
+    Applied, ClusterState, Event, Fault, Kind, Outcome, Rejection, RequestReport, Severity,
+    check_text,
 };
 
 impl ClusterState {
@@ -19,6 +20,14 @@ impl ClusterState {
             return Err(Rejection::Invalid { what: Kind::Event, fault: Fault::Text });
         }
         self.push_event(severity, code, message.to_owned(), subject.to_owned());
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn record_requests(&mut self, requests: &[RequestReport]) -> Outcome {
+        requests.iter().try_for_each(RequestReport::check)?;
+        for request in requests {
+            self.requests.record(request, self.time_ms);
+        }
         Ok(Applied::Done)
     }
 

@@ -13,6 +13,7 @@ mod peers;
 mod placement;
 mod policies;
 mod recovery;
+mod recycle_bin;
 mod sharing;
 mod snapshots;
 mod table;
@@ -39,7 +40,8 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         let creations = self.derived.trailing_creations;
         self.step_to(index);
-        if matches!(proposal.command, Command::CreateVolume { .. }) {
+        if matches!(proposal.command, Command::CreateVolume { .. } | Command::RecordRequests { .. })
+        {
             self.derived.trailing_creations = creations + 1;
         }
         self.time_ms = self.time_ms.max(proposal.time_ms);

@@ -28,7 +28,7 @@ impl ClusterState {
         self.volumes.get_mut(&id).expect("looked up by the same command")
     }
 
-    fn check_volume_name(&self, name: &str) -> Result<(), Rejection> {
+    pub(super) fn check_volume_name(&self, name: &str) -> Result<(), Rejection> {
         check_name(Kind::Volume, name)?;
         match self.volume_by_name(name) {
             Some(other) => Err(Rejection::Exists { what: Kind::Volume, id: other.id.0 }),
@@ -101,6 +101,8 @@ impl ClusterState {
             fencing: Vec::new(),
             fenced: Vec::new(),
             labels: BTreeMap::new(),
+            protected: false,
+            recycled: None,
         };
         self.volumes.add(volume)
     }
@@ -111,7 +113,7 @@ impl ClusterState {
         size_bytes: u64,
         expected: u64,
     ) -> Outcome {
-        let current = self.writable(id)?.size_bytes;
+        let current = self.changeable(id)?.size_bytes;
         check_size(size_bytes)?;
         if current != expected {
             return Err(Rejection::Stale { what: Kind::Volume, expected, current });
@@ -124,7 +126,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
-        if self.writable(id)?.name != name {
+        if self.changeable(id)?.name != name {
             self.check_volume_name(name)?;
             name.clone_into(&mut self.volume_mut(id).name);
             self.rename_readers(id, name);
@@ -132,16 +134,30 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    pub(in crate::state) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
+    /// Checks that the volume is neither attached nor protected.
+    pub(super) fn check_deletable(&self, id: VolumeId) -> Result<(), Rejection> {
         let volume = self.active(id)?;
+        if volume.protected {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Protected });
+        }
         if let Some(attachment) = volume.attachments.first() {
             let (peer, generation) = (attachment.peer, attachment.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }
+        Ok(())
+    }
+
+    pub(in crate::state) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
+        self.check_deletable(id)?;
         self.delete_with_snapshots(id)?;
         self.integrity.forget_volume(id);
         self.clear_read_mode(id);
-
+        // The record is gone already if no disk has to purge it.
+        if let Some(volume) = self.volumes.get_mut(&id)
+            && let Some(recycled) = volume.recycled.take()
+        {
+            volume.name = recycled.name;
+        }
         Ok(Applied::Done)
     }
 

@@ -19,11 +19,17 @@ pub struct Settings {
     pub rebuild_after_ms: u64,
     /// After a voter has been down for this long, it is replaced if another peer is eligible.
     pub replace_voter_after_ms: u64,
+    /// A deleted volume stays in the recycle bin for this long. With 0, deletion is final.
+    pub volume_retention_ms: u64,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { rebuild_after_ms: 600_000, replace_voter_after_ms: 120_000 }
+        Self {
+            rebuild_after_ms: 600_000,
+            replace_voter_after_ms: 120_000,
+            volume_retention_ms: 86_400_000,
+        }
     }
 }
 
@@ -64,5 +70,5 @@ impl Maintenance {
     }
 }
 
-codec_struct!(Settings { rebuild_after_ms, replace_voter_after_ms });
+codec_struct!(Settings { rebuild_after_ms, replace_voter_after_ms, volume_retention_ms });
 codec_struct!(Maintenance { settings, peers_down, disks_down, left, given_up, voted, never_vote });

@@ -13,6 +13,7 @@ pub mod peer;
 pub mod pg;
 pub mod placement;
 pub mod policy;
+pub mod request_history;
 pub(super) mod sharing;
 pub(super) mod snapshot_work;
 pub mod token;

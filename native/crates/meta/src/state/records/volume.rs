@@ -62,6 +62,22 @@ pub struct Volume {
     pub fenced: Vec<Fenced>,
     /// Metadata by key, set at creation by the operator or a volume driver.
     pub labels: BTreeMap<String, String>,
+    /// Whether deleting the volume is refused.
+    pub protected: bool,
+    /// Set while the volume is in the recycle bin. It is still active, so its data keeps its
+    /// redundancy, but it is named `NAME~ID` and can be neither used nor changed.
+    pub recycled: Option<Recycled>,
+}
+
+/// The stay of a deleted volume in the recycle bin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+pub struct Recycled {
+    /// The name that the volume had.
+    pub name: String,
+    /// When the volume was deleted, in ms of cluster time.
+    pub deleted_ms: u64,
+    /// From when on it is purged automatically, in ms of cluster time.
+    pub expires_ms: u64,
 }
 
 /// The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17).
@@ -211,7 +227,7 @@ pub enum ExportKind {
 }
 
 impl Volume {
-    /// Returns whether the volume has not been deleted.
+    /// Returns whether the volume has all its data. This includes a volume in the recycle bin.
     pub fn is_active(&self) -> bool {
         self.state == VolumeState::Active
     }
@@ -318,7 +334,10 @@ codec_struct!(Volume {
     fencing,
     fenced,
     labels,
+    protected,
+    recycled,
 });
+codec_struct!(Recycled { name, deleted_ms, expires_ms });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
 codec_enum!(Conversion: u8 { 1 => Draining { policy }, 2 => Copying { policy, lineage, pg_count, layer } });
 codec_struct!(Head { epoch, owner });

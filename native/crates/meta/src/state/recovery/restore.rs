@@ -68,11 +68,13 @@ impl ClusterState {
         &self.restored
     }
 
-    /// Encodes the reduced snapshot that each disk keeps. It has only the latest events, and no
-    /// outcome cache, because no proposer survives until the copy is needed.
+    /// Encodes the reduced snapshot that each disk keeps. It has only the latest events. It has no
+    /// history of requests, which would not fit on a small disk, and no outcome cache, because no
+    /// proposer survives until the copy is needed.
     pub fn encode_for_disk(&self) -> Vec<u8> {
         let mut kept = self.clone();
         kept.outcomes = Default::default();
+        kept.requests.clear();
         let old = kept.events.len().saturating_sub(EVENTS_KEPT);
         kept.events.drain(..old);
         kept.integrity.trim_for_backup(INTEGRITY_RECORDS_KEPT);

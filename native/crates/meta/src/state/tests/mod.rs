@@ -9,6 +9,8 @@ mod integrity;
 mod inventory;
 mod placement;
 mod properties;
+mod recycle_bin;
+mod request_history;
 mod restore;
 mod sharing;
 mod snapshots;

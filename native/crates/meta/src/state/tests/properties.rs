@@ -34,6 +34,9 @@ pub(super) fn random_command(random: &mut SeededRng, state: &ClusterState) -> Co
     if random.percent(25) {
         return random_snapshot_command(random, state, peer, disk);
     }
+    if random.percent(4) {
+        return random_bin_command(random, state, volume);
+    }
     match random.below(30) {
         27 if random.percent(20) => random_growth(random, state),
         27 if random.percent(30) => Command::SetFillFactors { factors: vec![(disk, 500 + random.below(700) as u16)] },
@@ -146,13 +149,28 @@ fn random_placement(random: &mut SeededRng) -> Command {
 #[rustfmt::skip] // One line per command, so that the match reads as a table.
 fn random_maintenance(random: &mut SeededRng, peer: PeerId, disk: DiskId, pg: PgId, expected: PgEpoch) -> Command {
     match random.below(7) {
-        0 => Command::SetSettings { settings: Settings { rebuild_after_ms: random.below(9), replace_voter_after_ms: random.below(9) } },
+        0 => Command::SetSettings { settings: Settings { rebuild_after_ms: random.below(9), replace_voter_after_ms: random.below(9), volume_retention_ms: random.below(9) } },
         1 => Command::NeverVote { peer },
         2 => Command::LeavePeer { peer, process: Hex([random.below(2) as u8; 16]) },
         3 => Command::ReturnPeer { peer },
         4 => Command::GiveUpDisks { disks: vec![disk, DiskId(1)] },
         5 => Command::TakeBackDisks { disks: vec![disk] },
         _ => Command::PgPromote { pg, disk, expected },
+    }
+}
+
+fn random_bin_command(random: &mut SeededRng, state: &ClusterState, volume: VolumeId) -> Command {
+    let recycled = state.volumes().values().find_map(|v| Some((v.id, v.recycled.as_ref()?)));
+    match (random.below(5), recycled) {
+        (0, Some((volume, Recycled { deleted_ms, .. }))) => {
+            Command::PurgeVolume { volume, expected: *deleted_ms }
+        }
+        (1, Some((volume, _))) => Command::ExpireVolume { volume },
+        (2 | 3, Some((volume, Recycled { name, .. }))) => {
+            Command::RestoreVolume { volume, name: name.clone(), labels: [].into() }
+        }
+        (4, _) => Command::SetProtected { volume, protected: random.percent(30) },
+        _ => Command::RecycleVolume { volume },
     }
 }
 
@@ -211,6 +229,10 @@ fn check_invariants(state: &ClusterState) {
                 .is_none_or(|one| state.snapshot_groups().contains_key(&one.group))
         );
         assert!(state.policies().contains_key(&volume.policy));
+        if volume.recycled.is_some() {
+            let is_unused = volume.attachments.is_empty() && volume.job.is_none();
+            assert!(volume.is_active() && is_unused && !volume.protected, "{volume:?}");
+        }
         assert!(volume.shared || volume.attachments.len() <= 1);
         for attachment in &volume.attachments {
             assert!(attachment.generation <= volume.generation);

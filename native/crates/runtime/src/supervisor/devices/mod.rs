@@ -449,6 +449,8 @@ mod tests {
             shared: false,
             attachments: vec![Attachment { peer, generation, via, read_only, queues }],
             forwarders: vec![],
+            protected: false,
+            recycled: None,
             fencing: vec![],
             fenced: vec![],
             labels: [].into(),

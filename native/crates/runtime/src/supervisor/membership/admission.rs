@@ -107,8 +107,11 @@ fn generate_token(
     let text = token.encode().map_err(|_| {
         ControlError::new(ErrorCode::Conflict, "no voter has an address that fits into a token")
     })?;
-    let reply =
-        reply::CreatedToken { token: (*text).clone(), expires_at_ms: token.expires_unix_s * 1_000 };
+    let reply = reply::CreatedToken {
+        token: (*text).clone(),
+        hash,
+        expires_at_ms: token.expires_unix_s * 1_000,
+    };
     Ok((reply, Command::CreateToken { hash, expires_ms, witness: false }))
 }
 

@@ -50,6 +50,7 @@ impl Supervisor {
             Request::RestoreCluster(params, to) => from_disks::start(context, params, to),
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),
             Request::ReadBarrier(_, to) => read_barrier(context, to),
+            Request::ListHistory(params, to) => to.answer(state::history(context, &params)),
             Request::Propose(params, to) => propose(context, params, to),
             Request::TakeDeltas(_, to) => to.answer(log_deltas::take(context)),
             Request::OfferDelta(params, to) => log_deltas::offer(context, &params, to),

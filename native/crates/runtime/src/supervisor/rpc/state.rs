@@ -7,7 +7,7 @@ use std::rc::Rc;
 use shoal_control::reply::StateReply;
 use shoal_control::{ControlError, Responder, params, reply};
 use shoal_meta::state::limits::LEVEL_NEWEST;
-use shoal_meta::state::{ClusterState, StateChanges, StateCursor, StateView};
+use shoal_meta::state::{ClusterState, HistoryEntry, StateChanges, StateCursor, StateView};
 
 use crate::os::clock;
 use crate::supervisor::Context;
@@ -18,6 +18,8 @@ use crate::supervisor::membership::StartupSync;
 const WAIT_MS: u64 = 4_000;
 /// The number of replies on which a later delta can be based.
 const SENT_STATES_MAX: usize = 16;
+/// Bounds the time for which `history.list` holds the lock of the state.
+const HISTORY_PAGE_BYTES: usize = 256 << 10;
 
 /// The requests that wait for the startup sync.
 pub struct StateQueries {
@@ -63,6 +65,15 @@ impl StateQueries {
             responder.answer(self.sent.read(&self.context, &query).map_err(unreachable));
         }
     }
+}
+
+/// Handles `history.list`.
+pub fn history(
+    context: &Context,
+    query: &params::ListHistoryParams,
+) -> Result<Vec<HistoryEntry>, ControlError> {
+    let page = |state: &ClusterState| state.requests().page(query.before, HISTORY_PAGE_BYTES);
+    context.meta.read(page).ok_or_else(no_cluster)
 }
 
 /// The part of a reply that is copied under the lock of the state.

@@ -61,7 +61,7 @@ impl SimCluster {
     }
 
     fn members(&self) -> Vec<Command> {
-        let settings = Settings { rebuild_after_ms: 600_000, replace_voter_after_ms: 8_000 };
+        let settings = Settings { replace_voter_after_ms: 8_000, ..Settings::default() };
         let mut commands = vec![Command::SetSettings { settings }];
         for peer in 1..self.plan.founders() {
             commands.push(Command::AddPeer { peer: new_peer(peer) });

@@ -10,7 +10,7 @@ use crate::state::{
 impl ClusterState {
     pub(in crate::state) fn convert_volume(&mut self, id: VolumeId, policy: PolicyId) -> Outcome {
         self.check_layers_known()?;
-        let (volume, target) = (self.writable(id)?, self.policy(policy)?);
+        let (volume, target) = (self.changeable(id)?, self.policy(policy)?);
         let conversion = match volume.conversion {
             Some(Conversion::Draining { .. }) if policy == volume.policy => None,
             Some(Conversion::Draining { policy: wanted }) if policy == wanted => {

@@ -70,7 +70,7 @@ impl ClusterState {
             return Err(limit(SNAPSHOTS_MAX));
         }
         for (id, names) in &names {
-            let volume = self.writable(*id)?;
+            let volume = self.changeable(*id)?;
             check_not_converting(volume)?;
             if let Some(other) = volume.tree.sealed().find(|one| names.contains(&*one.name)) {
                 return Err(Rejection::Exists { what: Kind::Snapshot, id: other.id.0 });
@@ -140,7 +140,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn abort_snapshots_of(&mut self, volume: VolumeId) {
+    pub(in crate::state::apply) fn abort_snapshots_of(&mut self, volume: VolumeId) {
         if let Some(group) = self.volumes[&volume].tree.pending().map(|snapshot| snapshot.group) {
             self.abort_group(group);
         }

@@ -79,17 +79,28 @@ impl ClusterState {
         self.update_job(id);
     }
 
+    /// Returns the sealed snapshots of a volume, provided that none is locked or attached.
+    pub(in crate::state::apply) fn deletable_snapshots(
+        &self,
+        id: VolumeId,
+    ) -> Result<BTreeSet<SnapshotId>, Rejection> {
+        let tree = &self.writable(id)?.tree;
+        tree.sealed().try_for_each(|snapshot| self.check_unlocked(snapshot))?;
+        let ids: BTreeSet<SnapshotId> = tree.sealed().map(|snapshot| snapshot.id).collect();
+        if !ids.is_empty() {
+            self.check_not_read(&ids)?;
+        }
+        Ok(ids)
+    }
+
     /// Deletes the snapshots of a detached volume, and the volume itself unless clones need it.
     pub(in crate::state::apply) fn delete_with_snapshots(
         &mut self,
         id: VolumeId,
     ) -> Result<(), Rejection> {
-        let tree = &self.writable(id)?.tree;
-        tree.sealed().try_for_each(|snapshot| self.check_unlocked(snapshot))?;
-        let ids: BTreeSet<SnapshotId> = tree.sealed().map(|snapshot| snapshot.id).collect();
-        let volume_has_snapshots = !tree.snapshots.is_empty();
+        let ids = self.deletable_snapshots(id)?;
+        let volume_has_snapshots = !self.volumes[&id].tree.snapshots.is_empty();
         if volume_has_snapshots {
-            self.check_not_read(&ids)?;
             self.abort_snapshots_of(id);
             self.mark_deleted(&ids);
         }

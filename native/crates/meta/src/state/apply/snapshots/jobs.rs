@@ -28,6 +28,7 @@ impl ClusterState {
         let group = volume.tree.pending().and_then(|one| self.snapshot_groups.get(&one.group));
         let must_cut = || group.is_some_and(|group| group.phase(volume.id).is_some());
         volume.is_active()
+            && volume.recycled.is_none()
             && volume.attachments.is_empty()
             && (must_cut()
                 || volume.conversion.is_some()

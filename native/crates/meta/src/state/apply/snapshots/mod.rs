@@ -31,7 +31,7 @@ impl ClusterState {
     }
 
     fn sealed(&self, volume: VolumeId, id: SnapshotId) -> Result<&Snapshot, Rejection> {
-        let found = self.writable(volume)?.tree.snapshot(id);
+        let found = self.changeable(volume)?.tree.snapshot(id);
         let sealed = found.filter(|snapshot| snapshot.state == SnapshotState::Sealed);
         sealed.ok_or(Rejection::NotFound { what: Kind::Snapshot, id: id.0 })
     }
