@@ -70,7 +70,8 @@ const sections: Record<string, Block[]> = {
       blocked: `Writes wait, usually because fewer replicas are in sync than the policy's min_in_sync.
         Reads continue, unless no replica is available or the majority of voters is lost as well.`,
       empty: 'The policy has no disks to place data on.',
-      deleting: 'The volume was deleted, and its space is being freed.',
+      deleted: 'The volume is in the recycle bin, and can be restored.',
+      deleting: 'The volume was purged, and its space is being freed.',
     },
     `The health of the cluster is ok, warn or error. The command shoal status prints each problem with
     a stable code and the next step.`,

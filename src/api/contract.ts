@@ -10,8 +10,10 @@ import { clusterRoutes } from './routes/cluster.ts'
 import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
+import { historyRoutes } from './routes/history.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
+import { recycleBinRoutes } from './routes/recycle-bin.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
 import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
@@ -28,6 +30,7 @@ export const routes = {
   ...placementRoutes,
   ...scrubRoutes,
   ...volumeRoutes,
+  ...recycleBinRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
   ...benchRoutes,
@@ -38,6 +41,7 @@ export const routes = {
   ...doctorRoutes,
   ...taskRoutes,
   ...accessRoutes,
+  ...historyRoutes,
 } satisfies Record<EndpointName, unknown>
 
 /** The `params`, `query`, `body` and `reply` types of each endpoint. */

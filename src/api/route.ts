@@ -31,6 +31,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   role?: Role
   /** The route changes nothing although its method is not GET, so its calls are not audited. */
   isReadOnly?: boolean
+  /** The route is frequent and destroys nothing, so the history records it only after it has run. */
+  onlyAdds?: boolean
   params?: TSchema
   query?: TSchema
   body?: TSchema
@@ -47,6 +49,7 @@ interface Schemas<P, Q, B, R> {
   summary: string
   role?: Role
   isReadOnly?: boolean
+  onlyAdds?: boolean
   params?: P
   query?: Q
   body?: B
@@ -94,10 +97,11 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
   for (const [name, route] of Object.entries(table) as [string, Route][]) {
     const { method, path } = parseEndpoint(route.endpoint)
     const role = route.role ?? (method === 'GET' ? 'viewer' : 'admin')
+    const isChange = method !== 'GET' && !route.isReadOnly
     app.route({
       method,
       url: path,
-      config: { role },
+      config: { role, ...(isChange ? { change: name } : {}) },
       schema: {
         operationId: name,
         summary: route.summary,
@@ -120,8 +124,9 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         const { caller, params, query, body } = request
         const signal = abortOnClose(reply.raw)
         const input = { services, caller, params, query, body: body ?? {}, signal }
-        if (method === 'GET' || route.isReadOnly) return (await runQuery(route, input)) ?? null
-        return (await audited(services, request, name, () => runChange(route, input))) ?? null
+        return (
+          (await (isChange ? runChange(route, input, request) : runQuery(route, input))) ?? null
+        )
       },
     })
   }
@@ -141,10 +146,11 @@ async function runQuery(route: Route, input: AnyInput): Promise<unknown> {
 }
 
 /** Catches up first, because handlers resolve names in this peer's state and then act on IDs. */
-async function runChange(route: Route, input: AnyInput): Promise<unknown> {
-  if (!route.worksWithoutCluster && !route.worksWithoutQuorum)
-    await input.services.cluster.catchUp()
-  return route.run(input)
+async function runChange(route: Route, input: AnyInput, request: FastifyRequest): Promise<unknown> {
+  const needsQuorum = !route.worksWithoutCluster && !route.worksWithoutQuorum
+  if (needsQuorum) await input.services.cluster.catchUp()
+  const isLoggedAhead = needsQuorum && !route.onlyAdds
+  return audited(input.services, request, isLoggedAhead, () => route.run(input))
 }
 
 /**

@@ -9,6 +9,7 @@ import fastify, {
   type FastifySchemaValidationError,
 } from 'fastify'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
+import { auditRefusal } from './access/audit.ts'
 import { forwardRequests } from './access/forward.ts'
 import { guardRoutes } from './access/guard.ts'
 import { serveConsole } from './console-files.ts'
@@ -46,6 +47,7 @@ export async function createServer(
     const converted = fromFastify(error)
     if (converted.code === 'internal' || 'syscall' in error)
       request.log.error({ err: error, route: request.routeOptions.url })
+    auditRefusal(services, request, converted)
     return sendProblem(reply, converted)
   })
   app.setNotFoundHandler((request, reply) => {

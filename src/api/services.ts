@@ -1,8 +1,11 @@
 // The interface between the API routes and the rest of the control process. The daemon implements
 // it; tests build it on a fake data process.
 
+import type { Socket } from 'node:net'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
 import type { StatusView } from '../cluster/health/status.ts'
+import type { History } from '../cluster/history.ts'
+import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
 import type { PlacementService } from '../cluster/planning/placement-service.ts'
@@ -24,6 +27,7 @@ import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
 import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
+import type { RecycleBin } from '../volume/recycle-bin.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
 import type { Snapshots } from '../volume/snapshots/snapshots.ts'
@@ -48,6 +52,7 @@ export interface Services {
   capacity: Capacity
   stats: Stats
   volumes: Volumes
+  recycleBin: RecycleBin
   conversions: Conversions
   snapshots: Snapshots
   schedules: Schedules
@@ -68,7 +73,10 @@ export interface Services {
   tasks: () => Promise<TaskView[]>
   map: () => Promise<object>
   events: (query: EventQuery) => Promise<EventRecord[]>
-  recordEvent: (event: Omit<EventRecord, 'id' | 'time_ms'>) => Promise<unknown>
+  history: History
+  joinTokens: JoinTokens
+  /** Names the user at the other end of a unix socket. */
+  localUser: (socket: Socket) => Promise<string>
   /** Lists this peer's slowest recent I/O requests. */
   slow: (limit: number) => Promise<DataMethods['slow.list']['result']>
   /** Renders the metrics in the Prometheus text format. */

@@ -161,7 +161,7 @@ export function policyView(
     follows_peers: policy.id === state.automatic_policy,
     deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
     blocks_per_extent: policy.blocks_per_extent,
-    volumes: volumesOf(state, policy.id).length,
+    volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,
     state: currentState,
   }
 }
@@ -178,7 +178,10 @@ export function volumesText(state: ClusterState, { id, name }: PolicyRecord): st
   return `${count} volume${count === 1 ? '' : 's'} of policy ${name}`
 }
 
-/** Returns the active volumes of the policy with this ID, and those changing from or to it. */
+/**
+ * Returns the volumes of the policy with this ID, and those changing from or to it. It includes
+ * those in the recycle bin, whose data needs the same care.
+ */
 export function volumesOf(state: ClusterState, policy: number): VolumeRecord[] {
   return state.volumes.filter(volume => usesPolicy(volume, policy) && volume.state === 'active')
 }

@@ -6,6 +6,9 @@ import { checkName } from './names.ts'
 /** Label values by key. */
 export type Labels = Record<string, string>
 
+/** The label that holds the name by which container engines know a volume. */
+export const engineNameLabel = 'docker.name'
+
 const labelsMax = 32
 const valueBytesMax = 255
 

@@ -11,6 +11,8 @@ export type Role = (typeof roles)[number]
 export interface Caller {
   /** The name of the token, or null if the request entered through a unix socket. */
   token: string | null
+  /** Who opened that unix socket, such as `user root`; null for the holder of a token. */
+  user: string | null
   role: Role
   /** The name of the peer that forwarded the request, or null if it arrived directly. */
   via: string | null

@@ -38,6 +38,7 @@ import { GossipFeed } from './gossip/feed.ts'
 import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
 import { PeerState } from './peer-state.ts'
+import { BinExpiry } from './reconcile/bin-expiry.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
@@ -75,6 +76,8 @@ export class Control {
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #scheduler: SnapshotScheduler | undefined
+  #binExpiry: BinExpiry | undefined
+  #history: Services['history'] | undefined
   #feed: GossipFeed | undefined
   #relay: LogRelay | undefined
   #stopAddressWatch: () => void = () => undefined
@@ -125,6 +128,8 @@ export class Control {
     this.#grower = new Grower({ listDevices: () => services.devices.list(), clock, log })
     this.#loop = this.#makeLoop(cluster, services)
     this.#scheduler = new SnapshotScheduler(cluster, { clock, log })
+    this.#binExpiry = new BinExpiry(cluster, { clock, log, history: services.history })
+    this.#history = services.history
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
     writePidFile(paths.controlPid, process.pid)
@@ -140,6 +145,7 @@ export class Control {
     this.peer.onChange(() => {
       this.#loop?.wake()
       this.#scheduler?.wake()
+      this.#binExpiry?.wake()
       this.#feed?.wake()
       this.#remote?.wake()
     })
@@ -177,6 +183,7 @@ export class Control {
     if (isSystemShutdown) await this.#unmountDevices()
     this.#loop?.stop()
     this.#scheduler?.stop()
+    this.#binExpiry?.stop()
     this.#feed?.stop()
     this.#grower?.stop()
     this.#stopAddressWatch()
@@ -184,6 +191,7 @@ export class Control {
     await this.#plugin?.close()
     this.#diskHealth?.stop()
     await this.#app?.close()
+    await this.#history?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)
     if (isSystemShutdown) await this.#removeDevices()

@@ -183,7 +183,9 @@ const rejectionHints: Partial<Record<Rejection['code'], string>> = {
 }
 
 const limitHints: Partial<Record<RejectionSubject, string>> = {
-  snapshot: 'delete snapshots that are no longer needed: shoal snapshot list',
+  volume: 'delete volumes, and purge those in the recycle bin: shoal volume list --deleted',
+  snapshot:
+    'delete snapshots that are no longer needed: shoal snapshot list; those of volumes in the recycle bin count too: shoal volume list --deleted',
   layer: 'wait until the layers of deleted snapshots are merged and purged: shoal task list',
   ancestor: 'make the source volume independent first: shoal volume flatten VOLUME',
 }
@@ -191,6 +193,9 @@ const limitHints: Partial<Record<RejectionSubject, string>> = {
 const faultHints: Partial<Record<Fault, string>> = {
   scheme: 'move the volumes to another policy instead: shoal volume set VOLUME --policy POLICY',
   layered: 'first delete the snapshots of the volume, and flatten it if it is a clone',
+  protected: 'end the protection first: shoal volume set VOLUME --no-protect',
+  recycled: 'it has just been deleted: shoal volume list --deleted',
+  not_recycled: 'it has just been restored: shoal volume list',
   converting: 'wait until the policy of the volume has been changed: shoal task list',
 }
 

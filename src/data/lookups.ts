@@ -4,7 +4,9 @@ import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import {
   type ClusterState,
+  isRecycled,
   placementsOf,
+  type RecycledVolume,
   type SnapshotRecord,
   snapshotsOf,
   type VolumeRecord,
@@ -35,9 +37,27 @@ export function findVolume(state: ClusterState, name: string): VolumeRecord {
       next: `for a writable volume with its data: shoal volume clone ${name} NEW`,
     })
   }
+  const deleted = recycledNamed(state, name).at(-1)
+  if (deleted) {
+    throw new ShoalError('not_found', `volume ${name} was deleted, and is in the recycle bin`, {
+      next: `get it back: shoal volume restore ${deleted.name}; or free its space: shoal volume purge ${deleted.name}`,
+    })
+  }
   throw new ShoalError('not_found', `volume ${name} does not exist`, {
     next: 'list the volumes: shoal volume list',
   })
+}
+
+/** Like `findVolume`, but also finds a volume in the recycle bin by its name `NAME~ID`. */
+export function findIntactVolume(state: ClusterState, name: string): VolumeRecord {
+  const deleted = name.includes('~') ? recycledNamed(state, name)[0] : undefined
+  return deleted ?? findVolume(state, name)
+}
+
+/** Returns the volumes in the recycle bin that have or had this name, by ascending ID. */
+export function recycledNamed(state: ClusterState, name: string): RecycledVolume[] {
+  const bin = state.volumes.filter(isRecycled)
+  return bin.filter(one => one.name === name || one.recycled.name === name)
 }
 
 /**

@@ -7,6 +7,7 @@ import type {
   ClusterState,
   PgRecord,
   PolicyRecord,
+  Recycled,
   SnapshotRecord,
   VolumeRecord,
 } from './generated/state.ts'
@@ -70,6 +71,19 @@ export function conversionOf(volume: VolumeRecord): { from: number; to: number }
 
 /** Whether the volume has not been deleted. */
 export function isActive(volume: VolumeRecord): boolean {
+  return volume.state === 'active' && !volume.recycled
+}
+
+/** A volume in the recycle bin. Its `name` has the form `NAME~ID`. */
+export type RecycledVolume = VolumeRecord & { recycled: Recycled }
+
+/** Whether the volume was deleted, and can still be restored. */
+export function isRecycled(volume: VolumeRecord): volume is RecycledVolume {
+  return volume.recycled !== null
+}
+
+/** Whether the volume has all its data: it is active or in the recycle bin. */
+export function isIntact(volume: VolumeRecord): boolean {
   return volume.state === 'active'
 }
 

@@ -116,7 +116,7 @@ export class VolumeDriver {
   }
 
   /**
-   * Deletes a volume with its data and snapshots. It succeeds if the volume does not exist.
+   * Moves a volume with its snapshots to the recycle bin. It succeeds if the volume does not exist.
    * @throws ShoalError `busy` if a local container uses it or another peer has it attached.
    */
   async remove(name: string): Promise<void> {

@@ -2,7 +2,7 @@
 // are pure functions, called by `VolumeDriver`.
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../common/errors.ts'
-import { isLabelValue } from '../common/labels.ts'
+import { engineNameLabel, isLabelValue } from '../common/labels.ts'
 import { isName } from '../common/names.ts'
 import { nearest } from '../common/text/nearest.ts'
 import { parseSize } from '../common/units.ts'
@@ -10,7 +10,7 @@ import { type ClusterState, isActive, peerName, policyName } from '../data/state
 import { type FileSystemType, fileSystemTypes, isFileSystemType } from '../mount/file-systems.ts'
 
 /** Holds the name that the engine uses. It also marks a volume as belonging to the plugin. */
-export const nameLabel = 'docker.name'
+export const nameLabel = engineNameLabel
 /** Holds the file system to create at the first mount. */
 export const fsLabel = 'docker.fs'
 /** Holds the option `from` of a clone. */

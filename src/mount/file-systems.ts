@@ -133,7 +133,7 @@ async function run(tool: string, args: string[], acceptedStatus = 0): Promise<st
     if (why.includes('No space left on device')) {
       throw new ShoalError('no_space', `${tool} failed because the pool is full`, {
         why,
-        next: 'delete volumes or add disks; see shoal status',
+        next: 'purge deleted volumes, delete others or add disks; see shoal status',
       })
     }
     throw new ShoalError(why.includes('is busy') ? 'busy' : 'io', `${tool} failed`, { why })

@@ -58,7 +58,9 @@ export class Forwarder {
     if (!identity || !endpoint) throw notServing(name)
     const socket = await connectToAny(name, endpoint.request)
     const { method, url: path, body, caller, signal } = forwarded
-    const claim = Buffer.from(JSON.stringify([caller.token, caller.role])).toString('base64url')
+    const claim = Buffer.from(JSON.stringify([caller.token, caller.role, caller.user])).toString(
+      'base64url',
+    )
     const signature = Buffer.from(signerOf(identity.seed)(signedBytes(socket, claim)))
     const authorization = `Peer ${this.#self.id()}.${claim}.${signature.toString('base64url')}`
     const content = body && {
@@ -88,8 +90,8 @@ export class Forwarder {
         next: 'send it through a peer that has not been removed: shoal peer list',
       })
     }
-    const [token, role] = JSON.parse(Buffer.from(claim, 'base64url').toString())
-    return { token, role, via: sender.name }
+    const [token, role, user = null] = JSON.parse(Buffer.from(claim, 'base64url').toString())
+    return { token, user, role, via: sender.name }
   }
 }
 
@@ -151,6 +153,6 @@ function notServing(name: string): ShoalError {
 function connectionLost(name: string, error: Error): ShoalError {
   return new ShoalError('timeout', `the connection to peer ${name} was lost`, {
     why: error.message,
-    next: 'the outcome is unknown; check it before you retry: shoal status, shoal event list',
+    next: 'the outcome is unknown; check it before you retry: shoal status, shoal history',
   })
 }

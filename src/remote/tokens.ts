@@ -85,7 +85,7 @@ export class ApiTokens {
       const message = `token ${found.name} expired at ${new Date(found.expires_ms).toISOString()}`
       throw new ShoalError('unauthorized', message, { next: askForToken })
     }
-    return { token: found.name, role: found.role, via: null }
+    return { token: found.name, user: null, role: found.role, via: null }
   }
 
   async #show(name: string): Promise<TokenView> {

@@ -9,7 +9,7 @@ import { closedDisks, noObservations, type Observations } from '../data/presence
 import {
   type ClusterState,
   dataShards,
-  isActive,
+  isIntact,
   type PgRecord,
   type PolicyRecord,
   placementsOf,
@@ -104,7 +104,7 @@ function planPart(
   const used = pgsUsedBy(policy, [volume])
   const offline = policy.pgs.filter(pg => countUsable(pg, isPresent) < dataShards(policy))
   const dead = offline.filter(pg => !isRecovering(pg, dataShards(policy), isPresent))
-  const rest = state.volumes.filter(one => isActive(one) && one.id !== volume.id)
+  const rest = state.volumes.filter(one => isIntact(one) && one.id !== volume.id)
   const siblings = rest.filter(one => usesPolicy(one, policy.id))
   // Also promote PGs that no volume uses. They hold no data, but would block the next volume.
   const ofOthers = dead.every(pg => used.has(pg.index)) ? used : pgsUsedBy(policy, siblings)
@@ -132,7 +132,7 @@ function planPart(
     rebuilding: countOwn(offline) - countOwn(dead),
     hopeless: countOwn(dead) - indexes.size,
     others: state.volumes
-      .filter(one => isActive(one) && chosen.length > 0 && isAffected(one))
+      .filter(one => isIntact(one) && chosen.length > 0 && isAffected(one))
       .map(one => one.name),
     newer: chosen.flatMap(({ pg, disk }) => newerThan(pg, disk)).filter(one => gone.has(one)),
   }

@@ -4,7 +4,7 @@ import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { findVolume } from '../data/lookups.ts'
+import { findIntactVolume } from '../data/lookups.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import { type DiskRecord, peerName, type ScrubResult } from '../data/state.ts'
 import { type ScrubView, scrubOf } from './scrub-view.ts'
@@ -45,13 +45,13 @@ export class Scrubs {
 
   async show(name: string, id: number | null): Promise<ScrubView | null> {
     const [state, running] = await Promise.all([this.#cluster.state(), this.#running()])
-    return scrubOf(state, findVolume(state, name), { id, running })
+    return scrubOf(state, findIntactVolume(state, name), { id, running })
   }
 
   /** Returns the lost blocks of the named volume. */
   async damage(name: string): Promise<Damage> {
     const state = await this.#cluster.state()
-    return damageOf(state, findVolume(state, name))
+    return damageOf(state, findIntactVolume(state, name))
   }
 
   /**

@@ -45,8 +45,13 @@ export interface VolumeView {
   redundancy: string
   /** The change of policy that is in progress. */
   conversion: { from: string; to: string; percent: number } | null
-  /** A `retained` volume was deleted, and keeps only the snapshots that clones depend on. */
-  state: PolicyState | 'deleting' | 'retained'
+  /**
+   * A `deleted` volume is in the recycle bin. A `retained` one was purged, and keeps only the
+   * snapshots that clones depend on.
+   */
+  state: PolicyState | 'deleted' | 'deleting' | 'retained'
+  /** Whether deleting the volume is refused. */
+  protected: boolean
   /** Whether several peers may attach the volume at once. */
   shared: boolean
   /** The oldest attachment, which is the only one unless the volume is shared. */
@@ -98,8 +103,8 @@ export interface ExportView {
 }
 
 /**
- * Builds the views of all volumes. `usage` is keyed by volume ID. Each policy's PGs are scanned only
- * once.
+ * Builds the views of all volumes outside the recycle bin. `usage` is keyed by volume ID. Each
+ * policy's PGs are scanned only once.
  */
 export function volumeViews(
   state: ClusterState,
@@ -107,7 +112,8 @@ export function volumeViews(
   usage: ReadonlyMap<number, Used> = new Map(),
 ): VolumeView[] {
   const stateOf = statesOf(state, state.policies, presenceOf)
-  return state.volumes.map(volume => viewOf(state, volume, usage.get(volume.id) ?? null, stateOf))
+  const listed = state.volumes.filter(volume => !volume.recycled)
+  return listed.map(volume => viewOf(state, volume, usage.get(volume.id) ?? null, stateOf))
 }
 
 /** Builds the view of one volume. */
@@ -160,11 +166,8 @@ function viewOf(
     policy: policyName(state, volume.policy),
     redundancy: policy ? redundancyText(policy) : 'unknown',
     conversion: conversionView(state, volume),
-    state: isActive(volume)
-      ? stateOf(volume)
-      : volume.state === 'retained'
-        ? 'retained'
-        : 'deleting',
+    state: isActive(volume) ? stateOf(volume) : deletionState(volume),
+    protected: volume.protected,
     shared: volume.shared,
     attached: attachments[0] ?? null,
     attachments,
@@ -185,6 +188,11 @@ function viewOf(
     labels: volume.labels,
     created_at: new Date(volume.created_ms).toISOString(),
   }
+}
+
+function deletionState(volume: VolumeRecord): VolumeView['state'] {
+  if (volume.recycled) return 'deleted'
+  return volume.state === 'retained' ? 'retained' : 'deleting'
 }
 
 function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['conversion'] {

@@ -11,8 +11,8 @@ import { countUsable } from '../common/shards.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
-import { refuseIfAttached, releaseAdvice } from '../data/held-elsewhere.ts'
-import { findSnapshot, findVolume } from '../data/lookups.ts'
+import { releaseAdvice } from '../data/held-elsewhere.ts'
+import { findIntactVolume, findSnapshot, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
@@ -24,7 +24,6 @@ import {
   pgsOf,
   placementsOf,
   policyById,
-  snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
@@ -32,7 +31,7 @@ import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type FenceRequest, fence, setShared } from './sharing.ts'
-import { refuseRepeated, refuseUndeletable } from './snapshots/guards.ts'
+import { refuseRepeated } from './snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
 import type { MeasureVolumes } from './usage.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
@@ -92,7 +91,7 @@ export class Volumes {
 
   async show(name: string): Promise<VolumeView> {
     const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
+    const volume = findIntactVolume(state, name)
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
     const used = usedBytes(state, volume, usage.written_bytes)
     return volumeView(state, volume, used, this.#presenceOf)
@@ -128,7 +127,7 @@ export class Volumes {
 
   async layout(name: string): Promise<VolumeLayout> {
     const state = await this.#cluster.state()
-    return layoutOf(state, findVolume(state, name))
+    return layoutOf(state, findIntactVolume(state, name))
   }
 
   /**
@@ -139,7 +138,7 @@ export class Volumes {
   async recover(name: string, accepted: string | null): Promise<RecoveryView> {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#seen()])
     const gone = absentDisks(state, seen)
-    const { promotions, ...plan } = planRecovery(state, findVolume(state, name), gone, seen)
+    const { promotions, ...plan } = planRecovery(state, findIntactVolume(state, name), gone, seen)
     if (accepted !== null && accepted !== plan.plan) throw planChanged(name)
     let refused = 0
     for (const { pg, disk, expected } of accepted !== null ? promotions : []) {
@@ -255,18 +254,11 @@ export class Volumes {
     return this.#find(to)
   }
 
-  /**
-   * Deletes a volume with its snapshots. `nowMs` is the wall-clock time.
-   * @throws ShoalError `busy` if it or a snapshot is attached or exported; `refused` if a snapshot
-   *   is locked.
-   */
-  async delete(name: string, nowMs: number): Promise<void> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    refuseIfAttached(state, volume)
-    for (const snapshot of snapshotsOf(volume))
-      refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
-    await this.#cluster.propose({ type: 'delete_volume', volume: volume.id })
+  /** Protects a volume from deletion, or ends the protection. */
+  async setProtected(name: string, isProtected: boolean): Promise<VolumeView> {
+    const { id } = findVolume(await this.#cluster.state(), name)
+    await this.#cluster.propose({ type: 'set_protected', volume: id, protected: isProtected })
+    return this.#find(name)
   }
 
   async #find(name: string): Promise<VolumeView> {

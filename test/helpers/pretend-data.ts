@@ -3,7 +3,7 @@
 // in the addon. It stores no data and has no consensus; test/e2e covers the real process.
 import { rmSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
-import type { Applied, Command, Outcome } from '../../src/data/command.ts'
+import type { Applied, Command, Outcome, RequestReport } from '../../src/data/command.ts'
 import { encodeFrame, FrameDecoder } from '../../src/data/frame.ts'
 import type {
   AttachedDevice,
@@ -53,7 +53,9 @@ export class PretendData {
   localDisk: Partial<LocalDisk> = {}
   /** Every request received so far. */
   readonly calls: { method: string; params: Params }[] = []
-  /** The command of every `propose` request received so far. */
+  /** The reports for the history, which the state's JSON form does not hold. */
+  readonly reports: RequestReport[] = []
+  /** The command of every other `propose` request received so far. */
   readonly proposals: Command[] = []
   /** Handlers that replace the default ones, by method. */
   readonly overrides = new Map<string, Handler>()
@@ -147,7 +149,11 @@ export class PretendData {
       this.selfId = addPeer(this.state, peer_name)
       return { cluster_id: this.state.cluster_id, peer_id: this.selfId }
     },
-    'cluster.token': ({ ttl_ms }) => ({ token: 'shoal1-x', expires_at_ms: 1 + ttl_ms }),
+    'cluster.token': ({ ttl_ms }) => ({
+      token: 'shoal1-x',
+      hash: 'ab'.repeat(32),
+      expires_at_ms: 1 + ttl_ms,
+    }),
     'cluster.join': () => {
       throw new PretendError('refused', 'the token has expired')
     },
@@ -160,9 +166,15 @@ export class PretendData {
     },
     'state.get': () => this.#requireState(),
     propose: ({ command }) => {
+      if (command.type === 'record_requests') {
+        const state = this.#requireState()
+        this.reports.push(...command.requests)
+        return { outcome: applyCommand(structuredClone(state), command), index: state.index }
+      }
       this.proposals.push(command)
       return { outcome: this.apply(command), index: this.state!.index }
     },
+    'history.list': () => [],
     'state.barrier': () => ({}),
     'log.take': () => ({ deltas: [] }),
     'log.offer': () => 'ignore',

@@ -1,64 +1,103 @@
-// Records who changed what through the remote API: in the daemon's log before the change, and in
-// the cluster's event log after it.
+// Records each request for a change, and each refusal, in the daemon's log and in the cluster's
+// history (docs/operating/history.md). `register` runs changes through `audited`, and the server's
+// error handler passes every error to `auditRefusal`.
 import type { FastifyRequest } from 'fastify'
-import { sleep } from '../../common/clock.ts'
-import { toShoalError } from '../../common/errors.ts'
+import type { AuditedRequest } from '../../cluster/history.ts'
+import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { Services } from '../services.ts'
 
-/** Below the limit for the message of an event, with room for the caller and the outcome. */
-const detailsLengthMax = 700
-/** How long a reply waits for its event. Without a quorum, the event is never committed. */
-const recordMs = 2_000
+declare module 'fastify' {
+  interface FastifyContextConfig {
+    /** The name of the route, if it changes something. */
+    change?: string
+  }
+}
+
 const secretField = /token|secret|key|pass/i
 const secretValue = /shoal(_|1-)[\w-]{32,}/g
+/** These errors have a status of 500 or more, but are raised before anything is changed. */
+const harmlessCodes: ReadonlySet<string> = new Set(['no_space', 'unsupported'])
 
-/** Runs `change`, which implements `operation`. Requests of the local socket are not recorded. */
+/** The requests whose outcome has been recorded. */
+const recorded = new WeakSet<FastifyRequest>()
+
+/**
+ * Runs `change`, and records its outcome. With `isLoggedAhead`, the history has the request before
+ * it runs, at the cost of one more commit.
+ */
 export async function audited<T>(
-  services: Services,
+  { history }: Services,
   request: FastifyRequest,
-  operation: string,
+  isLoggedAhead: boolean,
   change: () => Promise<T>,
 ): Promise<T> {
-  const { caller, params, query, body, log } = request
-  const isLocal = caller.token === null && caller.via === null
-  if (isLocal || (body as { dry_run?: unknown } | undefined)?.dry_run === true) return change()
-  const subject = subjectOf(caller)
-  const what = `${subject} ran ${operation}${describeInput([params, query, body])}`
-  log.info({ address: request.ip, via: caller.via }, what)
-  const record = async (severity: 'info' | 'warn', code: string, message: string) => {
-    const recorded = new AbortController()
-    services
-      .recordEvent({ severity, code, message, subject })
-      .catch(err => log.warn({ err }, `failed to record an event: ${message}`))
-      .finally(() => recorded.abort())
-    await sleep(recordMs, recorded.signal)
-  }
+  if (isDryRun(request)) return change()
+  recorded.add(request)
+  const entry = history.identify(describe(request))
+  const what = `${entry.actor} ran ${entry.operation} ${entry.input}`.trimEnd()
+  request.log.info({ origin: entry.origin || undefined }, what)
+  // A repair must remain possible on a cluster that fails to record it.
+  if (isLoggedAhead)
+    await history.begin(entry).catch(err => request.log.warn({ err }, 'failed to record a request'))
   try {
     const result = await change()
-    await record('info', 'api_change', what)
+    history.finish(entry, 'done')
     return result
   } catch (thrown) {
-    // After some errors, such as a timeout, the change may have taken effect nevertheless.
-    const { code, status } = toShoalError(thrown)
-    await record(status < 500 ? 'info' : 'warn', 'api_change_failed', `${what}; error: ${code}`)
+    const error = toShoalError(thrown)
+    const mayHaveChanged = error.status >= 500 && !harmlessCodes.has(error.code)
+    history.finish(entry, mayHaveChanged ? 'failed' : 'refused', describeError(error))
     throw thrown
   }
 }
 
-function subjectOf({ token, via }: Caller): string {
-  return token === null ? `peer ${via}` : `token ${token}`
+/** Records a change that ended before its handler ran, or a request that lacked the permission. */
+export function auditRefusal({ history }: Services, request: FastifyRequest, error: ShoalError) {
+  const isChange = request.routeOptions.config.change !== undefined && !isDryRun(request)
+  const isDenied = error.code === 'denied' || error.code === 'unauthorized'
+  // Anyone can send requests without credentials, or beyond the limit of failed attempts.
+  const isAnonymous = !request.caller && request.headers.authorization === undefined
+  if (recorded.has(request) || isAnonymous || error.code === 'rate_limited') return
+  if (!isChange && !isDenied) return
+  // Only a forwarded request times out here, and the other peer may have carried it out.
+  const outcome = error.code === 'timeout' ? 'failed' : 'refused'
+  history.finish(history.identify(describe(request)), outcome, describeError(error))
 }
 
-/** Returns the inputs as JSON in printable ASCII, without secrets and unset fields. */
+function isDryRun({ body }: FastifyRequest): boolean {
+  return (body as { dry_run?: unknown } | null | undefined)?.dry_run === true
+}
+
+function describe(request: FastifyRequest): Omit<AuditedRequest, 'key'> {
+  const { params, query, body, method, routeOptions } = request
+  const caller: Caller | undefined = request.caller
+  return {
+    actor: caller ? (caller.user ?? `token ${caller.token}`) : 'unknown',
+    origin: caller?.via ? `peer ${caller.via}` : (request.ip ?? ''),
+    operation: routeOptions.config.change ?? `${method} ${routeOptions.url ?? 'unknown route'}`,
+    input: describeInput([params, query, body]),
+  }
+}
+
+/** Returns the inputs as JSON, without secrets and unset fields. */
 function describeInput(parts: unknown[]): string {
   const isShown = (field: string, value: unknown) => value !== null && !secretField.test(field)
+  const toJson = (part: unknown) => {
+    try {
+      return JSON.stringify(part ?? {}, (key, one) => (isShown(key, one) ? one : undefined))
+    } catch {
+      // A body that failed validation can be nested more deeply than the stack allows.
+      return '[too deeply nested]'
+    }
+  }
   return parts
-    .map(part => JSON.stringify(part ?? {}, (key, one) => (isShown(key, one) ? one : undefined)))
+    .map(toJson)
     .filter(text => text !== '{}')
-    .map(text => ` ${text}`)
-    .join('')
+    .join(' ')
     .replace(secretValue, '[removed]')
-    .slice(0, detailsLengthMax)
-    .replace(/[^ -~]/g, '?')
+}
+
+function describeError({ code, message }: ShoalError): string {
+  return `${code}: ${message}`.replace(secretValue, '[removed]')
 }

@@ -45,7 +45,8 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
  */
 export async function identifyCaller(services: Services, request: FastifyRequest): Promise<Caller> {
   const { socket, headers } = request.raw
-  if (!(socket instanceof TLSSocket)) return { token: null, role: 'admin', via: null }
+  if (!(socket instanceof TLSSocket))
+    return { token: null, user: await services.localUser(socket), role: 'admin', via: null }
   const [, scheme, credentials = ''] = /^(\w+) +(\S+)$/.exec(headers.authorization ?? '') ?? []
   if (scheme?.toLowerCase() === 'bearer') return services.tokens.authenticate(credentials)
   if (scheme === 'Peer' && !socket.destroyed)

@@ -33,6 +33,10 @@ export const PolicyCapacitySchema = Type.Object({
 
 const CapacitySchema = Type.Object({
   raw: Type.Object({ total: Type.Integer(), used: Type.Integer() }),
+  recycle_bin: Type.Object(
+    { volumes: Type.Integer(), used: Nullable(Type.Integer()), stored: Nullable(Type.Integer()) },
+    { description: 'the deleted volumes; the used space of policies and disks includes them' },
+  ),
   policies: Type.Array(PolicyCapacitySchema),
   disks: Type.Array(
     Type.Object({

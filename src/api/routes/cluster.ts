@@ -39,6 +39,7 @@ const ClusterSchema = Type.Object({
   safety: Type.String(),
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
+  volume_retention_ms: Type.Integer(),
 })
 
 const RestoredSchema = Type.Object({
@@ -86,10 +87,14 @@ const TreeNode = Type.Object({}, { additionalProperties: true })
 const SettingsSchema = Type.Object({
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
+  volume_retention_ms: Type.Integer(),
 })
 
 /** From one second, below which a failure looks like a restart, to one year. */
 const TimeoutMs = OrNull(Type.Integer({ minimum: 1_000, maximum: 31_536_000_000 }))
+
+/** From 0, which turns the recycle bin off, to one year. */
+const RetentionMs = OrNull(Type.Integer({ minimum: 0, maximum: 31_536_000_000 }))
 
 const ByName = Type.Object({ name: Name })
 
@@ -151,12 +156,40 @@ export const clusterRoutes = {
         ),
       }),
       reply: Type.Object({
+        id: Type.String({ description: 'names the token in the list, and is no secret' }),
         token: Type.String(),
         expires_at: Type.String(),
         warning: AddressWarning,
       }),
     },
     ({ services, body }) => services.membership.token(body.ttl_ms),
+  ),
+  'cluster.list_tokens': define(
+    {
+      endpoint: 'GET /v1/cluster/tokens',
+      role: 'admin',
+      summary: 'List the join tokens',
+      reply: Type.Array(
+        Type.Object({
+          id: Type.String(),
+          state: Type.Enum(['open', 'used', 'expired']),
+          expires_at: Type.String(),
+          used_by: Nullable(Type.String({ description: 'the peer that joined with it' })),
+        }),
+      ),
+    },
+    ({ services }) => services.joinTokens.list(),
+  ),
+  'cluster.revoke_token': define(
+    {
+      endpoint: 'DELETE /v1/cluster/tokens/:id',
+      summary: 'Revoke a join token that has not been used',
+      params: Type.Object({ id: Name }),
+    },
+    async ({ services, params }) => {
+      await services.joinTokens.revoke(params.id)
+      return null
+    },
   ),
   'cluster.show': define(
     { endpoint: 'GET /v1/cluster', summary: 'Show the cluster', reply: ClusterSchema },
@@ -190,7 +223,11 @@ export const clusterRoutes = {
     {
       endpoint: 'POST /v1/cluster/settings',
       summary: 'Change cluster-wide settings; null leaves a setting unchanged',
-      body: Type.Object({ rebuild_after_ms: TimeoutMs, replace_voter_after_ms: TimeoutMs }),
+      body: Type.Object({
+        rebuild_after_ms: TimeoutMs,
+        replace_voter_after_ms: TimeoutMs,
+        volume_retention_ms: RetentionMs,
+      }),
       reply: SettingsSchema,
     },
     ({ services, body }) => services.membership.set(body),

@@ -63,6 +63,7 @@ export const snapshotRoutes = {
   'snapshot.create': define(
     {
       endpoint: 'POST /v1/snapshots',
+      onlyAdds: true,
       role: 'operator',
       summary: 'Take snapshots of one or more volumes at one instant',
       body: Type.Object({
@@ -105,6 +106,7 @@ export const snapshotRoutes = {
   'volume.clone': define(
     {
       endpoint: 'POST /v1/snapshots/:name/clones',
+      onlyAdds: true,
       role: 'operator',
       summary: 'Create writable volumes from a snapshot, all or none',
       params: BySnapshot,

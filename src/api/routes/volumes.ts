@@ -59,9 +59,11 @@ export const VolumeSchema = Type.Object({
       { description: 'the change of policy that is in progress' },
     ),
   ),
-  state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleting', 'retained'], {
-    description: 'a retained volume was deleted, but clones depend on its snapshots',
+  state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleted', 'deleting', 'retained'], {
+    description:
+      'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots',
   }),
+  protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
   attached: Nullable(AttachmentSchema),
   attachments: Type.Array(AttachmentSchema, {
@@ -157,7 +159,7 @@ const RecoverySchema = Type.Object({
   newer: Type.Array(Type.Integer(), { description: 'offline disks that hold newer replicas' }),
 })
 
-/** The `volume.*` routes, except for scrubs and benchmarks. */
+/** The `volume.*` routes, except for deletion, scrubs and benchmarks. */
 export const volumeRoutes = {
   'volume.list': define(
     { endpoint: 'GET /v1/volumes', summary: 'List volumes', reply: Type.Array(VolumeSchema) },
@@ -193,6 +195,7 @@ export const volumeRoutes = {
   'volume.create': define(
     {
       endpoint: 'POST /v1/volumes',
+      onlyAdds: true,
       role: 'operator',
       summary: 'Create a thin-provisioned volume',
       body: Type.Object({
@@ -296,17 +299,5 @@ export const volumeRoutes = {
       reply: RecoverySchema,
     },
     ({ services, params, body }) => services.volumes.recover(params.name, body.accept),
-  ),
-  'volume.delete': define(
-    {
-      endpoint: 'DELETE /v1/volumes/:name',
-      role: 'operator',
-      summary: 'Delete a volume with its data and its snapshots',
-      params: ByName,
-    },
-    async ({ services, params }) => {
-      await services.volumes.delete(params.name, services.clock.nowMs())
-      return null
-    },
   ),
 }

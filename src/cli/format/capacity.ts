@@ -9,13 +9,24 @@ type Policy = Capacity['policies'][number]
 type Disk = Capacity['disks'][number]
 
 /** Formats the output of `df`: the policies, then the disks. `isExact` prints sizes in bytes. */
-export function formatCapacity({ raw, policies, disks }: Capacity, isExact: boolean): string {
+export function formatCapacity(capacity: Capacity, isExact: boolean): string {
+  const { raw, policies, disks, recycle_bin: bin } = capacity
   const size = (bytes: number) => formatSizeCell(bytes, isExact)
   return [
     renderTable(policies, policyColumns(isExact)),
     renderTable(disks, diskColumns(isExact)),
     `raw: ${size(raw.used)} of ${size(raw.total)} used on live disks`,
+    ...(bin.volumes > 0 ? [formatRecycleBin(bin, size)] : []),
   ].join('\n\n')
+}
+
+function formatRecycleBin(
+  { volumes, used, stored }: Capacity['recycle_bin'],
+  size: (bytes: number) => string,
+): string {
+  const space =
+    used === null || stored === null ? '' : `, ${size(used)} used, ${size(stored)} on disks`
+  return `recycle bin: ${volumes} volume${volumes === 1 ? '' : 's'}${space} (shoal volume list --deleted)`
 }
 
 /** Formats the available space of a policy together with the disk that limits it. */

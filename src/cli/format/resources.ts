@@ -39,6 +39,20 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
   ]
 }
 
+/** The columns of `volume list --deleted`. `isExact` prints sizes in bytes. */
+export function deletedVolumeColumns(isExact: boolean): Column<Reply<'volume.show_deleted'>>[] {
+  return [
+    { header: 'name', value: row => row.name },
+    { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
+    { header: 'used', value: row => formatSizeCell(row.used, isExact), align: 'right' },
+    { header: 'policy', value: row => row.policy },
+    { header: 'snapshots', value: row => String(row.snapshots.length), align: 'right' },
+    { header: 'deleted', value: row => row.deleted_at },
+    { header: 'expires', value: row => row.expires_at },
+    { header: 'labels', value: row => formatLabels(row.labels) || '-', isWide: true },
+  ]
+}
+
 /** Formats the output of `volume show`. */
 export function formatVolume(volume: Volume): string {
   return renderFields([
@@ -49,6 +63,7 @@ export function formatVolume(volume: Volume): string {
     ['policy', formatVolumePolicy(volume)],
     ['redundancy', volume.redundancy],
     ['state', volume.state],
+    ...(volume.protected ? [['protected', 'yes'] as const] : []),
     ['block size', String(volume.block_size)],
     ...attachmentFields(volume),
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),

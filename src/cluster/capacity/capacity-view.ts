@@ -87,7 +87,9 @@ export function capacityView(
       name: policy.name,
       redundancy: redundancyText(policy),
       overhead: overheadOf(policy),
-      provisioned: volumesOf(state, policy.id).reduce((sum, one) => sum + one.size_bytes, 0),
+      provisioned: volumesOf(state, policy.id)
+        .filter(one => !one.recycled)
+        .reduce((sum, one) => sum + one.size_bytes, 0),
       used: Math.round(input.sizes.totalOf(policy) * dataShards(policy)),
       stored: Math.round(input.sizes.totalOf(policy) * width(policy)),
       used_is_estimate: true,

@@ -19,6 +19,15 @@ export interface CapacitySources {
   ) => Promise<ReadonlyMap<number, { bytes: number; stored: number; isEstimate: boolean }>>
 }
 
+/** The output of `shoal df`. */
+export interface CapacityReport extends CapacityView {
+  /**
+   * The volumes in the recycle bin, and their bytes without and with redundancy, which are null
+   * unless all were measured. The figures of the policies and disks include them.
+   */
+  recycle_bin: { volumes: number; used: number | null; stored: number | null }
+}
+
 /** The capacity service. */
 export class Capacity {
   readonly #cluster: ClusterPort
@@ -29,7 +38,7 @@ export class Capacity {
     this.#sources = sources
   }
 
-  async show(): Promise<CapacityView> {
+  async show(): Promise<CapacityReport> {
     const state = await this.#cluster.state()
     return this.#view(state, state.policies)
   }
@@ -41,7 +50,7 @@ export class Capacity {
     return policies[0]!
   }
 
-  async #view(state: ClusterState, policies: readonly PolicyRecord[]): Promise<CapacityView> {
+  async #view(state: ClusterState, policies: readonly PolicyRecord[]): Promise<CapacityReport> {
     const volumes = policies.map(policy => volumesOf(state, policy.id))
     const [spaces, seen, usage] = await Promise.all([
       this.#sources.spaces(),
@@ -61,6 +70,12 @@ export class Capacity {
       const stored = found.reduce((sum, one) => sum + one.stored, 0)
       return { ...estimated, used, stored, used_is_estimate: found.some(one => one.isEstimate) }
     })
-    return { ...view, policies: measured }
+    const bin = [...new Set(volumes.flat())].filter(one => one.recycled)
+    const total = (field: 'bytes' | 'stored') =>
+      bin.every(one => usage.has(one.id))
+        ? bin.reduce((sum, one) => sum + usage.get(one.id)![field], 0)
+        : null
+    const recycle_bin = { volumes: bin.length, used: total('bytes'), stored: total('stored') }
+    return { ...view, policies: measured, recycle_bin }
   }
 }

@@ -4,7 +4,7 @@
 import {
   type ClusterState,
   dataShards,
-  isActive,
+  isIntact,
   isNewMember,
   type PolicyRecord,
   placementsOf,
@@ -70,7 +70,7 @@ export function addTo(sums: Map<number, number>, key: number, amount: number): v
 function provisionedBytes(state: ClusterState): Map<number, Float64Array> {
   const sizesByPgCount = new Map(state.policies.map(({ id }) => [id, new Map<number, number>()]))
   for (const volume of state.volumes) {
-    if (!isActive(volume) && volume.state !== 'retained') continue
+    if (!isIntact(volume) && volume.state !== 'retained') continue
     for (const { policy, pg_count } of placementsOf(volume)) {
       const sizes = sizesByPgCount.get(policy)
       if (sizes) addTo(sizes, pg_count, volume.size_bytes)

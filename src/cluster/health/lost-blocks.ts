@@ -39,7 +39,7 @@ export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
 /** Returns one `blocks_lost` warning for each active volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
-  const volumes = state.volumes.filter(one => damaged.has(one.id))
+  const volumes = state.volumes.filter(one => damaged.has(one.id) && !one.recycled)
   return volumes.flatMap(volume => findingsOf(volume, damageOf(state, volume)))
 }
 

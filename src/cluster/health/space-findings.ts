@@ -1,5 +1,6 @@
 // Health findings about data that does not fit: movement that has stopped at its threshold, and a
 // rebuild that would stop there if a peer were lost. `clusterStatus` collects them.
+import { type ClusterState, isRecycled } from '../../data/state.ts'
 import type { PolicyCapacity } from '../capacity/capacity-view.ts'
 import { movementFullRatio } from '../capacity/disk-space.ts'
 import type { TaskView } from '../tasks/task-view.ts'
@@ -36,4 +37,26 @@ export function peerLossFindings(policies: readonly PolicyCapacity[]): Finding[]
         `disk ${disk} beyond ${100 * movementFullRatio} %`,
       next: makeRoomAdvice,
     }))
+}
+
+/** The findings that purging deleted volumes can resolve. */
+const spaceCodes: ReadonlySet<string> = new Set([
+  'disk_nearly_full',
+  'disk_full',
+  'disk_tables_full',
+  'rebuild_no_space',
+  'rebalance_no_space',
+  'no_rebuild_headroom',
+])
+
+/** Points the findings about space to the recycle bin, which the cluster never empties early. */
+export function withRecycleBinAdvice(state: ClusterState, findings: Finding[]): Finding[] {
+  const count = state.volumes.filter(isRecycled).length
+  if (count === 0) return findings
+  const advice =
+    `the recycle bin holds ${count} deleted volume${count === 1 ? '' : 's'}: ` +
+    'shoal volume list --deleted; to free that space: shoal volume purge NAME'
+  return findings.map(one =>
+    spaceCodes.has(one.code) ? { ...one, next: `${advice}; otherwise ${one.next}` } : one,
+  )
 }

@@ -51,7 +51,12 @@ import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
 import { type SmartData, smartFindings } from './smart-findings.ts'
-import { makeRoomAdvice, noSpaceFindings, peerLossFindings } from './space-findings.ts'
+import {
+  makeRoomAdvice,
+  noSpaceFindings,
+  peerLossFindings,
+  withRecycleBinAdvice,
+} from './space-findings.ts'
 import { unrepairedBlockFindings } from './unrepaired-blocks.ts'
 import { voterFindings } from './voter-findings.ts'
 
@@ -159,7 +164,9 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...movementFindings(input.movement),
   ]
   // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
-  const findings = state.duplicate ? consensus : [...consensus, ...others]
+  const findings = state.duplicate
+    ? consensus
+    : [...consensus, ...withRecycleBinAdvice(state, others)]
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(({ health, code, message, next }) => ({

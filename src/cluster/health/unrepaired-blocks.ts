@@ -25,7 +25,8 @@ function ofDisks(state: ClusterState) {
 
 function ofVolumes(state: ClusterState) {
   const scrubs = Map.groupBy(state.scrubs, scrub => scrub.volume)
-  return state.volumes.flatMap(({ id, name }) => {
+  const volumes = state.volumes.filter(one => !one.recycled)
+  return volumes.flatMap(({ id, name }) => {
     const results = (scrubs.get(id) ?? []).flatMap(scrub => scrub.results)
     const newest = new Map(results.map(({ disk, result }) => [disk, result.postponed]))
     const left = [...newest].filter(([, blocks]) => blocks > 0)

@@ -8,6 +8,7 @@ import type { RestoredCluster } from '../../data/protocol.ts'
 import type { Address } from '../../data/state.ts'
 import { peerName, type SettingsRecord } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
+import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
 
@@ -48,6 +49,7 @@ export interface ClusterView {
   safety: string
   rebuild_after_ms: number
   replace_voter_after_ms: number
+  volume_retention_ms: number
 }
 
 /** The identity of the local peer after it has created or joined a cluster. */
@@ -97,10 +99,11 @@ export class Membership {
   /** Issues a single-use join token that is valid for `ttlMs`. */
   async token(
     ttlMs: number,
-  ): Promise<{ token: string; expires_at: string; warning?: string | undefined }> {
+  ): Promise<{ id: string; token: string; expires_at: string; warning?: string | undefined }> {
     const { addresses, addressWarning: warning } = this.#self
     const issued = await this.#cluster.data.request('cluster.token', { ttl_ms: ttlMs, addresses })
     return {
+      id: joinTokenId(issued.hash),
       token: issued.token,
       expires_at: new Date(issued.expires_at_ms).toISOString(),
       warning,
@@ -192,6 +195,7 @@ export class Membership {
     const next = {
       rebuild_after_ms: wanted.rebuild_after_ms ?? settings.rebuild_after_ms,
       replace_voter_after_ms: wanted.replace_voter_after_ms ?? settings.replace_voter_after_ms,
+      volume_retention_ms: wanted.volume_retention_ms ?? settings.volume_retention_ms,
     }
     await this.#cluster.propose({ type: 'set_settings', settings: next })
     return next

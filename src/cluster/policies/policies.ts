@@ -142,12 +142,12 @@ export class Policies {
 
   /**
    * Deletes a policy.
-   * @throws ShoalError `busy` if an active volume uses it.
+   * @throws ShoalError `busy` if a volume uses it, even one in the recycle bin.
    */
   async delete(name: string): Promise<void> {
     const state = await this.#cluster.state()
     const policy = findPolicy(state, name)
-    const used = volumesOf(state, policy.id)
+    const used = volumesOf(state, policy.id).filter(volume => !volume.recycled)
     if (used.length > 0) {
       const first = used.find(volume => !volume.conversion) ?? used[0]!
       throw new ShoalError('busy', `policy ${name} is in use by volumes`, {
@@ -158,12 +158,20 @@ export class Policies {
             `or delete them: shoal volume delete ${first.name}`,
       })
     }
+    const [deleted] = volumesOf(state, policy.id)
+    if (deleted) {
+      throw new ShoalError('busy', `policy ${name} is in use by volumes in the recycle bin`, {
+        next: `wait until they expire, or purge each: shoal volume purge ${deleted.name}; to list them: shoal volume list --deleted`,
+      })
+    }
     const retained = state.volumes.find(one => one.policy === policy.id && one.state === 'retained')
     if (retained) {
       const clone = state.volumes.find(one => one.parent?.volume === retained.id)!
       throw new ShoalError('busy', `policy ${name} holds snapshots that clones depend on`, {
         why: `${clone.name} was cloned from the deleted volume ${retained.name}`,
-        next: `shoal volume flatten ${clone.name}`,
+        next: clone.recycled
+          ? `it is in the recycle bin; wait until it expires, or: shoal volume purge ${clone.name}`
+          : `shoal volume flatten ${clone.name}`,
       })
     }
     await this.#cluster.propose({ type: 'delete_policy', policy: policy.id })

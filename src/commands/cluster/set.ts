@@ -19,6 +19,11 @@ export default class ClusterSet extends ShoalCommand {
       description: 'replace a voter that has been down this long (initially 2m)',
       helpValue: 'DURATION',
     }),
+    'volume-retention': Flags.string({
+      description:
+        'keep volumes that are deleted from now on in the recycle bin this long; 0s makes deletion final (initially 1d)',
+      helpValue: 'DURATION',
+    }),
   }
 
   async run(): Promise<void> {
@@ -26,6 +31,7 @@ export default class ClusterSet extends ShoalCommand {
     const settings = {
       rebuild_after_ms: parseOptionalDuration(flags['rebuild-after']),
       replace_voter_after_ms: parseOptionalDuration(flags['replace-voter-after']),
+      volume_retention_ms: parseOptionalDuration(flags['volume-retention']),
     }
     if (Object.values(settings).every(value => value === null))
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
@@ -34,6 +40,7 @@ export default class ClusterSet extends ShoalCommand {
       renderFields([
         ['rebuild after', formatDuration(set.rebuild_after_ms)],
         ['replace voter after', formatDuration(set.replace_voter_after_ms)],
+        ['volume retention', formatDuration(set.volume_retention_ms)],
       ]),
     )
   }

@@ -23,6 +23,7 @@ export default class ClusterShow extends ShoalCommand {
         ['level', String(cluster.level)],
         ['rebuild after', formatDuration(cluster.rebuild_after_ms)],
         ['replace voter after', formatDuration(cluster.replace_voter_after_ms)],
+        ['volume retention', formatDuration(cluster.volume_retention_ms)],
         ['safety', cluster.safety],
       ]),
     )

@@ -1,28 +1,52 @@
 import { Flags } from '@oclif/core'
+import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { type Column, renderTable } from '../../common/text/table.ts'
+
+const columns: Column<Reply<'cluster.list_tokens'>[number]>[] = [
+  { header: 'id', value: row => row.id },
+  { header: 'state', value: row => row.state },
+  { header: 'expires', value: row => row.expires_at },
+  { header: 'used by', value: row => row.used_by ?? '-' },
+]
 
 const ttlMsMin = 1_000
 const ttlMsMax = 86_400_000
 
 export default class ClusterToken extends ShoalCommand {
-  static override summary = 'Create a token that lets one peer join'
+  static override summary = 'Create, list or revoke tokens that let one peer join'
   static override description =
     'Prints a token for `shoal cluster join` on the new peer. The token can be used once, ' +
-    'until it expires. It also lets the new peer authenticate the cluster.'
-  static override examples = ['<%= config.bin %> cluster token --ttl 10m']
+    'until it expires or is revoked. It also lets the new peer authenticate the cluster.'
+  static override examples = [
+    '<%= config.bin %> cluster token --ttl 10m',
+    '<%= config.bin %> cluster token --list',
+    '<%= config.bin %> cluster token --revoke 3fa85f645717',
+  ]
   static override flags = {
     ttl: Flags.string({
       description: 'lifetime of the token',
       default: defaults.tokenLifetime,
       helpValue: 'DURATION',
     }),
+    list: Flags.boolean({ description: 'list the join tokens instead', exclusive: ['revoke'] }),
+    revoke: Flags.string({ description: 'revoke this join token instead', helpValue: 'ID' }),
   }
 
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterToken)
+    if (flags.list) {
+      const tokens = await this.client(flags).call('cluster.list_tokens')
+      return this.print(flags.json, tokens, () => renderTable(tokens, columns))
+    }
+    const id = flags.revoke
+    if (id !== undefined) {
+      await this.client(flags).call('cluster.revoke_token', { params: { id } })
+      return this.print(flags.json, { revoked: id }, () => `revoked join token ${id}`)
+    }
     const ttl_ms = parseDuration(flags.ttl)
     if (ttl_ms < ttlMsMin || ttl_ms > ttlMsMax) {
       throw new ShoalError('usage', `invalid token lifetime ${flags.ttl}`, {
@@ -33,6 +57,7 @@ export default class ClusterToken extends ShoalCommand {
     this.print(flags.json, created, () => created.token)
     if (created.warning) this.note(`warning: ${created.warning}`)
     if (flags.json) return
+    this.note(`the ID of this token is ${created.id}`)
     this.note(
       `next: before ${created.expires_at}, run shoal cluster join on the new peer and enter the token`,
     )

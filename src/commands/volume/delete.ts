@@ -1,27 +1,45 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
+import { formatInterval } from '../../common/duration.ts'
 
 export default class VolumeDelete extends ShoalCommand {
-  static override summary = 'Delete a volume and its data'
+  static override summary = 'Move a volume to the recycle bin'
   static override description =
-    'The snapshots of the volume are deleted with it, so the command is refused while one of them ' +
-    'is locked, attached or exported. Clones are not affected: the volume is listed as retained ' +
-    'until they are flattened or deleted.'
-  static override examples = ['<%= config.bin %> volume delete db0 --yes --confirm db0']
+    'The name is free at once. The volume keeps its data, its snapshots and its space for a day ' +
+    '(shoal cluster set --volume-retention), and shoal volume restore returns it. After that, or ' +
+    'with --purge, it is deleted permanently.\n\n' +
+    'The command is refused while the volume is protected, or while one of its snapshots is ' +
+    'locked, attached or exported. Clones are not affected: a purged volume is listed as retained ' +
+    'until they are flattened or purged.'
+  static override examples = [
+    '<%= config.bin %> volume delete db0 --yes --confirm db0',
+    '<%= config.bin %> volume delete scratch --purge',
+  ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
-  static override flags = confirmFlags
+  static override flags = {
+    ...confirmFlags,
+    purge: Flags.boolean({ description: 'delete the volume permanently and free its space now' }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeDelete)
     const api = this.client(flags)
-    const params = { name: args.name }
+    const { name } = args
+    const params = { name }
     const { snapshots } = await api.call('volume.show', { params })
+    const retentionMs = flags.purge ? 0 : (await api.call('cluster.show')).volume_retention_ms
     const also =
       snapshots.length > 0 ? `, including its snapshots ${abbreviate(snapshots, 10)}` : ''
-    const action = `destroy volume ${args.name} and its data${also}`
-    await this.confirmDestructive(action, args.name, flags)
-    await api.call('volume.delete', { params })
-    this.print(flags.json, { deleted: args.name }, () => `deleted volume ${args.name}`)
+    const when = retentionMs > 0 ? `, after ${formatInterval(retentionMs)} in the recycle bin` : ''
+    await this.confirmDestructive(`destroy volume ${name} and its data${also}${when}`, name, flags)
+    const query = flags.purge ? { purge: true } : {}
+    const recycled = await api.call('volume.delete', { params, query })
+    this.print(flags.json, { deleted: name, recycled }, () => `deleted volume ${name}`)
+    if (recycled && !flags.json) {
+      this.note(
+        `it keeps its space until ${recycled.expires_at}; to get it back: shoal volume restore ${recycled.name}`,
+      )
+    }
   }
 }

@@ -1,8 +1,9 @@
 import { Flags } from '@oclif/core'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { renderList } from '../../cli/format/output.ts'
-import { volumeColumns } from '../../cli/format/resources.ts'
-import { matchesLabels } from '../../common/labels.ts'
+import { deletedVolumeColumns, volumeColumns } from '../../cli/format/resources.ts'
+import { type Labels, matchesLabels } from '../../common/labels.ts'
+import type { Column } from '../../common/text/table.ts'
 
 export default class VolumeList extends ShoalCommand {
   static override summary = 'List volumes'
@@ -13,9 +14,11 @@ export default class VolumeList extends ShoalCommand {
     '<%= config.bin %> volume list',
     '<%= config.bin %> volume list -Hp -o wide',
     '<%= config.bin %> volume list --label team=web',
+    '<%= config.bin %> volume list --deleted',
   ]
   static override flags = {
     ...listFlags,
+    deleted: Flags.boolean({ description: 'list the volumes in the recycle bin instead' }),
     label: Flags.string({
       description: 'list only volumes with this label; may be repeated',
       helpValue: 'KEY[=VALUE]',
@@ -26,10 +29,14 @@ export default class VolumeList extends ShoalCommand {
 
   async run(): Promise<void> {
     const { flags } = await this.parse(VolumeList)
-    const all = await this.client(flags).call('volume.list')
-    const volumes = all.filter(one => matchesLabels(one.labels, flags.label ?? []))
+    const api = this.client(flags)
     const options = this.listOptions(flags)
-    const columns = volumeColumns(options.isExact)
-    this.print(false, volumes, () => renderList(volumes, columns, one => one.name, options))
+    const show = <T extends { name: string; labels: Labels }>(all: T[], columns: Column<T>[]) => {
+      const volumes = all.filter(one => matchesLabels(one.labels, flags.label ?? []))
+      this.print(false, volumes, () => renderList(volumes, columns, one => one.name, options))
+    }
+    if (flags.deleted)
+      show(await api.call('volume.list_deleted'), deletedVolumeColumns(options.isExact))
+    else show(await api.call('volume.list'), volumeColumns(options.isExact))
   }
 }

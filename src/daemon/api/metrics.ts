@@ -9,7 +9,15 @@ import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
 
 const healthValues = { ok: 0, warn: 1, error: 2 } as const
-const volumeValues = { ok: 0, deleting: 0, retained: 0, degraded: 1, blocked: 2, empty: 2 } as const
+const volumeValues = {
+  ok: 0,
+  deleted: 0,
+  deleting: 0,
+  retained: 0,
+  degraded: 1,
+  blocked: 2,
+  empty: 2,
+} as const
 
 /** Returns the metrics text. Metrics whose source is unavailable are omitted. */
 export async function controlMetrics(
@@ -36,7 +44,7 @@ export async function controlMetrics(
     const found = await status().catch(() => undefined)
     if (found) lines.push(...healthLines(found), ...capacityLines(found))
     const state = await cluster.state().catch(() => undefined)
-    if (state) lines.push(...volumeLines(state, peer))
+    if (state) lines.push(...volumeLines(state, peer), ...recycleBinLines(state))
   }
   const data = await cluster.data.request('metrics.get', {}).catch(() => ({ text: '' }))
   return `${lines.join('\n')}\n${data.text}`
@@ -54,6 +62,14 @@ function volumeLines(state: ClusterState, peer: PeerState): string[] {
     '# HELP shoal_volume_health Health of a volume: 0 all replicas in sync, 1 degraded, 2 I/O blocked.',
     '# TYPE shoal_volume_health gauge',
     ...views.map(one => `shoal_volume_health{volume="${one.name}"} ${volumeValues[one.state]}`),
+  ]
+}
+
+function recycleBinLines(state: ClusterState): string[] {
+  return [
+    '# HELP shoal_recycle_bin_volumes Deleted volumes that can be restored and still take space.',
+    '# TYPE shoal_recycle_bin_volumes gauge',
+    `shoal_recycle_bin_volumes ${state.volumes.filter(one => one.recycled).length}`,
   ]
 }
 

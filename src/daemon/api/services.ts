@@ -9,6 +9,8 @@ import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import type { SmartData } from '../../cluster/health/smart-findings.ts'
 import { clusterStatus, type Finding, taskView } from '../../cluster/health/status.ts'
+import { History } from '../../cluster/history.ts'
+import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
@@ -46,6 +48,7 @@ import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
 import { Conversions } from '../../volume/conversions.ts'
 import { Exports } from '../../volume/exports.ts'
+import { RecycleBin } from '../../volume/recycle-bin.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
 import { Snapshots } from '../../volume/snapshots/snapshots.ts'
@@ -56,6 +59,7 @@ import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
 import type { Gossip } from '../gossip/port.ts'
 import type { PeerState } from '../peer-state.ts'
 import { addressesOf, apiListen, apiNames } from '../self.ts'
+import { LocalUsers } from './local-users.ts'
 import { controlMetrics } from './metrics.ts'
 import { topologyMap } from './topology-map.ts'
 
@@ -110,6 +114,7 @@ export function buildServices(init: ServicesInit): Services {
       measureRemote: (id, windowMs) => init.gossip.measureIo(id, windowMs),
     }),
     volumes,
+    recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
     snapshots: new Snapshots(cluster, { clock, selfId, whileFrozen }),
     schedules: new Schedules(cluster),
@@ -170,14 +175,16 @@ function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
   })
 }
 
-/** Creates the services behind the remote API. */
-function accessServices({ cluster, config, paths, peer, clock }: ServicesInit) {
+/** Creates the services that authenticate and record requests. */
+function accessServices({ cluster, config, paths, self, peer, clock }: ServicesInit) {
   const selfId = () => peer.peerId
-  const recordEvent: Services['recordEvent'] = event =>
-    cluster.propose({ type: 'record_event', ...event })
+  const users = new LocalUsers()
+  const localUser: Services['localUser'] = socket => users.describe(socket)
   return {
     clock,
-    recordEvent,
+    localUser,
+    history: new History(cluster, { clock, random: systemRandom, peerName: self.peerName }),
+    joinTokens: new JoinTokens(cluster, clock),
     tokens: new ApiTokens(cluster, clock),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({

@@ -5,6 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { findVolume } from '../../data/lookups.ts'
 import type { ScheduleRecord, VolumeRecord } from '../../data/state.ts'
+import { isActive } from '../../data/state.ts'
 import { type RetentionTier, type ScheduleView, scheduleViews } from './snapshot-view.ts'
 
 /** Leaves room below a volume's 4,096 snapshots, so that the next one can always be taken. */
@@ -22,7 +23,8 @@ export class Schedules {
   /** Lists the schedules of one volume, or of all. */
   async list(volume: string | null): Promise<ScheduleView[]> {
     const state = await this.#cluster.state()
-    return (volume === null ? state.volumes : [findVolume(state, volume)]).flatMap(scheduleViews)
+    const volumes = volume === null ? state.volumes.filter(isActive) : [findVolume(state, volume)]
+    return volumes.flatMap(scheduleViews)
   }
 
   /**

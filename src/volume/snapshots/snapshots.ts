@@ -5,7 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { parseSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
-import { findSnapshot, findVolume } from '../../data/lookups.ts'
+import { findIntactVolume, findSnapshot, findVolume } from '../../data/lookups.ts'
 import { readersOf, releaseReader } from '../../data/readers.ts'
 import {
   type ClusterState,
@@ -56,10 +56,11 @@ export class Snapshots {
     this.#init = init
   }
 
-  /** Lists the snapshots of one volume or of all. `withDeleted` adds those that clones retain. */
+  /** Lists the snapshots of one volume or of all. `withDeleted` adds those of deleted volumes, and those that clones retain. */
   async list(volume: string | null, withDeleted: boolean): Promise<SnapshotView[]> {
     const state = await this.#cluster.state()
-    const volumes = volume === null ? state.volumes : [findVolume(state, volume)]
+    const all = state.volumes.filter(one => withDeleted || !one.recycled)
+    const volumes = volume === null ? all : [findIntactVolume(state, volume)]
     return (await this.#measured(state, volumes)).filter(one => withDeleted || !one.deleted)
   }
 

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
-import { show } from '../data/text.ts'
+import { show, showTime } from '../data/text.ts'
 import { CloneSnapshotDialog, DeleteSnapshotDialog } from '../dialogs/snapshot-dialogs.tsx'
 import { Card, Empty, Pending, usePaged } from './ui.tsx'
 
@@ -81,8 +81,4 @@ function SnapshotRow({ snapshot, onOpen }: { snapshot: Snapshot; onOpen: (one: O
       </td>
     </tr>
   )
-}
-
-function showTime(iso: string): string {
-  return new Date(iso).toLocaleString('en', { dateStyle: 'medium', timeStyle: 'short' })
 }

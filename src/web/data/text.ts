@@ -33,3 +33,8 @@ const command = /((?<=^|: )shoal(?: (?!(?:gives|shows|lists|and|or|on|then)\b)[^
 export function splitCommands(text: string): string[] {
   return text.split(command)
 }
+
+/** Formats an ISO time in the browser's time zone. */
+export function showTime(iso: string): string {
+  return new Date(iso).toLocaleString('en', { dateStyle: 'medium', timeStyle: 'short' })
+}

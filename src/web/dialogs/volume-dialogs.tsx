@@ -1,11 +1,12 @@
-// The dialogs that create, resize and delete a volume, with the checks of the matching commands.
+// The dialogs that create, resize, delete and restore a volume, with the checks of the matching commands.
 import { useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import { defaults } from '../../common/defaults.ts'
+import { formatInterval } from '../../common/duration.ts'
 import { checkNewVolumeName } from '../../common/names.ts'
 import { parseSize } from '../../common/units.ts'
 import { Callout, Message } from '../components/ui.tsx'
-import { useSession, useStatus } from '../data/hooks.ts'
+import { useQuery, useSession, useStatus } from '../data/hooks.ts'
 import { counted, show } from '../data/text.ts'
 import { Dialog, Select, SizeField, verbatimInput } from './dialog.tsx'
 
@@ -79,6 +80,7 @@ export function DeleteVolumeDialog({ volume, onClose }: VolumeDialogProps) {
   const { client } = useSession()
   const [typed, setTyped] = useState('')
   const { name, attached } = volume
+  const retentionMs = useQuery('cluster.show').data?.volume_retention_ms
   const remove = async () => {
     await client.call('volume.delete', { params: { name } })
     location.hash = '#/volumes'
@@ -89,11 +91,16 @@ export function DeleteVolumeDialog({ volume, onClose }: VolumeDialogProps) {
       title={`Delete ${name}`}
       submitLabel="Delete volume"
       isDestructive
-      isReady={typed.trim() === name}
+      isReady={typed.trim() === name && retentionMs !== undefined}
       onSubmit={remove}
       onClose={onClose}
     >
-      <p>This will destroy volume {name} and its data. It cannot be undone.</p>
+      <p>
+        This will destroy volume {name} and its data. {retentionMs === 0 && 'It cannot be undone.'}
+        {!!retentionMs &&
+          `It can be restored from the recycle bin for ${formatInterval(retentionMs)}.`}
+      </p>
+      {volume.protected && <Callout tone="warn">It is protected from deletion.</Callout>}
       {volume.snapshots.length > 0 && (
         <Callout tone="warn">
           This includes its {counted(volume.snapshots.length, 'snapshot')}.
@@ -109,6 +116,33 @@ export function DeleteVolumeDialog({ volume, onClose }: VolumeDialogProps) {
           Type <code>{name}</code> to continue
         </span>
         <input onInput={event => setTyped(event.currentTarget.value)} {...verbatimInput} />
+      </label>
+    </Dialog>
+  )
+}
+
+/** The equivalent of `shoal volume restore`. */
+export function RestoreVolumeDialog(props: {
+  volume: Reply<'volume.show_deleted'>
+  onClose: () => void
+}) {
+  const { client } = useSession()
+  const { name, former_name } = props.volume
+  const restore = async (field: (name: string) => string) => {
+    const body = { name: checkNewVolumeName(field('name')) }
+    const restored = await client.call('volume.restore', { params: { name }, body })
+    return `Restored volume ${restored.name}`
+  }
+  return (
+    <Dialog
+      title={`Restore ${name}`}
+      submitLabel="Restore volume"
+      onSubmit={restore}
+      onClose={props.onClose}
+    >
+      <label class="field">
+        Name
+        <input name="name" defaultValue={former_name} maxLength={63} {...verbatimInput} />
       </label>
     </Dialog>
   )

@@ -1,14 +1,15 @@
-// The cluster's event log, which grows as events arrive.
+// The cluster's event log, which grows as events arrive, and the history of requests.
 import { useState } from 'preact/hooks'
 import { EventList } from '../components/lists.tsx'
-import { PageHeader, SearchField, usePaged } from '../components/ui.tsx'
-import { useSession } from '../data/hooks.ts'
+import { PageHeader, Pending, SearchField, usePaged } from '../components/ui.tsx'
+import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
 
 const filters = [
   { label: 'All', severities: ['info', 'warn', 'error'] },
   { label: 'Warnings', severities: ['warn', 'error'] },
   { label: 'Errors', severities: ['error'] },
 ]
+const historyFilter = { label: 'History', severities: [] }
 
 /** Shows the events of at least the selected severity that match the search, newest first. */
 export function EventsPage() {
@@ -24,7 +25,7 @@ export function EventsPage() {
       <PageHeader title="Events">
         <SearchField label="Search events" onInput={setSearch} />
         <div class="segments">
-          {filters.map(one => (
+          {[...filters, historyFilter].map(one => (
             <button type="button" aria-pressed={one === filter} onClick={() => setFilter(one)}>
               {one.label}
             </button>
@@ -32,9 +33,36 @@ export function EventsPage() {
         </div>
       </PageHeader>
       <div class="card event-log">
-        {events ? <EventList events={shown} /> : <p class="loading">Loading…</p>}
-        {more}
+        {filter === historyFilter ? (
+          <History search={search} />
+        ) : (
+          <>
+            {events ? <EventList events={shown} /> : <p class="loading">Loading…</p>}
+            {more}
+          </>
+        )}
       </div>
+    </>
+  )
+}
+
+/** Shows the latest requests that match the search, in the form of events. */
+function History({ search }: { search: string }) {
+  const query = useQuery('history.list', { query: { limit: 1_000 } }, slowRefreshMs)
+  const all = (query.data ?? []).map(({ id, time, actor, operation, input, outcome, error }) => ({
+    id,
+    time_ms: Date.parse(time),
+    severity: outcome === 'done' ? ('info' as const) : ('warn' as const),
+    code: outcome,
+    subject: actor,
+    message: `${actor} ran ${operation} ${input}${error ? `; ${error}` : ''}`,
+  }))
+  const found = all.filter(one => `${one.code} ${one.message}`.toLowerCase().includes(search))
+  const [shown, more] = usePaged(found.reverse())
+  return (
+    <>
+      {query.data ? <EventList events={shown} /> : <Pending query={query} />}
+      {more}
     </>
   )
 }

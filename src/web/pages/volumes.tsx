@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import { Icon } from '../components/icon.tsx'
+import { RecycleBin } from '../components/recycle-bin.tsx'
 import { Empty, PageHeader, Pending, SearchField, StateBadge, usePaged } from '../components/ui.tsx'
 import { compareNames } from '../data/failure-domains.ts'
 import { useQuery, useSession } from '../data/hooks.ts'
@@ -38,6 +39,7 @@ export function VolumesPage() {
           <Empty icon="volumes" title={search ? 'No volume matches' : 'There are no volumes yet'} />
         )}
       </div>
+      <RecycleBin />
       {isCreating && <CreateVolumeDialog onClose={() => setCreating(false)} />}
     </>
   )

@@ -154,7 +154,11 @@ async function measureCreation({ demo, sizes }: Setup) {
   }
   // Without a warm-up, compiling the JavaScript would make the first volumes seem expensive.
   await create(count)
-  while (next > 0) await api.call('volume.delete', { params: { name: `v${--next}` } })
+  while (next > 0) {
+    // A baseline without a recycle bin replies with null, and would reject the query `purge`.
+    const recycled = await api.call('volume.delete', { params: { name: `v${--next}` } })
+    if (recycled) await api.call('volume.purge', { params: { name: recycled.name } })
+  }
   const isPurged = async () => (await api.call('volume.list')).length <= 2 || undefined
   await poll(hangGuardMs, pollMs, isPurged)
   const first = await create(count)

@@ -84,7 +84,10 @@ class ErasureBench {
   /** Deletes the replicated policies, whose PGs would otherwise compete in the rebuild. */
   async deleteReplicas(): Promise<void> {
     await this.#demo.json('p1', 'export', 'delete', 'replicated', '--force')
-    await this.#api.call('volume.delete', { params: { name: 'replicated' } })
+    await this.#api.call('volume.delete', {
+      params: { name: 'replicated' },
+      query: { purge: true },
+    })
     for (const name of ['default', 'replicated'])
       await retry(hangGuardMs, () => this.#api.call('policy.delete', { params: { name } }))
   }

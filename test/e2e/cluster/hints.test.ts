@@ -58,6 +58,8 @@ test('the hints lead from a policy that is in use to its deletion', async () => 
   await follow(await refusal('export', 'delete', 'db'))
   assert.match(await refusal('policy', 'delete', 'default'), 'shoal volume delete db')
   await demo.json('p1', 'volume', 'delete', 'db', '--confirm', 'db')
+  assert.match(await refusal('policy', 'delete', 'default'), 'shoal volume purge db~')
+  await demo.json('p1', 'volume', 'purge', 'db', '--confirm', 'db')
 })
 
 test('a refused policy change applies none of its parts', async () => {

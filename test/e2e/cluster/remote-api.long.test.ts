@@ -58,7 +58,7 @@ test('--peer runs peer-local commands elsewhere, and never falls back to this ma
   const created = await demo.json<{ uri: string }>('p1', 'export', 'create', 'db', '--peer', 'p2')
   assert.match(created.uri, '/p2/')
   await tool('qemu-io', '-f', 'raw', '-c', 'write 0 1M', created.uri)
-  assert.match(await remote('p2', 'event list'), /token alice ran disk\.add .*extra/)
+  assert.match(await remote('p2', 'history'), /token alice .* disk\.add .*extra/)
   assert.match(await remote('p1', 'mount db /mnt', 2), 'cannot run remotely')
   const nowhere = { SHOAL_SERVER: 'https://127.0.0.1:1' }
   for (const line of ['detach db --force', 'doctor'])
@@ -104,7 +104,7 @@ test('event watch survives a restart of its peer, and ends with its token', asyn
   try {
     await until('old events', () => output.includes('token_created'))
     await demo.act('stop', 'p2')
-    await remote('p1', 'volume create missed --size 16MiB')
+    await remote('p1', 'token create missed --role viewer')
     await demo.act('start', 'p2')
     await until('the missed event', () => output.includes('missed'))
     await demo.json('p1', 'token', 'revoke', 'alice')

@@ -75,7 +75,7 @@ test('the charts show the I/O of another peer', async () => {
   await seen
 })
 
-test('an operator creates, resizes and deletes a volume', async () => {
+test('an operator creates, resizes, deletes and restores a volume', async () => {
   const sizeOf = async () => (await api().call('volume.list')).find(one => one.name === 'db0')?.size
   await open('Volumes')
   await button('Create volume').click()
@@ -112,7 +112,11 @@ test('an operator creates, resizes and deletes a volume', async () => {
   const gone = await api()
     .call('volume.show', { params: { name: 'db0' } })
     .catch(String)
-  assert.match(String(gone), 'does not exist')
+  assert.match(String(gone), 'is in the recycle bin')
+  await page.getByRole('button', { name: /^Restore db0~/ }).click()
+  await button('Restore volume').click()
+  await see('Restored volume db0')
+  await api().call('volume.delete', { params: { name: 'db0' }, query: { purge: true } })
 })
 
 test('an operator takes, clones and deletes a snapshot', async () => {
@@ -169,6 +173,7 @@ test('an operator sees the plan of a drain, starts it and cancels it', async () 
   await button('Stop draining').click()
   await button('Drain disk 1').waitFor()
   await open('Events')
+  await button('History').click()
   await see('alice ran placement.change')
 })
 

@@ -68,7 +68,7 @@ async function testVolumeCommands(victim: Victim): Promise<void> {
   })
   await interrupter.run(victim, {
     ...{ name: 'volume delete', at: defaultPeer, done: ['not_found'] },
-    send: () => api().call('volume.delete', { params }),
+    send: () => api().call('volume.delete', { params, query: { purge: true } }),
     check: async () => (await find()).length === 0,
   })
   await net.waitHealthy(limitMs)

@@ -61,7 +61,7 @@ test('a full pool reports ENOSPC, accepts overwrites and discards, and recovers 
   await verify(uri, 0, '1M', [0, 31 << 20])
 
   await demo.json('p1', 'export', 'delete', String(id))
-  const deleted = await demo.shoal('p1', 'volume', 'delete', 'big', '--yes', '--confirm', 'big')
+  const deleted = await demo.shoal('p1', 'volume', 'delete', 'big', '--purge', '--confirm', 'big')
   assert.is(deleted.code, 0, deleted.stderr)
   await writeUntilAccepted(demo.uri, 'write -P 0x55 0 16M')
 })

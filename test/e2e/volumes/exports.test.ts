@@ -99,7 +99,7 @@ test('a snapshot can be exported, cloned, rolled back to and merged away', async
   await p1.call('snapshot.delete', { body })
   await expectByte(await serve('c'), 2)
   await release('c')
-  await p1.call('volume.delete', { params: { name: 'c' } })
+  await p1.call('volume.delete', { params: { name: 'c' }, query: { purge: true } })
   const isMerged = async () =>
     (await p1.call('volume.show', { params: { name: 'v' } })).used === 2 ** 20 || undefined
   assert.ok(await poll(hangGuardMs, pollMs, isMerged), 'the space of the snapshots was not freed')

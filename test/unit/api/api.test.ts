@@ -47,7 +47,7 @@ api('a volume is created, shown, resized, renamed and deleted', async ({ fixture
     (await fixture.api.call('volume.list')).map(one => one.name),
     ['db2'],
   )
-  await fixture.api.call('volume.delete', { params: { name: 'db2' } })
+  await fixture.api.call('volume.delete', { params: { name: 'db2' }, query: { purge: true } })
   const [tombstone] = await fixture.api.call('volume.list')
   assert.is(tombstone?.state, 'deleting')
   await fixture.mutate(state => {

@@ -76,23 +76,45 @@ test('an operator can drain a disk, but cannot weaken a policy', async () => {
   assert.match(drain.body, 'disk 9')
 })
 
+/** Returns the newest report for the history. Reading the history sends the waiting ones. */
+async function lastReport(peer = p1) {
+  await peer.api.call('history.list')
+  return peer.data.reports.at(-1)!
+}
+
 test('a change is recorded with the name of its token, and secrets are not', async () => {
   const api = p1.clientWith(tokens.operator)
   assert.equal(await api.call('token.whoami'), { name: 'operator', role: 'operator' })
   const body = { name: 'db', size: 2 ** 20, policy: null, block_size: 512 } as const
   await api.call('volume.create', { body })
-  const { code, subject, message } = state.events.at(-1)!
-  assert.equal([code, subject], ['api_change', 'token operator'])
-  assert.match(message, 'token operator ran volume.create {"name":"db","size":1048576')
+  const created = await lastReport()
+  assert.equal([created.actor, created.origin], ['token operator', '127.0.0.1'])
+  assert.equal([created.operation, created.outcome], ['volume.create', 'done'])
+  assert.match(created.input, '{"name":"db","size":1048576')
   const admin = p1.clientWith(tokens.admin)
   await failure(admin.call('cluster.join', { body: { token: 'join-secret' } }), 'refused')
-  assert.is(state.events.at(-1)!.message, 'token admin ran cluster.join; error: refused')
+  assert.is((await lastReport()).error, 'refused: the token has expired')
   await failure(admin.call('token.revoke', { params: { name: tokens.viewer } }), 'not_found')
   const markup = { ...body, name: `<b>\n${'é'.repeat(2_000)}` }
   await failure(api.call('volume.create', { body: markup }), 'usage')
-  assert.match(state.events.at(-1)!.message, /^[ -~]+; error: usage$/)
-  const kept = JSON.stringify([state, p1.logged])
+  assert.match((await lastReport()).input, /^[ -~]+ \[cut from \d+ characters]$/)
+  const kept = JSON.stringify([state, p1.logged, p1.data.reports])
   for (const secret of [...Object.values(tokens), 'join-secret']) assert.not.match(kept, secret)
+})
+
+test('only an administrator makes a deletion final, and each attempt is recorded', async () => {
+  const [api, params] = [p1.clientWith(tokens.operator), { name: 'db' }]
+  for (const attempt of [
+    () => api.call('volume.delete', { params, query: { purge: true } }),
+    () => api.call('volume.purge', { params }),
+    () => api.call('volume.protect', { params, body: { protected: false } }),
+  ]) {
+    const { message } = await failure(attempt(), 'denied')
+    const { actor, outcome, error } = await lastReport()
+    assert.equal([actor, outcome, error], ['token operator', 'refused', `denied: ${message}`])
+  }
+  await p1.send('GET /v1/volumes', bearer('shoal_wrong'))
+  assert.is((await lastReport()).actor, 'unknown')
 })
 
 test('a change with input that its route does not declare is not carried out', async () => {
@@ -168,9 +190,11 @@ test('a request is forwarded with its caller, and only members can forward', asy
     const api = p1.clientWith(tokens.operator).onPeer('p2')
     const created = await api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
     assert.is(created.peer, 'p2')
-    assert.match(state.events.at(-1)!.message, 'token operator ran export.create')
+    const { actor, origin, operation } = await lastReport(p2)
+    assert.equal([actor, origin, operation], ['token operator', 'peer p1', 'export.create'])
     await p1.api.onPeer('p2').call('export.delete', { params: { id: created.id } })
-    assert.is(state.events.at(-1)!.subject, 'peer p1')
+    // The client runs in the process of the daemon, as otherwise only the plugin does.
+    assert.is((await lastReport(p2)).actor, 'container plugin')
     const change = { type: 'peer_domains' as const, peers: ['p1'], rack: 'r', zone: null }
     await failure(api.call('placement.change', { body: { change } }), 'denied')
     await failure(p1.api.onPeer('p3').call('device.list'), 'conflict')

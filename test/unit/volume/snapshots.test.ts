@@ -124,7 +124,7 @@ test('a clone is never blank, and retains its deleted parent', async () => {
   await create(['a@s'])
   await clone('a@s', ['c'])
   assert.equal(await call('volume.blank', named('c')), { blank: false })
-  await call('volume.delete', named('a'))
+  await call('volume.delete', { ...named('a'), query: { purge: true } })
   const [parent, , child] = await call('volume.list')
   assert.is(parent!.state, 'retained')
   assert.equal(child!.parent, { snapshot: 'a@s', deleted: true, flattening: false })
@@ -144,7 +144,7 @@ test('capacity figures include snapshots, and volumes that only clones retain', 
   const isEstimate = async () => (await call('capacity.show')).policies[0]!.used_is_estimate
   await clone('a@s', ['c'])
   assert.not(await isEstimate())
-  await call('volume.delete', named('a'))
+  await call('volume.delete', { ...named('a'), query: { purge: true } })
   assert.ok(await isEstimate())
 })
 

@@ -1,0 +1,104 @@
+// The API routes that delete, restore, purge and protect volumes. Whatever makes a deletion final,
+// or ends a protection, is reserved for administrators.
+import { Type } from 'typebox'
+import { requireRole } from '../../common/roles.ts'
+import { define } from '../route.ts'
+import { Name, Nullable, OrNull } from './schemas.ts'
+import { LabelsSchema, VolumeSchema } from './volumes.ts'
+
+const DeletedVolumeSchema = Type.Object({
+  name: Type.String({ description: 'NAME~ID, which is unique' }),
+  former_name: Type.String(),
+  id: Type.Integer(),
+  size: Type.Integer({ description: 'bytes' }),
+  used: Nullable(
+    Type.Integer({
+      description:
+        'bytes that the volume and its snapshots store, without redundancy; null if not measured',
+    }),
+  ),
+  policy: Type.String(),
+  snapshots: Type.Array(Type.String()),
+  labels: LabelsSchema,
+  deleted_at: Type.String(),
+  expires_at: Type.String({ description: 'when the volume is purged automatically' }),
+})
+
+const ByName = Type.Object({ name: Name })
+
+/** The routes of the recycle bin. */
+export const recycleBinRoutes = {
+  'volume.delete': define(
+    {
+      endpoint: 'DELETE /v1/volumes/:name',
+      role: 'operator',
+      summary:
+        'Move a volume with its snapshots to the recycle bin; the reply is null if it was purged',
+      params: ByName,
+      query: Type.Object({
+        purge: Type.Optional(
+          Type.Boolean({ description: 'delete it permanently; requires the role admin' }),
+        ),
+      }),
+      reply: Nullable(DeletedVolumeSchema),
+    },
+    ({ services, caller, params, query }) => {
+      if (query.purge) requireRole(caller, 'admin', 'purging a volume')
+      return services.recycleBin.delete(params.name, query.purge === true, services.clock.nowMs())
+    },
+  ),
+  'volume.list_deleted': define(
+    {
+      endpoint: 'GET /v1/deleted-volumes',
+      summary: 'List the volumes in the recycle bin',
+      reply: Type.Array(DeletedVolumeSchema),
+    },
+    ({ services }) => services.recycleBin.list(),
+  ),
+  'volume.show_deleted': define(
+    {
+      endpoint: 'GET /v1/deleted-volumes/:name',
+      summary: 'Show a volume in the recycle bin',
+      params: ByName,
+      reply: DeletedVolumeSchema,
+    },
+    ({ services, params }) => services.recycleBin.show(params.name),
+  ),
+  'volume.restore': define(
+    {
+      endpoint: 'POST /v1/deleted-volumes/:name/restore',
+      role: 'operator',
+      summary: 'Take a volume out of the recycle bin',
+      params: ByName,
+      body: Type.Object({
+        name: OrNull(Type.String({ description: 'the new name; by default the former one' })),
+      }),
+      reply: VolumeSchema,
+    },
+    async ({ services, params, body }) =>
+      services.volumes.show(await services.recycleBin.restore(params.name, body.name)),
+  ),
+  'volume.purge': define(
+    {
+      endpoint: 'DELETE /v1/deleted-volumes/:name',
+      summary: 'Permanently delete a volume in the recycle bin, and free its space',
+      params: ByName,
+      reply: DeletedVolumeSchema,
+    },
+    ({ services, params }) => services.recycleBin.purge(params.name),
+  ),
+  'volume.protect': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/protection',
+      role: 'operator',
+      summary: 'Protect a volume from deletion; ending the protection requires the role admin',
+      params: ByName,
+      body: Type.Object({ protected: Type.Boolean() }),
+      reply: VolumeSchema,
+    },
+    ({ services, caller, params, body }) => {
+      if (!body.protected) requireRole(caller, 'admin', 'ending the protection of a volume')
+      return services.volumes.setProtected(params.name, body.protected)
+    },
+  ),
+}

@@ -1,0 +1,196 @@
+// Writes and reads the history of requests, which is part of the cluster state. It owns the reports
+// that the cluster has not accepted yet, and sends them in batches until it has. The API's audit
+// hooks and the expiry of the recycle bin write; `shoal history` reads.
+import type { Clock } from '../common/clock.ts'
+import type { Random } from '../common/random.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { RequestOutcome, RequestReport } from '../data/command.ts'
+import type { HistoryEntry } from '../data/protocol.ts'
+
+/** A request, as its reports describe it. */
+export type AuditedRequest = Pick<RequestReport, 'key' | 'actor' | 'origin' | 'operation' | 'input'>
+
+/** An entry of `shoal history`. */
+export interface HistoryView extends Omit<RequestReport, 'key' | 'origin' | 'error'> {
+  id: number
+  time: string
+  origin: string | null
+  error: string | null
+}
+
+/** Selects the newest `limit` entries that meet all given conditions. */
+export interface HistoryQuery {
+  limit: number
+  /** An upper bound for the ID, exclusive. */
+  before?: number
+  since_ms?: number
+  outcome?: RequestOutcome
+  /** Text that the actor, origin, peer, operation, input or error contains. */
+  match?: string
+}
+
+/** The limits of the cluster state, in bytes. */
+const [textBytesMax, inputBytesMax] = [255, 65_536]
+/** A refusal keeps less of its input, so that a few large ones do not displace the others. */
+const refusalBytesMax = 4_096
+const batchReportsMax = 64
+/** Bounds the load that a flood of requests puts on the voters. */
+const batchGapMs = 100
+const retryMs = 2_000
+/** The unsent reports of each kind. Beyond this, only the daemon's log has a request. */
+const unsentMax = 2_048
+/** How long a reader or a stopping daemon waits for the unsent reports. */
+const flushMs = 1_000
+
+/** The history service. */
+export class History {
+  readonly #cluster: ClusterPort
+  readonly #clock: Clock
+  readonly #random: Random
+  readonly #peerName: string
+  #unsent: RequestReport[] = []
+  /** The batch that is being sent. A retry keeps its ID, so that it is recorded once. */
+  #batch: { requests: RequestReport[]; proposal_id: string } | undefined
+  #sending: Promise<boolean> | undefined
+  #cancelPause: (() => void) | undefined
+  #isClosed = false
+
+  constructor(cluster: ClusterPort, init: { clock: Clock; random: Random; peerName: string }) {
+    this.#cluster = cluster
+    this.#clock = init.clock
+    this.#random = init.random
+    this.#peerName = init.peerName
+  }
+
+  /** Gives a request the key that links its reports. */
+  identify(request: Omit<AuditedRequest, 'key'>): AuditedRequest {
+    return { ...request, key: Number.parseInt(this.#random.hex(6), 16) }
+  }
+
+  /**
+   * Commits the report that a request starts. It then leaves a trace even if this peer crashes.
+   * @throws ShoalError if the cluster cannot commit it.
+   */
+  async begin(request: AuditedRequest): Promise<void> {
+    const requests = [this.#reportOf(request, 'started', '')]
+    await this.#cluster.propose({ type: 'record_requests', requests })
+  }
+
+  /** Reports the outcome of a request in the background, as soon as the cluster has a quorum. */
+  finish(request: AuditedRequest, outcome: RequestOutcome, error = ''): void {
+    const isSameKind = (one: RequestReport) =>
+      (one.outcome === 'refused') === (outcome === 'refused')
+    if (this.#unsent.filter(isSameKind).length >= unsentMax) return
+    this.#unsent.push(this.#reportOf(request, outcome, error))
+    if (!this.#cancelPause) void this.#send()
+  }
+
+  /** Returns the selected entries, oldest first. */
+  async list(query: HistoryQuery): Promise<HistoryView[]> {
+    await Promise.all([this.#flush(), this.#cluster.tryCatchUp()])
+    const found: HistoryEntry[] = []
+    let before = query.before ?? Number.MAX_SAFE_INTEGER
+    while (found.length < query.limit) {
+      const page = await this.#cluster.data.request('history.list', { before })
+      if (page.length === 0) break
+      found.push(...page.filter(entry => isSelected(entry, query)))
+      before = page.at(-1)!.id
+    }
+    return found.slice(0, query.limit).reverse().map(viewOf)
+  }
+
+  /** Makes a last attempt to send the unsent reports. */
+  async close(): Promise<void> {
+    await this.#flush()
+    this.#isClosed = true
+    this.#cancelPause?.()
+  }
+
+  #reportOf(request: AuditedRequest, outcome: RequestOutcome, error: string): RequestReport {
+    const bytesMax = outcome === 'refused' ? refusalBytesMax : inputBytesMax
+    return {
+      key: request.key,
+      peer: printable(this.#peerName, textBytesMax),
+      actor: printable(request.actor, textBytesMax),
+      origin: printable(request.origin, textBytesMax),
+      operation: printable(request.operation, textBytesMax),
+      input: printable(request.input, bytesMax),
+      outcome,
+      error: printable(error, refusalBytesMax),
+    }
+  }
+
+  #hasUnsent(): boolean {
+    return this.#batch !== undefined || this.#unsent.length > 0
+  }
+
+  #flush(): Promise<void> {
+    const endMs = this.#clock.monotonicMs() + flushMs
+    const sendAll = async () => {
+      while (this.#hasUnsent() && this.#clock.monotonicMs() < endMs) {
+        if (!(await this.#send())) return
+      }
+    }
+    return new Promise(resolve => {
+      const cancel = this.#clock.after(flushMs, resolve)
+      void sendAll().then(resolve).finally(cancel)
+    })
+  }
+
+  /** Sends one batch unless one is in flight, and returns whether it was committed. */
+  #send(): Promise<boolean> {
+    this.#cancelPause?.()
+    this.#cancelPause = undefined
+    this.#sending ??= this.#proposeBatch().then(isCommitted => {
+      this.#sending = undefined
+      if (!this.#isClosed) this.#pause(isCommitted ? batchGapMs : retryMs)
+      return isCommitted
+    })
+    return this.#sending
+  }
+
+  #pause(ms: number): void {
+    this.#cancelPause = this.#clock.after(ms, () => {
+      this.#cancelPause = undefined
+      if (this.#hasUnsent()) void this.#send()
+    })
+  }
+
+  async #proposeBatch(): Promise<boolean> {
+    this.#batch ??= {
+      requests: this.#unsent.splice(0, batchReportsMax),
+      proposal_id: this.#random.hex(16),
+    }
+    const { requests, proposal_id } = this.#batch
+    const command = { type: 'record_requests', requests } as const
+    try {
+      await this.#cluster.data.request('propose', { command, proposal_id })
+    } catch {
+      // This is expected while there is no cluster, no quorum or no data process.
+      return false
+    }
+    this.#batch = undefined
+    return true
+  }
+}
+
+/** Escapes all but printable ASCII as JSON does, and marks a text that exceeds `bytesMax`. */
+function printable(text: string, bytesMax: number): string {
+  const escapeUnit = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
+  const escaped = text.slice(0, bytesMax + 1).replace(/[^ -~]/g, escapeUnit)
+  const mark = ` [cut from ${text.length} characters]`
+  return escaped.length <= bytesMax ? escaped : escaped.slice(0, bytesMax - mark.length) + mark
+}
+
+function isSelected({ time_ms, request }: HistoryEntry, query: HistoryQuery): boolean {
+  const { actor, origin, peer, operation, input, error, outcome } = request
+  const { match = '', since_ms = 0 } = query
+  const isMatch = [actor, origin, peer, operation, input, error].some(one => one.includes(match))
+  return isMatch && time_ms >= since_ms && (query.outcome ?? outcome) === outcome
+}
+
+function viewOf({ id, time_ms, request }: HistoryEntry): HistoryView {
+  const { key: _, origin, error, ...rest } = request
+  const time = new Date(time_ms).toISOString()
+  return { id, time, ...rest, origin: origin || null, error: error || null }
+}
