@@ -94,7 +94,7 @@ groups:
           severity: warning
         annotations:
           summary: Policy {{ $labels.policy }} will be full within three days at the current rate.
-          description: Run "shoal df". Add disks, delete volumes, or run fstrim.
+          description: Run "shoal df". Add disks, delete and purge volumes, or run fstrim.
 
       - alert: ShoalStoreFenced
         expr: shoal_store_fenced == 1
