@@ -3,7 +3,7 @@
 // how to release the volume.
 import { ShoalError } from '../common/errors.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from './state.ts'
-import { parseExport, transferAdvice } from './transfer-exports.ts'
+import { isTransferExport, transferAdvice } from './transfer-exports.ts'
 
 /**
  * Whether the cluster rejected a command because another peer, whose lease may be valid, holds the
@@ -89,7 +89,7 @@ function findHolder(state: ClusterState, volume: VolumeRecord, peer?: number): H
   const holder = peerName(state, attachment.peer)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')
   const exports = state.exports.filter(one => one.volume === id && one.peer === attachment.peer)
-  const isTransfer = exports.every(one => parseExport(one).mark)
+  const isTransfer = exports.every(isTransferExport)
   const release = isTransfer ? transferAdvice : `shoal export delete ${name}`
   return attachment.via === 'export' && exports.length > 0
     ? { holder, isDown, how: 'exported', release }

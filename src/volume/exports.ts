@@ -10,7 +10,7 @@ import {
 } from '../data/held-elsewhere.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
 import { type ClusterState, type ExportRecord, peerName } from '../data/state.ts'
-import { parseExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
+import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
 
@@ -94,7 +94,7 @@ export class Exports {
         next: 'list the exports: shoal export list',
       })
     }
-    if (parseExport(found).mark)
+    if (isTransferExport(found))
       throw new ShoalError('busy', `export ${id} belongs to a transfer`, { next: transferAdvice })
     if (found.peer !== this.#init.selfId()) {
       const holder = peerName(state, found.peer)
@@ -128,7 +128,7 @@ export class Exports {
 
 /** Returns the exports of a volume, without the temporary ones of transfers. */
 function lastingExports(state: ClusterState, volume: number): ExportRecord[] {
-  return state.exports.filter(one => one.volume === volume && !parseExport(one).mark)
+  return state.exports.filter(one => one.volume === volume && !isTransferExport(one))
 }
 
 function isUnavailable(thrown: unknown): boolean {

@@ -24,7 +24,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
-import { parseExport } from '../data/transfer-exports.ts'
+import { isTransferExport } from '../data/transfer-exports.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
 
@@ -206,13 +206,12 @@ export function exportView(state: ClusterState, record: ExportRecord): ExportVie
   const isExported = (one: VolumeRecord) => one.id === record.volume
   const volume = state.volumes.find(isExported) ?? state.readers.find(isExported)
   const name = volume?.name ?? `volume ${record.volume}`
-  const { socket, mark } = parseExport(record)
   return {
     id: record.id,
     volume: name,
     peer: peerName(state, record.peer),
-    kind: mark ? 'transfer' : record.kind,
-    uri: nbdUri(name, socket),
+    kind: isTransferExport(record) ? 'transfer' : 'nbd',
+    uri: nbdUri(name, record.endpoint.path),
   }
 }
 

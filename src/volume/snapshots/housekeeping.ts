@@ -10,7 +10,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
-import { parseExport } from '../../data/transfer-exports.ts'
+import { isTransferExport } from '../../data/transfer-exports.ts'
 import { isLocked } from './guards.ts'
 
 /** A group of this age is overdue. No request waits for one that long. */
@@ -41,7 +41,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   const attached = new Set(
     state.readers.filter(one => one.attachments.length > 0).map(r => r.parent?.snapshot),
   )
-  const receiving = new Set(state.exports.filter(one => parseExport(one).mark).map(e => e.volume))
+  const receiving = new Set(state.exports.filter(isTransferExport).map(e => e.volume))
   for (const volume of state.volumes.filter(isActive)) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.

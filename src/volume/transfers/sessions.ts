@@ -5,8 +5,8 @@ import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { type ExportRecord, isActive, snapshotsOf } from '../../data/state.ts'
-import { markedPath, parseExport, type Undo } from '../../data/transfer-exports.ts'
+import { type ExportRecord, isActive, snapshotsOf, type Undo } from '../../data/state.ts'
+import { transferOf } from '../../data/transfer-exports.ts'
 
 /** Dependencies of `Sessions`. */
 export interface SessionsInit {
@@ -94,7 +94,7 @@ export class Sessions {
 
   /** Releases the temporary exports of this peer that belong to no running transfer. */
   async sweep(): Promise<void> {
-    const ids = (await this.#records()).flatMap(one => parseExport(one).mark?.transfer ?? [])
+    const ids = (await this.#records()).flatMap(one => transferOf(one) ?? [])
     const isOrphan = (id: string) => !this.#open.has(id) && !this.#busy.has(id)
     await Promise.all([
       ...this.#releases.values(),
@@ -103,11 +103,17 @@ export class Sessions {
   }
 
   /** Exports a volume or a reader for the transfer `id`, and returns the ID of the export. */
-  async export(id: string, volume: number, undo?: Undo): Promise<number> {
-    const path = markedPath(this.#init.socketPath, { transfer: id, ...(undo && { undo }) })
-    const peer = this.#init.selfId()!
-    await this.#cluster.propose({ type: 'create_export', volume, peer, kind: 'nbd', path })
-    const found = (await this.#records()).find(one => one.volume === volume && one.path === path)
+  async export(id: string, volume: number, undo: Undo | null = null): Promise<number> {
+    const applied = await this.#cluster.propose({
+      type: 'create_export',
+      volume,
+      peer: this.#init.selfId()!,
+      endpoint: { type: 'nbd_unix', path: this.#init.socketPath },
+      owner: { type: 'transfer', id, undo },
+    })
+    const found = (await this.#records()).find(
+      one => applied.type === 'export' && one.id === applied.export,
+    )
     if (!found) throw endedError()
     return found.id
   }
@@ -153,13 +159,13 @@ export class Sessions {
    * its volume, and the base snapshot stays exported until the rollback is done.
    */
   async #deleteExports(id: string): Promise<void> {
-    const records = (await this.#records()).filter(one => parseExport(one).mark?.transfer === id)
+    const records = (await this.#records()).filter(one => transferOf(one) === id)
     for (const record of records.sort((one, other) => other.id - one.id)) {
       const deletion = this.#cluster.propose({ type: 'delete_export', export: record.id })
       // If the export has already gone, the volume may have been used since, and must be kept.
       if ((await unlessNotFound(deletion)) === undefined) continue
-      const undo = parseExport(record).mark?.undo
-      if (undo) await this.#undo(record.volume, undo)
+      const { owner } = record
+      if (owner.type === 'transfer' && owner.undo) await this.#undo(record.volume, owner.undo)
     }
   }
 

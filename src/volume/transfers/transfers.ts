@@ -13,7 +13,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
-import { parseExport, refuseIfReceiving } from '../../data/transfer-exports.ts'
+import { transferOf, refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { type ChangedRange, native, unwrap } from '../../native.ts'
 import { cutGroup } from '../snapshots/cut.ts'
 import { scheduledPrefix } from '../snapshots/housekeeping.ts'
@@ -190,7 +190,7 @@ export class Transfers {
     const volume = state.volumes.find(one => one.id === own?.volume)
     if (!volume) throw endedError()
     const all = state.exports.filter(one => one.volume === volume.id)
-    const isAlone = all.every(one => parseExport(one).mark?.transfer === id)
+    const isAlone = all.every(one => transferOf(one) === id)
     if (isAlone && volume.attachments.every(one => one.via === 'export')) return volume
     throw new ShoalError('busy', `${volume.name} was attached or exported during the receive`, {
       next: 'release the volume, and run the command again',

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{Address, Command, DiskClass, Domains, ExportKind};
+use shoal_meta::state::{Address, Command, DiskClass, Domains};
 use shoal_types::DiskId;
 use ts_rs::TS;
 
@@ -247,6 +247,14 @@ pub struct CreateExportParams {
     pub socket: Option<String>,
     /// Whether to fence the attachment of another peer whose lease is still valid.
     pub takeover: bool,
+}
+
+/// The protocol of a new export.
+#[derive(Clone, Copy, Debug, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum ExportKind {
+    /// The Network Block Device protocol.
+    Nbd,
 }
 
 /// The parameters of `export.delete`.

@@ -92,7 +92,7 @@ fn commands_1_to_33() -> Vec<Command> {
         Command::ReleaseHead { volume, peer, process, head_epoch: HeadEpoch(21) },
         Command::Attach { volume, peer, via: Via::Nbd, read_only: true, queues: 2, takeover: Some(22) },
         Command::Detach { volume, peer, generation: 23 },
-        Command::CreateExport { volume, peer, kind: ExportKind::Nbd, path: "/run/v.sock".into() },
+        Command::CreateExport { volume, peer, endpoint: Endpoint::NbdUnix { path: "/run/v.sock".into() }, owner: ExportOwner::Transfer { id: Hex([28; 8]), undo: Some(Undo { base: Some(SnapshotId(6)), to: "end".into() }) } },
         Command::DeleteExport { export: 24 },
         Command::CreateToken { hash, expires_ms: 25, witness: true },
         Command::UseToken { hash, peer: fixture::new_peer(26) },
@@ -221,8 +221,7 @@ fn populated_cluster() -> Cluster {
     cluster.ok(fixture::attach(volume, 3, None));
     let (reason, head_epoch) = (FenceReason::Ordered, None);
     cluster.ok(Command::FenceAttachment { volume, generation: 3, reason, head_epoch });
-    let path = "/run/vol.sock".into();
-    cluster.ok(Command::CreateExport { volume, peer, kind: ExportKind::Nbd, path });
+    cluster.ok(fixture::export(volume, peer.0));
     let expires_ms = 1_000_000;
     cluster.ok(Command::CreateToken { hash: fixture::key(7), expires_ms, witness: false });
     let (target, reason) = (Target::Disk(DiskId(1)), RemovalReason::SessionLapsed);

@@ -17,6 +17,8 @@ pub type StoreUuid = Hex<16>;
 pub type ProcessNonce = Hex<16>;
 /// The idempotency key of a proposal: retries with the same ID are applied only once.
 pub type ProposalId = Hex<16>;
+/// The identity of one send, receive or diff.
+pub type TransferId = Hex<8>;
 /// An Ed25519 public key.
 pub type PublicKey = Hex<32>;
 /// SHA-256 of a join token's secret.

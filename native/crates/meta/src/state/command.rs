@@ -18,7 +18,7 @@ use shoal_types::{
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, BlockRange, CertificateRequest, ClassRule, Domains, ExportKind, FailureDomain,
+    Address, BlockRange, CertificateRequest, ClassRule, Domains, Endpoint, ExportOwner, FailureDomain,
     FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer,
     NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, RequestReport, Role, Rules,
     Schedule, ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
@@ -300,11 +300,11 @@ commands! {
         volume: VolumeId,
         /// The peer that serves the export.
         peer: PeerId,
-        /// The protocol.
-        kind: ExportKind,
-        /// The socket on which the export listens.
-        path: String,
-    } => cluster.create_export(*volume, *peer, *kind, path);
+        /// Where clients connect.
+        endpoint: Endpoint,
+        /// What the export exists for.
+        owner: ExportOwner,
+    } => cluster.create_export(*volume, *peer, endpoint, owner);
 
     /// Deletes an export. Deleting the last one detaches the volume unless it also has a device.
     29 => DeleteExport {

@@ -190,6 +190,11 @@ pub fn placed(rules: Option<Rules>) -> Command {
     }
 }
 
+pub fn export(volume: VolumeId, peer: u64) -> Command {
+    let endpoint = Endpoint::NbdUnix { path: "/run/nbd.sock".into() };
+    Command::CreateExport { volume, peer: PeerId(peer), endpoint, owner: ExportOwner::Operator }
+}
+
 pub fn attach(volume: VolumeId, peer: u64, takeover: Option<u64>) -> Command {
     let (via, read_only, queues) = (Via::Ublk, false, 2);
     Command::Attach { volume, peer: PeerId(peer), via, read_only, queues, takeover }

@@ -36,6 +36,7 @@ pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
 pub use records::event::{Event, Severity};
+pub use records::export::{Endpoint, Export, ExportOwner, Undo};
 pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
     Scrub, ScrubResult,
@@ -54,7 +55,7 @@ pub use records::snapshot_work::{
 };
 pub use records::token::Token;
 pub use records::volume::{
-    Attachment, Conversion, Export, ExportKind, Fenced, Head, HeadOwner, Recycled, Via, Volume,
+    Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, Via, Volume,
     VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};

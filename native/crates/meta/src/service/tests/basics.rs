@@ -9,8 +9,7 @@ use crate::hex::Hex;
 use crate::log_store::{DirLog, LogStore, MemDir};
 use crate::service::*;
 use crate::state::{
-    Applied, Command, ExportKind, Fault, Kind, MemberState, Rejection, RemovalReason, Target, Via,
-    fixture,
+    Applied, Command, Fault, Kind, MemberState, Rejection, RemovalReason, Target, Via, fixture,
 };
 
 #[test]
@@ -86,8 +85,7 @@ fn a_peer_that_is_marked_out_cannot_attach_a_volume() {
         .ok(1, Command::UpdatePeer { peer, name, addresses, domains, state, maintenance_until_ms });
     let (via, read_only, queues, takeover) = (Via::Ublk, false, 1, None);
     let attach = Command::Attach { volume: V, peer, via, read_only, queues, takeover };
-    let (kind, path) = (ExportKind::Nbd, "/run/nbd".into());
-    let export = Command::CreateExport { volume: V, peer, kind, path };
+    let export = fixture::export(V, peer.0);
     for command in [attach, export] {
         let id = cluster.propose(2, command);
         let refused = Rejection::Invalid { what: Kind::Peer, fault: Fault::State };

@@ -6,8 +6,8 @@ use shoal_types::{PeerId, VolumeId};
 use super::recycle_bin::check_not_recycled;
 use crate::state::limits::{ATTACHMENTS_MAX, EXPORTS_MAX, FENCED_MAX};
 use crate::state::{
-    Applied, Attachment, ClusterState, Command, Export, ExportKind, Fault, Fenced, Kind, Outcome,
-    Rejection, Severity, Via, Volume, check_text,
+    Applied, Attachment, ClusterState, Command, Endpoint, Export, ExportOwner, Fault, Fenced, Kind,
+    Outcome, Rejection, Severity, Via, Volume,
 };
 
 impl ClusterState {
@@ -111,19 +111,19 @@ impl ClusterState {
         &mut self,
         id: VolumeId,
         peer: PeerId,
-        kind: ExportKind,
-        path: &str,
+        endpoint: &Endpoint,
+        owner: &ExportOwner,
     ) -> Outcome {
         let volume = self.attachable(id, peer)?;
-        check_text(Kind::Export, path)?;
-        if path.is_empty() {
-            return Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Text });
-        }
+        endpoint.check()?;
+        owner.check()?;
         if let Some(held) = volume.rival_of(peer) {
             let (peer, generation) = (held.peer, held.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }
-        let same = |e: &&Export| (e.volume, e.peer, e.kind) == (id, peer, kind) && e.path == path;
+        let same = |e: &&Export| {
+            e.volume == id && e.peer == peer && e.endpoint == *endpoint && e.owner == *owner
+        };
         if let Some(export) = self.exports.values().find(same).map(|export| export.id) {
             let generation = self.ensure_attachment(id, peer).generation;
             return Ok(Applied::Export { export, generation });
@@ -134,7 +134,13 @@ impl ClusterState {
         let generation = self.ensure_attachment(id, peer).generation;
         self.counters.export += 1;
         let export = self.counters.export;
-        let record = Export { id: export, volume: id, peer, kind, path: path.to_owned() };
+        let record = Export {
+            id: export,
+            volume: id,
+            peer,
+            endpoint: endpoint.clone(),
+            owner: owner.clone(),
+        };
         self.exports.insert(export, record);
         Ok(Applied::Export { export, generation })
     }

@@ -5,6 +5,7 @@ pub mod api_access;
 pub mod counters;
 pub mod disk;
 pub mod event;
+pub mod export;
 pub mod integrity;
 pub(super) mod layers;
 pub mod leases;

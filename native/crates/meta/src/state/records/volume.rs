@@ -1,4 +1,4 @@
-//! The record of a volume, with its attachments, head and exports.
+//! The record of a volume, with its attachments and its head.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -202,30 +202,6 @@ pub struct Fenced {
     pub generation: u64,
 }
 
-/// A socket on which a peer serves a volume to clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[ts(rename = "ExportRecord")]
-pub struct Export {
-    /// Assigned at creation, and never reused.
-    pub id: u64,
-    /// The exported volume.
-    pub volume: VolumeId,
-    /// The peer that serves the export and has the volume attached.
-    pub peer: PeerId,
-    /// The protocol.
-    pub kind: ExportKind,
-    /// The socket on which the export listens.
-    pub path: String,
-}
-
-/// The protocol of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[serde(rename_all = "snake_case")]
-pub enum ExportKind {
-    /// The Network Block Device protocol.
-    Nbd,
-}
-
 impl Volume {
     /// Returns whether the volume has all its data. This includes a volume in the recycle bin.
     pub fn is_active(&self) -> bool {
@@ -345,5 +321,3 @@ codec_struct!(HeadOwner { peer, process, generation });
 codec_struct!(Attachment { peer, generation, via, read_only, queues });
 codec_enum!(Via: u8 { 1 => Ublk, 2 => Nbd, 3 => Export });
 codec_struct!(Fenced { peer, generation });
-codec_struct!(Export { id, volume, peer, kind, path });
-codec_enum!(ExportKind: u8 { 1 => Nbd });

@@ -3,7 +3,7 @@
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgEpoch, PgId, VolumeId};
 
 use crate::hex::{Hex, ProcessNonce};
-use crate::state::fixture::{Cluster, POLICY, attach, key, new_disk, new_peer};
+use crate::state::fixture::{self, Cluster, POLICY, attach, key, new_disk, new_peer};
 use crate::state::*;
 
 const V: VolumeId = VolumeId(1);
@@ -159,12 +159,7 @@ fn every_take_has_a_new_epoch_also_by_the_same_process() {
 #[test]
 fn exports_keep_a_volume_attached() {
     let mut cluster = Cluster::new(3);
-    let export = |peer| Command::CreateExport {
-        volume: V,
-        peer: PeerId(peer),
-        kind: ExportKind::Nbd,
-        path: "/run/vol.sock".into(),
-    };
+    let export = |peer| fixture::export(V, peer);
     let first = cluster.ok(export(1));
     assert_eq!(first, Applied::Export { export: 1, generation: 1 });
     assert_eq!(cluster.ok(export(1)), first, "the command is idempotent");
@@ -179,10 +174,32 @@ fn exports_keep_a_volume_attached() {
 }
 
 #[test]
+fn each_owner_has_its_own_export_of_the_same_endpoint() {
+    let mut cluster = Cluster::new(3);
+    let of_transfer = |id: u8, to: Option<&str>| Command::CreateExport {
+        volume: V,
+        peer: PeerId(1),
+        endpoint: Endpoint::NbdUnix { path: "/run/nbd.sock".into() },
+        owner: ExportOwner::Transfer {
+            id: Hex([id; 8]),
+            undo: to.map(|to| Undo { base: None, to: to.into() }),
+        },
+    };
+    cluster.ok(fixture::export(V, 1));
+    for _ in 0..2 {
+        cluster.ok(of_transfer(1, None));
+        cluster.ok(of_transfer(2, None));
+        cluster.ok(of_transfer(2, Some("end")));
+    }
+    cluster.refused(of_transfer(2, Some("not a name")));
+    assert_eq!(cluster.state.exports().len(), 4);
+}
+
+#[test]
 fn exports_that_outlive_a_read_only_device_take_writes() {
     let mut cluster = Cluster::new(3);
-    let (peer, path) = (PeerId(1), "/run/vol.sock".to_owned());
-    cluster.ok(Command::CreateExport { volume: V, peer, kind: ExportKind::Nbd, path });
+    let peer = PeerId(1);
+    cluster.ok(fixture::export(V, 1));
     let (via, read_only, queues, takeover) = (Via::Ublk, true, 0, None);
     cluster.ok(Command::Attach { volume: V, peer, via, read_only, queues, takeover });
     assert!(cluster.state.volumes()[&V].attachments[0].is_read_only());

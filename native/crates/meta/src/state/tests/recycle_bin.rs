@@ -3,7 +3,7 @@
 use shoal_types::{PeerId, VolumeId};
 
 use super::snapshots::record;
-use crate::state::fixture::{Cluster, POLICY, attach, begin_snapshots, clone};
+use crate::state::fixture::{Cluster, POLICY, attach, begin_snapshots, clone, export};
 use crate::state::*;
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -48,7 +48,7 @@ fn a_volume_in_the_bin_cannot_be_used_or_changed() {
     for command in [
         RECYCLE,
         attach(volume, 1, None),
-        Command::CreateExport { volume, peer, kind: ExportKind::Nbd, path: "/s".into() },
+        export(volume, peer.0),
         Command::OpenSnapshot { volume, snapshot, peer },
         clone(volume, snapshot, "copy"),
         begin_snapshots(&[volume], "b", Some(1)),

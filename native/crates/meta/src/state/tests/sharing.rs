@@ -3,7 +3,7 @@
 use shoal_types::{HeadEpoch, PeerId, VolumeId};
 
 use crate::hex::Hex;
-use crate::state::fixture::{Cluster, attach, new_disk, new_peer};
+use crate::state::fixture::{Cluster, attach, export, new_disk, new_peer};
 use crate::state::*;
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -53,9 +53,9 @@ fn a_volume_stays_shared_while_it_has_several_attachments() {
 #[test]
 fn each_peer_has_its_own_exports_even_on_the_same_path() {
     let mut cluster = shared();
-    let (volume, kind) = (VOLUME, ExportKind::Nbd);
-    for peer in [PeerId(2), PeerId(3)] {
-        cluster.ok(Command::CreateExport { volume, peer, kind, path: "/run/nbd.sock".into() });
+    let volume = VOLUME;
+    for peer in [2, 3] {
+        cluster.ok(export(volume, peer));
     }
     cluster.ok(Command::Detach { volume, peer: PeerId(1), generation: 1 });
     cluster.ok(fence(2, None));

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
-use shoal_meta::state::{Applied, ClusterState, Command, Via, Volume};
+use shoal_meta::state::{Applied, ClusterState, Command, Endpoint, ExportOwner, Via, Volume};
 use shoal_nbd::Bitmap;
 use shoal_types::{LayerId, VolumeId};
 
@@ -45,7 +45,10 @@ pub fn create(
         Ok(volume) => volume,
         Err(error) => return responder.answer(Err(error)),
     };
-    let command = Command::CreateExport { volume, peer, kind: request.kind, path: socket.clone() };
+    let endpoint = match request.kind {
+        params::ExportKind::Nbd => Endpoint::NbdUnix { path: socket.clone() },
+    };
+    let command = Command::CreateExport { volume, peer, endpoint, owner: ExportOwner::Operator };
     let export = NewExport { command, socket, responder };
 
     let is_elsewhere = |v: &Volume| v.rival_of(peer).is_some();
