@@ -30,7 +30,6 @@ interface Watched {
 
 /** How soon a new disk is read, and a drain that failed is retried. */
 const tickMs = 10_000
-const failingCode = 'disk_failing'
 
 /** The health of the local disks, by disk ID. */
 export class DiskHealthMonitor {
@@ -98,9 +97,8 @@ export class DiskHealthMonitor {
     const { cluster, drain } = this.#init
     const state = await cluster.state(0)
     const disk = state.disks.find(one => one.id === id)
-    const subject = `disk ${id}`
-    // The event shows that the failure was handled before the daemon restarted.
-    if (state.events.some(one => one.code === failingCode && one.subject === subject)) return true
+    // The failure may have been handled before the daemon restarted.
+    if (state.faults.failing_disks.includes(id)) return true
     if (!disk || disk.state === 'down') return false
     const drains = drain !== null && disk.state === 'in'
     if (drains) await drain(id)
@@ -110,10 +108,11 @@ export class DiskHealthMonitor {
     await cluster.propose({
       type: 'record_event',
       severity: 'warn',
-      code: failingCode,
+      code: 'disk_failing',
       message,
-      subject,
+      subject: `disk ${id}`,
     })
+    await cluster.propose({ type: 'mark_disk_failing', disk: id })
     return true
   }
 }

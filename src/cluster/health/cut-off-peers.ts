@@ -1,5 +1,5 @@
 // Finds peers that cannot reach a disk that other peers can reach (docs/decisions/0011). The leader
-// records this in the event log, which this module replays for the status and volume views.
+// records this in the cluster state, and this module explains it in the status and volume views.
 import {
   type ClusterState,
   headPeer,
@@ -62,12 +62,7 @@ export function cutOffFindings(state: ClusterState): Finding[] {
 
 function unreachableDisksByPeer(state: ClusterState): Map<number, Set<number>> {
   const byPeer = new Map<number, Set<number>>()
-  for (const { code, subject } of state.events) {
-    const link = code.startsWith('peer_cut_off') && /^peer:(\d+) disk:(\d+)$/.exec(subject)
-    if (!link) continue
-    const [peer, disk] = [Number(link[1]), Number(link[2])]
-    if (code === 'peer_cut_off') byPeer.set(peer, (byPeer.get(peer) ?? new Set<number>()).add(disk))
-    else if (byPeer.get(peer)?.delete(disk) && byPeer.get(peer)?.size === 0) byPeer.delete(peer)
-  }
+  for (const [peer, disk] of state.faults.cut_offs)
+    byPeer.set(peer, (byPeer.get(peer) ?? new Set<number>()).add(disk))
   return byPeer
 }

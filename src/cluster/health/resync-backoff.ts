@@ -1,59 +1,56 @@
 // Computes exponential backoffs before a resync: for peers and disks that fail repeatedly (flap),
 // and for disks on which joins fail. Every failure of an in-sync member stalls clients, so it is
-// better not to readmit a flapping one at once. All functions are pure functions of the event log;
-// the reconciler and `clusterStatus` call them.
-import { type ClusterState, type EventRecord, peerName } from '../../data/state.ts'
+// better not to readmit a flapping one at once. All functions are pure functions of the incidents in
+// the cluster state; the reconciler and `clusterStatus` call them.
+import { type ClusterState, type Incident, peerName } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
 /** A flapping peer or disk whose resync is delayed. */
 export interface FlapBackoff {
-  /** The subject of its events, such as `peer 3` or `disk 4`. */
-  subject: string
+  kind: 'peer' | 'disk'
+  /** The ID of the peer or disk. */
+  id: number
   /** Number of failures in the last ten minutes. */
   losses: number
   /** End of the backoff, in milliseconds since the Unix epoch. */
   untilMs: number
 }
 
+/** The cluster state keeps incidents for this long (`state/records/faults.rs`). */
 const windowMs = 600_000
-/** Events within this time count as one incident, which can affect several disks or PGs. */
-const incidentMs = 5_000
 /** Failures that cause no backoff. The backoff starts with the next one and then doubles. */
 const toleratedLosses = 2
 const flapBackoffFirstMs = 5_000
 
 /** Returns the backoffs in effect at wall-clock time `nowMs`. None is longer than `maxMs`. */
 export function flapBackoffs(state: ClusterState, nowMs: number, maxMs: number): FlapBackoff[] {
-  return [...countIncidents(state, nowMs, isLoss)].flatMap(([subject, { count, lastMs }]) => {
-    if (count <= toleratedLosses) return []
-    const backoffMs = Math.min(flapBackoffFirstMs * 2 ** (count - toleratedLosses - 1), maxMs)
-    return nowMs < lastMs + backoffMs
-      ? [{ subject, losses: count, untilMs: lastMs + backoffMs }]
-      : []
-  })
+  const evictions = { peer: state.faults.peer_evictions, disk: state.faults.disk_evictions }
+  const backoffs: FlapBackoff[] = []
+  for (const kind of ['peer', 'disk'] as const) {
+    for (const [id, { count, lastMs }] of countIncidents(evictions[kind], nowMs)) {
+      if (count <= toleratedLosses) continue
+      const backoffMs = Math.min(flapBackoffFirstMs * 2 ** (count - toleratedLosses - 1), maxMs)
+      const untilMs = lastMs + backoffMs
+      if (nowMs < untilMs) backoffs.push({ kind, id, losses: count, untilMs })
+    }
+  }
+  return backoffs
 }
 
 /**
- * Counts the recent incidents per event subject, among the events that `counts` accepts, and
- * returns the time of the latest. Events in the future are ignored, because clocks can be set back.
+ * Counts the recent incidents by ID, and returns the time of the latest failure of each. Incidents
+ * in the future are ignored, because clocks can be set back.
  */
-export function countIncidents(
-  state: ClusterState,
+function countIncidents(
+  incidents: readonly Incident[],
   nowMs: number,
-  counts: (event: EventRecord) => boolean,
-): ReadonlyMap<string, { count: number; lastMs: number }> {
-  const times = new Map<string, { count: number; beganMs: number; lastMs: number }>()
-  for (const event of state.events) {
-    if (!counts(event) || event.time_ms > nowMs || nowMs - event.time_ms > windowMs) continue
-    const before = times.get(event.subject)
-    // An incident is measured from its first event. Otherwise a rapid series of failures would
-    // count as a single long one.
-    const isSame = before !== undefined && event.time_ms - before.beganMs < incidentMs
-    const count = (before?.count ?? 0) + (isSame ? 0 : 1)
-    const beganMs = isSame ? before.beganMs : event.time_ms
-    times.set(event.subject, { count, beganMs, lastMs: event.time_ms })
+): ReadonlyMap<number, { count: number; lastMs: number }> {
+  const counts = new Map<number, { count: number; lastMs: number }>()
+  for (const { id, began_ms, last_ms } of incidents) {
+    if (began_ms > nowMs || nowMs - last_ms > windowMs) continue
+    counts.set(id, { count: (counts.get(id)?.count ?? 0) + 1, lastMs: last_ms })
   }
-  return times
+  return counts
 }
 
 /** Returns the IDs of the disks that are in backoff, themselves or through their peer. */
@@ -61,15 +58,10 @@ export function flappingDisks(
   state: ClusterState,
   backoffs: readonly FlapBackoff[],
 ): ReadonlySet<number> {
-  const subjects = new Set(backoffs.map(backoff => backoff.subject))
-  const isDelayed = (id: number, peer: number) =>
-    subjects.has(`disk ${id}`) || subjects.has(`peer ${peer}`)
-  return new Set(state.disks.filter(({ id, peer }) => isDelayed(id, peer)).map(disk => disk.id))
-}
-
-/** An eviction that was ordered is not a failure: that member is not expected to return. */
-function isLoss({ code, message }: EventRecord): boolean {
-  return code === 'member_removed' && !message.endsWith('on request')
+  const ids = { peer: new Set<number>(), disk: new Set<number>() }
+  for (const { kind, id } of backoffs) ids[kind].add(id)
+  const delayed = state.disks.filter(disk => ids.disk.has(disk.id) || ids.peer.has(disk.peer))
+  return new Set(delayed.map(disk => disk.id))
 }
 
 /** Returns one `held_back` warning for each flapping peer or disk. */
@@ -78,15 +70,14 @@ export function flappingFindings(state: ClusterState, backoffs: readonly FlapBac
     health: 'warn' as const,
     code: 'held_back',
     message:
-      `${nameOf(state, backoff.subject)} failed ${backoff.losses} times in ten minutes: its resync is delayed ` +
+      `${nameOf(state, backoff)} failed ${backoff.losses} times in ten minutes: its resync is delayed ` +
       `until ${new Date(backoff.untilMs).toISOString()}, except where too few replicas are left`,
     next: 'check its network, power and disks: shoal event list',
   }))
 }
 
-function nameOf(state: ClusterState, subject: string): string {
-  const [kind, id] = subject.split(' ')
-  return kind === 'peer' ? `peer ${peerName(state, Number(id))}` : subject
+function nameOf(state: ClusterState, { kind, id }: FlapBackoff): string {
+  return kind === 'peer' ? `peer ${peerName(state, id)}` : `disk ${id}`
 }
 
 /** Backoff after the first failed join. It doubles with each further failure. */
@@ -106,15 +97,11 @@ export function disksInJoinBackoff(
   maxMs: number,
 ): ReadonlySet<number> {
   const longestMs = Math.max(maxMs, joinBackoffFirstMs)
-  const times = countIncidents(state, nowMs, isFailedJoin)
+  const times = countIncidents(state.faults.failed_joins, nowMs)
   const waits = state.disks.filter(disk => {
-    const found = times.get(`disk:${disk.id}`)
+    const found = times.get(disk.id)
     if (found === undefined) return false
     return nowMs < found.lastMs + Math.min(joinBackoffFirstMs * 2 ** (found.count - 1), longestMs)
   })
   return new Set(waits.map(disk => disk.id))
-}
-
-function isFailedJoin({ code }: EventRecord): boolean {
-  return code === 'join_without_room' || code === 'join_without_source'
 }

@@ -1,8 +1,10 @@
 // Tests the resync backoff of peers and disks that fail repeatedly.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { flapBackoffs, flappingDisks } from '../../../src/cluster/health/resync-backoff.ts'
+import { disksInJoinBackoff, flapBackoffs, flappingDisks } from '../../../src/cluster/health/resync-backoff.ts'
+import type { EvictionTarget, RemovalReason } from '../../../src/data/command.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const flapping = suite('resync backoff')
@@ -10,16 +12,16 @@ const flapping = suite('resync backoff')
 const start = 1_700_000_000_000
 const maxMs = 120_000
 
+/** Evicts a peer or disk that is in sync at `atMs`, with the real state machine. */
 function lose(
   state: ClusterState,
-  subject: string,
+  target: EvictionTarget,
   atMs: number,
-  why = 'two peers cannot reach it',
+  reason: RemovalReason = 'independent_reports',
 ) {
-  const message = `evicted from the in-sync sets of 4 placement groups: ${why}`
-  const id = state.events.length + 1
-  const event = { id, time_ms: atMs, severity: 'warn' as const, code: 'member_removed' }
-  state.events.push({ ...event, message, subject })
+  state.time_ms = atMs
+  state.policies = threePeers().policies
+  applyCommand(state, { type: 'pg_remove', target, reason, only: null })
 }
 
 flapping('the first failures cause no backoff; then it doubles up to the limit', () => {
@@ -27,7 +29,7 @@ flapping('the first failures cause no backoff; then it doubles up to the limit',
   const waits: number[] = []
   for (let loss = 0; loss < 10; loss++) {
     const atMs = start + loss * 30_000
-    lose(state, 'peer 3', atMs)
+    lose(state, { peer: 3 }, atMs)
     const [backoff] = flapBackoffs(state, atMs, maxMs)
     waits.push(backoff ? (backoff.untilMs - atMs) / 1000 : 0)
   }
@@ -42,11 +44,11 @@ flapping('the first failures cause no backoff; then it doubles up to the limit',
 
 flapping('simultaneous evictions count once; ordered and old ones do not count', () => {
   const state = threePeers()
-  for (let part = 0; part < 6; part++) lose(state, 'peer 3', start + part * 100)
+  for (let part = 0; part < 6; part++) lose(state, { peer: 3 }, start + part * 100)
   assert.equal(flapBackoffs(state, start + 600, maxMs), [])
-  for (let part = 1; part < 6; part++) lose(state, 'disk 2', start + part * 10_000, 'on request')
+  for (let part = 1; part < 6; part++) lose(state, { disk: 2 }, start + part * 10_000, 'ordered')
   assert.equal(flapBackoffs(state, start + 60_000, maxMs), [])
-  for (let loss = 1; loss < 4; loss++) lose(state, 'disk 1', start + loss * 10_000)
+  for (let loss = 1; loss < 4; loss++) lose(state, { disk: 1 }, start + loss * 10_000)
   assert.is(flapBackoffs(state, start + 31_000, maxMs).length, 1)
   assert.equal(flapBackoffs(state, start + 700_000, maxMs), [])
   assert.equal(flapBackoffs(state, start - 86_400_000, maxMs), [], 'the clock was set back')
@@ -54,17 +56,28 @@ flapping('simultaneous evictions count once; ordered and old ones do not count',
 
 flapping('a rapid series of failures also causes a backoff', () => {
   const state = threePeers()
-  for (let loss = 0; loss < 60; loss++) lose(state, 'disk 3', start + loss * 4_000)
+  for (let loss = 0; loss < 60; loss++) lose(state, { disk: 3 }, start + loss * 4_000)
   assert.is(flapBackoffs(state, start + 59 * 4_000, maxMs)[0]?.losses, 30)
 })
 
 flapping("a peer's backoff covers all its disks; a disk's backoff covers only that disk", () => {
   const state = threePeers()
   addDisk(state, 3)
-  const of = (subject: string) => [...flappingDisks(state, [{ subject, losses: 3, untilMs: 1 }])]
-  assert.equal(of('peer 3'), [3, 4])
-  assert.equal(of('disk 4'), [4])
-  assert.equal(of('disk 44'), [])
+  const of = (kind: 'peer' | 'disk', id: number) => [...flappingDisks(state, [{ kind, id, losses: 3, untilMs: 1 }])]
+  assert.equal(of('peer', 3), [3, 4])
+  assert.equal(of('disk', 4), [4])
+  assert.equal(of('disk', 44), [])
+})
+
+flapping('both backoffs survive an overflow of the event log', () => {
+  const state = threePeers()
+  for (let loss = 0; loss < 3; loss++) lose(state, { peer: 3 }, start + loss * 10_000)
+  applyCommand(state, { type: 'record_failed_join', disk: 2 })
+  overflowEventLog(state)
+  assert.equal(flapBackoffs(state, state.time_ms, maxMs), [
+    { kind: 'peer', id: 3, losses: 3, untilMs: state.time_ms + 5_000 },
+  ])
+  assert.equal([...disksInJoinBackoff(state, state.time_ms, maxMs)], [2])
 })
 
 flapping.run()

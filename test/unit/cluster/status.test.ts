@@ -1,6 +1,7 @@
 // Tests the health findings of `shoal status` and the next steps that they suggest.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 import { type Fullness, fullnessOf } from '../../../src/cluster/health/disk-findings.ts'
 import type { StatusInput } from '../../../src/cluster/health/status.ts'
 import { describeFaultTolerance, votersView } from '../../../src/cluster/membership/voters.ts'
@@ -503,11 +504,24 @@ status('a join has a rate and a time estimate once it has made progress', () => 
 status('reports a flapping peer and the end of its backoff', () => {
   const until = Date.UTC(2026, 0, 2)
   const found = of(() => undefined, {
-    backoffs: [{ subject: 'peer 2', losses: 3, untilMs: until }],
+    backoffs: [{ kind: 'peer', id: 2, losses: 3, untilMs: until }],
   })
   assert.is(found.reasons[0]!.code, 'held_back')
   assert.match(found.reasons[0]!.message, 'peer p2 failed 3 times')
   assert.match(found.reasons[0]!.message, '2026-01-02T00:00:00.000Z')
+})
+
+status('reports a cut-off peer after its event has left the event log', () => {
+  const found = of(state => {
+    const volume = 9
+    state.volumes.push(makeVolume(volume, 'blocked'))
+    const attach = { via: 'ublk', read_only: false, queues: 1, takeover: null } as const
+    applyCommand(state, { type: 'attach', volume, peer: 1, ...attach })
+    applyCommand(state, { type: 'set_cut_off', peer: 1, disk: 2, is_cut_off: true })
+    overflowEventLog(state)
+  })
+  const reason = found.reasons.find(one => one.code === 'peer_cut_off')
+  assert.match(reason?.message ?? '', 'p1 cannot reach p2')
 })
 
 status.run()

@@ -376,10 +376,9 @@ reconcile('a flapping peer is delayed, except for PGs that cannot do without it'
   const state = settled(one => {
     for (const pg of one.policies[0]!.pgs) pg.in_sync = [1, 2]
     one.policies[0]!.pgs[3]!.in_sync = [1]
-    const event = { severity: 'warn' as const, code: 'member_removed', subject: 'peer 3' }
-    for (const id of [1, 2, 3]) {
-      const time_ms = one.time_ms - 30_000 + id * 10_000
-      one.events.push({ ...event, id, time_ms, message: 'the leader cannot reach it' })
+    for (const agoMs of [20_000, 10_000, 0]) {
+      const atMs = one.time_ms - agoMs
+      one.faults.peer_evictions.push({ id: 3, began_ms: atMs, last_ms: atMs })
     }
   })
   state.policies[0]!.pgs[3]!.members = [1, 3, 2]
@@ -396,10 +395,9 @@ reconcile('a disk without space is retried with backoff, while other members may
   const joins = (nowMs: number) => joinsOf(decide({ state, sessions: allLive, nowMs }, limits))
   const waits: number[] = []
   let nowMs = state.time_ms
-  for (let id = 1; id <= 8; id++) {
+  for (let failure = 1; failure <= 8; failure++) {
     assert.equal(joins(nowMs)[0], [0, 3])
-    const event = { id, severity: 'warn' as const, code: 'join_without_room', subject: 'disk:3' }
-    state.events.push({ ...event, time_ms: nowMs, message: 'no room' })
+    state.faults.failed_joins.push({ id: 3, began_ms: nowMs, last_ms: nowMs })
     const failedMs = nowMs
     while (joins(nowMs).length === 0) nowMs += 1_000
     waits.push((nowMs - failedMs) / 1_000)

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { pino } from 'pino'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 import { type DiskHealth, unknownHealth } from '../../../src/common/disk-health.ts'
 import { DiskHealthMonitor } from '../../../src/disk/health-monitor.ts'
 import { parseSmart, readSmart, type SmartReading } from '../../../src/disk/smartctl.ts'
@@ -97,7 +98,8 @@ test('a failing disk is drained once, although another drive hangs', async () =>
   try {
     const monitor = start()
     void monitor.check(log)
-    while (state.events.at(-1)?.code !== 'disk_failing') await fixture.api.call('disk.list')
+    while (state.faults.failing_disks.length === 0) await fixture.api.call('disk.list')
+    assert.is(state.events.at(-1)?.code, 'disk_failing')
     assert.equal(states(), ['draining', 'in', 'in'])
     await setState(1, 'in')
     for (first of ['asleep', recorded('virtio')] as const) {
@@ -107,9 +109,10 @@ test('a failing disk is drained once, although another drive hangs', async () =>
     }
     assert.is(reads.filter(path => path.endsWith(`${hung}`)).length, 1)
     await fixture.mutate(() => state.disks.pop())
+    await fixture.mutate(() => overflowEventLog(state))
     first = recorded('nvme-failing')
     await start().check(log)
-    assert.equal(states(), ['in', 'in'], 'the undrain also survives a restart')
+    assert.equal(states(), ['in', 'in'], 'the undrain survives a restart and a full event log')
   } finally {
     await fixture.close()
   }

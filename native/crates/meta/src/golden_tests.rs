@@ -170,6 +170,9 @@ fn later_commands() -> Vec<Command> {
         Command::FenceAttachment { volume, generation, reason: FenceReason::LeaseOver, head_epoch: Some(head_epoch) },
         Command::ConfirmFences { volume, head_epoch, generations: vec![generation] },
         Command::ConvertVolume { volume, policy: PolicyId(3) },
+        Command::RecordFailedJoin { disk: DiskId(4) },
+        Command::SetCutOff { peer: PeerId(3), disk: DiskId(4), is_cut_off: true },
+        Command::MarkDiskFailing { disk: DiskId(4) },
         Command::RecycleVolume { volume },
         Command::RestoreVolume { volume, name: "back".into(), labels: [("a".into(), "b".into())].into() },
         Command::PurgeVolume { volume, expected: 9 },
@@ -242,6 +245,9 @@ fn populated_cluster() -> Cluster {
     cluster.ok(Command::SetMoveRates { disk_rate: None, peer_rate: Some(1 << 20) });
     cluster.ok(Command::SetPolicyGrowth { policy: fixture::POLICY, follows_disks: true });
     cluster.ok(Command::SetLongestLease { lease_ms: 4_000, expected: 0 });
+    cluster.ok(Command::RecordFailedJoin { disk: DiskId(3) });
+    cluster.ok(Command::SetCutOff { peer: PeerId(4), disk: DiskId(3), is_cut_off: true });
+    cluster.ok(Command::MarkDiskFailing { disk: DiskId(3) });
     cluster.ok(Command::RequestScrub { volume });
     let ranges = BlockRange::coalesce([4, 5, 9]);
     cluster.ok(Command::RecordLostBlocks { volume, ranges, unlisted_blocks: 7 });

@@ -29,7 +29,6 @@ use shoal_types::{HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 pub use self::api::{Now, Output, ServiceConfig, ServiceInit, SessionState, Unavailable};
 use self::eviction::Eviction;
-pub(crate) use self::eviction::recorded_cut_offs;
 use self::following::Following;
 use self::leases::{LeaseClient, SessionTable};
 use self::log_gossip::LogGossip;

@@ -14,10 +14,10 @@ use crate::hex::{ClusterId, PublicKey, TokenHash};
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{
     ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Conversion, Counters, Disk, Event, Export,
-    FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache,
-    Peer, PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
-    RequestHistory, RestoreProgress, SnapshotGroup, Token, Touched, Volume, VolumeTable, Voters,
-    check_name,
+    Faults, FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer,
+    OutcomeCache, Peer, PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory,
+    Rejection, RequestHistory, RestoreProgress, SnapshotGroup, Token, Touched, Volume, VolumeTable,
+    Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -62,6 +62,7 @@ pub struct ClusterState {
     pub(super) automatic_policy: Option<PolicyId>,
     pub(super) events: VecDeque<Event>,
     pub(super) requests: RequestHistory,
+    pub(super) faults: Faults,
     pub(super) outcomes: OutcomeCache,
     pub(super) placement: PlacementSettings,
     pub(super) maintenance: Maintenance,
@@ -126,6 +127,7 @@ impl ClusterState {
             automatic_policy: None,
             events: VecDeque::new(),
             requests: RequestHistory::default(),
+            faults: Faults::default(),
             outcomes: OutcomeCache::default(),
             placement: PlacementSettings::default(),
             maintenance: Maintenance { voted: [first].into(), ..Maintenance::default() },
@@ -313,6 +315,11 @@ impl ClusterState {
         &self.maintenance
     }
 
+    /// Returns the faults on which backoffs and other decisions are based.
+    pub fn faults(&self) -> &Faults {
+        &self.faults
+    }
+
     /// Returns the retained events, oldest first.
     pub fn events(&self) -> &VecDeque<Event> {
         &self.events
@@ -445,6 +452,7 @@ codec_struct!(ClusterState {
     automatic_policy,
     events,
     requests,
+    faults,
     outcomes,
     placement,
     maintenance,

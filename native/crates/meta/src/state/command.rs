@@ -18,10 +18,10 @@ use shoal_types::{
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, BlockRange, CertificateRequest, ClassRule, Domains, Endpoint, ExportOwner, FailureDomain,
-    FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer,
-    NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, RequestReport, Role, Rules,
-    Schedule, ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
+    Address, BlockRange, CertificateRequest, ClassRule, Domains, Endpoint, ExportOwner,
+    FailureDomain, FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState,
+    NewDisk, NewPeer, NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, RequestReport,
+    Role, Rules, Schedule, ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
 };
 
 commands! {
@@ -765,6 +765,30 @@ commands! {
         policy: PolicyId,
     } => cluster.convert_volume(*volume, *policy);
 
+    /// Records that a join was abandoned, which delays the next one on that disk.
+    78 => RecordFailedJoin {
+        /// The disk that lacked space or a reachable source.
+        disk: DiskId,
+    } => cluster.record_failed_join(*disk);
+
+    /// Records whether a peer is cut off from a disk that other peers reach. Idempotent. Only the
+    /// leader may propose it.
+    79 => SetCutOff {
+        /// The peer that reports the disk as unreachable.
+        peer: PeerId,
+        /// The disk.
+        disk: DiskId,
+        /// Whether the condition begins or ends.
+        is_cut_off: bool,
+    } => cluster.set_cut_off(*peer, *disk, *is_cut_off);
+
+    /// Records that a drive's prediction of its own failure has been acted on, so that the disk is
+    /// not drained a second time. Idempotent.
+    80 => MarkDiskFailing {
+        /// The disk on that drive.
+        disk: DiskId,
+    } => cluster.mark_disk_failing(*disk);
+
     /// Moves a volume to the recycle bin for `volume_retention_ms`, and renames it to `NAME~ID`. Its
     /// job pauses. It is rejected when `delete_volume` would be, and equals it if the retention is 0.
     97 => RecycleVolume {
@@ -831,6 +855,7 @@ impl Command {
             Self::TakeHead { .. }
                 | Self::PgRemove { .. }
                 | Self::NeverVote { .. }
+                | Self::SetCutOff { .. }
                 | Self::SetLongestLease { .. }
                 | Self::CloseInventory {}
         ) && !matches!(

@@ -71,6 +71,7 @@ impl ClusterState {
             topology_epoch: view.topology_epoch,
             voters: Voters { voters: view.voters, learners: view.learners },
             events: view.events.into(),
+            faults: view.faults,
             restored: RestoreProgress { missing: view.missing, ..RestoreProgress::default() },
             history: RecoveryHistory { inventory, ..RecoveryHistory::default() },
             integrity: Integrity {

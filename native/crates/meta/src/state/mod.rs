@@ -37,6 +37,7 @@ pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
 pub use records::event::{Event, Severity};
 pub use records::export::{Endpoint, Export, ExportOwner, Undo};
+pub use records::faults::{Faults, Incident};
 pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
     Scrub, ScrubResult,
@@ -55,8 +56,7 @@ pub use records::snapshot_work::{
 };
 pub use records::token::Token;
 pub use records::volume::{
-    Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, Via, Volume,
-    VolumeState,
+    Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, Via, Volume, VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};
 pub use recovery::history::Branch;

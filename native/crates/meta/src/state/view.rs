@@ -10,8 +10,9 @@ use ts_rs::TS;
 
 use crate::hex::{ClusterId, PublicKey};
 use crate::state::{
-    ApiEndpoint, ApiToken, ClusterState, Damage, Disk, DiskResult, Event, Export, MoveRates,
-    Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, SnapshotGroup, Token, Volume,
+    ApiEndpoint, ApiToken, ClusterState, Damage, Disk, DiskResult, Event, Export, Faults,
+    MoveRates, Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, SnapshotGroup, Token,
+    Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -84,6 +85,8 @@ pub struct StateView {
     /// replicas.
     #[serde(rename = "unheard")]
     pub unreported: Option<BTreeSet<DiskId>>,
+    /// The faults on which backoffs and other decisions are based.
+    pub faults: Faults,
     /// The most recent events, oldest first.
     pub events: Vec<Event>,
     /// The most recent scrubs of active volumes, oldest first.
@@ -220,6 +223,7 @@ impl ClusterState {
             never_vote: maintenance.never_vote.clone(),
             missing: self.restored.missing.clone(),
             unreported: inventory.is_open.then(|| inventory.unreported.clone()),
+            faults: self.faults.clone(),
             events: Vec::new(),
             scrubs: self.integrity.scrubs.clone(),
             disk_checks: self.integrity.disk_checks.clone(),

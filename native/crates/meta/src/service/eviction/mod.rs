@@ -29,8 +29,6 @@ use crate::raft::Fatal;
 use crate::service::{MetaService, Now, Output, ReportKind, ServiceMessage};
 use crate::state::{ClusterState, Command, Proposal, RemovalReason, Target};
 
-pub use self::cut_off::recorded_cut_offs;
-
 /// The leader's state for deciding evictions.
 #[derive(Debug, Default)]
 pub struct Eviction {

@@ -6,7 +6,6 @@ use shoal_types::{DiskId, PeerId};
 use super::basics::{SETTLED_MS, in_sync, probed, report};
 use super::cluster::{TestCluster, V};
 use crate::service::ReportKind;
-use crate::service::eviction::recorded_cut_offs;
 use crate::state::fixture;
 
 fn report_cut_off(cluster: &mut TestCluster, peer: u64, disk: u64, seconds: u64) {
@@ -29,7 +28,7 @@ fn other_peers_keep_their_replica_and_their_volume() {
     cluster.attach(1, None);
     report_cut_off(&mut cluster, 4, 3, 30);
     assert_eq!(in_sync(&cluster, 3), 4);
-    assert_eq!(recorded_cut_offs(cluster.state(2)), [(PeerId(4), DiskId(3))].into());
+    assert_eq!(cluster.state(2).faults().cut_offs, [(PeerId(4), DiskId(3))].into());
     assert_eq!(cluster.state(2).events().iter().filter(|e| e.code.contains("cut_off")).count(), 1);
     assert!(!gets_volume(&mut cluster, 2));
 }
@@ -46,9 +45,9 @@ fn its_volume_can_be_taken_over_only_while_it_is_cut_off() {
     assert!(!gets_volume(&mut cluster, 1), "the fault may be brief");
     report_cut_off(&mut cluster, 4, 2, 8);
     assert_eq!(in_sync(&cluster, 2), 4, "too few replicas would remain");
-    assert!(!recorded_cut_offs(cluster.state(1)).is_empty());
+    assert!(!cluster.state(1).faults().cut_offs.is_empty());
     cluster.run_ms(7_000);
-    assert!(recorded_cut_offs(cluster.state(1)).is_empty() && !gets_volume(&mut cluster, 1));
+    assert!(cluster.state(1).faults().cut_offs.is_empty() && !gets_volume(&mut cluster, 1));
     report_cut_off(&mut cluster, 4, 2, 12);
     assert!(gets_volume(&mut cluster, 1));
 }

@@ -157,6 +157,7 @@ impl ClusterState {
         self.placement.labels.remove(&id);
         self.fill.0.remove(&id);
         self.maintenance.forget_disk(id);
+        self.faults.forget_disk(id);
         self.restored.forget_disk(id);
         self.integrity.forget_disk(id);
         self.history.inventory.forget_disk(id);

@@ -1,4 +1,6 @@
-//! Appends to the bounded event log, and to the history of requests.
+//! Appends to the bounded event log, and to the history of requests. Both are output for the
+//! operator: a fact on which a decision depends belongs in a record of its own, such as
+//! [`crate::state::Faults`].
 
 use crate::state::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::state::{

@@ -147,7 +147,10 @@ impl ClusterState {
             Target::Peer(peer) => format!("peer {}", peer.0),
         };
         let message = format!("evicted from the in-sync sets of {count} placement groups: {why}");
-        // A restart is no new failure, and must not count toward the backoff of a flapping disk.
+        // A restart is no new failure, and a member that was ordered out is not expected to return.
+        if !matches!(reason, RemovalReason::Unverified | RemovalReason::Ordered) {
+            self.faults.record_eviction(target, self.time_ms);
+        }
         let (severity, code) = match reason {
             RemovalReason::Unverified => (Severity::Info, "member_restarted"),
             _ => (Severity::Warn, "member_removed"),

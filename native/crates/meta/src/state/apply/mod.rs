@@ -5,6 +5,7 @@ mod api_access;
 mod attachments;
 mod disks;
 mod events;
+mod faults;
 mod heads;
 mod in_sync;
 mod integrity;

@@ -78,6 +78,7 @@ impl ClusterState {
         self.api.endpoints.remove(&id);
         self.history.remove(id, key);
         self.maintenance.forget_peer(id);
+        self.faults.forget_peer(id);
         self.restored.lost_peers.remove(&id);
         self.volumes.remove_where(|volume| volume.reader == Some(id));
         for volume in self.volumes.select_mut(|volume| !volume.fenced.is_empty()) {

@@ -6,6 +6,7 @@ pub mod counters;
 pub mod disk;
 pub mod event;
 pub mod export;
+pub mod faults;
 pub mod integrity;
 pub(super) mod layers;
 pub mod leases;

@@ -69,14 +69,15 @@ impl ClusterState {
     }
 
     /// Encodes the reduced snapshot that each disk keeps. It has only the latest events. It has no
-    /// history of requests, which would not fit on a small disk, and no outcome cache, because no
-    /// proposer survives until the copy is needed.
+    /// history of requests and no incidents, which might not fit on a small disk, and no outcome
+    /// cache, because no proposer survives until the copy is needed.
     pub fn encode_for_disk(&self) -> Vec<u8> {
         let mut kept = self.clone();
         kept.outcomes = Default::default();
         kept.requests.clear();
         let old = kept.events.len().saturating_sub(EVENTS_KEPT);
         kept.events.drain(..old);
+        kept.faults.forget_incidents();
         kept.integrity.trim_for_backup(INTEGRITY_RECORDS_KEPT);
         kept.encode()
     }
@@ -157,6 +158,7 @@ impl ClusterState {
             self.restored.lost_peers.remove(peer);
             self.peers.remove(peer);
             self.maintenance.forget_peer(*peer);
+            self.faults.forget_peer(*peer);
         }
         gone
     }

@@ -4,6 +4,7 @@ mod api_access;
 mod changes;
 mod commands;
 mod erasure;
+mod faults;
 mod growth;
 mod integrity;
 mod inventory;

@@ -133,10 +133,11 @@ impl Resyncs {
         }
     }
 
-    /// Records the event on which the control plane bases its backoff. If several peers propose the
+    /// Records the failure on which the control plane bases its backoff. If several peers propose the
     /// same cancellation, only the one whose proposal took effect gets here.
     fn on_cancelled(&self, resync: Resync, reason: JoinFailure) {
         let Resync { disk, pg, .. } = resync;
+        self.context.propose_best_effort(Command::RecordFailedJoin { disk });
         let (code, problem) = match reason {
             JoinFailure::SourceUnreachable { source } => {
                 ("join_without_source", format!("{disk} cannot reach {source} for {pg}"))
