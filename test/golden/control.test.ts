@@ -78,6 +78,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'log.offer': { delta: 'AQID' },
   'state.barrier': {},
   'history.list': { before: 9 },
+  'counters.get': {},
 }
 
 const headerBytes = 4

@@ -242,6 +242,7 @@ export class PretendData {
         clients: 0,
       })),
     'status.get': () => makeDataStatus(),
+    'counters.get': () => ({ volumes: [], disks: [] }),
     'metrics.get': () => ({ text: 'shoal_pretend 1\n' }),
     'slow.list': () => [],
     shutdown: () => ({}),

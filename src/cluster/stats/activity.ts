@@ -1,6 +1,7 @@
 // Derives the I/O that one peer handled in an interval from two readings of its data process's
-// metrics. `shoal top` and Prometheus therefore show the same counters. The result is also the reply
-// of the statistics protocol (docs/internals/formats/gossip.md, section 6).
+// counters, which are also behind its metrics. The result is also the reply of the statistics
+// protocol (docs/internals/formats/gossip.md, section 6).
+import type { DiskCounters, IoCounters, OpCounters, VolumeCounters } from '../../data/protocol.ts'
 
 /** The operations of one kind that completed in the interval. */
 export interface Completed {
@@ -39,39 +40,23 @@ export interface Activity {
   disks: DiskActivity[]
 }
 
-const writtenBytesFamilies = [
-  'shoal_store_committed_bytes_total',
-  'shoal_store_direct_bytes_total',
-  'shoal_store_fold_bytes_total',
-  'shoal_store_checkpoint_bytes_total',
-]
-
 /**
- * Compares two pages in the Prometheus text format that were read `seconds` apart. Volumes and disks
- * that are missing from either page are left out, because their counters have no baseline.
+ * Compares two readings that were taken `seconds` apart. Volumes and disks that are missing from
+ * either reading are left out, because their counters have no baseline.
  */
-export function activityBetween(before: string, after: string, seconds: number): Activity {
-  const [first, second] = [new Reading(before), new Reading(after)]
-  const inBoth = (family: string) =>
-    second.labelValues(family).filter(one => first.has(`${family}{${one.labels}}`))
-  const change = new Change(first, second)
+export function activityBetween(before: IoCounters, after: IoCounters, seconds: number): Activity {
+  const volumes = new Map(before.volumes.map(one => [one.name, one]))
+  const disks = new Map(before.disks.map(one => [one.id, one]))
   return {
     seconds,
-    volumes: inBoth('shoal_volume_ops_in_flight').map(({ labels, value: name }) => ({
-      name,
-      read: completed(change, `${labels},op="read"`),
-      write: completed(change, `${labels},op="write"`),
-      errors: sum(second.ops.map(op => change.of(`shoal_volume_errors_total{${labels},${op}}`))),
-      in_flight: second.get(`shoal_volume_ops_in_flight{${labels}}`),
-    })),
-    disks: inBoth('shoal_store_commits_total').map(({ labels, value: id }) => ({
-      id: Number(id),
-      written_bytes: sum(writtenBytesFamilies.map(family => change.of(`${family}{${labels}}`))),
-      commits: change.of(`shoal_store_commits_total{${labels}}`),
-      queued: second.get(`shoal_store_queued_ops{${labels}}`),
-      read_us: Math.round(1e6 * second.get(`shoal_store_read_median_seconds{${labels}}`)),
-      write_us: Math.round(1e6 * second.get(`shoal_store_write_median_seconds{${labels}}`)),
-    })),
+    volumes: after.volumes.flatMap(one => {
+      const first = volumes.get(one.name)
+      return first ? [volumeActivity(first, one)] : []
+    }),
+    disks: after.disks.flatMap(one => {
+      const first = disks.get(one.id)
+      return first ? [diskActivity(first, one)] : []
+    }),
   }
 }
 
@@ -80,74 +65,48 @@ export function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0)
 }
 
-function completed(change: Change, labels: string): Completed {
+function volumeActivity(before: VolumeCounters, after: VolumeCounters): VolumeActivity {
+  return {
+    name: after.name,
+    read: completed(before.read, after.read),
+    write: completed(before.write, after.write),
+    errors: increase(before.errors, after.errors),
+    in_flight: after.in_flight,
+  }
+}
+
+function diskActivity(before: DiskCounters, after: DiskCounters): DiskActivity {
+  return {
+    ...after,
+    written_bytes: increase(before.written_bytes, after.written_bytes),
+    commits: increase(before.commits, after.commits),
+  }
+}
+
+function completed(before: OpCounters, after: OpCounters): Completed {
+  const baseline = wasReset(before, after) ? { bytes: 0, total_us: 0, buckets: [] } : before
   const buckets: Record<string, number> = {}
-  let below = 0
-  for (const bound of change.bounds) {
-    const upTo = change.of(`shoal_volume_op_seconds_bucket{${labels},le="${bound}"}`)
-    if (upTo > below) buckets[bound] = upTo - below
-    below = Math.max(below, upTo)
+  for (const { bound_us, count } of after.buckets) {
+    const added = count - countIn(baseline, bound_us)
+    if (added > 0) buckets[bound_us === null ? '+Inf' : bound_us / 1e6] = added
   }
   return {
-    ops: change.of(`shoal_volume_op_seconds_count{${labels}}`),
-    bytes: change.of(`shoal_volume_bytes_total{${labels}}`),
-    seconds: change.of(`shoal_volume_op_seconds_sum{${labels}}`),
+    ops: sum(Object.values(buckets)),
+    bytes: increase(baseline.bytes, after.bytes),
+    seconds: increase(baseline.total_us, after.total_us) / 1e6,
     buckets,
   }
 }
 
-/** One metrics page. A series is named with its labels, as the page spells it. */
-class Reading {
-  /** The `op="…"` labels that occur. */
-  readonly ops: string[]
-  /** The upper bounds of the latency buckets, in ascending order. */
-  readonly bounds: string[]
-  readonly #series = new Map<string, number>()
-
-  constructor(text: string) {
-    for (const [, name, value] of text.matchAll(/^(\w+\{.*\}) (\S+)$/gm))
-      this.#series.set(name!, Number(value))
-    this.ops = [...new Set(text.match(/\bop="\w+"/g))]
-    this.bounds = [...new Set(text.match(/(?<=,le=")[^"]+/g))]
-  }
-
-  has(series: string): boolean {
-    return this.#series.has(series)
-  }
-
-  /** Returns 0 for a missing series: a counter appears only after its first operation. */
-  get(series: string): number {
-    return this.#series.get(series) ?? 0
-  }
-
-  /** Lists the series of a family that has a single label. */
-  labelValues(family: string): { labels: string; value: string }[] {
-    return [...this.#series.keys()]
-      .filter(series => series.startsWith(`${family}{`))
-      .map(series => ({
-        labels: series.slice(family.length + 1, -1),
-        value: series.split('"')[1]!,
-      }))
-  }
+function wasReset(before: OpCounters, after: OpCounters): boolean {
+  return before.buckets.some(({ bound_us, count }) => countIn(after, bound_us) < count)
 }
 
-/** The increase of counters between two readings. */
-class Change {
-  readonly #first: Reading
-  readonly #second: Reading
+function countIn({ buckets }: OpCounters, boundUs: number | null): number {
+  return buckets.find(bucket => bucket.bound_us === boundUs)?.count ?? 0
+}
 
-  constructor(first: Reading, second: Reading) {
-    this.#first = first
-    this.#second = second
-  }
-
-  get bounds(): readonly string[] {
-    return this.#second.bounds
-  }
-
-  /** A counter that has decreased was reset, by a takeover or a restart, and counts from 0. */
-  of(series: string): number {
-    const [from, to] = [this.#first.get(series), this.#second.get(series)]
-    return to < from ? to : to - from
-  }
+/** A counter that has decreased was reset, by a takeover or a restart, and counts from 0. */
+function increase(from: number, to: number): number {
+  return to < from ? to : to - from
 }

@@ -2,6 +2,7 @@
 // the end of the same interval, so nothing is sampled or sent while no operator is watching.
 import type { Clock } from '../../common/clock.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { IoCounters } from '../../data/protocol.ts'
 import { type Activity, activityBetween } from './activity.ts'
 import { type StatsView, statsView } from './stats-view.ts'
 
@@ -51,13 +52,13 @@ export class Stats {
     const first = await this.#read()
     await new Promise<void>(resolve => this.#init.clock.after(waitMs, resolve))
     const second = await this.#read()
-    return activityBetween(first.text, second.text, (second.atMs - first.atMs) / 1000)
+    return activityBetween(first.counters, second.counters, (second.atMs - first.atMs) / 1000)
   }
 
   /** Takes the time first, because the volumes are read before the stores, which can be slow. */
-  async #read(): Promise<{ text: string; atMs: number }> {
+  async #read(): Promise<{ counters: IoCounters; atMs: number }> {
     const atMs = this.#init.clock.monotonicMs()
-    const { text } = await this.#cluster.data.request('metrics.get', {})
-    return { text, atMs }
+    const counters = await this.#cluster.data.request('counters.get', {})
+    return { counters, atMs }
   }
 }

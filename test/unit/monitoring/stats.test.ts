@@ -1,41 +1,46 @@
-// Tests the way from two metrics pages per peer to the figures and tables of `shoal top`.
+// Tests the way from two readings per peer to the figures and tables of `shoal top`.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { formatIoLine, formatTop } from '../../../src/cli/format/stats.ts'
 import { activityBetween } from '../../../src/cluster/stats/activity.ts'
 import { statsView } from '../../../src/cluster/stats/stats-view.ts'
 import { formatCount, formatLatency } from '../../../src/common/text/figures.ts'
+import type { DiskCounters, VolumeCounters } from '../../../src/data/protocol.ts'
 
 const test = suite('stats')
 
-/** The series of a volume after `fast` writes of 4 KiB that took 0.8 ms, and `slow` ones of 30 ms. */
-function volume(name: string, fast: number, slow = 0, inFlight = 0): string {
-  const labels = `volume="${name}",op="write"`
-  const written = `shoal_volume_op_seconds_bucket{${labels},le="0.000512"} 0
-shoal_volume_op_seconds_bucket{${labels},le="0.001024"} ${fast}
-shoal_volume_op_seconds_bucket{${labels},le="0.032768"} ${fast + slow}
-shoal_volume_op_seconds_bucket{${labels},le="+Inf"} ${fast + slow}
-shoal_volume_op_seconds_sum{${labels}} ${fast * 0.0008 + slow * 0.03}
-shoal_volume_op_seconds_count{${labels}} ${fast + slow}
-shoal_volume_bytes_total{${labels}} ${(fast + slow) * 4096}
-shoal_volume_errors_total{${labels}} ${slow}\n`
-  return `${fast + slow > 0 ? written : ''}shoal_volume_ops_in_flight{volume="${name}"} ${inFlight}\n`
+/** A volume after `fast` writes of 4 KiB that took 0.8 ms, and `slow` ones of 30 ms that failed. */
+function volume(name: string, fast: number, slow = 0, inFlight = 0): VolumeCounters {
+  const buckets = [
+    { bound_us: 1024, count: fast },
+    { bound_us: 32_768, count: slow },
+  ].filter(bucket => bucket.count > 0)
+  return {
+    name,
+    read: { bytes: 0, total_us: 0, buckets: [] },
+    write: { bytes: (fast + slow) * 4096, total_us: fast * 800 + slow * 30_000, buckets },
+    errors: slow,
+    in_flight: inFlight,
+  }
 }
 
-function disk(id: number, commits: number): string {
-  return `shoal_store_commits_total{disk="${id}"} ${commits}
-shoal_store_committed_bytes_total{disk="${id}"} ${commits * 8192}
-shoal_store_fold_bytes_total{disk="${id}"} ${commits * 4096}
-shoal_store_write_median_seconds{disk="${id}"} 0.00025\n`
+function disk(id: number, commits: number): DiskCounters {
+  return { id, commits, written_bytes: commits * 12_288, queued: 0, read_us: 0, write_us: 250 }
 }
 
-function report(peer: string, before: string, after: string, seconds = 1) {
-  return { peer, activity: activityBetween(before, after, seconds) }
+type Reading = (VolumeCounters | DiskCounters)[]
+
+function report(peer: string, before: Reading, after: Reading, seconds = 1) {
+  const counters = (reading: Reading) => ({
+    volumes: reading.filter(one => 'name' in one),
+    disks: reading.filter(one => 'id' in one),
+  })
+  return { peer, activity: activityBetween(counters(before), counters(after), seconds) }
 }
 
 const busy = statsView([
-  report('p1', volume('db', 500, 70) + disk(1, 10), volume('db', 2460, 70) + disk(1, 210), 2),
-  report('p2', volume('log', 0) + disk(2, 0), volume('log', 0, 20, 4) + disk(2, 300)),
+  report('p1', [volume('db', 500, 70), disk(1, 10)], [volume('db', 2460, 70), disk(1, 210)], 2),
+  report('p2', [volume('log', 0), disk(2, 0)], [volume('log', 0, 20, 4), disk(2, 300)]),
   { peer: 'p3', activity: null },
 ])
 
@@ -59,8 +64,8 @@ test('the percentile of the cluster comes from the merged histograms', () => {
 })
 
 test('a reset or a new series causes neither a negative rate nor a spike', () => {
-  const before = volume('db', 9000) + volume('old', 10 ** 6)
-  const after = volume('db', 30) + volume('renamed', 10 ** 6) + disk(1, 10 ** 6)
+  const before = [volume('db', 9000), volume('old', 10 ** 6)]
+  const after = [volume('db', 30), volume('renamed', 10 ** 6), disk(1, 10 ** 6)]
   const view = statsView([report('p1', before, after)])
   assert.equal([view.total.write.iops, view.volumes.length, view.disks], [30, 1, []])
 })
@@ -70,7 +75,7 @@ test('the I/O line distinguishes idle from blocked, and names what it lacks', ()
     formatIoLine(busy),
     'write 1k IOPS, 3.91MiB/s, p99 16.5ms; 20 errors/s; no figures from p3',
   )
-  const line = (page: string) => formatIoLine(statsView([report('p1', page, page)]))
+  const line = (same: VolumeCounters) => formatIoLine(statsView([report('p1', [same], [same])]))
   assert.is(line(volume('db', 5)), 'idle')
   assert.is(line(volume('db', 5, 0, 32)), 'none completed, 32 in flight')
 })

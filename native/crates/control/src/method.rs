@@ -118,6 +118,8 @@ methods! {
     "net.check_mtu" => CheckMtu(Empty) -> Vec<NarrowPath>;
     /// Returns the metrics of the data process.
     "metrics.get" => GetMetrics(Empty) -> Metrics;
+    /// Returns the I/O counters of this peer's volumes and stores.
+    "counters.get" => GetCounters(Empty) -> IoCounters;
     /// Lists the slowest recent operations, slowest first.
     "slow.list" => ListSlow(ListSlowParams) -> Vec<SlowOperation>;
     /// Drains I/O, releases heads, leaves the PGs and hands over leadership. The data process exits

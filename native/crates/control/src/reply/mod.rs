@@ -2,11 +2,13 @@
 //! types to the methods.
 
 mod cluster;
+mod counters;
 mod disk;
 mod status;
 mod volume;
 
 pub use cluster::*;
+pub use counters::*;
 pub use disk::*;
 pub use status::*;
 pub use volume::*;

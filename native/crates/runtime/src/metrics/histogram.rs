@@ -4,6 +4,8 @@
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use shoal_control::reply::LatencyBucket;
+
 use super::Exposition;
 
 /// The histogram of the metrics, whose bounds are 16 µs, 32 µs, … 16.8 s.
@@ -49,6 +51,20 @@ impl<const UNIT_US: u64, const STEPS: u64, const BUCKETS: usize>
         let wanted = (self.count() as f64 * share).ceil().max(1.0) as u64;
         let reached = self.cumulative().find(|(_, total)| *total >= wanted);
         reached.map_or(0, |(bound_us, _)| bound_us.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the sum of the observations, in microseconds.
+    pub fn sum_us(&self) -> u64 {
+        self.sum_us.load(Ordering::Relaxed)
+    }
+
+    /// Returns the buckets that are not empty, in ascending order.
+    pub fn occupied_buckets(&self) -> Vec<LatencyBucket> {
+        let buckets = self.buckets.iter().enumerate().map(|(index, count)| LatencyBucket {
+            bound_us: Self::bound_us(index),
+            count: count.load(Ordering::Relaxed),
+        });
+        buckets.filter(|bucket| bucket.count > 0).collect()
     }
 
     /// Writes the cumulative buckets and the sum, in seconds, and the count. `labels` has the form
@@ -147,5 +163,7 @@ mod tests {
         assert!(text.contains("x_bucket{op=\"read\",le=\"+Inf\"} 4\n"));
         assert!(text.contains("x_sum{op=\"read\"} 1000.00005\n"));
         assert_eq!(histogram.count(), 4);
+        let buckets = histogram.occupied_buckets().into_iter().map(|one| (one.bound_us, one.count));
+        assert!(buckets.eq([(Some(16), 1), (Some(32), 2), (None, 1)]));
     }
 }

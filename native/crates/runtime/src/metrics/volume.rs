@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use shoal_control::reply::{OpCounters, VolumeCounters};
 use shoal_engine::client::OpKind;
 
 use super::{CoarseHistogram, Exposition};
@@ -32,6 +33,22 @@ impl VolumeMetrics {
     pub fn record_write_stages(&self, queued_us: u64, replicated_us: u64) {
         self.queued.record(queued_us);
         self.replicated.record(replicated_us);
+    }
+
+    /// Returns the current counts. `in_flight` comes from the volume's I/O thread.
+    pub fn counters(&self, name: &str, in_flight: u64) -> VolumeCounters {
+        let of_kind = |kind: OpKind| OpCounters {
+            bytes: self.bytes[kind as usize].load(Ordering::Relaxed),
+            total_us: self.latency[kind as usize].sum_us(),
+            buckets: self.latency[kind as usize].occupied_buckets(),
+        };
+        VolumeCounters {
+            name: name.to_owned(),
+            read: of_kind(OpKind::Read),
+            write: of_kind(OpKind::Write),
+            errors: self.errors.iter().map(|count| count.load(Ordering::Relaxed)).sum(),
+            in_flight,
+        }
     }
 
     /// Writes the metrics with the label `volume`. Volume names never need escaping.

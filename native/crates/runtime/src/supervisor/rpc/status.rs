@@ -139,6 +139,19 @@ impl<'a> Reporter<'a> {
         }
     }
 
+    /// Returns the counters from which `shoal top` derives its rates.
+    pub fn io_counters(&self) -> reply::IoCounters {
+        let volumes = self.heads.reports().into_iter().filter_map(|(volume, report)| {
+            let entry = self.heads.get(volume)?;
+            let in_flight = report.status.ops_in_flight as u64;
+            Some(self.heads.metrics(entry)?.counters(&entry.name, in_flight))
+        });
+        let disks = self.stores.iter().filter_map(|(disk, entry)| {
+            query_store(entry, &[]).map(|report| disk_counters(disk, &report))
+        });
+        reply::IoCounters { volumes: volumes.collect(), disks: disks.collect() }
+    }
+
     /// Returns the metrics of the data process in the Prometheus text format.
     pub fn metrics_text(&self) -> String {
         let mut out = Exposition::default();
@@ -284,6 +297,21 @@ fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport) {
     ];
     for (name, help, value) in gauges {
         out.add(name, help, &labels, value);
+    }
+}
+
+fn disk_counters(id: DiskId, report: &StoreReport) -> reply::DiskCounters {
+    let stats = &report.stats;
+    reply::DiskCounters {
+        id,
+        written_bytes: stats.committed_bytes
+            + stats.direct_bytes
+            + stats.fold_bytes
+            + stats.checkpoint_bytes,
+        commits: stats.commits,
+        queued: stats.queued_ops,
+        read_us: report.latency.read_us,
+        write_us: report.latency.write_us,
     }
 }
 

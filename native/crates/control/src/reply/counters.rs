@@ -1,0 +1,67 @@
+//! The result of `counters.get`, from which `shoal top` derives rates. A counter starts again at 0
+//! when its volume is attached or its store is opened.
+
+use serde::Serialize;
+use shoal_types::DiskId;
+use ts_rs::TS;
+
+/// The I/O counters of one peer.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct IoCounters {
+    /// The volumes that this peer serves.
+    pub volumes: Vec<VolumeCounters>,
+    /// The stores that replied in time.
+    pub disks: Vec<DiskCounters>,
+}
+
+/// The client I/O of one volume.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct VolumeCounters {
+    /// The name of the volume.
+    pub name: String,
+    /// The completed reads.
+    pub read: OpCounters,
+    /// The completed writes.
+    pub write: OpCounters,
+    /// The failed operations of all kinds.
+    pub errors: u64,
+    /// The operations that are in flight now.
+    pub in_flight: u64,
+}
+
+/// The completed operations of one kind.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct OpCounters {
+    /// The bytes that they covered.
+    pub bytes: u64,
+    /// The sum of their latencies, in microseconds.
+    pub total_us: u64,
+    /// The latency buckets that are not empty, in ascending order.
+    pub buckets: Vec<LatencyBucket>,
+}
+
+/// One bucket of a latency histogram. It does not include the lower buckets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+pub struct LatencyBucket {
+    /// The upper bound, in microseconds. The last bucket has none.
+    pub bound_us: Option<u64>,
+    /// The number of operations.
+    pub count: u64,
+}
+
+/// The work of one store.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct DiskCounters {
+    /// The disk.
+    pub id: DiskId,
+    /// All bytes written to the disk: logs, cells and checkpoints.
+    pub written_bytes: u64,
+    /// The group commits.
+    pub commits: u64,
+    /// The operations that are waiting now.
+    pub queued: u64,
+    /// The median latency of small reads, in microseconds, or 0 if it is unknown.
+    pub read_us: u64,
+    /// The median latency of small writes, in microseconds, or 0 if it is unknown.
+    pub write_us: u64,
+}
