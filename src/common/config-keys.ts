@@ -234,7 +234,7 @@ export const configKeys = {
       'cluster-wide. Eight resyncs count as one. Use shoal task set for per-disk and per-peer ' +
       'limits.',
   },
-  'reconcile.hold_back_max': {
+  'reconcile.resync_backoff_max': {
     kind: 'duration',
     default: '2m',
     min: '0s',

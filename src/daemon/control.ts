@@ -233,7 +233,7 @@ export class Control {
       limits: {
         ...tableLimits,
         joinsMax: config['reconcile.joins_max'],
-        backoffMsMax: config['reconcile.hold_back_max'],
+        backoffMsMax: config['reconcile.resync_backoff_max'],
       },
       intervalMs: config['reconcile.interval'],
       spaces: () => readSpaces(cluster, this.peer),

@@ -30,7 +30,7 @@ interface Resync {
 
 async function main(): Promise<void> {
   // Disable the rejoin backoff, which would grow each time the peer is killed.
-  process.env[envName('reconcile.hold_back_max')] = '0s'
+  process.env[envName('reconcile.resync_backoff_max')] = '0s'
   await demo.up('--disk-size', '3GiB', '--fill-disks')
   await fio('--rw=write', '--bs=1M', `--size=${volumeMiB}M`)
   console.log(`${volumeMiB} MiB written, three peers; one is down while blocks of 4 KiB change`)

@@ -24,7 +24,7 @@ export interface RunOptions {
 }
 
 // Tests fail the same peer repeatedly, which would raise its resync backoff to minutes.
-process.env.SHOAL_RECONCILE_HOLD_BACK_MAX ??= '5s'
+process.env.SHOAL_RECONCILE_RESYNC_BACKOFF_MAX ??= '5s'
 
 /** Runs `shoal` with `args`. A non-zero exit code is returned, not thrown. */
 export function runShoal(args: string[], options: RunOptions = {}): Promise<CommandResult> {

@@ -64,11 +64,11 @@ export function flappingDisks(
   return new Set(delayed.map(disk => disk.id))
 }
 
-/** Returns one `held_back` warning for each flapping peer or disk. */
+/** Returns one `flapping` warning for each flapping peer or disk. */
 export function flappingFindings(state: ClusterState, backoffs: readonly FlapBackoff[]): Finding[] {
   return backoffs.map(backoff => ({
     health: 'warn' as const,
-    code: 'held_back',
+    code: 'flapping',
     message:
       `${nameOf(state, backoff)} failed ${backoff.losses} times in ten minutes: its resync is delayed ` +
       `until ${new Date(backoff.untilMs).toISOString()}, except where too few replicas are left`,

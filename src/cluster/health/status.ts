@@ -312,12 +312,12 @@ function missingDiskFindings(state: ClusterState): Finding[] {
 }
 
 function unreportedDiskFindings(state: ClusterState): Finding[] {
-  if (!state.unheard?.length) return []
-  const names = state.unheard.map(id => `disk ${id}`).join(', ')
+  if (!state.unreported?.length) return []
+  const names = state.unreported.map(id => `disk ${id}`).join(', ')
   return [
     {
       health: 'error',
-      code: 'disks_unheard',
+      code: 'disks_unreported',
       message: `the cluster was just recovered; volumes are blocked until replicas are reported by ${names}`,
       next: 'start all remaining peers; after a few seconds the cluster continues without the others',
     },

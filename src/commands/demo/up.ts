@@ -36,7 +36,7 @@ export default class DemoUp extends DemoCommand {
       default: '2GiB',
       helpValue: 'SIZE',
     }),
-    patience: Flags.string({
+    timeout: Flags.string({
       description: 'timeout for the peers to start (default: 20s plus 1s per peer)',
       helpValue: 'DURATION',
     }),
@@ -56,7 +56,7 @@ export default class DemoUp extends DemoCommand {
       disk_size: parseSize(flags['disk-size']),
       has_volume: !flags['no-volume'],
       fills_disks: flags['fill-disks'],
-      ...(flags.patience && { ready_ms: parseDuration(flags.patience) }),
+      ...(flags.timeout && { ready_ms: parseDuration(flags.timeout) }),
     }
     const view = await demoUp(request, text => this.note(text))
     const text = flags.json ? '' : await formatUp(requireDemo(dir), view)

@@ -89,7 +89,7 @@ export function buildServices(init: ServicesInit): Services {
   const usage: MeasureVolumes = (state, volumes) => measureVolumes(cluster, clock, state, volumes)
   const movement = new Movement(cluster, spaces, clock)
   const backoffs = (state: ClusterState) =>
-    flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
+    flapBackoffs(state, clock.nowMs(), config['reconcile.resync_backoff_max'])
   const access = accessServices(init)
   const placement = new PlacementService(cluster, spaces, self.peerName)
   const diskHealth = healthMonitor(init, placement)

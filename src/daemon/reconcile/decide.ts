@@ -53,7 +53,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   // A change of a peer's state changes the topology, so the rest is left to the next pass.
   if (peerStates.length > 0) return peerStates
   // After a recovery, nothing can move until the disks have reported their replicas.
-  if (state.unheard) return []
+  if (state.unreported) return []
   const absences = planAbsences(state, input.absences)
   if (absences.length > 0) return absences
   const redundancy = planAutomaticPolicy(state)

@@ -55,7 +55,7 @@ export class LivenessTracker {
    * their state stays as it is.
    */
   update(sessions: DataStatus['sessions']): SessionView[] {
-    const reported = (sessions ?? []).filter(({ state }) => state !== 'unheard')
+    const reported = (sessions ?? []).filter(({ state }) => state !== 'unconfirmed')
     return reported.map(({ peer, state }) => {
       const passes = state === 'live' ? 0 : (this.#lapsedPasses.get(peer) ?? 0) + 1
       this.#lapsedPasses.set(peer, passes)

@@ -59,7 +59,7 @@ type Options = ReturnType<typeof readOptions>
 async function runRounds(baseline: string, { rounds, rows, sizes }: Options): Promise<Round[]> {
   // The demo would otherwise use less than the default memory budget.
   process.env[envName('data.memory')] = '512MiB'
-  process.env[envName('reconcile.hold_back_max')] = '0s'
+  process.env[envName('reconcile.resync_backoff_max')] = '0s'
   const roots = { baseline, current: packageRoot }
   const results: Round[] = []
   while (results.length < rounds) {

@@ -68,7 +68,7 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   const diskBytes = Math.max(2 ** 29, 2 * sizes.volumeBytes)
   const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
   try {
-    for (const { demo } of sides) await demo.up('--patience', '100s', ...disks)
+    for (const { demo } of sides) await demo.up(...disks)
     if (needsData)
       for (const side of sides) side.uri = await createFilled(side.demo, sizes.volumeBytes)
     for (const name of names) {

@@ -160,7 +160,7 @@ async function measureCode(code: string, peers: number, seconds: number): Promis
   const demo = new DemoCluster()
   try {
     const disks = ['--disk-size', '1GiB', '--fill-disks']
-    await demo.up('--peers', `${peers}`, ...disks, '--no-volume', '--patience', '2m')
+    await demo.up('--peers', `${peers}`, ...disks, '--no-volume', '--timeout', '2m')
     const bench = new ErasureBench(demo, code, seconds)
     await bench.fill()
     await bench.againstReplicas()

@@ -40,7 +40,7 @@ async function growTo(peers: number): Promise<void> {
   const startMs = Date.now()
   // Peers are added in steps, so that no command runs into its time limit on a busy machine.
   for (let size = demo.peers.length + 5; size <= peers; size += 5)
-    await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--patience', '110s')
+    await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--timeout', '110s')
   const isSettled = (status: Awaited<ReturnType<DemoCluster['status']>>) =>
     isHealthy(status) && status.tasks.length === 0
   await demo.waitFor(`${peers} peers settle`, isSettled, settleMs)

@@ -42,7 +42,7 @@ const load = new FailoverClient({
 })
 
 before(test, async () => {
-  await demo.up('--peers', '7', '--disk-size', '256MiB', '--no-volume', '--patience', '2m')
+  await demo.up('--peers', '7', '--disk-size', '256MiB', '--no-volume', '--timeout', '2m')
   await shoal('policy create ec --ec 4+2 --groups 16')
   await shoal('policy create three --copies 3 --groups 16')
   const hasVoters = async () => (await api().call('cluster.show')).voters.length === 5 || undefined
@@ -184,7 +184,7 @@ test('kill -9 of all peers loses no acknowledged write', async () => {
   await startLoad()
   await demo.killAtOnce(...names)
   await load.stop()
-  await demo.up('--no-volume', '--patience', '2m')
+  await demo.up('--no-volume', '--timeout', '2m')
   await demo.waitHealthy()
   await verify()
 })

@@ -183,7 +183,7 @@ export class NetCluster {
     const log = openSync(peerPaths(dir).controlLog, 'a')
     const inside = ['netns', 'exec', namespace, ...prefix, shoalPath, 'daemon', 'run', '--dir', dir]
     const noBackoff = this.#options.resyncBackoff === false && {
-      [envName('reconcile.hold_back_max')]: '0s',
+      [envName('reconcile.resync_backoff_max')]: '0s',
     }
     const env = { ...process.env, ...noBackoff, [envName('docker.enabled')]: 'false' }
     spawn('ip', inside, { env, stdio: ['ignore', log, log], detached: true }).unref()

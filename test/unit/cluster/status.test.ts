@@ -321,7 +321,7 @@ status('a disk missing after a restore is an error, and its former peer is not r
   const codes = found.reasons.map(reason => reason.code)
   assert.ok(codes.includes('disk_missing') && !codes.includes('peer_down'))
   assert.match(found.reasons.find(one => one.code === 'disk_missing')!.next, /--existing/)
-  const recovered = of(state => Object.assign(state, { unheard: [2, 3] }))
+  const recovered = of(state => Object.assign(state, { unreported: [2, 3] }))
   assert.match(recovered.reasons[0]!.message, /are reported by disk 2, disk 3/)
 })
 
@@ -506,7 +506,7 @@ status('reports a flapping peer and the end of its backoff', () => {
   const found = of(() => undefined, {
     backoffs: [{ kind: 'peer', id: 2, losses: 3, untilMs: until }],
   })
-  assert.is(found.reasons[0]!.code, 'held_back')
+  assert.is(found.reasons[0]!.code, 'flapping')
   assert.match(found.reasons[0]!.message, 'peer p2 failed 3 times')
   assert.match(found.reasons[0]!.message, '2026-01-02T00:00:00.000Z')
 })

@@ -57,12 +57,12 @@ reconcile(
     const state = settled(one => {
       const [pg] = one.policies[0]!.pgs
       pg!.in_sync = pg!.members.slice(0, 2)
-      one.unheard = [3]
+      one.unreported = [3]
     })
     assert.equal(decide({ state, sessions: allLive }, limits), [])
     const away = allLive.map(one => ({ ...one, isLive: one.peer !== 3 }))
     assert.is(decide({ state, sessions: away }, limits)[0]?.type, 'update_peer')
-    state.unheard = null
+    state.unreported = null
     assert.is(decide({ state, sessions: allLive }, limits)[0]?.type, 'pg_join')
   },
 )
@@ -194,7 +194,7 @@ reconcile('a down peer stays down while a new leader has had no contact with it'
       { peer: 1, state: 'live', left_ms: 0 },
       { peer: 2, state, left_ms: 0 },
     ])
-  assert.equal(decide({ state, sessions: views('unheard') }, limits), [])
+  assert.equal(decide({ state, sessions: views('unconfirmed') }, limits), [])
   const [command] = decide({ state, sessions: views('live') }, limits)
   assert.is(command?.type, 'update_peer')
 })

@@ -39,7 +39,7 @@ refused() {
   grep -q "$text" /run/err || die "shoal $* did not print: $text"
 }
 fails() { if "$@" >/run/out 2>/run/err; then die "must not succeed: $*"; fi; }
-up() { ok demo up --dir $dir --peers 1 --disks 3 --disk-size 512MiB --patience 10m; }
+up() { ok demo up --dir $dir --peers 1 --disks 3 --disk-size 512MiB --timeout 10m; }
 pid_of() { sed 's/[^0-9].*//' "$dir/p1/run/$1.pid"; }
 
 fio_verify() {

@@ -162,7 +162,6 @@ pub enum SessionState {
     Live,
     /// A lease from an earlier leader may still be valid. This does not show that the peer is
     /// alive, because it has not renewed with this leader.
-    #[serde(rename = "unheard")]
     Unconfirmed,
     /// Every lease of the peer has expired.
     Lapsed,

@@ -83,7 +83,6 @@ pub struct StateView {
     pub missing: BTreeSet<DiskId>,
     /// While the inventory after a cluster recovery is open, the disks that have not reported their
     /// replicas.
-    #[serde(rename = "unheard")]
     pub unreported: Option<BTreeSet<DiskId>>,
     /// The faults on which backoffs and other decisions are based.
     pub faults: Faults,
