@@ -53,6 +53,7 @@ export async function createServer(
   app.setNotFoundHandler((request, reply) => {
     const error = new ShoalError('not_found', `no such route: ${request.method} ${request.url}`, {
       next: 'GET /v1/openapi.json lists all routes',
+      data: { unknown_route: true },
     })
     return sendProblem(reply, error)
   })

@@ -5,9 +5,6 @@ import { ShoalError } from '../common/errors.ts'
 import { programVersion } from '../common/version.ts'
 import type { EndpointName } from './endpoints.ts'
 
-/** Matches the message of the not-found handler in server.ts, which must stay stable. */
-const noRoute = /^no such route: (GET|POST|DELETE) \/v1\//
-
 /**
  * Returns an `unsupported` error if `error` means that the daemon lacks endpoint `name`, and
  * otherwise `error` itself. `fetchOpenApi` fetches the daemon's OpenAPI document.
@@ -17,7 +14,7 @@ export async function explainNoRoute(
   error: ShoalError,
   fetchOpenApi: () => Promise<string>,
 ): Promise<ShoalError> {
-  if (error.code !== 'not_found' || !noRoute.test(error.message)) return error
+  if (error.data?.unknown_route !== true) return error
   const text = await fetchOpenApi().catch(() => null)
   // Keep the original error unless the document shows that the endpoint is missing.
   if (text === null || text.includes(`"operationId":"${name}"`)) return error

@@ -39,14 +39,21 @@ export async function checkFirstDisks(
   const paths = [...new Set(flags.disk)]
   for (const path of paths) {
     await api.call('disk.check_add', { body: { path, size } }).catch(thrown => {
-      const { code, message, why, next, data } = toShoalError(thrown)
-      const advice = data?.found
-        ? `nothing was changed; to reuse the disk, run this command without it, and then ${next}`
-        : (next?.replace('--size', '--disk-size') ?? null)
-      throw new ShoalError(code, message, { why, next: advice, data })
+      const error = toShoalError(thrown)
+      const { code, message, why, data } = error
+      throw new ShoalError(code, message, { why, next: firstDiskAdvice(error), data })
     })
   }
   return paths.map(path => ({ path, size, class: null, wipe: false }))
+}
+
+/** Returns the advice for a disk that was named with `--disk` instead of `shoal disk add`. */
+function firstDiskAdvice({ next, data }: ShoalError): string | null {
+  if (data?.found)
+    return `nothing was changed; to reuse the disk, run this command without it, and then ${next}`
+  if (data?.no_such_disk)
+    return 'list the available devices: shoal disk scan; to create a file, give its size: --disk-size 10GiB'
+  return next
 }
 
 /** Adds the disks of a new member, and the default policy. `note` receives a line per disk. */

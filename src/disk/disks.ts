@@ -476,12 +476,14 @@ function notADisk(path: string, stats: Stats): ShoalError {
   const what = stats.isDirectory() ? 'a directory' : 'neither a block device nor a file'
   return new ShoalError('bad_request', `${path} is ${what}`, {
     next: 'list the available devices: shoal disk scan; to create a file, give its size: --size 10GiB',
+    data: { no_such_disk: true },
   })
 }
 
 function noSuchDisk(path: string): ShoalError {
   return new ShoalError('not_found', `${path} does not exist on this peer`, {
     next: 'list the available devices: shoal disk scan; to create a file, give its size: --size 10GiB',
+    data: { no_such_disk: true },
   })
 }
 

@@ -19,15 +19,24 @@ const run = promisify(execFile)
 const startTimeoutMs = 25_000
 const pollMs = 20
 const connectTimeoutMs = 2_000
+/** The exit code of a data process that cannot use io_uring (`runtime/src/run.rs`). */
+const exitNoIoUring = 69
 const ublkControl = '/dev/ublk-control'
 
 /** Why each operation on this machine failed; null if it succeeded. */
 export interface Attempts {
   /** The start of a data process, which cannot run without io_uring. */
-  ioUring: string | null
+  ioUring: StartFailure | null
   /** Also null if the driver is not loaded, since loading it would change the machine. */
   ublk: string | null
   directory: string | null
+}
+
+/** Why a data process did not start. */
+export interface StartFailure {
+  why: string
+  /** True if io_uring itself was refused, and false for any other cause. */
+  isRefused: boolean
 }
 
 /** A peer's service that accepts no connection at any of its addresses. */
@@ -40,7 +49,7 @@ export interface FailedLink {
 /** Tries the operations on this machine. The peer directory `dir` need not exist yet. */
 export async function tryMachine(dir: string): Promise<Attempts> {
   const [ioUring, ublk, directory] = await Promise.all([
-    reasonOf(startDataProcess()),
+    startDataProcess().catch((thrown: Error) => ({ why: thrown.message, isRefused: false })),
     reasonOf(openUblk()),
     reasonOf(writeDurably(nearestExisting(dir))),
   ])
@@ -70,7 +79,7 @@ function reasonOf(attempt: Promise<void>): Promise<string | null> {
  * Starts a data process without disks in a scratch directory. It sets up its rings before it creates
  * its control socket.
  */
-async function startDataProcess(): Promise<void> {
+async function startDataProcess(): Promise<StartFailure | null> {
   const dir = await mkdtemp(join(tmpdir(), 'shoal-doctor-'))
   const config: DataConfig = {
     dir,
@@ -89,18 +98,22 @@ async function startDataProcess(): Promise<void> {
     await writeFile(join(dir, 'data.json'), JSON.stringify(config))
     const args = [join(packageRoot, 'bin/data.js'), join(dir, 'data.json')]
     const running = run(process.execPath, args, { timeout: startTimeoutMs, killSignal: 'SIGKILL' })
-    let failure: string | undefined
+    let failure: StartFailure | undefined
     const ended = running.then(
-      () => 'it exited',
-      ({ stderr, signal }) => stderr?.trim().split('\n').at(-1) || `it was killed by ${signal}`,
+      () => ({ why: 'it exited', isRefused: false }),
+      ({ stderr, signal, code }) => ({
+        why: stderr?.trim().split('\n').at(-1) || `it was killed by ${signal}`,
+        isRefused: code === exitNoIoUring || signal === 'SIGSYS',
+      }),
     )
     ended.then(reason => {
       failure = reason
     })
     while (failure === undefined && !existsSync(config.control_socket)) await sleep(pollMs)
-    if (failure !== undefined) throw new Error(failure)
+    if (failure !== undefined) return failure
     running.child.kill('SIGKILL')
     await ended
+    return null
   } finally {
     await rm(dir, { recursive: true })
   }

@@ -37,14 +37,14 @@ export function machineChecks(machine: Machine, attempts: Attempts): Check[] {
   ]
 }
 
-function checkIoUring({ ioUringDisabled, isRoot, kernel }: Machine, failure: string | null): Check {
+function checkIoUring({ ioUringDisabled, isRoot, kernel }: Machine, failure: Attempts['ioUring']): Check {
   if (failure === null) return ok('io_uring', 'works')
   const failed = (next: string) =>
-    finding('error', 'io_uring', `the data process cannot run: ${failure}`, next)
+    finding('error', 'io_uring', `the data process cannot run: ${failure.why}`, next)
   if (ioUringDisabled === 2 || (ioUringDisabled === 1 && !isRoot))
     return failed('sysctl -w kernel.io_uring_disabled=0')
   if (!isKernelAtLeast(kernel, ioUringKernel)) return failed('use Linux 6.1 or newer')
-  if (!/io_uring|not permitted|not implemented|denied|SIGSYS/.test(failure))
+  if (!failure.isRefused)
     return failed('check the installation, and that the temporary directory is writable')
   return failed(
     'allow the io_uring system calls in the seccomp profile of the container or service ' +

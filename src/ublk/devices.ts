@@ -239,10 +239,10 @@ export class Devices {
   }
 }
 
-/** Completes the data process's advice to export the volume, which lacks the volume's name. */
-function exportInstead({ code, message, why, next, data }: ShoalError, args: string): ShoalError {
-  const named = next?.replace(/(shoal export create)( VOLUME)?$/, `$1 ${args}`) ?? null
-  return new ShoalError(code, message, { why, data, next: named })
+/** Adds the advice to export a volume that cannot be attached. */
+function exportInstead({ code, message, why, data }: ShoalError, args: string): ShoalError {
+  const next = `export the volume instead: shoal export create ${args}`
+  return new ShoalError(code, message, { why, data, next })
 }
 
 /** Adds the holders of `device` to a refused detach. */

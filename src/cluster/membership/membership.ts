@@ -116,7 +116,7 @@ export class Membership {
       throw new ShoalError('bad_request', 'a peer cannot be both a witness and a client')
     const { peerName: peer_name, addresses, domains } = this.#self
     const request = { token: token.trim(), ...role, peer_name, addresses, domains }
-    const joined = await this.#cluster.data.request('cluster.join', request).catch(explainJoinError)
+    const joined = await this.#cluster.data.request('cluster.join', request)
     return this.#joined(joined)
   }
 
@@ -224,13 +224,4 @@ export function noCluster(): ShoalError {
   return new ShoalError('no_cluster', 'this peer does not belong to a cluster yet', {
     next: 'create one: shoal cluster init; or join one: shoal cluster join',
   })
-}
-
-/** Adds advice to a join that failed because its token was used, expired or truncated. */
-function explainJoinError(thrown: unknown): never {
-  if (!(thrown instanceof ShoalError) || thrown.next !== null) throw thrown
-  const { code, message, why, data } = thrown
-  if (!message.includes('token')) throw thrown
-  const next = 'create a new token on a member: shoal cluster token'
-  throw new ShoalError(code, message.replace(/: make a new one .*/, ''), { why, data, next })
 }

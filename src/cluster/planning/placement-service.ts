@@ -11,6 +11,7 @@ import {
   planningBase,
   type TreeNode,
   treeOf,
+  impliedDomain,
 } from '../../placement/index.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { noSpaceWarnings } from '../capacity/plan-fit.ts'
@@ -153,7 +154,9 @@ function namedNode(state: ClusterState, node: TreeNode): TreeNode {
   const children = node.children.map(child => namedNode(state, child))
   if (node.level === 'disk') return { ...node, children }
   if (node.level === 'peer') return { ...node, name: peerOf(state, node.name), children }
-  // A peer without a rack or zone forms its own, which placement calls "peer 3" or "rack peer 3".
-  const name = String(node.name).replace(/peer (\d+)$/, (_, id) => `peer ${peerOf(state, id)}`)
-  return { ...node, name, children }
+  // A peer without a rack forms its own, and also its own zone. Placement names both after its ID.
+  let first = node
+  while (first.level !== 'peer') first = first.children[0]!
+  const isImplied = node.name === impliedDomain(first.name)
+  return { ...node, name: isImplied ? impliedDomain(peerOf(state, first.name)) : node.name, children }
 }

@@ -1,6 +1,5 @@
 import { Flags } from '@oclif/core'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { formatEventSubject } from '../../cli/format/events.ts'
 import { renderList } from '../../cli/format/output.ts'
 import { systemClock } from '../../common/clock.ts'
 import { parseDuration } from '../../common/duration.ts'
@@ -34,7 +33,7 @@ export default class EventList extends ShoalCommand {
       { header: 'severity', value: (row: (typeof shown)[number]) => row.severity },
       {
         header: 'subject',
-        value: (row: (typeof shown)[number]) => formatEventSubject(row.subject),
+        value: (row: (typeof shown)[number]) => row.subject,
       },
       { header: 'message', value: (row: (typeof shown)[number]) => row.message },
     ]

@@ -2,7 +2,6 @@ import { Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { formatEventSubject } from '../../cli/format/events.ts'
 import { sleep, systemClock } from '../../common/clock.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { toShoalError } from '../../common/errors.ts'
@@ -42,7 +41,7 @@ export default class EventWatch extends ShoalCommand {
       const cells = [
         time,
         event.severity.padEnd(5),
-        formatEventSubject(event.subject),
+        event.subject,
         event.message,
       ]
       process.stdout.write(

@@ -139,7 +139,7 @@ export class SnapshotScheduler {
       type: 'record_event',
       severity: 'warn',
       code: 'snapshot_schedule_failed',
-      subject: `volume:${id}`,
+      subject: `volume ${id}`,
       message: `a scheduled snapshot of ${name} could not be taken: ${why}`,
     })
   }

@@ -102,8 +102,8 @@ function checkDisk(disk: TopologyDisk, at: number): CheckedDisk {
     id,
     peer,
     // An unspecified rack or zone is a domain of its own: nothing implies a shared failure.
-    rack: isNamed(rack) ? rack : `peer ${peer}`,
-    zone: isNamed(zone) ? zone : isNamed(rack) ? `rack ${rack}` : `peer ${peer}`,
+    rack: isNamed(rack) ? rack : impliedDomain(peer),
+    zone: isNamed(zone) ? zone : isNamed(rack) ? `rack ${rack}` : impliedDomain(peer),
     weight: weight < WEIGHT_MIN ? 0 : weight,
     rawWeight,
     fill: checkFill(disk.fill, name),
@@ -186,4 +186,9 @@ function notATree(lower: string, child: Id, upper: string, one: Id, other: Id): 
       `${JSON.stringify(one)} and ${JSON.stringify(other)}`,
     `failure domains must nest (disk, peer, rack, zone): assign it to one ${upper}, or use two names`,
   )
+}
+
+/** Returns the name of the rack or zone that a peer forms if it is in none. */
+export function impliedDomain(peer: Id): string {
+  return `peer ${peer}`
 }

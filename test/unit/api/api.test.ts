@@ -155,8 +155,7 @@ api('without a driver, attach suggests an export if the volume is available', as
     return api.call('device.attach', { body })
   }
   context.fixture.data.overrides.set('volume.attach', () => {
-    const next = 'export the volume instead: shoal export create'
-    throw new PretendError('unsupported', 'no ublk driver', { next })
+    throw new PretendError('unsupported', 'no ublk driver')
   })
   const next = async (takeover = false) =>
     (await failure(attach(takeover), 'unsupported')).next?.replace(/.*: /, '')

@@ -18,12 +18,12 @@ lifecycle('without a cluster, errors explain how to create or join one', async (
   const joining = fixture.api.call('cluster.join', { body: { token: 'shoal1-x' } })
   assert.is((await failure(joining, 'refused')).message, 'the token has expired')
   fixture.data.overrides.set('cluster.join', () => {
-    const advice = "make a new one with 'shoal cluster token'"
-    throw new PretendError('refused', `the token was used before: ${advice}`)
+    const next = 'create a new token on a member: shoal cluster token'
+    throw new PretendError('refused', 'the token was used before', { next })
   })
   const again = fixture.api.call('cluster.join', { body: { token: 'shoal1-x' } })
   const used = await failure(again, 'refused')
-  assert.is(used.message, 'the token was used before', 'the advice is given once')
+  assert.is(used.message, 'the token was used before')
   assert.is(used.next, 'create a new token on a member: shoal cluster token')
   await failure(fixture.api.call('cluster.init', { body: { name: 'No Name' } }), 'usage')
   const created = await fixture.api.call('cluster.init', { body: { name: 'prod' } })

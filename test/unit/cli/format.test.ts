@@ -1,7 +1,6 @@
 // Tests the text output of the show and event commands.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { formatEventSubject } from '../../../src/cli/format/events.ts'
 import {
   formatDisk,
   formatPeer,
@@ -37,12 +36,6 @@ format('the hint for a fenced device never refers to the working device', () => 
     fencedAt(1),
     'p1 (run there: shoal device list, then detach the fenced device by its path)',
   )
-})
-
-format('an event subject is reduced to the object that it concerns', () => {
-  assert.is(formatEventSubject('scrub:13 disk:3 blocks:2048 bad:0 repaired:0'), 'disk 3')
-  assert.is(formatEventSubject('volume:1 blocks:7+2,12+1'), 'volume 1')
-  assert.is(formatEventSubject('policy default'), 'policy default')
 })
 
 format('a policy shows its read mode', () => {

@@ -34,12 +34,12 @@ const machineFindings = (machine: Partial<Machine>, attempts: Partial<Attempts> 
 
 doctor('a healthy machine passes, and each problem is reported', () => {
   assert.equal(machineFindings({}), [])
-  assert.equal(machineFindings({}, { ioUring: 'EPERM' }), ['error io_uring'])
+  assert.equal(machineFindings({}, { ioUring: { why: 'EPERM', isRefused: true } }), ['error io_uring'])
   assert.equal(machineFindings({}, { ublk: 'EPERM' }), ['note devices'])
   assert.equal(machineFindings({}, { directory: 'EROFS' }), ['error directory'])
   const [disabled] = machineChecks(
     { ...healthy, ioUringDisabled: 2 },
-    { ...succeeded, ioUring: 'EPERM' },
+    { ...succeeded, ioUring: { why: 'EPERM', isRefused: true } },
   )
   assert.match(disabled!.next!, 'kernel.io_uring_disabled=0')
   assert.equal(machineFindings({ kernel: '6.12.1' }), ['note devices'])

@@ -1,7 +1,7 @@
 //! The composition root of the data process. [`run`] starts the metadata thread, the listener, the
 //! I/O threads and the control server, and then runs the supervisor on the calling thread.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
@@ -33,6 +33,10 @@ use crate::threads::meta as meta_thread;
 /// blocks of all stores take, whose buffers return to the pool at each fold.
 const POOL_DIVISOR: u64 = 4;
 
+/// The exit code if io_uring is missing or forbidden: `EX_UNAVAILABLE` of sysexits(3). `shoal doctor`
+/// selects its advice by it (`src/doctor/attempts.ts`).
+const EXIT_NO_IO_URING: i32 = 69;
+
 /// Runs the data process until it shuts down, and returns its exit code. `config` is a JSON object
 /// (docs/internals/formats/data-config.md).
 ///
@@ -47,7 +51,10 @@ pub fn run(config: &str) -> io::Result<i32> {
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
     shoal_types::erasure::self_test().map_err(io::Error::other)?;
-    ring::probe()?;
+    if let Err(error) = ring::probe() {
+        let _ = writeln!(io::stderr(), "{error}");
+        return Ok(EXIT_NO_IO_URING);
+    }
     let lock =
         process::lock_directory(&config.dir).map_err(cannot("lock", config.dir.display()))?;
     let _lock = lock.ok_or_else(|| {

@@ -57,14 +57,14 @@ pub fn seal(kind: Envelope, body: &[u8]) -> Vec<u8> {
 /// later writes one.
 ///
 /// # Errors
-/// [`DecodeError::Incompatible`] for another magic number, another version or an unknown feature;
-/// [`DecodeError::Checksum`] or a length error if the bytes are corrupt.
+/// [`DecodeError::Magic`] for another format; [`DecodeError::Incompatible`] for another version or
+/// an unknown feature; [`DecodeError::Checksum`] or a length error if the bytes are corrupt.
 pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError> {
     let mut reader = Reader::new(bytes);
     let header = reader.take(HEADER_BYTES)?;
     let word = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|i| header[at + i]));
     if header[..4] != kind.magic {
-        return Err(DecodeError::Incompatible { what: "magic", found: u64::from(word(0)) });
+        return Err(DecodeError::Magic { found: word(0) });
     }
     let length = u64::from(word(20)) | u64::from(word(24)) << 32;
     if length > kind.body_max {

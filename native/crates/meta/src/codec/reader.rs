@@ -41,7 +41,13 @@ pub enum DecodeError {
         /// The limit, in the same unit.
         max: u64,
     },
-    /// The magic number, version, feature mask or cluster level is not supported.
+    /// The input is of another format.
+    #[error("wrong magic number {found:#x}")]
+    Magic {
+        /// The first four bytes of the input.
+        found: u32,
+    },
+    /// The version, feature mask or cluster level is not supported.
     #[error("incompatible {what} {found:#x}")]
     Incompatible {
         /// The field that is not supported.
@@ -62,7 +68,7 @@ pub enum DecodeError {
 impl DecodeError {
     /// Returns whether the input is intact but was written by a version that this one cannot read.
     pub fn is_unsupported_version(&self) -> bool {
-        matches!(self, Self::Incompatible { what, .. } if *what != "magic")
+        matches!(self, Self::Incompatible { .. })
     }
 }
 

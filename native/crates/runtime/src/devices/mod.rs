@@ -52,8 +52,7 @@ pub fn choose_driver(wanted: Option<Via>) -> Result<Via, ControlError> {
     let nbd = || nbd::check_available().map(|()| Via::Nbd);
     let unsupported = |why: &dyn std::fmt::Display| {
         let message = format!("cannot create a device on this peer: {why}");
-        let hint = "export the volume instead: shoal export create VOLUME";
-        ControlError::new(ErrorCode::Unsupported, message).with_next(hint)
+        ControlError::new(ErrorCode::Unsupported, message)
     };
     match wanted {
         Some(Via::Nbd) => nbd().map_err(|error| unsupported(&error)),

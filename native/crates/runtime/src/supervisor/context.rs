@@ -155,7 +155,7 @@ impl Context {
 
     /// Like [`Self::record_event`], with a disk as the subject.
     pub fn record_disk_event(&self, disk: DiskId, severity: Severity, code: &str, message: String) {
-        self.record_event(severity, code, message, format!("disk:{}", disk.0));
+        self.record_event(severity, code, message, format!("disk {}", disk.0));
     }
 
     /// Sends an event for the operator to the control process. Returns the command that adds it to

@@ -53,9 +53,6 @@ pub struct JoinToken {
 }
 
 /// A string is not a valid join token.
-///
-/// Every message contains the word "token". src/cluster/membership/membership.ts relies on that to
-/// add advice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The prefix is missing.

@@ -259,7 +259,7 @@ impl<S: LogStore> MetaService<S> {
             severity: Severity::Error,
             code: "consensus_log".into(),
             message: format!("{name} cannot vote: {why}"),
-            subject: format!("peer:{}", peer.0),
+            subject: format!("peer {}", peer.0),
         };
         let id = self.proposals.fresh_id();
         self.add_pending(id, Pending::Command(command))

@@ -22,7 +22,7 @@ impl ClusterState {
     pub(in crate::state) fn request_scrub(&mut self, volume: VolumeId) -> Outcome {
         let name = &self.writable(volume)?.name;
         let message = format!("a scrub of every replica of volume {name} was requested");
-        self.push_event(Severity::Info, "scrub_asked", message, format!("volume:{}", volume.0));
+        self.push_event(Severity::Info, "scrub_asked", message, format!("volume {}", volume.0));
         let id = self.counters.event;
         let scrubs = &mut self.integrity.scrubs;
         let own = scrubs.iter().filter(|scrub| scrub.volume == volume);

@@ -67,7 +67,7 @@ impl LostBlocks {
                 Severity::Error,
                 "block_lost",
                 message,
-                format!("volume:{}", volume.0),
+                format!("volume {}", volume.0),
             );
         }
     }
@@ -92,7 +92,7 @@ impl LostBlocks {
                 Severity::Error,
                 "blocks_unnamed",
                 message,
-                format!("volume:{}", volume.0),
+                format!("volume {}", volume.0),
             );
         }
     }
@@ -143,7 +143,7 @@ impl LostBlocks {
                 Severity::Info,
                 "block_readable",
                 message,
-                format!("volume:{}", volume.0),
+                format!("volume {}", volume.0),
             );
         }
         reports.flush();

@@ -180,7 +180,7 @@ impl Integrity {
         if request.id != BACKGROUND_SCRUB || severity != Severity::Info || self.is_unrepaired(disk)
         {
             let message = describe_result(request.id, disk, &found);
-            self.reports.add_event(severity, "scrub_done", message, format!("disk:{}", disk.0));
+            self.reports.add_event(severity, "scrub_done", message, format!("disk {}", disk.0));
             self.reports.add_result(request.id, disk, found);
         }
         self.scrubs.on_done(request.id);
@@ -200,7 +200,7 @@ impl Integrity {
             );
             (Severity::Error, "replicas_differ", message)
         };
-        self.reports.add_event(severity, code, message, format!("disk:{}", disk.0));
+        self.reports.add_event(severity, code, message, format!("disk {}", disk.0));
         self.reports.flush();
     }
 
@@ -255,7 +255,7 @@ impl Integrity {
             Severity::Error,
             "disk_failing",
             message,
-            format!("disk:{}", disk.0),
+            format!("disk {}", disk.0),
         );
         self.reports.flush();
         self.drain(disk);

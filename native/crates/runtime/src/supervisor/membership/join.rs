@@ -32,12 +32,15 @@ const REPLY_TIMEOUT: Duration = ADMISSION_TIMEOUT.saturating_add(Duration::from_
 const NO_TOKEN: &str = "the cluster has no open token: this one was used, or has expired";
 const EXPIRED_LOCALLY: &str =
     "the cluster has no open token: by this peer's clock, this one has expired";
+const NEW_TOKEN: &str = "create a new token on a member: shoal cluster token";
 const TOO_LONG: &str = "this peer's addresses and domains are too long for a join request";
 
 /// Why one address did not admit this peer.
 enum JoinError {
     /// The cluster refused, so every other address would refuse too.
     Refused(&'static str),
+    /// The cluster refused the token, and a new one may succeed.
+    TokenRefused(&'static str),
     /// The cluster refused because another peer has this name.
     NameTaken(String),
     /// The member knows of no open token. Its state may be stale, and another one may know it.
@@ -57,7 +60,10 @@ pub(super) fn start(
     }
     let token = match JoinToken::parse(&request.token) {
         Ok(token) => token,
-        Err(error) => return responder.answer(Err(ControlError::bad_request(error.to_string()))),
+        Err(error) => {
+            let error = ControlError::bad_request(error.to_string()).with_next(NEW_TOKEN);
+            return responder.answer(Err(error));
+        }
     };
     let identity = match context.files.identity() {
         Ok(identity) => identity,
@@ -87,6 +93,7 @@ fn try_addresses<T>(
             Err(JoinError::Refused(reason)) => {
                 return Err(ControlError::new(ErrorCode::Refused, reason));
             }
+            Err(JoinError::TokenRefused(reason)) => return Err(token_refused(reason)),
             Err(JoinError::NameTaken(name)) => return Err(name_taken(&name)),
             Err(JoinError::Denied) => is_denied = true,
             Err(JoinError::Unavailable(reason)) => unavailable.push(format!("{address}: {reason}")),
@@ -94,7 +101,7 @@ fn try_addresses<T>(
     }
     if is_denied {
         let reason = if seems_expired { EXPIRED_LOCALLY } else { NO_TOKEN };
-        return Err(ControlError::new(ErrorCode::Refused, reason));
+        return Err(token_refused(reason));
     }
     let next = "make one of these addresses reachable from here, then try again";
     Err(ControlError::unavailable(unavailable.join("; ")).with_next(next))
@@ -164,15 +171,22 @@ fn unavailable(reason: impl Display) -> JoinError {
 }
 
 fn refusal_error(refusal: JoinRefusal, peer_name: String) -> JoinError {
-    JoinError::Refused(match refusal {
-        JoinRefusal::Unavailable => return unavailable("it cannot admit a peer now; try again"),
-        JoinRefusal::Taken => return JoinError::NameTaken(peer_name),
-        JoinRefusal::Unknown => "the cluster does not know this token, or rejects this peer",
-        JoinRefusal::Used => "the token was used before: make a new one with 'shoal cluster token'",
-        JoinRefusal::Expired => "the token has expired: make a new one with 'shoal cluster token'",
-        JoinRefusal::Version => "the cluster does not accept peers of this version",
-        JoinRefusal::Removed => "this peer was removed: give it a new identity first",
-    })
+    use JoinError::{NameTaken, Refused, TokenRefused};
+    match refusal {
+        JoinRefusal::Unavailable => unavailable("it cannot admit a peer now; try again"),
+        JoinRefusal::Taken => NameTaken(peer_name),
+        JoinRefusal::Unknown => {
+            TokenRefused("the cluster does not know this token, or rejects this peer")
+        }
+        JoinRefusal::Used => TokenRefused("the token was used before"),
+        JoinRefusal::Expired => TokenRefused("the token has expired"),
+        JoinRefusal::Version => Refused("the cluster does not accept peers of this version"),
+        JoinRefusal::Removed => Refused("this peer was removed: give it a new identity first"),
+    }
+}
+
+fn token_refused(reason: &str) -> ControlError {
+    ControlError::new(ErrorCode::Refused, reason).with_next(NEW_TOKEN)
 }
 
 /// A new token would not help here. The usual cause is that the same machine was reinstalled.
@@ -216,6 +230,21 @@ mod tests {
         assert_eq!(joined(denied).unwrap_err(), (ErrorCode::Refused, EXPIRED_LOCALLY.to_owned()));
         let (code, message) = joined(|_| down()).unwrap_err();
         assert_eq!((code, &*message), (ErrorCode::Unavailable, "a: down; b: down; c: down"));
+    }
+
+    #[test]
+    fn a_new_token_is_suggested_only_where_it_can_help() {
+        let advice = |refusal| {
+            let refuse = |_: &str| Err::<u8, _>(refusal_error(refusal, "p2".to_owned()));
+            try_addresses(&["a".to_owned()], false, refuse).unwrap_err().data
+        };
+        let new_token = Some(shoal_control::ErrorData::Next { next: NEW_TOKEN.to_owned() });
+        for refusal in [JoinRefusal::Unknown, JoinRefusal::Used, JoinRefusal::Expired] {
+            assert_eq!(advice(refusal), new_token);
+        }
+        for refusal in [JoinRefusal::Taken, JoinRefusal::Version, JoinRefusal::Removed] {
+            assert_ne!(advice(refusal), new_token);
+        }
     }
 
     #[test]
