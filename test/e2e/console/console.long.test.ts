@@ -9,7 +9,6 @@ import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { installedProgram } from '../../helpers/debian.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 
@@ -24,11 +23,10 @@ const faults: string[] = []
 
 before(test, async () => {
   execFileSync(join(packageRoot, 'scripts/build-console'))
-  const executablePath = installedProgram('chromium', '/usr/bin/chromium')
   await demo.up('--disks', '2', '--disk-size', '256MiB')
   // The console is on p2, so that it must obtain the I/O figures of the demo volume from p1.
   const url = demo.peer('p2').url!
-  browser = await chromium.launch({ executablePath })
+  browser = await chromium.launch({ executablePath: '/usr/bin/chromium' })
   page = await browser.newPage({ ignoreHTTPSErrors: true })
   page.setDefaultTimeout(hangGuardMs)
   page.on('load', () => pageLoads++)

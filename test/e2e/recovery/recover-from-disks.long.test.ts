@@ -1,17 +1,13 @@
 // All peers lose their state directories at once, as if their system disks had failed. The cluster
 // is then recovered from the data disks alone, without data loss.
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
-import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { poll, systemClock } from '../../../src/common/clock.ts'
-import { peerPaths } from '../../../src/common/paths.ts'
-import { DataClient } from '../../../src/data/client.ts'
-import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { isHealthy } from '../../helpers/cluster/health.ts'
+import { backupHeader, startOf, waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Restored {
@@ -22,8 +18,6 @@ interface Restored {
   unreadable: string[]
 }
 
-/** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
-const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
 const names = ['p1', 'p2', 'p3']
 
 const test = suite('recover from disks')
@@ -42,7 +36,7 @@ test('peers that have lost everything but their disks belong to no cluster', asy
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x31 0 8M', demo.uri)
   await fio({ uri: demo.uri, rw: 'randwrite', more: [...verify, '--do_verify=0'] })
   await demo.waitForFold()
-  await waitForStateBackups()
+  await waitForStateBackups(demo)
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x32 8M 1M', demo.uri)
   keyFile = readFileSync(join(demo.peer('p1').dir, 'authority.key'), 'utf8')
   await demo.killAtOnce(...names)
@@ -117,41 +111,5 @@ test('the other peers rejoin with their existing disks, and no data is lost', as
       code,
     )
 })
-
-/** Waits until every disk holds a backup of the current cluster state, or of a newer one. */
-async function waitForStateBackups(): Promise<void> {
-  const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
-  const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
-  const { client } = await DataClient.connect(init)
-  const state = await client.request('state.get', {}).finally(() => client.close())
-  const { index } = state as ClusterState
-  for (const name of names) {
-    const isSaved = async () => backupIndex(await startOf(diskOf(name))) >= index || undefined
-    assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
-  }
-}
-
-/** Returns the log index of the newest state backup in `bytes`, or 0 if there is none. */
-function backupIndex(bytes: Buffer): number {
-  const { magic, indexOffset, cellBytes } = backupHeader
-  let newest = 0
-  for (let cell = 0; cell < bytes.length; cell += cellBytes) {
-    if (bytes.toString('latin1', cell, cell + magic.length) !== magic) continue
-    newest = Math.max(newest, Number(bytes.readBigUInt64LE(cell + indexOffset)))
-  }
-  return newest
-}
-
-/** Reads the first 64 MiB of a disk, which include the superblock, logs and state backups. */
-async function startOf(path: string): Promise<Buffer> {
-  const file = await open(path)
-  try {
-    const bytes = Buffer.alloc(64 * 2 ** 20)
-    await file.read(bytes, 0, bytes.length, 0)
-    return bytes
-  } finally {
-    await file.close()
-  }
-}
 
 test.run()

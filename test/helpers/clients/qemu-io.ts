@@ -1,6 +1,7 @@
 // Drives qemu-io line by line, as an independent NBD client that keeps its connection open. It does
 // not reconnect, so every result refers to the original connection.
 import { spawn } from 'node:child_process'
+import { tool } from '../cluster/demo-cluster.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 
 const prompt = 'qemu-io> '
@@ -49,4 +50,13 @@ export async function openClient(uri: string): Promise<OpenClient> {
     },
     close: () => void child.kill('SIGKILL'),
   }
+}
+
+/** Runs qemu-io commands on a raw image or an NBD URI. Throws if one fails or reads other data. */
+export async function qemuIo(target: string, ...commands: string[]): Promise<void> {
+  const isReadOnly = commands.every(command => command.startsWith('read '))
+  const mode = isReadOnly ? ['-r'] : ['-d', 'unmap']
+  const args = ['-f', 'raw', ...mode, ...commands.flatMap(command => ['-c', command]), target]
+  const output = await tool('qemu-io', ...args)
+  if (output.includes('failed')) throw new Error(`qemu-io ${args.join(' ')}: ${output}`)
 }

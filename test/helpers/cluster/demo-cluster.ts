@@ -82,7 +82,10 @@ export class DemoCluster {
   /** Runs `shoal demo up` with the additional `args`. */
   async up(...args: string[]): Promise<UpResult> {
     const size = args.includes('--disk-size') ? [] : ['--disk-size', diskSize]
-    const all = ['demo', 'up', '--dir', this.dir, ...size, ...args, '--json']
+    // Another build may not know the flag.
+    const isDefault = this.program === shoalPath && !args.includes('--timeout')
+    const timeout = isDefault ? ['--timeout', '100s'] : []
+    const all = ['demo', 'up', '--dir', this.dir, ...size, ...timeout, ...args, '--json']
     const result = parseOutput(await runShoal(all, { program: this.program })) as UpResult
     this.peers = result.peers
     this.uri = result.volume?.uri ?? ''

@@ -1,0 +1,49 @@
+// Reads the backups of the cluster state from the disk files of a demo cluster.
+import { open } from 'node:fs/promises'
+import { join } from 'node:path'
+import * as assert from 'uvu/assert'
+import { poll, systemClock } from '../../../src/common/clock.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { DataClient } from '../../../src/data/client.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { hangGuardMs } from '../hang-guard.ts'
+import type { DemoCluster } from './demo-cluster.ts'
+
+/** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
+export const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
+
+/** Waits until every peer's first disk holds a backup of the current cluster state, or of a newer one. */
+export async function waitForStateBackups(demo: DemoCluster): Promise<void> {
+  const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
+  const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
+  const { client } = await DataClient.connect(init)
+  const state = await client.request('state.get', {}).finally(() => client.close())
+  const { index } = state as ClusterState
+  for (const { name, dir } of demo.peers) {
+    const isSaved = async () => backupIndex(await startOf(join(dir, 'disks', 'disk1'))) >= index || undefined
+    assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
+  }
+}
+
+/** Returns the log index of the newest state backup in `bytes`, or 0 if there is none. */
+function backupIndex(bytes: Buffer): number {
+  const { magic, indexOffset, cellBytes } = backupHeader
+  let newest = 0
+  for (let cell = 0; cell < bytes.length; cell += cellBytes) {
+    if (bytes.toString('latin1', cell, cell + magic.length) !== magic) continue
+    newest = Math.max(newest, Number(bytes.readBigUInt64LE(cell + indexOffset)))
+  }
+  return newest
+}
+
+/** Reads the first 64 MiB of a disk, which include the superblock, logs and state backups. */
+export async function startOf(path: string): Promise<Buffer> {
+  const file = await open(path)
+  try {
+    const bytes = Buffer.alloc(64 * 2 ** 20)
+    await file.read(bytes, 0, bytes.length, 0)
+    return bytes
+  } finally {
+    await file.close()
+  }
+}
