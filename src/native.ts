@@ -127,7 +127,8 @@ function load(): Addon {
  * Rejects an addon of another version: the interface between the two languages is not versioned.
  */
 function checkVersion(addon: Addon): Addon {
-  const [wanted, found] = [programVersion(), addon.version()]
+  const wanted = programVersion()
+  const found = addon.version()
   if (wanted === found) return addon
   throw new ShoalError('unsupported', `the native part is version ${found}, this is ${wanted}`, {
     next: 'rebuild it: npm run build',

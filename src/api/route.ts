@@ -106,7 +106,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         operationId: name,
         summary: route.summary,
         tags: [name.split('.')[0]!],
-        ...{ 'x-role': role },
+        'x-role': role,
         ...(route.params ? { params: route.params } : {}),
         ...(route.query ? { querystring: route.query } : {}),
         // A misspelled field must be an error, or its default would apply unnoticed.

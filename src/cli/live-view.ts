@@ -93,7 +93,9 @@ function appendingOutput<T extends object>(source: LiveSource<T>, isJson: boolea
 /** Switches to the alternate screen and hides the cursor. */
 const enterScreen = '\x1b[?1049h\x1b[?25l'
 const leaveScreen = '\x1b[?25h\x1b[?1049l'
-const [home, eraseLine, eraseBelow] = ['\x1b[H', '\x1b[K', '\x1b[J']
+const home = '\x1b[H'
+const eraseLine = '\x1b[K'
+const eraseBelow = '\x1b[J'
 const ctrlC = '\x03'
 
 /** Owns the terminal until the process exits, and restores it then. */
@@ -132,7 +134,8 @@ class Screen<T extends object> implements Output<T> {
   }
 
   #draw(): void {
-    const [columns, rows] = [process.stdout.columns || 80, process.stdout.rows || 24]
+    const columns = process.stdout.columns || 80
+    const rows = process.stdout.rows || 24
     // The last column stays free, because erasing the rest of a full line erases that column.
     const pieces = new RegExp(`.{1,${Math.max(1, columns - 1)}}`, 'g')
     const wrap = (text: string) => text.split('\n').flatMap(line => line.match(pieces) ?? [''])

@@ -212,7 +212,10 @@ export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>):
   const { pgs, min_in_sync } = policy
   const wanted = width(policy)
   const isAvailable = (disk: number) => !away.has(disk)
-  let [fewest, short, unreadable, unprotected] = [wanted, 0, 0, 0]
+  let fewest = wanted
+  let short = 0
+  let unreadable = 0
+  let unprotected = 0
   for (const pg of pgs) {
     const available = countUsable(pg, isAvailable)
     fewest = Math.min(fewest, available)

@@ -26,7 +26,8 @@ export function parseErasureCode(text: string): ErasureCode {
       next: `write it as K+M with ${limits}, such as 4+2`,
     })
   }
-  const [data, parity] = [Number(parts[1]), Number(parts[2])]
+  const data = Number(parts[1])
+  const parity = Number(parts[2])
   if (data >= dataMin && data <= dataMax && parity >= parityMin && parity <= parityMax)
     return { data, parity }
   throw new ShoalError('bad_request', `erasure code ${text} is not supported`, {

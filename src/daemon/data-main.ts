@@ -28,7 +28,10 @@ async function requestShutdown(socketPath: string): Promise<void> {
   const { systemClock: clock } = await import('../common/clock.ts')
   const ignore = () => undefined
   const { client } = await DataClient.connect({
-    ...{ socketPath, clock, onEvent: ignore, onClose: ignore },
+    socketPath,
+    clock,
+    onEvent: ignore,
+    onClose: ignore,
   })
   await client.request('shutdown', { deadline_ms: shutdownTimeoutMs })
 }

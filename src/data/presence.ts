@@ -101,7 +101,8 @@ export function availableDisksWithout(
  * have them.
  */
 export function availableDisks(state: ClusterState, observed: Observations): ReadonlySet<number> {
-  const [absent, closed] = [absentDisks(state, observed), closedDisks(state, observed)]
+  const absent = absentDisks(state, observed)
+  const closed = closedDisks(state, observed)
   const isAvailable = ({ id, peer }: DiskRecord) =>
     !absent.has(id) && !closed.has(id) && !observed.isPeerUnreachable(peer)
   return new Set(state.disks.filter(isAvailable).map(disk => disk.id))

@@ -78,7 +78,8 @@ function merge<T>(known: T[], keyOf: (item: T) => number, changed: T[], removed:
 
 /** Returns the position of the first item whose key is at least `key`. */
 function lowerBound<T>(sorted: readonly T[], keyOf: (item: T) => number, key: number): number {
-  let [low, high] = [0, sorted.length]
+  let low = 0
+  let high = sorted.length
   while (low < high) {
     const middle = (low + high) >>> 1
     if (keyOf(sorted[middle]!) < key) low = middle + 1

@@ -129,7 +129,8 @@ export class VolumeDriver {
   }
 
   async #createEmpty(state: ClusterState, name: string, options: VolumeOptions): Promise<void> {
-    const [size, fs] = [options.size ?? this.#init.defaultSize, options.fs ?? defaultFs]
+    const size = options.size ?? this.#init.defaultSize
+    const fs = options.fs ?? defaultFs
     checkFormattable(fs, size)
     const labels = { [nameLabel]: name, [fsLabel]: fs }
     const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }

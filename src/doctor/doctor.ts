@@ -93,7 +93,12 @@ async function runClusterChecks(
     if ((file.mode & 0o077) !== 0) exposedFiles.push(disk.path)
   }
   const facts = {
-    ...{ state, self, files, exposedFiles, failedLinks, narrowPaths },
+    state,
+    self,
+    files,
+    exposedFiles,
+    failedLinks,
+    narrowPaths,
     layers: (await Promise.all(disks.map(disk => layersOf(disk.path)))).flat(),
     hypervisor: machine.hypervisor,
     memoryBytes: data.budget.bytes ?? 0,

@@ -157,7 +157,15 @@ export class GossipHost {
     const { ClusterGossip } = await import('./cluster-gossip.ts')
     const { clusterId, self } = view
     const gossip = new ClusterGossip({
-      ...{ identity, clusterId, self, listen, version, times, clock, random, log },
+      identity,
+      clusterId,
+      self,
+      listen,
+      version,
+      times,
+      clock,
+      random,
+      log,
       onDigest: (peer, digest) => this.#onDigest(peer, digest),
       onDelta: bytes => this.#onDelta(bytes),
       onEvent: (peer, event) => this.#onEvent(peer, event),

@@ -73,7 +73,8 @@ export class Mounter {
     return withLock(checkMountable(request.volume), async () => {
       const volume = await this.#describe(request.volume)
       const dir = await canonicalDir(request.dir)
-      const [before, mounted] = [await this.deviceOf(volume.name), await mountAt(dir)]
+      const before = await this.deviceOf(volume.name)
+      const mounted = await mountAt(dir)
       if (before?.state === 'fenced') throw fencedError(volume.name, dir)
       if (mounted) return describeExisting(request, mounted, before)
       refuseUnusable(volume)

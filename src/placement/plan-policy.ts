@@ -74,7 +74,8 @@ export function preparePolicy(input: PolicyInput): Prepared {
     baseline.pgs,
     baseline.width,
   )
-  const [domains, load] = [domainsOf(tree, all), table.diskLoads()]
+  const domains = domainsOf(tree, all)
+  const load = table.diskLoads()
   return {
     input,
     tree,

@@ -71,7 +71,8 @@ export class Conversions {
    */
   async start(name: string, policy: string, isDryRun: boolean): Promise<ConversionView> {
     const state = await this.#cluster.state()
-    const [volume, target] = [findVolume(state, name), findPolicy(state, policy)]
+    const volume = findVolume(state, name)
+    const target = findPolicy(state, policy)
     const running = conversionOf(volume)
     const source = policyById(state, running?.from ?? volume.policy)
     const view = { volume: name, from: schemeOf(source), to: schemeOf(target) }
@@ -100,7 +101,8 @@ export class Conversions {
       this.#sources.seen(),
       this.#sources.usage(state, [volume, ...others]),
     ])
-    const [needed, room] = [usage.get(volume.id)?.bytes, roomUnder(state, target, spaces, seen)]
+    const needed = usage.get(volume.id)?.bytes
+    const room = roomUnder(state, target, spaces, seen)
     if (needed === undefined || room === null) {
       throw new ShoalError('unavailable', `cannot determine whether ${volume.name} would fit`, {
         why: 'some disks have not reported their usage',

@@ -198,7 +198,8 @@ function pgsUsedBy(policy: PolicyRecord, volumes: readonly VolumeRecord[]): Read
   for (const volume of volumes) {
     const placement = placementsOf(volume).find(one => one.policy === policy.id)
     if (!placement) continue
-    const [found, pgAt] = [new Set<number>(), pgLookup(placement)]
+    const found = new Set<number>()
+    const pgAt = pgLookup(placement)
     const extents = Math.ceil(volume.size_bytes / (policy.blocks_per_extent * blockBytes))
     for (let extent = 0; extent < extents && found.size < placement.pg_count; extent++)
       found.add(pgAt(extent))

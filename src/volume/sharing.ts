@@ -43,7 +43,8 @@ export async function setShared(cluster: ClusterPort, name: string, shared: bool
  */
 export async function fence(cluster: ClusterPort, name: string, request: FenceRequest) {
   const first = await cluster.state()
-  const [{ id }, peer] = [findVolume(first, name), findPeer(first, request.peer)]
+  const { id } = findVolume(first, name)
+  const peer = findPeer(first, request.peer)
   const current = async () => (await cluster.state()).volumes.find(one => one.id === id)
   const wasAttached = await endAttachment(cluster, id, peer.id)
   const volume = await current()

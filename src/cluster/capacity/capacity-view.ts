@@ -113,7 +113,8 @@ function availableSpace(
     for (const disk of members) if (!dead.has(disk)) addTo(memberships, disk, 1)
   let least: { bytes: number; disk: DiskRecord; fill: number } | undefined
   for (const disk of state.disks) {
-    const [count, space] = [memberships.get(disk.id), spaces.get(disk.id)]
+    const count = memberships.get(disk.id)
+    const space = spaces.get(disk.id)
     if (count === undefined) continue
     if (!space) return { available: null, limited_by: null }
     const bytes = Math.floor(space.free * dataShards(policy) * (policy.pgs.length / count))

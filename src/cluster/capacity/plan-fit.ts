@@ -18,7 +18,8 @@ export function noSpaceWarnings(
   const sizes = new ReplicaSizes(state, spaces)
   const added = new Map<number, number>()
   const receivers = planned.map(({ name, table }) => {
-    const [policy, disks] = [Number(name), new Set<number>()]
+    const policy = Number(name)
+    const disks = new Set<number>()
     for (const pg of state.policies.find(one => one.id === policy)?.pgs ?? []) {
       const bytes = sizes.of(policy, pg.index)
       const before = pg.members.filter(disk => !isNewMember(pg, disk))

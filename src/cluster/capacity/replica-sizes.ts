@@ -28,7 +28,8 @@ export class ReplicaSizes {
       state.volumes.filter(one => one.tree.snapshots.length > 0).map(one => one.policy),
     )
     state.policies.forEach((policy, i) => {
-      let [used, provisioned] = [0, 0]
+      let used = 0
+      let provisioned = 0
       for (const [disk, bytes] of held[i]!) {
         const space = spaces.get(disk)
         if (!space || bytes === 0) continue

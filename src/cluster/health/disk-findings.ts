@@ -190,7 +190,8 @@ export function slowDiskFindings(
 ): Finding[] {
   const byId = new Map(state.disks.map(disk => [disk.id, disk]))
   const latencies = state.disks.map(({ id, class: of }) => ({
-    ...{ id, class: of },
+    id,
+    class: of,
     latencyUs: writeUs.get(id) ?? null,
   }))
   return slowDisks(latencies).map(({ subject, message }) => {

@@ -67,7 +67,8 @@ function mergeRanges(lost: readonly LostRange[]): DamageRange[] {
   const ranges: DamageRange[] = []
   for (const { first, count } of lost) {
     const last = ranges.at(-1)
-    const [offset, length] = [first * blockBytes, count * blockBytes]
+    const offset = first * blockBytes
+    const length = count * blockBytes
     if (last && last.offset + last.length === offset) last.length += length
     else ranges.push({ offset, length })
   }

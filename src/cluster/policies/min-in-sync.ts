@@ -20,7 +20,9 @@ import { availabilityOf, volumesOf } from '../views.ts'
  */
 export function checkMinInSync(minInSync: number, redundancy: Redundancy): number {
   const policy = { redundancy }
-  const [lowest, highest, ec] = [dataShards(policy), width(policy), erasureCodeOf(policy)]
+  const lowest = dataShards(policy)
+  const highest = width(policy)
+  const ec = erasureCodeOf(policy)
   if (minInSync >= lowest && minInSync <= highest) return minInSync
   const scheme = ec === null ? `${highest} replicas` : `erasure code ${ec}`
   const message = `a policy with ${scheme} cannot require ${minInSync} in sync`
@@ -67,7 +69,8 @@ export function planMinInSync(state: ClusterState): Command[] {
 
 /** Returns the highest minimum up to `wanted` that blocks no more writes than the current one. */
 function highestUnblocked(state: ClusterState, policy: PolicyRecord, wanted: number): number {
-  const [hasVolumes, down] = [volumesOf(state, policy.id).length > 0, downDisks(state)]
+  const hasVolumes = volumesOf(state, policy.id).length > 0
+  const down = downDisks(state)
   const wouldBlock = (min_in_sync: number) =>
     hasVolumes && availabilityOf({ ...policy, min_in_sync }, down).state === 'blocked'
   let count = wanted

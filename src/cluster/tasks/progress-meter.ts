@@ -32,7 +32,10 @@ export class ProgressMeter {
     if (left === 0) return this.#reset()
     if (left < this.#lastLeft) this.#done += this.#lastLeft - left
     // New work has arrived, so the earlier samples no longer predict the rate.
-    else if (left > this.#lastLeft) [this.#samples, this.#first] = [[], { atMs: nowMs, left }]
+    else if (left > this.#lastLeft) {
+      this.#samples = []
+      this.#first = { atMs: nowMs, left }
+    }
     this.#lastLeft = left
     this.#samples = this.#samples.filter(one => nowMs - one.atMs <= windowMs).slice(-samplesMax)
     const perSecond = this.#rate(nowMs, left)

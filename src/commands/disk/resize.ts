@@ -26,7 +26,8 @@ export default class DiskResize extends ShoalCommand {
     const body = { size: flags.size === undefined ? null : parseSize(flags.size) }
     const { path } = await api.call('disk.show', { params })
     const disk = await withFileProgress(api, path, api.call('disk.resize', { params, body }))
-    const [before, after] = [formatSize(disk.previous_size), formatSize(disk.size)]
+    const before = formatSize(disk.previous_size)
+    const after = formatSize(disk.size)
     if (disk.size > disk.previous_size) {
       this.print(flags.json, disk, () => `disk ${disk.id} grew from ${before} to ${after}`)
       return this.note('next: see the usable space: shoal df')

@@ -65,10 +65,8 @@ class StackWalk {
 
   /** Linux has 12 bits of major number, between the low 8 and the high 12 bits of the minor one. */
   #dirOf(device: bigint): string {
-    const [major, minor] = [
-      (device >> 8n) & 0xfffn,
-      (device & 0xffn) | ((device >> 12n) & 0xfff00n),
-    ]
+    const major = (device >> 8n) & 0xfffn
+    const minor = (device & 0xffn) | ((device >> 12n) & 0xfff00n)
     return join(this.#sysfs, 'dev/block', `${major}:${minor}`)
   }
 

@@ -188,7 +188,10 @@ function accessServices({ cluster, config, paths, self, peer, clock }: ServicesI
     tokens: new ApiTokens(cluster, clock),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({
-      ...{ cluster, paths, clock, selfId },
+      cluster,
+      paths,
+      clock,
+      selfId,
       listen: apiListen(config),
       names: () => apiNames(config),
       certFile: config['api.cert_file'],

@@ -79,7 +79,9 @@ export class DiskListRepair {
     const event: Command = {
       type: 'record_event',
       severity: code === 'disk_list_unread' ? 'error' : 'info',
-      ...{ code, message, subject: `peer ${name}` },
+      code,
+      message,
+      subject: `peer ${name}`,
     }
     await cluster.propose(event)
     log.warn({ code }, message)

@@ -134,7 +134,9 @@ function readHealth(from: ByteReader): [number, DiskHealth][] {
 
 function readDigest(from: ByteReader): DigestBody {
   const state = enumValue(states, from.u8())
-  const [sent_at_ms, map_epoch, load_percent] = [from.u64(), from.u64(), from.u32()]
+  const sent_at_ms = from.u64()
+  const map_epoch = from.u64()
+  const load_percent = from.u32()
   const control_version = from.text(versionBytesMax)
   const data_version = from.text(versionBytesMax)
   const count = from.u16()
@@ -164,14 +166,19 @@ function readScrubs(from: ByteReader): DigestScrub[] {
   const count = from.u8()
   if (count > scrubsPerDigestMax) throw new RecordError('bad_value', `too many scrubs: ${count}`)
   return Array.from({ length: count }, () => {
-    const [disk, order, done, total] = [from.u64(), from.u64(), from.u64(), from.u64()]
+    const disk = from.u64()
+    const order = from.u64()
+    const done = from.u64()
+    const total = from.u64()
     const eta = from.u32()
     return { disk, order, done, total, eta_s: eta === noEta ? null : eta }
   })
 }
 
 function readDisk(from: ByteReader): DigestDisk {
-  const [id, size_bytes, used_bytes] = [from.u64(), from.u64(), from.u64()]
+  const id = from.u64()
+  const size_bytes = from.u64()
+  const used_bytes = from.u64()
   const state = from.text(stateBytesMax)
   return { id, size_bytes, used_bytes, free_bytes: 0, state, write_us: 0, full: 'no' }
 }

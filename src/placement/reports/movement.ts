@@ -34,7 +34,8 @@ export function movementBetween(
   for (const table of after) {
     const previous = before.find(one => one.name === table.name)
     if (previous === undefined) continue
-    const [oldRows, newRows] = [new Rows(topology, previous), new Rows(topology, table)]
+    const oldRows = new Rows(topology, previous)
+    const newRows = new Rows(topology, table)
     for (let pg = 0; pg < Math.min(previous.pgs, table.pgs); pg++) {
       // Nearly all rows are unchanged; avoid allocating for them.
       if (!oldRows.isSame(pg, newRows))
@@ -59,7 +60,8 @@ class Rows {
     const { width } = this.#table
     if (other.#table.width !== width) return false
     for (let at = pg * width; at < (pg + 1) * width; at++) {
-      const [disk, that] = [this.#table.slots[at], other.#table.slots[at]]
+      const disk = this.#table.slots[at]
+      const that = other.#table.slots[at]
       if (disk === HOLE && that === HOLE) continue
       if (disk === HOLE || that === HOLE) return false
       if (this.#indexOf[disk] !== other.#indexOf[that] || this.#indexOf[disk] < 0) return false

@@ -176,7 +176,8 @@ class RoundingFlow {
    */
   #push(from: number, to: number): void {
     const { parent } = this.#domains
-    const [upper, lower] = [from - this.#domainBase, to - this.#domainBase]
+    const upper = from - this.#domainBase
+    const lower = to - this.#domainBase
     if (upper >= 0 && lower >= 0) {
       if (parent[upper] === lower) this.#slots[upper] += 1
       else this.#slots[lower] -= 1

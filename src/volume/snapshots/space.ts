@@ -47,7 +47,8 @@ export function refuseFullIndex(state: ClusterState, policy: number, usages: Sto
   const isMember = (disk: number) => pgsOf(state, policy).some(pg => pg.members.includes(disk))
   const full = state.disks.find(({ id }) => fillOf(id) > indexFillMax && isMember(id))
   if (!full) return
-  const [peer, percent] = [peerName(state, full.peer), Math.floor(100 * fillOf(full.id))]
+  const peer = peerName(state, full.peer)
+  const percent = Math.floor(100 * fillOf(full.id))
   throw new ShoalError('no_space', `the index of disk ${full.id} on ${peer} is ${percent} % full`, {
     why: `snapshots and clones are refused above ${100 * indexFillMax} %, because a disk with a full index rejects new data of all volumes`,
     next: `raise data.memory in the shoal.toml of ${peer} and restart it, add disks, or delete snapshots: shoal snapshot list`,

@@ -223,7 +223,8 @@ function chainOf(volume: VolumeRecord, layer: number): SnapshotRecord[] {
 function findSource(state: ClusterState, source: Source) {
   const volume = findVolume(state, source.volume)
   const find = (name: string) => findSnapshot(state, `${volume.name}@${name}`).snapshot
-  const [from, to] = [source.from === null ? null : find(source.from), find(source.to)]
+  const from = source.from === null ? null : find(source.from)
+  const to = find(source.to)
   if (from === null || chainOf(volume, to.layer).includes(from)) return { volume, from, to }
   throw new ShoalError('conflict', `${volume.name}@${to.name} does not descend from ${from.name}`, {
     why:
