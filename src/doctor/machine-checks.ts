@@ -37,7 +37,10 @@ export function machineChecks(machine: Machine, attempts: Attempts): Check[] {
   ]
 }
 
-function checkIoUring({ ioUringDisabled, isRoot, kernel }: Machine, failure: Attempts['ioUring']): Check {
+function checkIoUring(
+  { ioUringDisabled, isRoot, kernel }: Machine,
+  failure: Attempts['ioUring'],
+): Check {
   if (failure === null) return ok('io_uring', 'works')
   const failed = (next: string) =>
     finding('error', 'io_uring', `the data process cannot run: ${failure.why}`, next)

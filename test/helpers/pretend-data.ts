@@ -292,7 +292,13 @@ export class PretendData {
   #createExport({ volume: name, socket, takeover }: CreateExportParams): CreatedExport {
     const [volume, peer, path] = [this.#findVolume(name), this.selfId!, socket!]
     if (takeover && !attachmentOn(volume, peer)) this.#attach(volume, 'export', true)
-    const applied = this.#commit({ type: 'create_export', volume: volume.id, peer, endpoint: { type: 'nbd_unix', path }, owner: { type: 'operator' } })
+    const applied = this.#commit({
+      type: 'create_export',
+      volume: volume.id,
+      peer,
+      endpoint: { type: 'nbd_unix', path },
+      owner: { type: 'operator' },
+    })
     if (applied.type !== 'export') throw new Error(`unexpected outcome ${applied.type}`)
     return { export_id: applied.export, socket: path }
   }

@@ -8,10 +8,10 @@ import {
   type CapacityOutput,
   capacityOffLoop,
   type Id,
+  impliedDomain,
   planningBase,
   type TreeNode,
   treeOf,
-  impliedDomain,
 } from '../../placement/index.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { noSpaceWarnings } from '../capacity/plan-fit.ts'
@@ -158,5 +158,9 @@ function namedNode(state: ClusterState, node: TreeNode): TreeNode {
   let first = node
   while (first.level !== 'peer') first = first.children[0]!
   const isImplied = node.name === impliedDomain(first.name)
-  return { ...node, name: isImplied ? impliedDomain(peerOf(state, first.name)) : node.name, children }
+  return {
+    ...node,
+    name: isImplied ? impliedDomain(peerOf(state, first.name)) : node.name,
+    children,
+  }
 }

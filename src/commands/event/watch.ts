@@ -38,12 +38,7 @@ export default class EventWatch extends ShoalCommand {
     for await (const { time_ms, ...event } of this.#follow(api, skipped?.id ?? 0)) {
       if (severities.indexOf(event.severity) < minSeverity) continue
       const time = new Date(time_ms).toISOString()
-      const cells = [
-        time,
-        event.severity.padEnd(5),
-        event.subject,
-        event.message,
-      ]
+      const cells = [time, event.severity.padEnd(5), event.subject, event.message]
       process.stdout.write(
         `${flags.json ? JSON.stringify({ ...event, time }) : cells.join('  ')}\n`,
       )

@@ -7,7 +7,8 @@ import type {
   DiskClass,
   DiskId,
   Domains,
-  ExportKind,
+  ExportEndpoint,
+  ExportOwner,
   FailureDomain,
   HeadEpoch,
   LayerId,
@@ -407,10 +408,10 @@ export type Command =
       volume: VolumeId
       /** The peer that serves the export. */
       peer: PeerId
-      /** The protocol. */
-      kind: ExportKind
-      /** The socket on which the export listens. */
-      path: string
+      /** Where clients connect. */
+      endpoint: ExportEndpoint
+      /** What the export exists for. */
+      owner: ExportOwner
     }
   | {
       /** Deletes an export. Deleting the last one detaches the volume unless it also has a device. */
@@ -907,6 +908,34 @@ export type Command =
       volume: VolumeId
       /** The new policy. */
       policy: PolicyId
+    }
+  | {
+      /** Records that a join was abandoned, which delays the next one on that disk. */
+      type: 'record_failed_join'
+      /** The disk that lacked space or a reachable source. */
+      disk: DiskId
+    }
+  | {
+      /**
+       * Records whether a peer is cut off from a disk that other peers reach. Idempotent. Only the
+       * leader may propose it.
+       */
+      type: 'set_cut_off'
+      /** The peer that reports the disk as unreachable. */
+      peer: PeerId
+      /** The disk. */
+      disk: DiskId
+      /** Whether the condition begins or ends. */
+      is_cut_off: boolean
+    }
+  | {
+      /**
+       * Records that a drive's prediction of its own failure has been acted on, so that the disk is
+       * not drained a second time. Idempotent.
+       */
+      type: 'mark_disk_failing'
+      /** The disk on that drive. */
+      disk: DiskId
     }
   | {
       /**

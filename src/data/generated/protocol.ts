@@ -16,8 +16,8 @@ import type {
   DownPeer,
   DuplicatePeer,
   EventRecord,
-  ExportKind,
   ExportRecord,
+  FaultsRecord,
   HeadEpoch,
   LayerId,
   MapEpoch,
@@ -324,6 +324,8 @@ export type DataMethods = {
   'net.check_mtu': { params: Empty; result: Array<NarrowPath> }
   /** Returns the metrics of the data process. */
   'metrics.get': { params: Empty; result: Metrics }
+  /** Returns the I/O counters of this peer's volumes and stores. */
+  'counters.get': { params: Empty; result: IoCounters }
   /** Lists the slowest recent operations, slowest first. */
   'slow.list': { params: ListSlowParams; result: Array<SlowOperation> }
   /**
@@ -378,6 +380,22 @@ export type DiskContent = {
   store_uuid?: string
 }
 
+/** The work of one store. */
+export type DiskCounters = {
+  /** The disk. */
+  id: DiskId
+  /** All bytes written to the disk: logs, cells and checkpoints. */
+  written_bytes: number
+  /** The group commits. */
+  commits: number
+  /** The operations that are waiting now. */
+  queued: number
+  /** The median latency of small reads, in microseconds, or 0 if it is unknown. */
+  read_us: number
+  /** The median latency of small writes, in microseconds, or 0 if it is unknown. */
+  write_us: number
+}
+
 /** What backs a disk. */
 export type DiskKind = 'raw' | 'file'
 
@@ -429,6 +447,9 @@ export type ErrorData =
       found: string
     }
   | RejectionReason
+
+/** The protocol of a new export. */
+export type ExportKind = 'nbd'
 
 /** The parameters of `state.get`. */
 export type GetStateParams = {
@@ -490,6 +511,14 @@ export type InitClusterParams = {
   domains: Domains
 }
 
+/** The I/O counters of one peer. */
+export type IoCounters = {
+  /** The volumes that this peer serves. */
+  volumes: Array<VolumeCounters>
+  /** The stores that replied in time. */
+  disks: Array<DiskCounters>
+}
+
 /** The parameters of `cluster.join`. */
 export type JoinClusterParams = {
   /** A token from `cluster.token`. */
@@ -532,6 +561,14 @@ export type JoinProgress = {
 
 /** The step that a join has reached (docs/internals/protocol.md, rules 20 to 23). */
 export type JoinStage = 'opening' | 'listing' | 'cleaning' | 'copying' | 'done'
+
+/** One bucket of a latency histogram. It does not include the lower buckets. */
+export type LatencyBucket = {
+  /** The upper bound, in microseconds. The last bucket has none. */
+  bound_us: number | null
+  /** The number of operations. */
+  count: number
+}
 
 /** The parameters of `history.list`. */
 export type ListHistoryParams = {
@@ -631,6 +668,16 @@ export type NarrowPath = {
 export type OfferDeltaParams = {
   /** The bytes of the gossip message, in base64. */
   delta: string
+}
+
+/** The completed operations of one kind. */
+export type OpCounters = {
+  /** The bytes that they covered. */
+  bytes: number
+  /** The sum of their latencies, in microseconds. */
+  total_us: number
+  /** The latency buckets that are not empty, in ascending order. */
+  buckets: Array<LatencyBucket>
 }
 
 /** A message for the operator. Programs must not parse `message` or `subject`. */
@@ -956,7 +1003,7 @@ export type ServedDevice = {
 }
 
 /** The state of a peer's session, as the leader sees it. */
-export type SessionState = 'live' | 'unheard' | 'lapsed' | 'gone'
+export type SessionState = 'live' | 'unconfirmed' | 'lapsed' | 'gone'
 
 /** The parameters of `shutdown`. */
 export type ShutdownParams = {
@@ -1128,7 +1175,9 @@ export type StateView = {
    * While the inventory after a cluster recovery is open, the disks that have not reported their
    * replicas.
    */
-  unheard: Array<DiskId> | null
+  unreported: Array<DiskId> | null
+  /** The faults on which backoffs and other decisions are based. */
+  faults: FaultsRecord
   /** The most recent events, oldest first. */
   events: Array<EventRecord>
   /** The most recent scrubs of active volumes, oldest first. */
@@ -1286,6 +1335,20 @@ export type UnchangedState = {
   tag: string
   /** Distinguishes this reply from a state. */
   unchanged: true
+}
+
+/** The client I/O of one volume. */
+export type VolumeCounters = {
+  /** The name of the volume. */
+  name: string
+  /** The completed reads. */
+  read: OpCounters
+  /** The completed writes. */
+  write: OpCounters
+  /** The failed operations of all kinds. */
+  errors: number
+  /** The operations that are in flight now. */
+  in_flight: number
 }
 
 /** The parameters of the methods that take only a volume. */

@@ -157,7 +157,9 @@ export type ClusterState = {
    * While the inventory after a cluster recovery is open, the disks that have not reported their
    * replicas.
    */
-  unheard: Array<DiskId> | null
+  unreported: Array<DiskId> | null
+  /** The faults on which backoffs and other decisions are based. */
+  faults: FaultsRecord
   /** The most recent events, oldest first. */
   events: Array<EventRecord>
   /** The most recent scrubs of active volumes, oldest first. */
@@ -316,10 +318,25 @@ export type EventRecord = {
   subject: string
 }
 
-/** The protocol of an export. */
-export type ExportKind = 'nbd'
+/** The protocol and address of an export. */
+export type ExportEndpoint = {
+  type: 'nbd_unix'
+  /** The path of the socket. */
+  path: string
+}
 
-/** A socket on which a peer serves a volume to clients. */
+/** The owner of an export. */
+export type ExportOwner =
+  | { type: 'operator' }
+  | {
+      type: 'transfer'
+      /** The ID of the transfer. */
+      id: string
+      /** Set once a receive may write to the exported volume. */
+      undo: Undo | null
+    }
+
+/** An endpoint at which a peer serves a volume to clients. */
 export type ExportRecord = {
   /** Assigned at creation, and never reused. */
   id: number
@@ -327,14 +344,28 @@ export type ExportRecord = {
   volume: VolumeId
   /** The peer that serves the export and has the volume attached. */
   peer: PeerId
-  /** The protocol. */
-  kind: ExportKind
-  /** The socket on which the export listens. */
-  path: string
+  /** Where clients connect. */
+  endpoint: ExportEndpoint
+  /** What the export exists for, which decides when it is deleted. */
+  owner: ExportOwner
 }
 
 /** A unit that can fail as a whole, and therefore holds at most one member of a PG by default. */
 export type FailureDomain = 'disk' | 'peer' | 'rack' | 'zone'
+
+/** The recent and the lasting faults of a cluster. */
+export type FaultsRecord = {
+  /** The recent automatic evictions of whole peers. */
+  peer_evictions: Array<Incident>
+  /** The recent automatic evictions of single disks. */
+  disk_evictions: Array<Incident>
+  /** The recent joins that were abandoned for lack of space or of a reachable source. */
+  failed_joins: Array<Incident>
+  /** The peers that cannot reach a disk which other peers do reach (decision 0011). */
+  cut_offs: Array<[PeerId, DiskId]>
+  /** The disks whose drive has predicted its own failure, and whose peer has acted on it. */
+  failing_disks: Array<DiskId>
+}
 
 /** An attachment that was taken over and whose device has not been detached yet. */
 export type FencedAttachment = {
@@ -389,6 +420,16 @@ export type HeadRecord = {
   epoch: HeadEpoch
   /** The current owner, unless the head was released or never taken. */
   owner: HeadOwner | null
+}
+
+/** One or more failures in quick succession. Lists of incidents are sorted by `began_ms`. */
+export type Incident = {
+  /** The ID of the peer or disk that failed, depending on the list. */
+  id: number
+  /** The time of the first failure, in ms of cluster time. */
+  began_ms: number
+  /** The time of the latest failure, in ms of cluster time. */
+  last_ms: number
 }
 
 /** A resync in progress. */
@@ -759,6 +800,14 @@ export type TokenRecord = {
   used_by: PeerId | null
   /** Whether the token admits only a witness. */
   witness: boolean
+}
+
+/** How to undo an incomplete receive. */
+export type Undo = {
+  /** The snapshot to roll back to. It is absent if the receive created the volume. */
+  base: SnapshotId | null
+  /** The name of the end snapshot. Once it exists, the receive is complete. */
+  to: string
 }
 
 /** The kind of device through which a peer exposes a volume, in addition to any exports. */

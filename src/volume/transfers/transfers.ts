@@ -13,7 +13,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
-import { transferOf, refuseIfReceiving } from '../../data/transfer-exports.ts'
+import { refuseIfReceiving, transferOf } from '../../data/transfer-exports.ts'
 import { type ChangedRange, native, unwrap } from '../../native.ts'
 import { cutGroup } from '../snapshots/cut.ts'
 import { scheduledPrefix } from '../snapshots/housekeeping.ts'

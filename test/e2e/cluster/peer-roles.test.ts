@@ -1,13 +1,14 @@
 // Adds a witness and a client to two peers with disks. The witness provides the quorum when one of
 // the two fails, and the client uses a volume without storing any of it.
-import { peerPaths } from '../../../src/common/paths.ts'
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('witnesses and clients')

@@ -1,14 +1,14 @@
 // Operates a real cluster over TLS with a token. remote-api.long.test.ts covers certificates, slow
 // clients and event streams.
 import { join } from 'node:path'
-import { exitCode } from '../../../src/common/exit-code.ts'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { exitCode } from '../../../src/common/exit-code.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { until } from '../../helpers/until.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('remote API')
 const demo = new DemoCluster()

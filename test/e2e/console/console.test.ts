@@ -4,9 +4,9 @@ import { type Browser, chromium, type Page } from 'playwright-core'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('web console')
 const demo = new DemoCluster()

@@ -1,15 +1,16 @@
 // Sends the requests of a container engine to the plugin sockets of real peers, with curl. Mounting
 // needs a block device driver, so test/vm/containers.long.test.ts does that with Docker and Podman.
-import { readDemo } from '../../../src/demo/demo-file.ts'
-import { dockerSocketOf } from '../../../src/demo/plan.ts'
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { readDemo } from '../../../src/demo/demo-file.ts'
+import { dockerSocketOf } from '../../../src/demo/plan.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { until } from '../../helpers/until.ts'
 import { apiOf, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { until } from '../../helpers/until.ts'
 
 interface PluginVolume {
   Name: string
@@ -38,7 +39,10 @@ async function plugin(peer: string, method: string, body: object = {}): Promise<
 
 async function namesAt(peer: string): Promise<string> {
   const { Volumes } = await plugin(peer, 'VolumeDriver.List')
-  return Volumes!.map(one => one.Name).sort().join()
+  return Volumes!
+    .map(one => one.Name)
+    .sort()
+    .join()
 }
 
 test('a volume that one engine creates is known to the engines on other peers', async () => {

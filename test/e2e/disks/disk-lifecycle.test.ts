@@ -1,15 +1,15 @@
 // Adds, grows, drains and removes disks, and rebuilds a lost one. The data of a volume must follow.
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
-import type { DiskView } from '../../../src/disk/disks.ts'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { DiskView } from '../../../src/disk/disks.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { until } from '../../helpers/until.ts'
 import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { until } from '../../helpers/until.ts'
 
 const MiB = 2 ** 20
 const test = suite('disk lifecycle')

@@ -8,11 +8,11 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { until } from '../../helpers/until.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('backup')
 const demo = new DemoCluster()

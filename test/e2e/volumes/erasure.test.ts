@@ -2,15 +2,15 @@
 // erasure.long.test.ts covers wider codes and failures under load.
 import { truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Reply } from '../../../src/api/contract.ts'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Reply } from '../../../src/api/contract.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { until } from '../../helpers/until.ts'
 import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { until } from '../../helpers/until.ts'
 
 const MiB = 2 ** 20
 const test = suite('erasure coding')

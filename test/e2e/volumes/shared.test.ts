@@ -2,15 +2,15 @@
 // shared.long.test.ts covers every order of failures under a load that must be linearizable.
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import { packageRoot } from '../../../src/common/version.ts'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { until } from '../../helpers/until.ts'
 import { openClient, qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createPolicy, exportAt, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('shared volumes')
 const demo = new DemoCluster()

@@ -20,7 +20,8 @@ export async function waitForStateBackups(demo: DemoCluster): Promise<void> {
   const state = await client.request('state.get', {}).finally(() => client.close())
   const { index } = state as ClusterState
   for (const { name, dir } of demo.peers) {
-    const isSaved = async () => backupIndex(await startOf(join(dir, 'disks', 'disk1'))) >= index || undefined
+    const isSaved = async () =>
+      backupIndex(await startOf(join(dir, 'disks', 'disk1'))) >= index || undefined
     assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
   }
 }

@@ -347,7 +347,13 @@ api('the last voter and a peer with an attached volume cannot be removed', async
   await fixture.mutate(state => {
     const volume = state.volumes.find(one => one.attachments[0]?.peer === 2)!
     volume.attachments[0]!.via = 'export'
-    state.exports.push({ id: 7, volume: volume.id, peer: 2, endpoint: { type: 'nbd_unix', path: '/run/nbd.sock' }, owner: { type: 'operator' } })
+    state.exports.push({
+      id: 7,
+      volume: volume.id,
+      peer: 2,
+      endpoint: { type: 'nbd_unix', path: '/run/nbd.sock' },
+      owner: { type: 'operator' },
+    })
   })
   assert.is((await failure(remove('p2'), 'busy')).next, 'on p2: shoal export delete db')
   await fixture.mutate(state => {

@@ -17,7 +17,9 @@ mismatch.after(() => rmSync(dir, { recursive: true }))
 async function daemon(name: string, description: string | null) {
   const server = createServer((request, response) => {
     if (request.url === '/v1/openapi.json' && description) return response.end(description)
-    const problem = new ShoalError('not_found', `no such route: ${request.method} ${request.url}`, { data: { unknown_route: true } })
+    const problem = new ShoalError('not_found', `no such route: ${request.method} ${request.url}`, {
+      data: { unknown_route: true },
+    })
     return response.writeHead(404).end(JSON.stringify(toProblem(problem)))
   })
   const socket = join(dir, name)

@@ -1,7 +1,11 @@
 // Tests the resync backoff of peers and disks that fail repeatedly.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { disksInJoinBackoff, flapBackoffs, flappingDisks } from '../../../src/cluster/health/resync-backoff.ts'
+import {
+  disksInJoinBackoff,
+  flapBackoffs,
+  flappingDisks,
+} from '../../../src/cluster/health/resync-backoff.ts'
 import type { EvictionTarget, RemovalReason } from '../../../src/data/command.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
@@ -63,7 +67,9 @@ flapping('a rapid series of failures also causes a backoff', () => {
 flapping("a peer's backoff covers all its disks; a disk's backoff covers only that disk", () => {
   const state = threePeers()
   addDisk(state, 3)
-  const of = (kind: 'peer' | 'disk', id: number) => [...flappingDisks(state, [{ kind, id, losses: 3, untilMs: 1 }])]
+  const of = (kind: 'peer' | 'disk', id: number) => [
+    ...flappingDisks(state, [{ kind, id, losses: 3, untilMs: 1 }]),
+  ]
   assert.equal(of('peer', 3), [3, 4])
   assert.equal(of('disk', 4), [4])
   assert.equal(of('disk', 44), [])

@@ -1,12 +1,12 @@
 // Tests the health findings of `shoal status` and the next steps that they suggest.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 import { type Fullness, fullnessOf } from '../../../src/cluster/health/disk-findings.ts'
 import type { StatusInput } from '../../../src/cluster/health/status.ts'
 import { describeFaultTolerance, votersView } from '../../../src/cluster/membership/voters.ts'
 import { joinTasks } from '../../../src/cluster/tasks/join-tasks.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 
 import {
   addDisk,

@@ -34,7 +34,9 @@ const machineFindings = (machine: Partial<Machine>, attempts: Partial<Attempts> 
 
 doctor('a healthy machine passes, and each problem is reported', () => {
   assert.equal(machineFindings({}), [])
-  assert.equal(machineFindings({}, { ioUring: { why: 'EPERM', isRefused: true } }), ['error io_uring'])
+  assert.equal(machineFindings({}, { ioUring: { why: 'EPERM', isRefused: true } }), [
+    'error io_uring',
+  ])
   assert.equal(machineFindings({}, { ublk: 'EPERM' }), ['note devices'])
   assert.equal(machineFindings({}, { directory: 'EROFS' }), ['error directory'])
   const [disabled] = machineChecks(

@@ -115,7 +115,13 @@ mounting('a file system that an NBD client may be using is only mounted read-onl
   const request = await create('guest')
   await mounter.mount(request)
   await mounter.unmount('guest', request.dir)
-  volumes.fixture.data.apply({ type: 'create_export', volume: volumes.record('guest').id, peer: 1, endpoint: { type: 'nbd_unix', path: '/run/nbd.sock' }, owner: { type: 'operator' } })
+  volumes.fixture.data.apply({
+    type: 'create_export',
+    volume: volumes.record('guest').id,
+    peer: 1,
+    endpoint: { type: 'nbd_unix', path: '/run/nbd.sock' },
+    owner: { type: 'operator' },
+  })
   assert.match((await failure(mounter.mount(request), 'busy')).message, 'guest is exported')
   assert.not(volumes.devices.has('guest'))
   await mounter.mount({ ...request, options: ['ro'] })
