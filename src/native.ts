@@ -31,6 +31,15 @@ export interface StreamHeader {
   from?: string
   to?: string
   size: number
+  /** Absent in a plain `rbd diff v1` stream. */
+  origin?: StreamOrigin
+}
+
+/** The identities of the snapshots of a Shoal stream, and the block size of their volume. */
+export interface StreamOrigin {
+  from?: string
+  to: string
+  blockSize: number
 }
 
 interface Failure {
@@ -38,7 +47,7 @@ interface Failure {
   message: string
 }
 
-/** One comparison, send or receive. Its methods run on a worker thread; see `unwrap`. */
+/** One comparison, digest, send or receive. Its methods run on a worker thread; see `unwrap`. */
 export interface Transfer {
   /** Lists the ranges that changed since the snapshot `base`, or else those that hold data. */
   changes(
@@ -47,11 +56,17 @@ export interface Transfer {
     offset: number,
     limit: number,
   ): Promise<ChangedRange[] | Failure>
-  /** Writes the stream from the snapshot `from` to the exported snapshot `to`. */
+  /** Hashes every byte of the export if `isRaw`, and otherwise its blocks that are not zeros. */
+  digest(source: TransferExport, isRaw: boolean): Promise<{ sha256: string } | Failure>
+  /**
+   * Writes the stream from the snapshot `from` to the exported snapshot `to`. Without an `origin`,
+   * it is a plain `rbd diff v1` stream.
+   */
   send(
     source: TransferExport,
     from: string | null,
     to: string,
+    origin: StreamOrigin | null,
     fd: number,
   ): Promise<StreamTotals | Failure>
   /** Reads the header of a stream. `receive` continues with its records. */

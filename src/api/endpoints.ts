@@ -35,8 +35,9 @@ export function fillPath(
 
 /** Returns true if the endpoint is read-only and waits for nothing but the data process. */
 export function isQuickRead(name: EndpointName): boolean {
-  // Scanning the machine's block devices can block on a hung disk, and a diff waits for the stores.
-  return endpoint(name).method === 'GET' && name !== 'disk.scan' && name !== 'snapshot.diff'
+  // Scanning the machine's block devices can block on a hung disk. The others wait for the stores.
+  const slow: EndpointName[] = ['disk.scan', 'snapshot.diff', 'snapshot.digest']
+  return endpoint(name).method === 'GET' && !slow.includes(name)
 }
 
 /** The request header that names the peer which should run the request. */

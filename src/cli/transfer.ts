@@ -2,7 +2,7 @@
 // moves the data between it and a file descriptor. The daemon cleans up when this process
 // disconnects, so that no signal needs a handler.
 import type { ApiClient } from '../api/client.ts'
-import type { Contract, Reply } from '../api/contract.ts'
+import type { Contract } from '../api/contract.ts'
 import { sleep } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { parseSnapshotName } from '../common/names.ts'
@@ -10,9 +10,15 @@ import { Progress } from '../common/text/progress.ts'
 import { formatSize } from '../common/units.ts'
 import { native, type StreamHeader, type StreamTotals, type Transfer, unwrap } from '../native.ts'
 
+export type { StreamHeader }
+
 const redrawMs = 250
 const stdin = 0
 const stdout = 1
+
+/** The formats of a stream: Shoal's own, and Ceph's `rbd diff v1`. */
+export const streamFormats = ['shoal', 'rbd'] as const
+type StreamFormat = (typeof streamFormats)[number]
 
 /** The result of a send or receive. Sizes are bytes. */
 export interface TransferResult {
@@ -41,17 +47,20 @@ export function parseBase(volume: string, text: string): string {
 export async function sendStream(
   api: ApiClient,
   body: Contract['transfer.send']['body'],
+  format: StreamFormat,
   showsProgress: boolean,
-): Promise<TransferResult> {
+): Promise<TransferResult & { format: StreamFormat }> {
   const { volume, from, to } = body
   const transfer = new (native().Transfer)()
   const session = await api.call('transfer.send', { body })
   const source = { socket: session.socket, name: session.export }
+  const { identities, block_size: blockSize } = session
+  const origin = { ...(identities.from && { from: identities.from }), to: identities.to, blockSize }
   const label = showsProgress ? `send of ${volume}@${to}` : null
   const totals = await runSession(api, session, transfer, label, async () =>
-    unwrap(await transfer.send(source, from, to, stdout)),
+    unwrap(await transfer.send(source, from, to, format === 'shoal' ? origin : null, stdout)),
   )
-  return { volume, from, to, data_bytes: totals.data, zero_bytes: totals.zeros }
+  return { volume, from, to, format, data_bytes: totals.data, zero_bytes: totals.zeros }
 }
 
 /** Applies the stream on standard input. `targetOf` chooses the target for the stream's header. */
@@ -59,16 +68,18 @@ export async function receiveStream(
   api: ApiClient,
   targetOf: (header: StreamHeader) => Contract['transfer.receive']['body'],
   showsProgress: boolean,
-): Promise<TransferResult & { size: number }> {
+): Promise<TransferResult & { format: StreamFormat; size: number }> {
   const transfer = new (native().Transfer)()
   const body = targetOf(unwrap(await transfer.readHeader(stdin)))
-  const { volume, from, to, size } = body
+  const { volume, to, size } = body
+  const format = body.identities ? 'shoal' : 'rbd'
   const session = await api.call('transfer.receive', { body })
+  const { from } = session
   const label = showsProgress ? `receive of ${volume}@${to}` : null
   const totals = await runSession(api, session, transfer, label, async () =>
     unwrap(await transfer.receive({ socket: session.socket, name: session.export })),
   )
-  return { volume, from, to, size, data_bytes: totals.data, zero_bytes: totals.zeros }
+  return { volume, from, to, format, size, data_bytes: totals.data, zero_bytes: totals.zeros }
 }
 
 /** Describes a result, for example `db0@b since a: 4 MiB of data, 8 KiB zeroed`. */
@@ -80,7 +91,7 @@ export function formatTransfer({ volume, from, to, data_bytes, zero_bytes }: Tra
 
 async function runSession(
   api: ApiClient,
-  { id }: Reply<'transfer.send'>,
+  { id }: { id: string },
   transfer: Transfer,
   label: string | null,
   work: () => Promise<StreamTotals>,
@@ -114,6 +125,7 @@ async function withProgress<T>(work: Promise<T>, transfer: Transfer, label: stri
     isDone = await Promise.race([ended, redraw]).finally(() => timer.abort())
     const [done, total] = transfer.progress()
     if (total > 0) progress.update(isDone ? total : Math.min(done, total - 1), total)
+    else if (done > 0) progress.update(done, isDone ? done : null)
   }
   return work
 }

@@ -70,6 +70,7 @@ export const endpoints = {
   'schedule.add': 'POST /v1/volumes/:name/schedules',
   'schedule.remove': 'DELETE /v1/volumes/:name/schedules',
   'snapshot.diff': 'GET /v1/volumes/:name/diff',
+  'snapshot.digest': 'GET /v1/snapshots/:name/digest',
   'transfer.send': 'POST /v1/transfers/send',
   'transfer.receive': 'POST /v1/transfers/receive',
   'transfer.hold': 'POST /v1/transfers/:id/hold',

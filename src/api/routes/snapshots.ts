@@ -20,6 +20,7 @@ const SnapshotSchema = Type.Object({
   name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
   volume: Type.String(),
   id: Type.Integer(),
+  identity: Type.String({ description: '32 hex digits, which a received copy keeps' }),
   group: Type.Integer({ description: 'equal for the snapshots that were taken at one instant' }),
   size: Type.Integer({ description: 'bytes' }),
   used: Nullable(

@@ -1,5 +1,5 @@
-// The API routes of `shoal snapshot diff`, `send` and `receive`. They carry no volume data: a client
-// on the peer moves it through the NBD export that they return.
+// The API routes of `shoal snapshot diff`, `digest`, `send` and `receive`. They carry no volume
+// data: a client on the peer moves it through the NBD export that they return.
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
@@ -7,10 +7,24 @@ import { Default, Name, Nullable, OrNull } from './schemas.ts'
 
 const rangesMax = 100_000
 
-const TransferSchema = Type.Object({
+const transferFields = {
   id: Type.String({ description: 'call transfer.hold with it within 30 s' }),
   socket: Type.String({ description: 'path of the NBD socket on the peer' }),
   export: Type.String({ description: 'name of the NBD export' }),
+}
+
+const Identity = Type.String({ pattern: '^[0-9a-f]{32}$' })
+const IdentitiesSchema = Type.Object(
+  { from: Nullable(Identity), to: Identity },
+  { description: 'the identities of the base and of the end snapshot' },
+)
+
+const DigestSchema = Type.Object({
+  name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
+  identity: Identity,
+  size: Type.Integer({ description: 'bytes' }),
+  algorithm: Type.Enum(['sparse-sha256', 'sha256']),
+  digest: Type.String({ description: '64 hex digits' }),
 })
 
 const DiffSchema = Type.Object({
@@ -45,12 +59,32 @@ export const transferRoutes = {
     ({ services, params, query: { from = null, to, offset = 0, limit = rangesMax }, signal }) =>
       services.transfers.diff({ volume: params.name, from, to }, { offset, limit }, signal),
   ),
+  'snapshot.digest': define(
+    {
+      endpoint: 'GET /v1/snapshots/:name/digest',
+      role: 'operator',
+      summary: 'Read all data of a snapshot, and return the digest of its content',
+      params: Type.Object({
+        name: Type.String({ maxLength: 255, description: 'VOLUME@SNAPSHOT' }),
+      }),
+      query: Type.Object({
+        raw: Type.Optional(Type.Boolean({ description: 'hash every byte, as sha256sum does' })),
+      }),
+      reply: DigestSchema,
+    },
+    ({ services, params, query, signal }) =>
+      services.transfers.digest(params.name, query.raw === true, signal),
+  ),
   'transfer.send': define(
     {
       endpoint: 'POST /v1/transfers/send',
       summary: 'Export a snapshot temporarily, to read a stream from it',
       body: Type.Object({ volume: Name, from: OrNull(Name), to: Name }),
-      reply: TransferSchema,
+      reply: Type.Object({
+        ...transferFields,
+        identities: IdentitiesSchema,
+        block_size: Type.Integer(),
+      }),
     },
     ({ services, body, signal }) => services.transfers.send(body, signal),
   ),
@@ -62,11 +96,15 @@ export const transferRoutes = {
         volume: Name,
         from: OrNull(Name),
         to: Name,
+        identities: OrNull(IdentitiesSchema),
         size: Type.Integer({ minimum: 0, description: 'bytes' }),
         policy: OrNull(Name),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
       }),
-      reply: TransferSchema,
+      reply: Type.Object({
+        ...transferFields,
+        from: Nullable(Type.String({ description: 'the name that the base has here' })),
+      }),
     },
     ({ services, body, signal }) => services.transfers.receive(body, signal),
   ),

@@ -30,6 +30,7 @@ export function snapshotColumns(isExact: boolean): Column<Snapshot>[] {
       isWide: true,
     },
     { header: 'group', value: row => String(row.group), align: 'right', isWide: true },
+    { header: 'identity', value: row => row.identity, isWide: true },
   ]
 }
 
@@ -38,6 +39,7 @@ export function formatSnapshot(snapshot: Snapshot): string {
   const { schedule_ms } = snapshot
   return renderFields([
     ['name', snapshot.name],
+    ['identity', snapshot.identity],
     ['size', formatSizeCell(snapshot.size, false)],
     ['used', formatSizeCell(snapshot.used, false)],
     ['created', snapshot.created_at],

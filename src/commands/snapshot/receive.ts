@@ -1,7 +1,7 @@
 import { isatty } from 'node:tty'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { formatTransfer, parseBase, receiveStream } from '../../cli/transfer.ts'
+import { formatTransfer, parseBase, receiveStream, type StreamHeader } from '../../cli/transfer.ts'
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { isName, isSnapshotName, parseSnapshotName } from '../../common/names.ts'
@@ -11,9 +11,10 @@ export default class SnapshotReceive extends ShoalCommand {
   static override description =
     'The stream comes from "shoal snapshot send" or "rbd export-diff". A full stream creates ' +
     'the volume. An incremental stream needs a detached volume that has not changed since the ' +
-    'base snapshot, and grows it if necessary. The end snapshot is created only when the ' +
-    'stream is complete. After a failure or an interruption, the volume is rolled back to the ' +
-    'base, or deleted if the stream created it. The command must run on a peer.'
+    "base snapshot, and grows it if necessary. The base is found by its identity, or in Ceph's " +
+    'format by its name alone. The end snapshot is created only when the stream is complete. ' +
+    'After a failure or an interruption, the volume is rolled back to the base, or deleted if ' +
+    'the stream created it. The command must run on a peer.'
   static override examples = [
     '<%= config.bin %> snapshot receive db0 < db0-monday.diff',
     '<%= config.bin %> snapshot receive db0@imported --policy fast < image.diff',
@@ -26,7 +27,7 @@ export default class SnapshotReceive extends ShoalCommand {
   }
   static override flags = {
     from: Flags.string({
-      description: 'name of the base snapshot here, if it differs from that in the stream',
+      description: 'name of the base here, if it differs from that in an rbd stream',
       helpValue: 'NAME',
     }),
     policy: Flags.string({
@@ -34,9 +35,9 @@ export default class SnapshotReceive extends ShoalCommand {
       helpValue: 'NAME',
     }),
     'block-size': Flags.string({
-      description: 'logical block size of a new volume, in bytes',
+      description:
+        'logical block size of a new volume, in bytes (default: that of the source, or 512 for an rbd stream)',
       options: ['512', '4096'],
-      default: String(defaults.blockSize),
     }),
   }
 
@@ -55,19 +56,38 @@ export default class SnapshotReceive extends ShoalCommand {
       this.localClient(flags),
       header => ({
         volume,
-        from: chooseBase(header.from, base),
+        from: chooseBase(header, base),
         to: snapshot ?? checkStreamName(header.to, 'end', `name it: ${volume}@NAME`),
+        identities: header.origin
+          ? { from: header.origin.from ?? null, to: header.origin.to }
+          : null,
         size: header.size,
         policy: flags.policy ?? null,
-        block_size: flags['block-size'] === '4096' ? 4096 : 512,
+        block_size:
+          Number(flags['block-size'] ?? header.origin?.blockSize ?? defaults.blockSize) === 4096
+            ? 4096
+            : 512,
       }),
       !flags.json,
     )
     this.print(flags.json, result, () => `received ${formatTransfer(result)}`)
+    if (result.format === 'shoal' || result.from === null || flags.json) return
+    this.note(
+      'warning: an rbd stream identifies its base only by name; to compare the result with its ' +
+        `source: shoal snapshot digest ${volume}@${result.to} --raw`,
+    )
   }
 }
 
-function chooseBase(inStream: string | undefined, chosen: string | undefined): string | null {
+function chooseBase(
+  { from: inStream, origin }: StreamHeader,
+  chosen: string | undefined,
+): string | null {
+  if (origin?.from !== undefined && chosen !== undefined) {
+    throw new ShoalError('usage', 'this stream finds its base by identity, under any name', {
+      next: 'omit --from',
+    })
+  }
   if (inStream !== undefined)
     return chosen ?? checkStreamName(inStream, 'base', 'give its name here with --from NAME')
   if (chosen === undefined) return null

@@ -2,20 +2,22 @@ import { isatty } from 'node:tty'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { renderJson } from '../../cli/format/output.ts'
-import { formatTransfer, parseBase, sendStream } from '../../cli/transfer.ts'
+import { formatTransfer, parseBase, sendStream, streamFormats } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSnapshotName } from '../../common/names.ts'
 
 export default class SnapshotSend extends ShoalCommand {
   static override summary = 'Write a snapshot, or its changes, to standard output'
   static override description =
-    'The stream has the format of "rbd export-diff", so both Shoal and Ceph can import it. A ' +
-    'full stream holds all data of the snapshot, including what a clone inherits. An ' +
-    'incremental stream holds only the blocks that changed since an earlier snapshot. The ' +
-    'command must run on a peer. Its summary goes to standard error, also with --json.'
+    'A full stream holds all data of the snapshot, including what a clone inherits. An ' +
+    'incremental stream holds only the blocks that changed since an earlier snapshot. A stream ' +
+    'carries checksums and the identities of its snapshots, so it cannot be applied to the ' +
+    'wrong base. With --format rbd it has neither, and Ceph can import it. The command must ' +
+    'run on a peer. Its summary goes to standard error, also with --json.'
   static override examples = [
     '<%= config.bin %> snapshot send db0@monday > db0-monday.diff',
     '<%= config.bin %> snapshot send db0@tuesday --from monday > db0-tuesday.diff',
+    '<%= config.bin %> snapshot send db0@monday --format rbd | rbd import-diff - rbd/db0',
   ]
   static override args = {
     snapshot: Args.string({ required: true, description: 'snapshot to send, as VOLUME@NAME' }),
@@ -25,6 +27,11 @@ export default class SnapshotSend extends ShoalCommand {
       description: 'send only the changes since this earlier snapshot',
       helpValue: 'NAME',
     }),
+    format: Flags.option({
+      description: 'format of the stream; rbd is that of "rbd export-diff"',
+      options: streamFormats,
+      default: 'shoal',
+    })(),
   }
 
   async run(): Promise<void> {
@@ -36,7 +43,12 @@ export default class SnapshotSend extends ShoalCommand {
         next: 'redirect standard output to a file or a pipe',
       })
     }
-    const result = await sendStream(this.localClient(flags), { volume, from, to }, !flags.json)
+    const result = await sendStream(
+      this.localClient(flags),
+      { volume, from, to },
+      flags.format,
+      !flags.json,
+    )
     this.note(flags.json ? renderJson(result) : `sent ${formatTransfer(result)}`)
   }
 }

@@ -8,32 +8,33 @@ const barWidth = 24
 const redrawMs = 100
 const lineEveryMs = 10_000
 
-/** A snapshot of progress. `done` and `total` are in `unit`. */
+/** A snapshot of progress. `done` and `total` are in `unit`; an unknown total is null. */
 export interface ProgressState {
   label: string
   done: number
-  total: number
+  total: number | null
   unit: 'bytes' | 'items'
   elapsedMs: number
 }
 
 /** Renders one line: label, bar, percentage, amounts, and the rate and ETA once known. */
 export function renderProgress(state: ProgressState): string {
+  const show = (value: number) => (state.unit === 'bytes' ? formatSize(value) : `${value}`)
+  const perMs = state.elapsedMs > 0 ? state.done / state.elapsedMs : 0
+  const rate =
+    perMs > 0 && state.unit === 'bytes' ? [`${formatSize(Math.round(perMs * 1000))}/s`] : []
+  if (state.total === null) return [state.label, show(state.done), ...rate].join('  ')
   const fraction = state.total > 0 ? Math.min(1, state.done / state.total) : 0
   const filled = Math.round(fraction * barWidth)
   const bar = `[${'='.repeat(filled)}${'.'.repeat(barWidth - filled)}]`
-  const show = (value: number) => (state.unit === 'bytes' ? formatSize(value) : `${value}`)
-  const perMs = state.elapsedMs > 0 ? state.done / state.elapsedMs : 0
   const parts = [
     state.label,
     bar,
     `${Math.floor(fraction * 100)} %`,
     `${show(state.done)}/${show(state.total)}`,
   ]
-  if (perMs > 0 && fraction < 1) {
-    if (state.unit === 'bytes') parts.push(`${formatSize(Math.round(perMs * 1000))}/s`)
-    parts.push(`ETA ${formatDuration((state.total - state.done) / perMs)}`)
-  }
+  if (perMs > 0 && fraction < 1)
+    parts.push(...rate, `ETA ${formatDuration((state.total - state.done) / perMs)}`)
   return parts.join('  ')
 }
 
@@ -52,9 +53,9 @@ export class Progress {
   }
 
   /** Reports progress. Updates may be dropped, but completion is always printed exactly once. */
-  update(done: number, total: number): void {
+  update(done: number, total: number | null): void {
     const nowMs = systemClock.monotonicMs()
-    const isDone = done >= total
+    const isDone = total !== null && done >= total
     if (this.#isEnded && isDone) return
     this.#isEnded = isDone
     if (!isDone && nowMs - this.#lastMs < (this.#isTerminal ? redrawMs : lineEveryMs)) return

@@ -116,7 +116,7 @@ export function buildServices(init: ServicesInit): Services {
     volumes,
     recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
-    snapshots: new Snapshots(cluster, { clock, selfId, whileFrozen }),
+    snapshots: new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen }),
     schedules: new Schedules(cluster),
     transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),
     scrubs: new Scrubs(cluster, async () => {

@@ -4,9 +4,10 @@
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
+import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
-import { describeDelay } from '../../volume/snapshots/cut.ts'
+import { describeDelay, newIdentity } from '../../volume/snapshots/cut.ts'
 import { type Housekeeping, planHousekeeping } from '../../volume/snapshots/housekeeping.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 
@@ -113,7 +114,7 @@ export class SnapshotScheduler {
         await this.#report(volume, 'its policy is being changed')
         continue
       }
-      const snapshots = [{ volume: volume.id, name }]
+      const snapshots = [{ volume: volume.id, name, identity: newIdentity(systemRandom) }]
       const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
       try {
         refuseFullIndex(state, volume.policy, usages)

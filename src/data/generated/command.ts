@@ -1191,6 +1191,8 @@ export type NewSnapshot = {
   volume: VolumeId
   /** A name that none of the volume's snapshots has. */
   name: string
+  /** Drawn at random by the proposer, or taken from the stream that was received. */
+  identity: string
 }
 
 /** The outcome of a command, in the form that the control process receives. */

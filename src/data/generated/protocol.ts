@@ -594,6 +594,8 @@ export type LocalDisk = {
   reason: string | null
   /** The size in bytes to which `disk.resize` would grow the store, if its disk was enlarged. */
   enlarged_size?: number
+  /** Set while the cluster state is too large for the disk's backup of it. */
+  backup_outgrown?: boolean
   /** The store's counters. The JSON is `{}` if its thread did not report in time. */
   stats: Partial<StoreStats>
   /** The scrub that is running. */

@@ -257,6 +257,8 @@ export type DiskResult = {
   disk: DiskId
   /** What the scrub found there. */
   result: ScrubResult
+  /** Whether a later scrub has read the same blocks, so that `result.postponed` is out of date. */
+  is_superseded: boolean
 }
 
 /**
@@ -753,6 +755,8 @@ export type SnapshotId = number
 export type SnapshotRecord = {
   /** Assigned at creation, and never reused. */
   id: SnapshotId
+  /** Equal only for a snapshot and the copies that were received from it. */
+  identity: string
   /** Unique among the volume's snapshots that are not deleted. */
   name: string
   /** The highest layer of the snapshot. A merge replaces it by its base. */

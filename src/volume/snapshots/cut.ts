@@ -3,6 +3,7 @@
 import { type Clock, sleep } from '../../common/clock.ts'
 import { formatDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
+import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CommandOf } from '../../data/command.ts'
 import { type ClusterState, headPeer, peerName } from '../../data/state.ts'
@@ -21,6 +22,11 @@ export interface CutLimits {
 }
 
 type Begin = CommandOf<'begin_snapshots'>
+
+/** Draws the identity of a new snapshot: 128 bits, which no other snapshot in any cluster has. */
+export function newIdentity(random: Random): string {
+  return random.hex(16)
+}
 
 /**
  * Takes the snapshots, all or none, and returns the ID of their group.

@@ -10,6 +10,8 @@ export interface SnapshotView {
   name: string
   volume: string
   id: number
+  /** Equal only for a snapshot and the copies that were received from it. */
+  identity: string
   /** Snapshots that were taken at one instant have the same group. */
   group: number
   size: number
@@ -57,6 +59,7 @@ export function snapshotViews(
         name: fullName({ volume, snapshot }),
         volume: volume.name,
         id: snapshot.id,
+        identity: snapshot.identity,
         group: snapshot.group,
         size: snapshot.size_bytes,
         used: used.get(snapshot.id) ?? null,

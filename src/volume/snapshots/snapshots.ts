@@ -3,6 +3,7 @@
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSnapshotName } from '../../common/names.ts'
+import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { findIntactVolume, findSnapshot, findVolume } from '../../data/lookups.ts'
@@ -16,7 +17,7 @@ import {
 } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { measureEach } from '../usage.ts'
-import { cutGroup } from './cut.ts'
+import { cutGroup, newIdentity } from './cut.ts'
 import { refuseIfConverting, refuseRepeated, refuseUndeletable } from './guards.ts'
 import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
 import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
@@ -40,6 +41,7 @@ export interface NewSnapshots {
 /** Dependencies of `Snapshots`. */
 export interface SnapshotsInit {
   clock: Clock
+  random: Random
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
   /** Runs `work` while the file systems on these local block devices are frozen. */
@@ -89,7 +91,11 @@ export class Snapshots {
     for (const policy of new Set(volumes.map(one => one.policy)))
       refuseFullIndex(state, policy, usages)
     const { keep_ms, lock_ms } = wanted
-    const snapshots = targets.map(({ volume, name }) => ({ volume: volume.id, name }))
+    const snapshots = targets.map(({ volume, name }) => ({
+      volume: volume.id,
+      name,
+      identity: newIdentity(this.#init.random),
+    }))
     const timeoutMs = devices.length > 0 ? frozenTimeoutMs : cutTimeoutMs
     const group = await this.#init.whileFrozen(devices, signal, () =>
       cutGroup(

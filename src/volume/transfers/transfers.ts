@@ -1,44 +1,35 @@
-// Implements the daemon's side of `shoal snapshot diff`, `send` and `receive`. It validates each
-// request and prepares temporary exports. The command itself moves the data through them.
-import { formatInterval } from '../../common/duration.ts'
+// Implements the daemon's side of `shoal snapshot diff`, `digest`, `send` and `receive`. It validates
+// each request and prepares temporary exports. A stream passes through them in the command itself.
 import { ShoalError } from '../../common/errors.ts'
-import { checkName } from '../../common/names.ts'
+import { checkName, parseSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { refuseIfAttached, refuseIfPeerRemoved } from '../../data/held-elsewhere.ts'
-import { findSnapshot, findVolume } from '../../data/lookups.ts'
+import { refuseIfPeerRemoved } from '../../data/held-elsewhere.ts'
+import { isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
+import { transferOf } from '../../data/transfer-exports.ts'
 import {
-  type ClusterState,
-  isActive,
-  type SnapshotRecord,
-  snapshotsOf,
-  type VolumeRecord,
-} from '../../data/state.ts'
-import { refuseIfReceiving, transferOf } from '../../data/transfer-exports.ts'
-import { type ChangedRange, native, unwrap } from '../../native.ts'
-import { cutGroup } from '../snapshots/cut.ts'
-import { scheduledPrefix } from '../snapshots/housekeeping.ts'
+  type ChangedRange,
+  native,
+  type Transfer,
+  type TransferExport,
+  unwrap,
+} from '../../native.ts'
+import { cutGroup, newIdentity } from '../snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../snapshots/space.ts'
 import type { Volumes } from '../volumes.ts'
 import { endedError, Sessions, type SessionsInit } from './sessions.ts'
+import {
+  chainOf,
+  changedError,
+  findSource,
+  findTarget,
+  type Identities,
+  type Source,
+  type Target,
+} from './stream-ends.ts'
 
 /** Dependencies of `Transfers`. */
 export interface TransfersInit extends SessionsInit {
   volumes: Pick<Volumes, 'create' | 'resize'>
-}
-
-/** A snapshot, and the earlier one of the same volume with which it is compared, if any. */
-export interface Source {
-  volume: string
-  from: string | null
-  to: string
-}
-
-/** The header of a stream, and the volume that receives it. `size` is in bytes. */
-export interface Target extends Source {
-  size: number
-  /** The policy and block size apply only to a volume that a full stream creates. */
-  policy: string | null
-  block_size: 512 | 4096
 }
 
 /** A transfer that waits for its client. */
@@ -47,6 +38,15 @@ export interface TransferView {
   /** The NBD socket, and the name of the export on it. */
   socket: string
   export: string
+}
+
+/** The digest of a snapshot's content (docs/internals/formats/backup.md). `size` is in bytes. */
+export interface DigestView {
+  name: string
+  identity: string
+  size: number
+  algorithm: 'sparse-sha256' | 'sha256'
+  digest: string
 }
 
 /** One page of changed ranges. `next` is the offset of the next page, or null after the last. */
@@ -82,11 +82,38 @@ export class Transfers {
     signal: AbortSignal,
   ): Promise<DiffView> {
     const size = findSource(await this.#cluster.state(), source).to.size_bytes
+    const found = unwrap(
+      await this.#read(source, signal, (transfer, exported) =>
+        transfer.changes(exported, source.from, page.offset, page.limit + 1),
+      ),
+    )
+    return { size, ranges: found.slice(0, page.limit), next: found[page.limit]?.offset ?? null }
+  }
+
+  /**
+   * Reads the snapshot `VOLUME@NAME` and returns its digest. `isRaw` selects the SHA-256 of the whole
+   * image, whose cost follows the size and not the data. Throws like `send`.
+   */
+  async digest(name: string, isRaw: boolean, signal: AbortSignal): Promise<DigestView> {
+    const { volume, snapshot } = parseSnapshotName(name)
+    const source = { volume, from: null, to: snapshot }
+    const { identity, size_bytes: size } = findSource(await this.#cluster.state(), source).to
+    const { sha256 } = unwrap(
+      await this.#read(source, signal, (transfer, exported) => transfer.digest(exported, isRaw)),
+    )
+    return { name, identity, size, algorithm: isRaw ? 'sha256' : 'sparse-sha256', digest: sha256 }
+  }
+
+  /** Runs `work` on a temporary export of a snapshot. */
+  async #read<T>(
+    source: Source,
+    signal: AbortSignal,
+    work: (transfer: Transfer, exported: TransferExport) => Promise<T>,
+  ): Promise<T> {
     const { id, export: name } = await this.send(source, signal)
     const held = this.sessions.hold(id, signal)
     try {
-      const found = await this.#changes(name, source.from, page.offset, page.limit + 1, signal)
-      return { size, ranges: found.slice(0, page.limit), next: found[page.limit]?.offset ?? null }
+      return await withTransfer(signal, transfer => work(transfer, this.#exportOf(name)))
     } finally {
       await Promise.allSettled([this.sessions.end(id, true), held])
     }
@@ -96,7 +123,10 @@ export class Transfers {
    * Exports a snapshot for reading. Neither it nor its base can be deleted until the transfer ends.
    * @throws ShoalError `not_found`; `conflict` unless the snapshot descends from the base.
    */
-  async send(source: Source, signal: AbortSignal): Promise<TransferView> {
+  async send(
+    source: Source,
+    signal: AbortSignal,
+  ): Promise<TransferView & { identities: Identities; block_size: number }> {
     const state = await this.#cluster.state()
     refuseIfPeerRemoved(state, this.#init.selfId())
     const { volume, from, to } = findSource(state, source)
@@ -105,28 +135,47 @@ export class Transfers {
         await this.sessions.exportSnapshot(id, volume.id, snapshot.id)
       return undefined
     })
-    return { id, socket: this.#init.socketPath, export: `${volume.name}@${to.name}` }
+    return {
+      id,
+      socket: this.#init.socketPath,
+      export: `${volume.name}@${to.name}`,
+      identities: { from: from?.identity ?? null, to: to.identity },
+      block_size: volume.block_size,
+    }
   }
 
   /**
-   * Exports a volume for a stream. Completing the transfer takes the end snapshot.
+   * Exports a volume for a stream. Completing the transfer takes the end snapshot. The result
+   * names the base, which a Shoal stream finds by its identity.
    * @throws ShoalError `exists` for the end snapshot, or the volume of a full stream; `not_found`
    *   for the volume or base of an incremental one; `conflict` if the volume differs from that
    *   base; `busy` if it is in use; `no_space` if an index is too full for the end snapshot.
    */
-  async receive(target: Target, signal: AbortSignal): Promise<TransferView> {
+  async receive(
+    target: Target,
+    signal: AbortSignal,
+  ): Promise<TransferView & { from: string | null }> {
     checkName('snapshot', target.to)
+    if (target.identities && (target.identities.from === null) !== (target.from === null))
+      throw new ShoalError('bad_request', 'from and identities.from must be given together')
     // A retry must not fail because the previous attempt is still being undone.
     await this.sessions.sweep()
     refuseIfPeerRemoved(await this.#cluster.state(), this.#init.selfId())
     const size = Math.ceil(target.size / blockBytes) * blockBytes
+    const found =
+      target.from === null ? null : findTarget(await this.#cluster.state(), target, target.from)
     const id = await this.sessions.begin(signal, async id => {
-      const prepared = await (target.from === null
+      const prepared = await (found === null
         ? this.#createTarget(id, { ...target, size })
-        : this.#lockTarget(id, { ...target, size }, target.from, signal))
-      return () => this.#takeSnapshot(id, prepared, target.to)
+        : this.#lockTarget(id, { ...target, size }, found, signal))
+      return () => this.#takeSnapshot(id, prepared, target)
     })
-    return { id, socket: this.#init.socketPath, export: target.volume }
+    return {
+      id,
+      socket: this.#init.socketPath,
+      export: target.volume,
+      from: found?.base.name ?? null,
+    }
   }
 
   /** Creates the volume of a full stream, and returns the ID of its export. */
@@ -148,11 +197,9 @@ export class Transfers {
   async #lockTarget(
     id: string,
     target: Target,
-    from: string,
+    { volume, base: from }: ReturnType<typeof findTarget>,
     signal: AbortSignal,
   ): Promise<number> {
-    const state = await this.#cluster.state()
-    const volume = findTarget(state, target, from)
     await this.#refuseFullIndex(volume)
     // The newest snapshot of the chain has the same content as the base, if the check below passes.
     const base = chainOf(volume, volume.tree.top).at(-1)!
@@ -161,8 +208,12 @@ export class Transfers {
     const lock = await this.sessions.export(id, volume.id)
     const locked = await this.#ownedVolume(id, lock)
     const isSameChain = chainOf(locked, locked.tree.top).some(one => one.id === base.id)
-    if (!isSameChain || (await this.#changes(volume.name, from, 0, 1, signal)).length > 0)
-      throw changedError(volume.name, from)
+    // The comparison names its base, and until now another snapshot could have taken that name.
+    const isSameBase = snapshotsOf(locked).some(one => one.id === from.id)
+    const firstChange = (transfer: Transfer) =>
+      transfer.changes(this.#exportOf(locked.name), from.name, 0, 1)
+    if (!isSameChain || !isSameBase || unwrap(await withTransfer(signal, firstChange)).length > 0)
+      throw changedError(volume.name, from.name)
     if (target.size > locked.size_bytes) await this.#init.volumes.resize(volume.name, target.size)
     await this.#ownedVolume(id, lock)
     const armed = await this.sessions.export(id, volume.id, { base: base.id, to: target.to })
@@ -174,8 +225,9 @@ export class Transfers {
     refuseFullIndex(await this.#cluster.state(), policy, await readIndexUsage(this.#cluster))
   }
 
-  async #takeSnapshot(id: string, exportId: number, name: string): Promise<void> {
-    const snapshots = [{ volume: (await this.#ownedVolume(id, exportId)).id, name }]
+  async #takeSnapshot(id: string, exportId: number, { to, identities }: Target): Promise<void> {
+    const identity = identities?.to ?? newIdentity(this.#init.random)
+    const snapshots = [{ volume: (await this.#ownedVolume(id, exportId)).id, name: to, identity }]
     await cutGroup(
       this.#cluster,
       { type: 'begin_snapshots', snapshots, keep_ms: null, lock_ms: null, schedule_ms: null },
@@ -197,92 +249,18 @@ export class Transfers {
     })
   }
 
-  async #changes(
-    name: string,
-    base: string | null,
-    offset: number,
-    limit: number,
-    signal: AbortSignal,
-  ): Promise<ChangedRange[]> {
-    const transfer = new (native().Transfer)()
-    signal.addEventListener('abort', () => transfer.close())
-    if (signal.aborted) transfer.close()
-    const changes = transfer.changes({ socket: this.#init.socketPath, name }, base, offset, limit)
-    return unwrap(await changes.finally(() => transfer.close()))
+  #exportOf(name: string): TransferExport {
+    return { socket: this.#init.socketPath, name }
   }
 }
 
-/** Returns the snapshots whose content lies beneath `layer` or in it, oldest first. */
-function chainOf(volume: VolumeRecord, layer: number): SnapshotRecord[] {
-  const chain = new Set([layer])
-  for (const { id, base } of volume.tree.layers.toReversed())
-    if (chain.has(id) && base !== null) chain.add(base)
-  return snapshotsOf(volume).filter(one => chain.has(one.layer))
-}
-
-function findSource(state: ClusterState, source: Source) {
-  const volume = findVolume(state, source.volume)
-  const find = (name: string) => findSnapshot(state, `${volume.name}@${name}`).snapshot
-  const from = source.from === null ? null : find(source.from)
-  const to = find(source.to)
-  if (from === null || chainOf(volume, to.layer).includes(from)) return { volume, from, to }
-  throw new ShoalError('conflict', `${volume.name}@${to.name} does not descend from ${from.name}`, {
-    why:
-      from.id > to.id
-        ? `${from.name} is the newer snapshot`
-        : `the volume was rolled back to a snapshot before ${from.name}`,
-    next: `choose an earlier snapshot as the base: shoal snapshot list ${volume.name}`,
-  })
-}
-
-function findTarget(state: ClusterState, target: Target, from: string): VolumeRecord {
-  const volume = state.volumes.find(one => isActive(one) && one.name === target.volume)
-  if (!volume) {
-    throw new ShoalError('not_found', `volume ${target.volume} does not exist`, {
-      why: `this is an incremental stream, which applies to the snapshot ${from}`,
-      next: 'receive the full stream first',
-    })
-  }
-  refuseScheduledName(volume, target.to)
-  if (snapshotsOf(volume).some(one => one.name === target.to)) {
-    throw new ShoalError('exists', `snapshot ${volume.name}@${target.to} already exists`, {
-      next: 'continue with the next stream, or give the end snapshot another name with VOLUME@NAME',
-    })
-  }
-  const base = snapshotsOf(volume).find(one => one.name === from)
-  if (!base) {
-    throw new ShoalError('not_found', `snapshot ${volume.name}@${from} does not exist`, {
-      why: 'it is the base of this incremental stream',
-      next: 'receive the earlier streams first; if the base has another name here, add --from NAME',
-    })
-  }
-  refuseIfReceiving(state, volume)
-  refuseIfAttached(state, volume)
-  if (!chainOf(volume, volume.tree.top).includes(base)) throw changedError(volume.name, from)
-  return volume
-}
-
-/** A snapshot that the target's own schedule took would pass for the base of the next stream. */
-function refuseScheduledName(volume: VolumeRecord, to: string): void {
-  const { name, schedules } = volume
-  const why = "it would be mistaken for the sender's snapshot of that name, which has other content"
-  const schedule = schedules.find(one => to.startsWith(scheduledPrefix(one.every_ms)))
-  if (schedule) {
-    throw new ShoalError('conflict', `a schedule of ${name} also takes a snapshot named ${to}`, {
-      why,
-      next: `shoal snapshot schedule remove ${name} --every ${formatInterval(schedule.every_ms)}`,
-    })
-  }
-  if (!snapshotsOf(volume).some(one => one.name === to && one.schedule_ms !== null)) return
-  throw new ShoalError('conflict', `${name}@${to} was taken by a schedule, and not received`, {
-    why,
-    next: `unless the stream was sent from this volume: shoal snapshot delete ${name}@${to}`,
-  })
-}
-
-function changedError(volume: string, base: string): ShoalError {
-  return new ShoalError('conflict', `${volume} has changed since the snapshot ${base}`, {
-    why: 'an incremental stream applies only to the exact content of its base',
-    next: `to discard those changes: shoal snapshot rollback ${volume}@${base}`,
-  })
+/** Runs `work` in the addon, and cancels it when `signal` aborts. */
+function withTransfer<T>(
+  signal: AbortSignal,
+  work: (transfer: Transfer) => Promise<T>,
+): Promise<T> {
+  const transfer = new (native().Transfer)()
+  signal.addEventListener('abort', () => transfer.close())
+  if (signal.aborted) transfer.close()
+  return work(transfer).finally(() => transfer.close())
 }

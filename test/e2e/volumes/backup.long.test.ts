@@ -142,12 +142,18 @@ test('concurrent sends work, also of a snapshot that is exported on the same pee
   await withExport('src@b', async uri => {
     const sends = ['src@a > a', 'src@b > b', 'src@b --from a > ab', 'src@c --from src@b > bc']
     await Promise.all(sends.map(args => sh(`shoal snapshot send ${args}`)))
+    await Promise.all(sends.map(args => sh(`shoal snapshot send --format rbd ${args}.rbd`)))
     assert.match(await tool('nbdinfo', '--size', uri), `${40 * MiB}`)
   })
   const [small, zeros] = changesInB as [Write, Write]
   const pieces: Write[] = [small, zeros, [30 * MiB, MiB, 5], [31 * MiB, MiB, 5]]
-  assert.is(hash(readFileSync(file('ab'))), hash(streamOf({ f: 'a', t: 'b' }, 40 * MiB, pieces)))
-  const summary = JSON.parse(await sh('shoal snapshot send src@b2 --from b --json > empty'))
+  assert.is(
+    hash(readFileSync(file('ab.rbd'))),
+    hash(streamOf({ f: 'a', t: 'b' }, 40 * MiB, pieces)),
+  )
+  const summary = JSON.parse(
+    await sh('shoal snapshot send src@b2 --from b --format rbd --json > empty'),
+  )
   assert.equal([summary.data_bytes, summary.zero_bytes], [0, 0])
   assert.equal(readFileSync(file('empty')), streamOf({ f: 'b', t: 'b2' }, 40 * MiB, []))
   await untilReleased()
@@ -192,8 +198,8 @@ test('the dirty bitmaps of a snapshot and of its volume agree with the diff', as
 
 test('rbd merges our streams, and we receive the result', async () => {
   const rbd = [...unpackedCommand('ceph-common', 'usr/bin/rbd'), 'merge-diff', '-c', '/dev/null']
-  await tool('env', ...rbd, file('ab'), file('bc'), file('ac'))
-  await tool('env', ...rbd, file('a'), file('ac'), file('merged'))
+  await tool('env', ...rbd, file('ab.rbd'), file('bc.rbd'), file('ac'))
+  await tool('env', ...rbd, file('a.rbd'), file('ac'), file('merged'))
   await sh('shoal snapshot receive merged < merged')
   await assertContent('merged@c', models.get('c')!)
 })
@@ -235,8 +241,10 @@ test('a wrong request or a wrong base is refused, and nothing changes', async ()
   await refused('shoal snapshot receive nothing < ab', 'receive the full stream first')
   await refused('shoal snapshot receive flat < ab', 'flat@a does not exist')
   await write('dst', [[0, 4 * KiB, 8]])
-  await refused('shoal snapshot receive dst@d --from c < ab', 'dst has changed since')
-  await withExport('dst', () => refused('shoal snapshot receive dst@d --from c < ab', 'exported'))
+  await refused('shoal snapshot receive dst@d --from c < ab.rbd', 'dst has changed since')
+  await withExport('dst', () =>
+    refused('shoal snapshot receive dst@d --from c < ab.rbd', 'exported'),
+  )
   await assertContent('dst', modelOf(models.get('c')!, 48 * MiB, [[0, 4 * KiB, 8]]))
   await untilReleased()
 })

@@ -51,6 +51,7 @@ text('progress shows the percentage, rate and ETA', () => {
     renderProgress({ ...state, unit: 'bytes' }),
     'copy  [============............]  50 %  512MiB/1GiB  512MiB/s  ETA 1s',
   )
+  assert.is(renderProgress({ ...state, total: null, unit: 'bytes' }), 'copy  512MiB  512MiB/s')
   assert.match(
     renderProgress({ label: 'x', done: 0, total: 0, unit: 'items', elapsedMs: 0 }),
     '0 %',

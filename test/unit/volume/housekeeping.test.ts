@@ -22,7 +22,13 @@ function world(keep?: string) {
   const add = (name: string, fields: Partial<SnapshotRecord> = {}) => {
     const record = { id: ++id, group: id, name, layer: 1, size_bytes: 1, created_ms: startMs }
     const times = { expires_ms: null, locked_until_ms: null, schedule_ms: null }
-    volume.tree.snapshots.push({ ...record, state: 'sealed', ...times, ...fields })
+    volume.tree.snapshots.push({
+      ...record,
+      identity: `${id}`,
+      state: 'sealed',
+      ...times,
+      ...fields,
+    })
   }
   /** Executes plans until nothing is due, and returns the number of snapshots that were taken. */
   const settle = (nowMs: number): number => {

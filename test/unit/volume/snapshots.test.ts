@@ -10,8 +10,14 @@ import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import { findVolume } from '../../../src/data/lookups.ts'
 import { cutGroup } from '../../../src/volume/snapshots/cut.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import {
+  makePg,
+  makePolicy,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
+const identity = '1d'.repeat(16)
 const test = suite('snapshots')
 let fixture: ApiFixture
 test.before.each(async () => {
@@ -199,7 +205,7 @@ test('an aborted group is begun again, and abandoned when its caller goes', asyn
   const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
   const cut = cutGroup(
     cluster,
-    { type: 'begin_snapshots', snapshots: [{ volume: 1, name: 's' }], ...times },
+    { type: 'begin_snapshots', snapshots: [{ volume: 1, name: 's', identity }], ...times },
     { clock: systemClock, timeoutMs: 600_000, signal: caller.signal },
   )
   assert.match((await failure(cut, 'unavailable')).why!, 'the head of a on p1')
@@ -225,14 +231,26 @@ test('a schedule is added once, and cannot be changed by accident', async () => 
 
 test("a snapshot of the target's own schedule does not pass for a received one", async () => {
   const [every_ms, to] = [3_600_000, 'auto-1h-20300101-000000']
-  const body = { volume: 'a', from: 's', to, size: 4096, policy: null, block_size: 512 } as const
+  const body = {
+    volume: 'a',
+    from: 's',
+    to,
+    size: 4096,
+    identities: null,
+    policy: null,
+    block_size: 512,
+  } as const
   const refusal = () => failure(call('transfer.receive', { body }), 'conflict')
   await create(['a@s'])
   const keep = [{ period_ms: every_ms, count: 3 }]
   await call('schedule.add', { ...named('a'), body: { every_ms, keep } })
   assert.match((await refusal()).next!, 'schedule remove a --every 1h')
   const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
-  fixture.data.apply({ type: 'begin_snapshots', snapshots: [{ volume: 1, name: to }], ...times })
+  fixture.data.apply({
+    type: 'begin_snapshots',
+    snapshots: [{ volume: 1, name: to, identity }],
+    ...times,
+  })
   await call('schedule.remove', named('a'))
   assert.match((await refusal()).message, 'taken by a schedule')
 })

@@ -1,11 +1,13 @@
-//! Moves snapshots between NBD exports and streams in Ceph's `rbd diff v1` format
+//! Moves snapshots between NBD exports and streams, and computes their digests
 //! (docs/internals/formats/backup.md). All functions block. The addon calls them on a worker thread,
 //! so that no volume data passes through JavaScript.
 
 #![warn(missing_docs)]
 
+mod changed_data;
 mod changes;
 mod descriptor;
+mod digest;
 mod job;
 mod receive;
 mod send;
@@ -13,6 +15,7 @@ pub mod stream;
 
 pub use changes::{Change, Changes};
 pub use descriptor::Descriptor;
+pub use digest::{Coverage, digest};
 pub use job::{Export, Job};
 pub use receive::receive;
 pub use send::send;

@@ -17,8 +17,8 @@ const ZERO_BYTES_MAX: u64 = 256 << 20;
 /// Applies the records of `reader` to `export`, which must be at least as large as the stream's
 /// volume. The rest of a larger export is zeroed. All writes are durable on return.
 ///
-/// Progress counts the bytes of the stream if `stream_bytes` gives their number, and otherwise the
-/// position in the volume.
+/// Progress counts the bytes of data in a Shoal stream, and all bytes in an `rbd diff v1` stream.
+/// The total of the latter is `stream_bytes`, and stays 0 if that is unknown.
 ///
 /// # Errors
 /// Any [`Error`]. The export then holds a part of the stream.
@@ -41,12 +41,12 @@ pub fn receive(
             let data = &mut buffer[..(piece.end - piece.start) as usize];
             reader.fill(data)?;
             target.write(piece.start, data)?;
-            match stream_bytes {
-                Some(total) => job.set_progress(reader.position(), total),
-                None => job.set_progress(piece.end, size),
+            totals.data_bytes += data.len() as u64;
+            match reader.manifest() {
+                Some(manifest) => job.set_progress(totals.data_bytes, manifest.data_bytes),
+                None => job.set_progress(reader.position(), stream_bytes.unwrap_or(0)),
             }
         }
-        totals.data_bytes += length;
     }
     // A volume cannot shrink. If the source grows again, it expects zeros here.
     target.zero(size..target.client.size())?;

@@ -10,8 +10,10 @@ use std::sync::{Arc, Mutex};
 
 use napi::bindgen_prelude::{Either, Result, spawn_blocking};
 use napi_derive::napi;
-use shoal_backup::stream::{Reader, StreamError};
-use shoal_backup::{Change, Changes, ClientError, Descriptor, Error, Export, Job, Totals};
+use shoal_backup::stream::{Origin, Reader, StreamError};
+use shoal_backup::{
+    Change, Changes, ClientError, Coverage, Descriptor, Error, Export, Job, Totals,
+};
 
 use crate::failure;
 
@@ -44,6 +46,26 @@ pub struct StreamHeader {
     pub to: Option<String>,
     /// The size of the volume.
     pub size: f64,
+    /// Absent in a plain `rbd diff v1` stream.
+    pub origin: Option<StreamOrigin>,
+}
+
+/// What a Shoal stream records about its snapshots. An identity has 32 hex digits.
+#[napi(object)]
+pub struct StreamOrigin {
+    /// The identity of the base snapshot of an incremental stream.
+    pub from: Option<String>,
+    /// The identity of the end snapshot.
+    pub to: String,
+    /// The logical block size of the volume.
+    pub block_size: u32,
+}
+
+/// The digest of a snapshot.
+#[napi(object)]
+pub struct ContentDigest {
+    /// 64 hex digits.
+    pub sha256: String,
 }
 
 /// A changed range.
@@ -69,7 +91,7 @@ pub struct StreamTotals {
 /// A stream whose header has been read, and its length if it is a file.
 type Input = (Reader<BufReader<Descriptor>>, Option<u64>);
 
-/// One comparison, send or receive.
+/// One comparison, digest, send or receive.
 #[napi]
 #[derive(Default)]
 pub struct Transfer {
@@ -122,11 +144,30 @@ impl Transfer {
         export: TransferExport,
         from: Option<String>,
         to: String,
+        origin: Option<StreamOrigin>,
         fd: i32,
     ) -> Result<Either<StreamTotals, TransferFailure>> {
         let (job, output) = (self.job.clone(), self.duplicate(fd)?);
+        let origin = origin.map(Origin::try_from).transpose().map_err(|error| failure(&error))?;
         run(move || {
-            Ok(shoal_backup::send(&job, &export.into(), (from.as_deref(), &to), output)?.into())
+            let names = (from.as_deref(), to.as_str());
+            Ok(shoal_backup::send(&job, &export.into(), names, origin, output)?.into())
+        })
+        .await
+    }
+
+    /// Reads an export and returns its digest; see [`shoal_backup::digest`].
+    #[napi]
+    pub async fn digest(
+        &self,
+        export: TransferExport,
+        is_raw: bool,
+    ) -> Result<Either<ContentDigest, TransferFailure>> {
+        let job = self.job.clone();
+        let coverage = if is_raw { Coverage::Raw } else { Coverage::Sparse };
+        run(move || {
+            let bytes = shoal_backup::digest(&job, &export.into(), coverage)?;
+            Ok(ContentDigest { sha256: bytes.map(|byte| format!("{byte:02x}")).concat() })
         })
         .await
     }
@@ -139,8 +180,9 @@ impl Transfer {
             let length = input.remaining();
             let reader = Reader::new(BufReader::with_capacity(BUFFER_BYTES, input))?;
             let header = reader.header().clone();
+            let origin = reader.manifest().map(|manifest| manifest.origin.into());
             *slot.lock().expect("no holder panics") = Some((reader, length));
-            Ok(StreamHeader { from: header.from, to: header.to, size: header.size as f64 })
+            Ok(StreamHeader { from: header.from, to: header.to, size: header.size as f64, origin })
         })
         .await
     }
@@ -197,6 +239,23 @@ impl From<Error> for TransferFailure {
 impl From<TransferExport> for Export {
     fn from(export: TransferExport) -> Self {
         Self { socket: export.socket.into(), name: export.name }
+    }
+}
+
+impl From<Origin> for StreamOrigin {
+    fn from(Origin { from, to, block_size }: Origin) -> Self {
+        let hex = |identity: u128| format!("{identity:032x}");
+        Self { from: from.map(hex), to: hex(to), block_size }
+    }
+}
+
+impl TryFrom<StreamOrigin> for Origin {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(origin: StreamOrigin) -> std::result::Result<Self, Self::Error> {
+        let parse = |hex: &str| u128::from_str_radix(hex, 16);
+        let from = origin.from.as_deref().map(parse).transpose()?;
+        Ok(Self { from, to: parse(&origin.to)?, block_size: origin.block_size })
     }
 }
 

@@ -145,7 +145,7 @@ fn commands_from_34() -> Vec<Command> {
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
 fn snapshot_commands() -> Vec<Command> {
     let (volume, snapshot, layer) = (VolumeId(5), SnapshotId(6), LayerId(7));
-    let snapshots = vec![NewSnapshot { volume, name: "daily".into() }];
+    let snapshots = vec![NewSnapshot { volume, name: "daily".into(), identity: Hex([0x1d; 16]) }];
     let progress = SweepProgress { percent: 9, stall: Some(SweepStall::NoSpace) };
     vec![
         Command::BeginSnapshots { snapshots, keep_ms: Some(1), lock_ms: Some(2), schedule_ms: None },

@@ -19,6 +19,8 @@ pub type ProcessNonce = Hex<16>;
 pub type ProposalId = Hex<16>;
 /// The identity of one send, receive or diff.
 pub type TransferId = Hex<8>;
+/// The identity of a snapshot's content. A received copy keeps it, also in another cluster.
+pub type SnapshotIdentity = Hex<16>;
 /// An Ed25519 public key.
 pub type PublicKey = Hex<32>;
 /// SHA-256 of a join token's secret.

@@ -202,7 +202,8 @@ pub fn attach(volume: VolumeId, peer: u64, takeover: Option<u64>) -> Command {
 
 /// Returns the command that begins one snapshot of each volume.
 pub fn begin_snapshots(volumes: &[VolumeId], name: &str, lock_ms: Option<u64>) -> Command {
-    let new = |volume: &VolumeId| super::NewSnapshot { volume: *volume, name: name.into() };
+    let identity = Hex([7; 16]);
+    let new = |&volume: &VolumeId| super::NewSnapshot { volume, name: name.into(), identity };
     let snapshots = volumes.iter().map(new).collect();
     Command::BeginSnapshots { snapshots, keep_ms: None, lock_ms, schedule_ms: None }
 }

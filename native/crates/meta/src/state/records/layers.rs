@@ -10,6 +10,7 @@ use shoal_types::{ChainEpoch, DiskId, LayerId, LayerSet, SnapshotId, VolumeId};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
+use crate::hex::SnapshotIdentity;
 
 /// The layers of a volume, and the snapshots that name them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -50,6 +51,8 @@ pub struct DroppedLayer {
 pub struct Snapshot {
     /// Assigned at creation, and never reused.
     pub id: SnapshotId,
+    /// Equal only for a snapshot and the copies that were received from it.
+    pub identity: SnapshotIdentity,
     /// Unique among the volume's snapshots that are not deleted.
     pub name: String,
     /// The highest layer of the snapshot. A merge replaces it by its base.
@@ -267,6 +270,7 @@ codec_struct!(Layer { id, base });
 codec_struct!(DroppedLayer { id, purge });
 codec_struct!(Snapshot {
     id,
+    identity,
     name,
     layer,
     size_bytes,

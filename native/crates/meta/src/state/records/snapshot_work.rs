@@ -8,6 +8,7 @@ use shoal_types::{ChainEpoch, LayerId, SnapshotId, VolumeId, mutant};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
+use crate::hex::SnapshotIdentity;
 
 /// Snapshots that are being taken at one instant (rules S5–S7).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -77,6 +78,8 @@ pub struct NewSnapshot {
     pub volume: VolumeId,
     /// A name that none of the volume's snapshots has.
     pub name: String,
+    /// Drawn at random by the proposer, or taken from the stream that was received.
+    pub identity: SnapshotIdentity,
 }
 
 /// A head's report about the layers of its volume.
@@ -195,7 +198,7 @@ impl From<ChainReport> for LayerReport {
 codec_struct!(SnapshotGroup { id, begun_ms, members });
 codec_struct!(GroupMember { volume, is_detached, step });
 codec_enum!(CutStep: u8 { 1 => Writing, 2 => Holding, 3 => Done });
-codec_struct!(NewSnapshot { volume, name });
+codec_struct!(NewSnapshot { volume, name, identity });
 codec_enum!(LayerReport: u8 {
     1 => Cut { group },
     2 => Held { group },

@@ -34,6 +34,7 @@ impl ClusterState {
             let volume = self.volume_mut(new.volume);
             volume.tree.snapshots.push(Snapshot {
                 id,
+                identity: new.identity,
                 name: new.name.clone(),
                 layer: volume.tree.top,
                 size_bytes: volume.size_bytes,

@@ -1,6 +1,7 @@
 //! The operator's use of snapshots: it takes, attaches, clones and deletes them, flattens clones, and
 //! rolls volumes back. Like all its commands, these may commit late or never.
 
+use shoal_meta::hex::Hex;
 use shoal_meta::state::{ClusterState, Command, NewSnapshot, Via, Volume};
 use shoal_types::{PolicyId, SnapshotId, VolumeId};
 
@@ -99,9 +100,12 @@ impl SimCluster {
     fn begin_snapshots(&mut self, volume: VolumeId) {
         let (name, now, is_group) =
             (self.fresh_name("s"), self.clients.tick(), self.rng.percent(50));
+        // Nothing in the simulator compares identities, so they need not be random.
+        let identity = Hex::from_u128(u128::from(now));
         let volumes = self.committed.volumes.keys().filter(|other| is_group || **other == volume);
-        let snapshots =
-            volumes.map(|volume| NewSnapshot { volume: *volume, name: name.clone() }).collect();
+        let snapshots = volumes
+            .map(|volume| NewSnapshot { volume: *volume, name: name.clone(), identity })
+            .collect();
         self.snapshots().requested.insert(name, now);
         self.propose_anywhere(Command::BeginSnapshots {
             snapshots,

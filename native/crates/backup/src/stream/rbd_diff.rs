@@ -1,35 +1,13 @@
 //! The codec of the `rbd diff v1` stream (docs/internals/formats/backup.md). [`Reader`] validates
 //! untrusted input, and allocates nothing in proportion to the lengths that it declares.
 
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
+
+use super::{Result, StreamError, malformed, read_fully};
 
 const BANNER: &[u8; 12] = b"rbd diff v1\n";
 /// The longest snapshot name that is accepted, in bytes.
 const NAME_BYTES_MAX: u32 = 4096;
-
-/// The reason why a stream cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum StreamError {
-    /// The input does not begin with the banner.
-    #[error("the input is not an rbd diff v1 stream")]
-    Banner,
-    /// The input ends after this many bytes, before its end record.
-    #[error("the stream is truncated after {0} bytes")]
-    Truncated(u64),
-    /// A record is invalid.
-    #[error("the stream is malformed at byte {at}: {fault}")]
-    Malformed {
-        /// The position of the record in the stream.
-        at: u64,
-        /// What is wrong with it.
-        fault: &'static str,
-    },
-    /// The file or pipe failed.
-    #[error("I/O on the stream failed: {0}")]
-    Io(#[from] io::Error),
-}
-
-type Result<T> = std::result::Result<T, StreamError>;
 
 /// The records that precede the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,10 +61,10 @@ impl<W: Write> Writer<W> {
         self.range(b"z", offset, length)
     }
 
-    /// Writes the end record and flushes the output. Without it, every reader rejects the stream.
-    pub fn finish(mut self) -> Result<()> {
+    /// Writes the end record, and returns the output.
+    pub fn finish(mut self) -> Result<W> {
         self.output.write_all(b"e")?;
-        Ok(self.output.flush()?)
+        Ok(self.output)
     }
 
     fn range(&mut self, tag: &[u8], offset: u64, length: u64) -> Result<()> {
@@ -159,13 +137,8 @@ impl<R: Read> Reader<R> {
         let at = self.position - 1;
         match tag {
             b'w' | b'z' => {}
-            b'e' => {
-                return match self.array::<1>() {
-                    Ok(_) => Err(malformed(at, "more input follows the end record")),
-                    Err(StreamError::Truncated(_)) => Ok(None),
-                    Err(error) => Err(error),
-                };
-            }
+            b'e' if read_fully(&mut self.input, &mut [0])? == 0 => return Ok(None),
+            b'e' => return Err(malformed(at, "more input follows the end record")),
             _ => return Err(malformed(at, "the record type is unknown or out of order")),
         }
         let offset = u64::from_le_bytes(self.array()?);
@@ -177,16 +150,10 @@ impl<R: Read> Reader<R> {
     }
 
     /// Fills `buffer` with the next bytes of the stream.
-    pub fn fill(&mut self, mut buffer: &mut [u8]) -> Result<()> {
-        while !buffer.is_empty() {
-            let count = self.input.read(buffer)?;
-            if count == 0 {
-                return Err(StreamError::Truncated(self.position));
-            }
-            self.position += count as u64;
-            buffer = &mut buffer[count..];
-        }
-        Ok(())
+    pub fn fill(&mut self, buffer: &mut [u8]) -> Result<()> {
+        let count = read_fully(&mut self.input, buffer)?;
+        self.position += count as u64;
+        if count < buffer.len() { Err(StreamError::Truncated(self.position)) } else { Ok(()) }
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
@@ -203,10 +170,6 @@ impl<R: Read> Reader<R> {
         self.fill(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
-}
-
-fn malformed(at: u64, fault: &'static str) -> StreamError {
-    StreamError::Malformed { at, fault }
 }
 
 #[cfg(test)]
@@ -280,7 +243,7 @@ mod tests {
         let patched =
             |at: usize, bytes: &[u8]| [&SAMPLE[..at], bytes, &SAMPLE[at + bytes.len()..]].concat();
         for (bytes, message) in [
-            (patched(10, b"2"), "not an rbd diff v1 stream"),
+            (patched(10, b"2"), "nor an rbd diff v1 stream"),
             (patched(13, &[0xff; 4]), "byte 12: a snapshot name is too long"),
             (patched(18, b"f"), "byte 18: a header record is repeated"),
             ([&SAMPLE[..SIZE_AT], &SAMPLE[DATA_AT..]].concat(), "byte 25: the size record"),

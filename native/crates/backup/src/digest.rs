@@ -1,0 +1,66 @@
+//! Computes the digest of a snapshot's content (docs/internals/formats/backup.md). The digest does
+//! not depend on which blocks are allocated, nor on the layers that hold them.
+
+use aws_lc_rs::digest::{Context, SHA256};
+
+use crate::changed_data::ChangedData;
+use crate::{Error, Export, Job};
+
+const BLOCK_BYTES: usize = 4096;
+static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+
+/// What the SHA-256 of a digest covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    /// The offset and the data of each block that is not all zeros. The cost follows the data.
+    Sparse,
+    /// Every byte of the image, as `sha256sum` reads it. The cost follows the size.
+    Raw,
+}
+
+/// Returns the digest of `export`. Progress counts the bytes of data.
+///
+/// # Errors
+/// [`Error::Export`] if the export cannot be read, or the job was cancelled.
+pub fn digest(job: &Job, export: &Export, coverage: Coverage) -> Result<[u8; 32], Error> {
+    let changed = ChangedData::open(job, export, None)?;
+    let size = changed.size();
+    let mut hasher = Hasher { job, coverage, sha256: Context::new(&SHA256), end: 0 };
+    changed.for_each(|change, data| hasher.add(change.offset, data))?;
+    hasher.add(size, &[])?;
+    Ok(hasher.sha256.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
+}
+
+struct Hasher<'a> {
+    job: &'a Job,
+    coverage: Coverage,
+    sha256: Context,
+    /// The first byte of the image that has not been added.
+    end: u64,
+}
+
+impl Hasher<'_> {
+    /// Adds whole blocks at the byte `offset`. The gap before them reads as zeros.
+    fn add(&mut self, offset: u64, data: &[u8]) -> Result<(), Error> {
+        assert!(offset >= self.end && offset.is_multiple_of(BLOCK_BYTES as u64));
+        match self.coverage {
+            Coverage::Sparse => {
+                for (at, block) in (offset..).step_by(BLOCK_BYTES).zip(data.chunks(BLOCK_BYTES)) {
+                    if block != &ZEROS[..BLOCK_BYTES] {
+                        self.sha256.update(&at.to_le_bytes());
+                        self.sha256.update(block);
+                    }
+                }
+            }
+            Coverage::Raw => {
+                for at in (self.end..offset).step_by(ZEROS.len()) {
+                    self.job.check().map_err(crate::ClientError::from)?;
+                    self.sha256.update(&ZEROS[..(offset - at).min(ZEROS.len() as u64) as usize]);
+                }
+                self.sha256.update(data);
+            }
+        }
+        self.end = offset + data.len() as u64;
+        Ok(())
+    }
+}

@@ -1,0 +1,132 @@
+//! The checksummed frames of a Shoal stream (docs/internals/formats/backup.md). A frame's checksum
+//! also covers all earlier frames, so a frame that is dropped, moved or taken from another stream is
+//! detected like a changed byte.
+
+use std::io::{self, Read, Write};
+
+use crc_fast::{CrcAlgorithm, Digest};
+
+use super::{Result, StreamError, malformed, read_fully};
+
+/// The largest payload of a frame.
+const PAYLOAD_BYTES_MAX: usize = 256 << 10;
+
+/// The running checksum. The stored checksums are left out of it, because a CRC that is fed its own
+/// value returns to a constant state.
+struct Chain(Digest);
+
+impl Chain {
+    fn new() -> Self {
+        Self(Digest::new(CrcAlgorithm::Crc64Nvme))
+    }
+
+    fn add(&mut self, payload: &[u8]) -> [u8; 8] {
+        self.0.update(&(payload.len() as u32).to_le_bytes());
+        self.0.update(payload);
+        self.0.finalize().to_le_bytes()
+    }
+}
+
+/// Cuts bytes into frames.
+pub(super) struct FrameWriter<W> {
+    output: W,
+    chain: Chain,
+    payload: Vec<u8>,
+}
+
+impl<W: Write> FrameWriter<W> {
+    pub(super) fn new(output: W) -> Self {
+        Self { output, chain: Chain::new(), payload: Vec::new() }
+    }
+
+    /// Writes the remaining bytes and the empty frame that ends the stream.
+    pub(super) fn finish(mut self) -> io::Result<W> {
+        self.flush()?;
+        self.write_frame()?;
+        Ok(self.output)
+    }
+
+    fn write_frame(&mut self) -> io::Result<()> {
+        self.output.write_all(&(self.payload.len() as u32).to_le_bytes())?;
+        self.output.write_all(&self.payload)?;
+        self.output.write_all(&self.chain.add(&self.payload))?;
+        self.payload.clear();
+        Ok(())
+    }
+}
+
+impl<W: Write> Write for FrameWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.payload.len() == PAYLOAD_BYTES_MAX {
+            self.write_frame()?;
+        }
+        let count = bytes.len().min(PAYLOAD_BYTES_MAX - self.payload.len());
+        self.payload.extend_from_slice(&bytes[..count]);
+        Ok(count)
+    }
+
+    /// Ends the current frame. The output itself is not flushed.
+    fn flush(&mut self) -> io::Result<()> {
+        if self.payload.is_empty() { Ok(()) } else { self.write_frame() }
+    }
+}
+
+/// Joins the payloads of frames. No byte is returned before its frame has been verified.
+pub(super) struct FrameReader<R> {
+    input: R,
+    chain: Chain,
+    /// The bytes of the stream that have been read.
+    position: u64,
+    payload: Vec<u8>,
+    /// The bytes of `payload` that have been returned.
+    consumed: usize,
+    has_ended: bool,
+}
+
+impl<R: Read> FrameReader<R> {
+    /// `position` is the number of bytes that precede the first frame.
+    pub(super) fn new(input: R, position: u64) -> Self {
+        let (chain, payload) = (Chain::new(), Vec::new());
+        Self { input, chain, position, payload, consumed: 0, has_ended: false }
+    }
+
+    fn read_frame(&mut self) -> Result<()> {
+        let (at, mut payload) = (self.position, std::mem::take(&mut self.payload));
+        self.consumed = 0;
+        let (mut length, mut checksum) = ([0; 4], [0; 8]);
+        self.fill(&mut length)?;
+        let length = u32::from_le_bytes(length) as usize;
+        if length > PAYLOAD_BYTES_MAX {
+            return Err(StreamError::Corrupt(at));
+        }
+        payload.resize(length, 0);
+        self.fill(&mut payload)?;
+        self.fill(&mut checksum)?;
+        if checksum != self.chain.add(&payload) {
+            return Err(StreamError::Corrupt(at));
+        }
+        if length == 0 && read_fully(&mut self.input, &mut [0])? > 0 {
+            return Err(malformed(self.position, "more input follows the last frame"));
+        }
+        (self.payload, self.has_ended) = (payload, length == 0);
+        Ok(())
+    }
+
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<()> {
+        let count = read_fully(&mut self.input, buffer)?;
+        self.position += count as u64;
+        if count < buffer.len() { Err(StreamError::Truncated(self.position)) } else { Ok(()) }
+    }
+}
+
+impl<R: Read> Read for FrameReader<R> {
+    /// An error wraps a [`StreamError`].
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.consumed == self.payload.len() && !self.has_ended {
+            self.read_frame().map_err(io::Error::other)?;
+        }
+        let count = (&self.payload[self.consumed..]).read(buffer)?;
+        self.consumed += count;
+        Ok(count)
+    }
+}
