@@ -9,7 +9,8 @@ export default class Umount extends ShoalCommand {
   static override description =
     'The command needs root, and is refused while the file system is in use. It removes the ' +
     'entry that shoal mount --persist added to /etc/fstab. The volume stays attached if it is ' +
-    'also mounted elsewhere on this machine.'
+    'also mounted elsewhere on this machine. If a container holds a copy of the mount, the ' +
+    'command names it and fails; repeat the command when that container has stopped.'
   static override examples = ['<%= config.bin %> umount /srv/db0']
   static override args = { dir: Args.string({ required: true, description: 'mount point' }) }
 
@@ -21,7 +22,7 @@ export default class Umount extends ShoalCommand {
       this.note(`warning: ${message}`),
     )
     const persisted = await fstab.volumeAt(dir)
-    const volume = (await mounter.volumeAt(dir)) ?? persisted
+    const volume = (await mounter.volumeAt(dir)) ?? (await mounter.leftAttachedAt(dir)) ?? persisted
     if (volume === null) {
       throw new ShoalError('not_found', `no volume is mounted at ${dir}`, {
         next: 'list the attached volumes: shoal device list',

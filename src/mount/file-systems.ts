@@ -83,6 +83,18 @@ export async function discard(device: string): Promise<void> {
   await run('blkdiscard', [device])
 }
 
+/** Reads a few bytes of a device as text. A child process does so, for the reason at `ensureDir`. */
+export function readBytes(device: string, offset: number, length: number): Promise<string> {
+  const range = [`bs=${length}`, 'count=1', `skip=${offset}`, 'iflag=skip_bytes']
+  return run('dd', [`if=${device}`, ...range, 'status=none'])
+}
+
+/** Writes a few bytes to a device durably, in a child process. */
+export async function writeBytes(device: string, offset: number, bytes: Buffer): Promise<void> {
+  const range = [`seek=${offset}`, 'oflag=seek_bytes', 'conv=notrunc,fsync']
+  await run('dd', [`of=${device}`, ...range, 'status=none'], 0, bytes)
+}
+
 /** Mounts `device` at `dir`, with options as for mount(8). */
 export async function mount(
   device: string,
@@ -121,10 +133,18 @@ export async function grow(device: string, dir: string, type: string): Promise<v
 }
 
 /** Returns the tool's stdout. An exit status of `acceptedStatus` counts as success. */
-async function run(tool: string, args: string[], acceptedStatus = 0): Promise<string> {
+async function run(
+  tool: string,
+  args: string[],
+  acceptedStatus = 0,
+  input?: Buffer,
+): Promise<string> {
   try {
     const env = { ...process.env, LC_ALL: 'C' }
-    return (await promisify(execFile)(tool, args, { env })).stdout
+    const running = promisify(execFile)(tool, args, { env })
+    // If the tool ends without reading, its exit status gives the reason.
+    if (input) running.child.stdin?.on('error', () => undefined).end(input)
+    return (await running).stdout
   } catch (thrown) {
     const { code, stderr = '', message } = thrown as Error & { code: unknown; stderr?: string }
     if (code === acceptedStatus) return ''

@@ -49,7 +49,8 @@ export function releaseMount(
     if (readdirSync(usersDir).some(name => readPidFile(join(usersDir, name)))) return
     rmSync(usersDir, { recursive: true })
     // LXC also runs its hook after a failed start, when the volume may have another purpose.
-    if ((await mounter.volumeAt(dir)) === volume) await mounter.unmount(volume, dir)
+    const found = (await mounter.volumeAt(dir)) ?? (await mounter.leftAttachedAt(dir))
+    if (found === volume) await mounter.unmount(volume, dir)
   })
 }
 

@@ -46,20 +46,35 @@ export async function mountAt(dir: string): Promise<MountEntry | undefined> {
   return (await ownMounts()).findLast(one => one.dir === dir)
 }
 
-/** Returns the mounts in all mount namespaces that have a process, such as those of containers. */
-export async function allMounts(): Promise<MountEntry[]> {
-  const seen = new Set<string>()
-  const mounts: MountEntry[] = []
-  for (const pid of (await readdir('/proc')).filter(name => /^\d+$/.test(name))) {
+/** A mount namespace, with one of its processes. */
+export interface MountNamespace {
+  id: string
+  pid: string
+  mounts: MountEntry[]
+}
+
+/** Returns the IDs of all processes, in ascending order. */
+export async function processIds(): Promise<string[]> {
+  const ids = (await readdir('/proc')).filter(name => /^\d+$/.test(name))
+  return ids.sort((a, b) => Number(a) - Number(b))
+}
+
+/** Returns all mount namespaces that have a process, such as those of containers. */
+export async function mountNamespaces(): Promise<MountNamespace[]> {
+  const found = new Map<string, MountNamespace>()
+  for (const pid of await processIds()) {
     // A process may exit at any point, in which case another one represents its namespace.
-    const namespace = await readlink(`/proc/${pid}/ns/mnt`).catch(() => null)
-    if (namespace === null || seen.has(namespace)) continue
+    const id = await readlink(`/proc/${pid}/ns/mnt`).catch(() => null)
+    if (id === null || found.has(id)) continue
     const text = await readFile(`/proc/${pid}/mountinfo`, 'utf8').catch(() => '')
-    if (text === '') continue
-    seen.add(namespace)
-    mounts.push(...parseMountTable(text))
+    if (text !== '') found.set(id, { id, pid, mounts: parseMountTable(text) })
   }
-  return mounts
+  return [...found.values()]
+}
+
+/** Returns the mounts of all `mountNamespaces`. */
+export async function allMounts(): Promise<MountEntry[]> {
+  return (await mountNamespaces()).flatMap(one => one.mounts)
 }
 
 /** Returns the `MAJOR:MINOR` of a block device, or null if `path` is not one. */

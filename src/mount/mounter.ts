@@ -1,6 +1,6 @@
 // Attaches, formats and mounts volumes, and reverses that. `shoal mount`, the LXC hook and the
 // volume plugin share this code. It runs in the caller's process and uses only the public API, so
-// that access to the API socket does not grant the right to mount. It keeps no state of its own.
+// that access to the API socket does not grant the right to mount.
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import type { ApiClient } from '../api/client.ts'
@@ -9,9 +9,13 @@ import { poll } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import { checkName, isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import { makeDir } from '../common/os/make-dir.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 import * as fileSystems from './file-systems.ts'
+import { FormatMarker } from './format-marker.ts'
 import { withLock } from './lock.ts'
 import { deviceNumber, type MountEntry, mountAt, ownMounts } from './mount-table.ts'
+import { foreignMountsOf, processesUsing } from './mount-users.ts'
+import { clearPendingDetach, readPendingDetach, setPendingDetach } from './pending-detach.ts'
 
 type Device = Reply<'device.attach'>
 type Volume = Reply<'volume.show'>
@@ -107,11 +111,25 @@ export class Mounter {
   async unmount(volume: string, dir: string, afterUnmount?: () => Promise<void>): Promise<void> {
     await withLock(checkMountable(volume), async () => {
       const path = await canonicalDir(dir)
-      if ((await this.volumeAt(path)) === volume)
-        await retry('busy', () => fileSystems.unmount(path))
+      const device = await this.deviceOf(volume)
+      if (device && (await this.volumeAt(path)) === volume) {
+        await setPendingDetach(path, { volume, generation: device.generation })
+        await retry('busy', () => fileSystems.unmount(path)).catch(thrown =>
+          explainBusyMount(thrown, path),
+        )
+      }
       await afterUnmount?.()
-      await this.#detachUnused(volume)
+      await this.#detachUnused(volume).catch(thrown => explainBusyDevice(thrown, device, path))
+      await clearPendingDetach(path)
     })
+  }
+
+  /** Returns the volume that `unmount` has removed from `dir` but not detached, or null. */
+  async leftAttachedAt(dir: string): Promise<string | null> {
+    const pending = await readPendingDetach(await canonicalDir(dir))
+    const device = pending && (await this.deviceOf(pending.volume))
+    // A later attachment has another purpose.
+    return device && device.generation === pending.generation ? device.volume : null
   }
 
   /** Returns the options with which `mount` mounts a file system of `type`. */
@@ -150,10 +168,13 @@ export class Mounter {
   async #attachAndMount(request: MountRequest, volume: Volume): Promise<MountView> {
     const { options, takeover } = request
     const read_only = options.includes('ro')
-    const { device, path } = await this.#api.call('device.attach', {
+    const { device, path, generation } = await this.#api.call('device.attach', {
       body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover },
     })
     if (!read_only) await this.#refuseExported(volume.name)
+    // Both the end of the previous attachment and the start of this one have raised the generation.
+    const lastUser = volume.attached?.generation ?? generation - 2
+    if (!read_only) await undoUnfinishedFormat(path, volume, lastUser)
     const found = await fileSystems.probe(path)
     if (found && !found.isFileSystem) throw notFormattedError(volume.name, `${found.type} data`)
     if (!found && isSnapshotName(volume.name)) {
@@ -161,7 +182,7 @@ export class Mounter {
         next: `inspect it: shoal attach ${volume.name}`,
       })
     }
-    const type = found?.type ?? (await this.#format(volume, path, request.mkfs))
+    const type = found?.type ?? (await this.#format(volume, { path, generation }, request.mkfs))
     makeMountPoint(request.dir)
     const dir = await canonicalDir(request.dir)
     await fileSystems.mount(path, dir, type, mountOptions(request, volume, type))
@@ -177,7 +198,11 @@ export class Mounter {
    * The lack of a signature does not prove that a volume is empty: its superblock may be damaged or
    * unreadable. The stores are asked instead, after the attach has excluded all other peers.
    */
-  async #format(volume: Volume, path: string, type: MountRequest['mkfs']): Promise<string> {
+  async #format(
+    volume: Volume,
+    { path, generation }: Pick<Device, 'path' | 'generation'>,
+    type: MountRequest['mkfs'],
+  ): Promise<string> {
     const params = { name: volume.name }
     const { blank } = await retry('unavailable', () => this.#api.call('volume.blank', { params }))
     if (!blank) throw notFormattedError(volume.name, 'data')
@@ -187,8 +212,11 @@ export class Mounter {
       })
     }
     fileSystems.checkFormattable(type, volume.size)
+    const marker = new FormatMarker(path, volume)
     try {
+      await marker.set(generation)
       await fileSystems.format(path, type)
+      await marker.clear()
     } catch (thrown) {
       const noSpace = await this.#noSpaceError(volume.name)
       // The remains of this attempt would count as data and prevent the next one.
@@ -238,6 +266,45 @@ export function canonicalDir(dir: string): Promise<string> {
   const path = resolve(dir)
   // The root of an XFS file system that has shut down cannot be inspected, but its parent can.
   return realpath(dir).catch(async () => join(await canonicalDir(dirname(path)), basename(path)))
+}
+
+/**
+ * Discards what a crashed mkfs has left. `lastUser` is the generation of the latest attachment that
+ * could have written. If that is not the one that ran mkfs, the volume may hold other data by now.
+ */
+async function undoUnfinishedFormat(path: string, volume: Volume, lastUser: number): Promise<void> {
+  const marker = new FormatMarker(path, volume)
+  const formatter = await marker.read()
+  if (formatter === null) return
+  const isUnfinished = await marker.isUnfinished((await fileSystems.probe(path))?.type)
+  if (isUnfinished && formatter === lastUser) await fileSystems.discard(path)
+  else await marker.clear()
+}
+
+async function explainBusyMount(thrown: ShoalError, dir: string): Promise<never> {
+  if (thrown.code !== 'busy') throw thrown
+  const holders = await processesUsing(dir)
+  throw new ShoalError('busy', `${dir} is in use`, {
+    why: holders.length > 0 ? `it is used by ${holders.join(', ')}` : thrown.why,
+    next: `stop its users and unmount what is below it, then: shoal umount ${shellQuote(dir)}`,
+    data: { holders },
+  })
+}
+
+/** A forced detach is not suggested, because a copy of the mount may still have dirty data. */
+async function explainBusyDevice(
+  thrown: ShoalError,
+  device: Device | undefined,
+  dir: string,
+): Promise<never> {
+  if (thrown.code !== 'busy' || !device) throw thrown
+  const holders = await foreignMountsOf(device.path)
+  throw new ShoalError('busy', `${device.volume} is unmounted from ${dir}, but still attached`, {
+    why:
+      holders.length > 0 ? `it is held by ${holders.join(', ')}` : (thrown.why ?? thrown.message),
+    next: `stop or restart what holds it, then: shoal umount ${shellQuote(dir)}`,
+    data: { ...thrown.data, holders },
+  })
 }
 
 function checkMountable(name: string): string {

@@ -2,6 +2,7 @@
 // them with an exclusive open, which does not reveal the holder.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
+import { foreignMountsOf } from '../mount/mount-users.ts'
 
 const run = promisify(execFile)
 const lsblkTimeoutMs = 5_000
@@ -13,11 +14,13 @@ interface ListedDevice {
   children?: ListedDevice[]
 }
 
-/** Describes each holder of `device` or of its partitions; none if `lsblk` fails. */
+/** Describes each holder of `device` or of its partitions, as far as they can be found. */
 export async function findHolders(device: string): Promise<string[]> {
   const args = ['--json', '--tree', '-o', 'PATH,TYPE,MOUNTPOINTS', device]
   const listing = run('lsblk', args, { timeout: lsblkTimeoutMs })
-  return listing.then(({ stdout }) => holdersIn(stdout)).catch(() => [])
+  const own = await listing.then(({ stdout }) => holdersIn(stdout)).catch(() => [])
+  // While the device is mounted here, most other namespaces have a copy that ends with that mount.
+  return own.length > 0 ? own : foreignMountsOf(device)
 }
 
 /** Extracts the holders from the `lsblk --json` output for one device. */

@@ -13,7 +13,7 @@ const allowedImports: Record<string, readonly string[]> = {
   cluster: ['data', 'placement'],
   volume: ['data', 'cluster', 'native', 'placement'],
   disk: ['data', 'native'],
-  ublk: ['data', 'native'],
+  ublk: ['data', 'mount/mount-users', 'native'],
   doctor: ['data'],
   remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
   api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor', 'remote'],

@@ -19,6 +19,7 @@ import type { LocalDisk } from '../../../src/data/protocol.ts'
 import { Fstab } from '../../../src/mount/fstab.ts'
 import { Grower } from '../../../src/mount/grower.ts'
 import { acquireMount, releaseMount } from '../../../src/mount/lxc-mounts.ts'
+import { containerOf } from '../../../src/mount/mount-users.ts'
 import { Mounter, type MountRequest } from '../../../src/mount/mounter.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -91,6 +92,7 @@ mounting('a refused or failed mkfs leaves the volume detached and blank', async 
   const tools = join(volumes.fixture.dir, 'tools')
   mkdirSync(tools)
   symlinkSync('/sbin/blkid', join(tools, 'blkid'))
+  symlinkSync('/bin/dd', join(tools, 'dd'))
   const missing = await withPath(tools, () => failure(mounter.mount(request), 'unsupported'))
   assert.match(missing.next!, 'e2fsprogs')
   const script = `for device; do :; done; [ -b "$device" ] || exit 0
@@ -136,6 +138,75 @@ mounting('shoal mount and shoal umount attach and detach the volume', async () =
   assert.is((await shoal('umount', dir)).stdout, `unmounted cli from ${dir}\n`)
   assert.equal(volumes.record('cli').attachments, [])
 })
+
+mounting('shoal umount names what holds the volume, and can be repeated', async () => {
+  const request = await create('copied')
+  const { dir } = await mounter.mount(request)
+  const umount = () => runShoal(['umount', dir, `--server=${volumes.fixture.api.socketPath}`])
+  // Like a container, it has a private copy of every mount. At first it also uses the original.
+  const container = spawn('unshare', ['--mount', '--propagation=private', 'cat'])
+  const user = spawn('cat', { cwd: dir })
+  try {
+    container.stdin.write('started')
+    await once(container.stdout, 'data')
+    assert.match((await umount()).stderr, `used by process ${user.pid} (cat)`)
+    user.kill()
+    for (const { code, stderr } of [await umount(), await umount()]) {
+      assert.is.not(code, 0)
+      assert.match(stderr, 'but still attached')
+      assert.match(stderr, `the mount at ${dir} of process ${container.pid} (cat)`)
+      assert.not.match(stderr, '--force')
+    }
+  } finally {
+    user.kill()
+    container.kill()
+  }
+  assert.is((await umount()).stdout, `unmounted copied from ${dir}\n`)
+  assert.equal(volumes.record('copied').attachments, [])
+  assert.is(containerOf(`0::/system.slice/docker-${'ab'.repeat(32)}.scope\n`), 'abababababab')
+})
+
+/** Runs `shoal mount` with an mkfs that runs `script` on the device, and then kills the command. */
+async function crashDuringMkfs({ volume, dir, mkfs }: MountRequest, script: string): Promise<void> {
+  const tools = join(volumes.fixture.dir, `tools-${volume}`)
+  mkdirSync(tools)
+  const text = `#!/bin/sh\nfor device; do :; done; [ -b "$device" ] || exit 0\n${script}\nkill -9 $PPID\n`
+  writeFileSync(join(tools, `mkfs.${mkfs}`), text, { mode: 0o755 })
+  const args = [
+    'mount',
+    volume,
+    dir,
+    `--mkfs=${mkfs}`,
+    `--server=${volumes.fixture.api.socketPath}`,
+  ]
+  assert.is((await runShoal(args, { env: { PATH: `${tools}:${process.env.PATH}` } })).code, null)
+}
+
+mounting(
+  'a volume is formatted again after a crash of mkfs, unless it was used since',
+  async () => {
+    const { api } = volumes.fixture
+    const detach = (volume: string) => api.call('device.detach', { params: { volume } })
+    const put = (byte: string, at: number) =>
+      `printf '${byte}' | dd of="$device" bs=1 seek=${at} conv=fsync`
+    // The real tools run, and then the last write of each is undone.
+    const ext4 = `/sbin/mkfs.ext4 "$@"; ${put('\\0', 1080)}`
+    const xfs = `/sbin/mkfs.xfs "$@"; ${put('\\1', 126)}`
+    const first = await create('crashed')
+    await crashDuringMkfs(first, ext4)
+    assert.ok((await mounter.mount(first)).formatted)
+    const second = { ...(await create('crashed-xfs', 300 * 2 ** 20)), mkfs: 'xfs' as const }
+    await crashDuringMkfs(second, xfs)
+    await detach(second.volume)
+    assert.ok((await mounter.mount(second)).formatted)
+    const used = await create('reused')
+    await crashDuringMkfs(used, ext4)
+    await detach(used.volume)
+    await volumes.attachElsewhere(used.volume)
+    await volumes.detachElsewhere(used.volume)
+    assert.match((await failure(mounter.mount(used), 'refused')).message, 'reused holds data')
+  },
+)
 
 mounting('the LXC hook mounts before the start and releases after the stop', async () => {
   const { dir } = await create('root')
