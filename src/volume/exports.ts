@@ -1,6 +1,7 @@
 // Implements the `shoal export` operations. An export serves a volume to NBD clients on a Unix
 // socket of this peer. The data process serves it; this service validates requests and explains
 // refusals.
+import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
@@ -13,6 +14,9 @@ import { type ClusterState, type ExportRecord, peerName } from '../data/state.ts
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
+
+const serveTimeoutMs = 30_000
+const servePollMs = 10
 
 /** Dependencies of `Exports`. */
 export interface ExportsInit {
@@ -40,7 +44,8 @@ export class Exports {
   /**
    * Exports a volume or a snapshot on this peer, and returns once it is being served. Idempotent.
    * @throws ShoalError `not_found`; `busy` if another peer holds the volume under a valid lease,
-   *   unless `takeover` fences that peer; `conflict` if this peer is being removed.
+   *   unless `takeover` fences that peer; `conflict` if this peer is being removed, or the export
+   *   ends meanwhile; `timeout` if it exists but is not served yet.
    */
   async create(volumeName: string, takeover = false): Promise<ExportView> {
     const state = await this.#cluster.state()
@@ -58,6 +63,7 @@ export class Exports {
       throw thrown
     }
     this.#cluster.invalidate()
+    await this.#untilServed(created.export_id, volume.id, volumeName)
     return {
       id: created.export_id,
       volume: volumeName,
@@ -65,6 +71,24 @@ export class Exports {
       kind: 'nbd',
       uri: nbdUri(volumeName, created.socket),
     }
+  }
+
+  /** The export waits for the volume's previous head to stop, for example that of a flatten. */
+  async #untilServed(id: number, volume: number, name: string): Promise<void> {
+    const isServed = await poll(serveTimeoutMs, servePollMs, async () => {
+      const served = await this.#cluster.data.request('device.list', {})
+      if (served.some(one => one.volume_id === volume && one.exported)) return true
+      if ((await this.#cluster.state()).exports.some(one => one.id === id)) return undefined
+      throw new ShoalError('conflict', `the export of ${name} ended before it was served`, {
+        why: 'it was deleted, or another peer took the volume over',
+        next: `shoal volume show ${name}`,
+      })
+    })
+    if (isServed) return
+    throw new ShoalError('timeout', `the export of ${name} exists, but is not served yet`, {
+      why: 'the previous head of the volume on this peer has not stopped',
+      next: `check shoal status, then wait for it again: shoal export create ${name}`,
+    })
   }
 
   async #request(volume: string, takeover: boolean) {

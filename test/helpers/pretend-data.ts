@@ -234,7 +234,7 @@ export class PretendData {
         volume: volume.name,
         path: `/dev/ublkb${volume.id}`,
         kind: attachmentOn(volume, this.selfId)!.via,
-        exported: attachmentOn(volume, this.selfId)!.via === 'export',
+        exported: this.state!.exports.some(one => one.volume === volume.id),
         state: 'active',
         reason: null,
         head_epoch: 1,
