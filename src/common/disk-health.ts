@@ -13,6 +13,8 @@ export interface DiskHealth {
   temperature_celsius: number | null
   /** Uncorrected errors and remapped or unreadable sectors, over the drive's life. */
   media_errors: number | null
+  /** The rise of `media_errors` in the last day, as far as the running daemon has seen it. */
+  new_media_errors: number | null
   power_on_hours: number | null
 }
 
@@ -23,6 +25,7 @@ export const unknownHealth: DiskHealth = {
   spare_percent: null,
   temperature_celsius: null,
   media_errors: null,
+  new_media_errors: null,
   power_on_hours: null,
 }
 

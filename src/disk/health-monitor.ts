@@ -6,6 +6,7 @@ import type { Log } from '../common/log.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import { peerName } from '../data/state.ts'
+import { ErrorTrend } from './error-trend.ts'
 import type { SmartReading } from './smartctl.ts'
 
 /** Configuration and dependencies of `DiskHealthMonitor`. */
@@ -22,6 +23,7 @@ export interface DiskHealthMonitorInit {
 interface Watched {
   path: string
   reading: Exclude<SmartReading, 'asleep'> | undefined
+  errors: ErrorTrend
   dueMs: number
   isBusy: boolean
   /** The failure has been acted on, so a later `disk undrain` stays in effect. */
@@ -74,7 +76,14 @@ export class DiskHealthMonitor {
 
   async #checkDisk({ disk_id: id, path, state }: LocalDisk, log: Log): Promise<void> {
     const { clock, intervalMs, read } = this.#init
-    const unread = { path, reading: undefined, dueMs: 0, isBusy: false, isHandled: false }
+    const unread = {
+      path,
+      reading: undefined,
+      errors: new ErrorTrend(),
+      dueMs: 0,
+      isBusy: false,
+      isHandled: false,
+    }
     const disk: Watched = this.#disks.get(id) ?? unread
     this.#disks.set(id, disk)
     if (disk.isBusy) return
@@ -83,7 +92,7 @@ export class DiskHealthMonitor {
       // Unless the store is open, its path may lead to another drive.
       if (state === 'open' && clock.monotonicMs() >= disk.dueMs) {
         disk.dueMs = clock.monotonicMs() + intervalMs
-        disk.reading = latest(disk.reading, await read(path))
+        disk.reading = latest(disk.reading, withTrend(await read(path), disk.errors, clock))
       }
       if (disk.reading?.health.verdict === 'failing' && !disk.isHandled)
         disk.isHandled = await this.#handleFailure(id, log)
@@ -115,6 +124,12 @@ export class DiskHealthMonitor {
     await cluster.propose({ type: 'mark_disk_failing', disk: id })
     return true
   }
+}
+
+function withTrend(reading: SmartReading, errors: ErrorTrend, clock: Clock): SmartReading {
+  if (reading === 'asleep') return reading
+  const new_media_errors = errors.add(reading.health.media_errors, clock.monotonicMs())
+  return { ...reading, health: { ...reading.health, new_media_errors } }
 }
 
 /** A failing drive that stops answering is still failing. */

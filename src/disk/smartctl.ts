@@ -10,26 +10,36 @@ import { type DiskHealth, unknownHealth } from '../common/disk-health.ts'
 export type SmartReading = { health: DiskHealth; whyUnknown: string | null } | 'asleep'
 
 interface Attribute {
+  id?: number
   name?: string
   value?: number
   raw?: { string?: string }
 }
 
+interface Statistic {
+  offset?: number
+  value?: number
+  flags?: { valid?: boolean }
+}
+
 /** The parts of the output that are used. Every one of them may be missing. */
 interface Report {
   smartctl?: { exit_status?: number; messages?: { string?: string }[] }
+  /** Present only for a drive in smartctl's database. Other drives get default attribute names. */
+  model_family?: string
   smart_status?: { passed?: boolean }
   temperature?: { current?: number }
   power_on_time?: { hours?: number }
-  endurance_used?: { current_percent?: number }
-  spare_available?: { current_percent?: number }
   nvme_smart_health_information_log?: Record<string, number>
   ata_smart_attributes?: { table?: Attribute[] }
+  ata_device_statistics?: { pages?: { number?: number; table?: Statistic[] }[] }
   scsi_percentage_used_endurance_indicator?: number
   scsi_grown_defect_list?: number
   scsi_error_counter_log?: Record<string, { total_uncorrected_errors?: number }>
 }
 
+/** The Percentage Used Endurance Indicator in the Device Statistics log of ATA (ACS-3, A.5). */
+const enduranceStatistic = { page: 7, offset: 8 }
 /** No other failure sets both of the lowest bits of the exit status. */
 const asleepStatus = 3
 const options = [
@@ -39,14 +49,22 @@ const options = [
   '--health',
   '--attributes',
   '--log=error',
+  `--log=devstat,${enduranceStatistic.page}`,
 ]
 const timeoutMs = 60_000
-/** The bit of the NVMe critical warning for a temperature outside the limits. */
+/** Bits of the NVMe critical warning. */
 const nvmeTemperatureWarning = 0x02
-/** ATA attributes are matched by name, because vendors use the same ID for different things. */
-const ataLifeLeft =
-  /^(Wear_Leveling_Count|Media_Wearout_Indicator|SSD_Life_Left|Percent_Lifetime_Remain)$/
-const ataSpare = /^Available_Reservd_Space$/
+const nvmeReliabilityWarning = 0x04
+/**
+ * The vendor attributes that are known to count down from 100. Neither an ID nor a name has one
+ * meaning: `Media_Wearout_Indicator` counts down on Intel's drives, and up on those of WD.
+ */
+const ataLifeLeft = [
+  { family: /^Samsung based SSDs/, id: 177, name: 'Wear_Leveling_Count' },
+  { family: /^Intel /, id: 233, name: 'Media_Wearout_Indicator' },
+  { family: /^(Crucial|Micron)/, id: 202, name: 'Percent_Lifetime_Remain' },
+]
+const ataSpare = [{ family: /./, id: 232, name: 'Available_Reservd_Space' }]
 const ataErrors = /^(Reallocated_Sector_Ct|Current_Pending_Sector|Reported_Uncorrect)$/
 
 /**
@@ -98,11 +116,6 @@ function healthOf(report: Report): DiskHealth {
   const nvme = report.nvme_smart_health_information_log
   const attributes = (names: RegExp) =>
     (report.ata_smart_attributes?.table ?? []).filter(one => names.test(one.name ?? ''))
-  // These attributes count down from 100.
-  const [lifeLeft, spare] = [ataLifeLeft, ataSpare].map(names => {
-    const value = count(attributes(names)[0]?.value)
-    return value !== null && value <= 100 ? value : null
-  }) as [number | null, number | null]
   const errors = [
     nvme?.media_errors,
     // The numeric raw value can pack several counters; its text starts with the relevant one.
@@ -113,24 +126,47 @@ function healthOf(report: Report): DiskHealth {
   // Emulated drives report zero for both the spare and its threshold, and for the temperature.
   const hasNvmeSpare = nvme?.available_spare || nvme?.available_spare_threshold
   const nvmeSpare = hasNvmeSpare ? count(nvme?.available_spare) : null
-  const wear =
-    nvme?.percentage_used ??
-    report.endurance_used?.current_percent ??
-    report.scsi_percentage_used_endurance_indicator
   return {
     verdict: verdictOf(report),
-    wear_percent: count(wear) ?? (lifeLeft === null ? null : 100 - lifeLeft),
-    spare_percent: nvme ? nvmeSpare : (count(report.spare_available?.current_percent) ?? spare),
+    wear_percent: wearOf(report),
+    spare_percent: nvme ? nvmeSpare : percentLeft(report, ataSpare),
     temperature_celsius: count(report.temperature?.current) || null,
     media_errors: errors.length > 0 ? errors.reduce((sum, one) => sum + one) : null,
+    new_media_errors: null,
     power_on_hours: count(report.power_on_time?.hours),
   }
+}
+
+/** smartctl's own `endurance_used` is not used, because it also guesses from attribute names. */
+function wearOf(report: Report): number | null {
+  const { page, offset } = enduranceStatistic
+  const table = report.ata_device_statistics?.pages?.find(one => one.number === page)?.table
+  const standard =
+    report.nvme_smart_health_information_log?.percentage_used ??
+    report.scsi_percentage_used_endurance_indicator ??
+    table?.find(one => one.offset === offset && one.flags?.valid)?.value
+  const left = percentLeft(report, ataLifeLeft)
+  return count(standard) ?? (left === null ? null : 100 - left)
+}
+
+function percentLeft(report: Report, known: typeof ataLifeLeft): number | null {
+  const wanted = known.find(one => one.family.test(report.model_family ?? ''))
+  const table = report.ata_smart_attributes?.table ?? []
+  const found = wanted && table.find(one => one.id === wanted.id && one.name === wanted.name)
+  const value = count(found?.value)
+  return value !== null && value <= 100 ? value : null
 }
 
 function verdictOf(report: Report): DiskHealth['verdict'] {
   const passed = report.smart_status?.passed
   if (passed !== false) return passed === true ? 'ok' : 'unknown'
-  const warning = report.nvme_smart_health_information_log?.critical_warning
+  const nvme = report.nvme_smart_health_information_log
+  if (!nvme?.critical_warning) return 'failing'
+  // Many drives set this bit merely because they have reached their rated endurance, which equal
+  // replicas do together. A lack of spare blocks has a bit of its own.
+  const wornBit = (nvme.percentage_used ?? 0) >= 100 ? nvmeReliabilityWarning : 0
+  const warning = nvme.critical_warning & ~wornBit
+  if (warning === 0) return 'ok'
   return warning === nvmeTemperatureWarning ? 'too_hot' : 'failing'
 }
 

@@ -14,6 +14,7 @@ const HealthSchema = Type.Object(
     spare_percent: Nullable(Type.Integer({ description: 'remaining part of the spare blocks' })),
     temperature_celsius: Nullable(Type.Integer()),
     media_errors: Nullable(Type.Integer()),
+    new_media_errors: Nullable(Type.Integer({ description: 'their rise in the last day' })),
     power_on_hours: Nullable(Type.Integer()),
     wear_out_date: Nullable(Type.String({ description: 'when the wear will reach 100 %' })),
     why_unknown: Nullable(Type.String({ description: 'null on peers other than the owner' })),

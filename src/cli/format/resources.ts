@@ -198,13 +198,14 @@ function healthFields(health: Disk['health']): [string, string][] {
   const { verdict, why_unknown, wear_out_date } = health
   const figure = (value: number | null, unit = '') =>
     value === null ? 'unknown' : `${value}${unit}`
+  const newErrors = health.new_media_errors ? ` (${health.new_media_errors} in the last day)` : ''
   const projection = wear_out_date ? ` (100 % around ${wear_out_date})` : ''
   return [
     ['health', `${verdict.replace('_', ' ')}${why_unknown ? ` (${why_unknown})` : ''}`],
     ['wear', figure(health.wear_percent, ` %${projection}`)],
     ['spare', figure(health.spare_percent, ' %')],
     ['temperature', figure(health.temperature_celsius, ' °C')],
-    ['media errors', figure(health.media_errors)],
+    ['media errors', figure(health.media_errors, newErrors)],
   ]
 }
 

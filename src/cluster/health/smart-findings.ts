@@ -1,5 +1,5 @@
-// Health findings from the SMART data of drives: failing, worn or too hot. A drive without data
-// causes none. `clusterStatus` collects them.
+// Health findings from the SMART data of drives: failing, worn, too hot or with media errors. A drive
+// without data causes none. `clusterStatus` collects them.
 import { type DiskHealth, wearOutDate } from '../../common/disk-health.ts'
 import { countReplicas } from '../../data/holdings.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../../data/state.ts'
@@ -7,6 +7,8 @@ import type { Finding } from './status.ts'
 
 /** The wear from which the operator should plan a replacement. */
 const wornPercent = 80
+/** The number of media errors that is reported even if it has not risen lately. */
+const manyErrors = 100
 
 /** The last reported SMART data by disk ID, and the wall-clock time for projections. */
 export interface SmartData {
@@ -34,8 +36,16 @@ export function smartFindings(state: ClusterState, smart: SmartData | undefined)
       ...((health.wear_percent ?? 0) >= wornPercent
         ? warn('disk_worn', describeWear(health, smart.nowMs), replacementStep(state, disk))
         : []),
+      ...((health.new_media_errors ?? 0) > 0 || (health.media_errors ?? 0) >= manyErrors
+        ? warn('disk_media_errors', describeErrors(health), replacementStep(state, disk))
+        : []),
     ]
   })
+}
+
+function describeErrors({ media_errors: all, new_media_errors: recent }: DiskHealth): string {
+  const rise = recent ? `, ${recent} of them in the last day` : ''
+  return `has counted ${all} media error${all === 1 ? '' : 's'}${rise}`
 }
 
 function describeWear(health: DiskHealth, nowMs: number): string {

@@ -40,6 +40,7 @@ const healthFigures = [
   'temperature_celsius',
   'media_errors',
   'power_on_hours',
+  'new_media_errors',
 ] as const
 /** Encoded size of a disk's health: its ID, the verdict and the figures. */
 const healthBytes = 8 + 1 + 4 * healthFigures.length

@@ -29,7 +29,7 @@ function healthOf(reading: SmartReading): DiskHealth {
 }
 
 test('NVMe, SATA and SCSI reports are reduced to the same figures', () => {
-  const figures = (reading: SmartReading) => Object.values(healthOf(reading))
+  const figures = (reading: SmartReading) => Object.values(healthOf(reading)).toSpliced(5, 1)
   assert.equal(figures(recorded('nvme')), ['ok', 0, null, 50, 0, 0])
   assert.equal(figures(recorded('sata')), ['ok', null, null, 31, 0, 1])
   assert.is(healthOf(recorded('nvme-failing')).verdict, 'failing')
@@ -42,7 +42,8 @@ test('NVMe, SATA and SCSI reports are reduced to the same figures', () => {
   assert.equal(figures(spent), ['ok', 104, 0, 50, 0, 0])
   const ssd = recorded(
     'sata',
-    ['"Start_Stop_Count","value":100', '"Wear_Leveling_Count","value":17'],
+    ['"model_name"', '"model_family":"Samsung based SSDs","model_name"'],
+    ['4,"name":"Start_Stop_Count","value":100', '177,"name":"Wear_Leveling_Count","value":17'],
     ['"Spin_Up_Time"', '"Current_Pending_Sector"'],
     ['"passed":true', '"passed":false'],
   )
@@ -56,6 +57,70 @@ test('NVMe, SATA and SCSI reports are reduced to the same figures', () => {
     3,
     null,
   ])
+})
+
+test('SATA wear comes from the standard statistic or a known attribute, or is unknown', () => {
+  const wearOf = (family: string | undefined, id: number, more = {}) => {
+    const table = [{ id, name: 'Media_Wearout_Indicator', value: 2 }]
+    const report = { model_family: family, ata_smart_attributes: { table }, ...more }
+    return healthOf(parseSmart(JSON.stringify(report))).wear_percent
+  }
+  const statistic = (valid: boolean) => ({
+    ata_device_statistics: {
+      pages: [{ number: 7, table: [{ offset: 8, value: 3, flags: { valid } }] }],
+    },
+  })
+  const [wd, intel] = ['WD Blue / Red / Green SSDs', 'Intel 730 and DC S35x0/3610/3700 Series SSDs']
+  assert.is(wearOf(wd, 230), null)
+  assert.is(wearOf(wd, 230, { endurance_used: { current_percent: 98 } }), null)
+  assert.is(wearOf(wd, 230, statistic(true)), 3)
+  assert.is(wearOf(wd, 230, statistic(false)), null)
+  assert.is(wearOf(intel, 233), 98)
+  assert.is(wearOf(intel, 233, statistic(true)), 3)
+  assert.is(wearOf(undefined, 233), null)
+})
+
+test('an NVMe drive that has only reached its rated endurance is not failing', () => {
+  const verdictOf = (warning: number, used: number) =>
+    healthOf(
+      recorded(
+        'nvme-failing',
+        ['"critical_warning":4', `"critical_warning":${warning}`],
+        ['"percentage_used":0', `"percentage_used":${used}`],
+      ),
+    ).verdict
+  assert.equal(
+    [verdictOf(4, 100), verdictOf(6, 130), verdictOf(5, 100), verdictOf(4, 99)],
+    ['ok', 'too_hot', 'failing', 'failing'],
+  )
+})
+
+test('media errors cause a warning for a day after they rose, and always if they are many', async () => {
+  const fixture = await startApi(data => Object.assign(data, { state: threePeers(), selfId: 1 }))
+  const clock = new SteppedClock()
+  let errors = 0
+  const read = async () => recorded('nvme', ['"media_errors":0', `"media_errors":${errors}`])
+  const monitor = new DiskHealthMonitor({
+    cluster: fixture.cluster,
+    clock,
+    intervalMs: 1,
+    read,
+    drain: null,
+  })
+  const found: (string | undefined)[] = []
+  for (errors of [4, 4, 7, 7, 7, 300, 300, 300]) {
+    await clock.pass(10 * 3_600_000)
+    await monitor.check(log)
+    const smart = { disks: new Map(monitor.readings()), nowMs: 0 }
+    const { reasons } = statusOf(() => undefined, { smart })
+    found.push(reasons.find(one => one.code === 'disk_media_errors')?.message.split('counted ')[1])
+  }
+  await fixture.close()
+  const [few, many] = [
+    '7 media errors, 3 of them in the last day',
+    '300 media errors, 293 of them in the last day',
+  ]
+  assert.equal(found, [undefined, undefined, few, few, undefined, many, many, '300 media errors'])
 })
 
 test('missing data is unknown, and a sleeping drive is recognized', async () => {
