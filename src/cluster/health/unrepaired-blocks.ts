@@ -1,5 +1,5 @@
-// Reports corrupt blocks that could not be repaired, although they are not known to be lost. The
-// newest scrub result of each disk decides, so only another scrub clears a finding.
+// Reports corrupt blocks that could not be repaired, although they are not known to be lost. A
+// finding ends when a later scrub of the volume or of the whole disk has superseded its result.
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
@@ -28,11 +28,10 @@ function ofVolumes(state: ClusterState) {
   const volumes = state.volumes.filter(one => !one.recycled)
   return volumes.flatMap(({ id, name }) => {
     const results = (scrubs.get(id) ?? []).flatMap(scrub => scrub.results)
-    const newest = new Map(results.map(({ disk, result }) => [disk, result.postponed]))
-    const left = [...newest].filter(([, blocks]) => blocks > 0)
+    const left = results.filter(one => !one.is_superseded && one.result.postponed > 0)
     if (left.length === 0) return []
-    const blocks = left.reduce((sum, [, count]) => sum + count, 0)
-    const disks = left.map(([disk]) => `disk ${disk}`).join(', ')
+    const blocks = left.reduce((sum, one) => sum + one.result.postponed, 0)
+    const disks = left.map(({ disk }) => `disk ${disk}`).join(', ')
     const message = `volume ${name} has ${describe(blocks)}, on ${disks}`
     return [{ message, next: `: shoal volume scrub ${name} --wait` }]
   })

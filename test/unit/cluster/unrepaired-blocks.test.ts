@@ -5,7 +5,7 @@ import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
 
 function found(scrub: number, disk: number, postponed: number) {
   const result = { blocks: 9, bad: postponed, repaired: 0, lost: 0, postponed, metadata: 0 }
-  return { scrub, disk, result }
+  return { scrub, disk, result, is_superseded: false }
 }
 
 /** Each argument lists the results of one scrub of the volume. */
@@ -16,12 +16,12 @@ function afterScrubs(...scrubs: ReturnType<typeof found>[][]) {
   })
 }
 
-test('a volume is reported until the same disk has scrubbed it again', () => {
+test('a volume is reported until its result is superseded', () => {
   const first = [found(1, 1, 0), found(1, 2, 4492)]
   const { health, reasons } = afterScrubs(first, [found(2, 1, 0)])
   assert.is(health, 'warn')
   assert.match(reasons[0]!.message, /^volume db has 4492 corrupt blocks .* on disk 2$/)
-  assert.is(afterScrubs(first, [found(2, 2, 0)]).health, 'ok')
+  assert.is(afterScrubs(first.map(one => ({ ...one, is_superseded: true }))).health, 'ok')
 })
 
 test('a disk is reported until its next check', () => {

@@ -51,13 +51,22 @@ impl ClusterState {
         self.disk(disk)?;
         let Integrity { scrubs, disk_checks, .. } = &mut self.integrity;
         let results = if scrub == BACKGROUND_SCRUB || scrub >= DISK_CHECK_ID_MIN {
+            supersede(disk_checks, disk);
+            if result.postponed == 0 {
+                scrubs.iter_mut().for_each(|record| supersede(&mut record.results, disk));
+            }
             &mut *disk_checks
         } else {
-            let record = scrubs.iter_mut().find(|record| record.id == scrub);
-            &mut record.ok_or(Rejection::NotFound { what: Kind::Scrub, id: scrub })?.results
+            let at = scrubs.iter().position(|record| record.id == scrub);
+            let at = at.ok_or(Rejection::NotFound { what: Kind::Scrub, id: scrub })?;
+            let volume = scrubs[at].volume;
+            for record in scrubs.iter_mut().filter(|record| record.volume == volume) {
+                supersede(&mut record.results, disk);
+            }
+            &mut scrubs[at].results
         };
         results.retain(|earlier| (earlier.scrub, earlier.disk) != (scrub, disk));
-        results.push(DiskResult { scrub, disk, result });
+        results.push(DiskResult { scrub, disk, result, is_superseded: false });
         disk_checks.drain(..disk_checks.len().saturating_sub(DISK_CHECKS_MAX));
         self.complete_scrubs();
         self.integrity.trim_scrubs(SCRUBS_MAX, SCRUB_RESULTS_MAX);
@@ -129,4 +138,8 @@ impl ClusterState {
             }
         }
     }
+}
+
+fn supersede(results: &mut [DiskResult], disk: DiskId) {
+    results.iter_mut().filter(|one| one.disk == disk).for_each(|one| one.is_superseded = true);
 }

@@ -43,6 +43,8 @@ pub struct DiskResult {
     pub disk: DiskId,
     /// What the scrub found there.
     pub result: ScrubResult,
+    /// Whether a later scrub has read the same blocks, so that `result.postponed` is out of date.
+    pub is_superseded: bool,
 }
 
 /// A requested scrub of all replicas of a volume.
@@ -278,7 +280,7 @@ impl Integrity {
 }
 
 codec_struct!(ScrubResult { blocks, bad, repaired, lost, postponed, metadata });
-codec_struct!(DiskResult { scrub, disk, result });
+codec_struct!(DiskResult { scrub, disk, result, is_superseded });
 codec_struct!(Scrub { id, volume, requested_ms, newest_disk, is_complete, results });
 codec_struct!(BlockRange { first, count });
 codec_struct!(LostRange { first, count, scrub });

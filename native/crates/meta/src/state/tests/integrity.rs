@@ -74,6 +74,25 @@ fn ranges_behave_like_a_set_of_blocks() {
 }
 
 #[test]
+fn a_later_scrub_of_the_same_blocks_supersedes_a_result() {
+    let mut cluster = Cluster::new(3);
+    let record = |cluster: &mut Cluster, scrub, disk, postponed| {
+        let result = ScrubResult { postponed, ..ScrubResult::default() };
+        cluster.ok(Command::RecordScrubResult { scrub, disk: DiskId(disk), result });
+        let results = cluster.state.integrity().scrubs.iter().flat_map(|scrub| &scrub.results);
+        let left = results.filter(|one| !one.is_superseded);
+        left.map(|one| one.result.postponed).sum::<u64>()
+    };
+    let (first, second) = (request(&mut cluster, VOLUME), request(&mut cluster, VOLUME));
+    assert_eq!(record(&mut cluster, first, 1, 5), 5);
+    assert_eq!(record(&mut cluster, first, 2, 7), 12);
+    assert_eq!(record(&mut cluster, second, 1, 0), 7);
+    assert_eq!(record(&mut cluster, BACKGROUND_SCRUB, 3, 0), 7, "it read another disk");
+    assert_eq!(record(&mut cluster, BACKGROUND_SCRUB, 2, 1), 7, "it left a corrupt block");
+    assert_eq!(record(&mut cluster, DISK_CHECK_ID_MIN, 2, 0), 0);
+}
+
+#[test]
 fn invalid_reports_are_rejected() {
     let mut cluster = Cluster::new(3);
     for pairs in [&[(1, 0)][..], &[(5, 2), (6, 1)], &[(1 << 18, 1)], &[(u64::MAX, 2)]] {

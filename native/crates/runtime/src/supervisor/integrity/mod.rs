@@ -49,6 +49,9 @@ pub struct Integrity {
     corrupt: CorruptBlocks,
     /// The failing disks whose drain has to be proposed again.
     undrained: BTreeSet<DiskId>,
+    /// The disks with unrepaired blocks on which a repair has since succeeded. Only a check of the
+    /// whole disk can show that none is left.
+    to_recheck: BTreeSet<DiskId>,
 }
 
 impl StoreObserver for Integrity {
@@ -70,6 +73,7 @@ impl Integrity {
             reports: Reports::new(context.clone()),
             corrupt: CorruptBlocks::default(),
             undrained: BTreeSet::new(),
+            to_recheck: BTreeSet::new(),
             context,
         }
     }
@@ -98,10 +102,16 @@ impl Integrity {
         self.scrubs.start_requested(stores);
     }
 
-    /// Retries drains, starts background scrubs, and reports blocks that are readable again.
+    /// Retries drains, starts checks and background scrubs, and reports blocks that are readable again.
     pub fn tick(&mut self, stores: &Stores) {
         for disk in std::mem::take(&mut self.undrained) {
             self.drain(disk);
+        }
+        for disk in std::mem::take(&mut self.to_recheck) {
+            if self.pending_checks(disk).is_empty() {
+                // It fails if the store has closed meanwhile, which leaves the finding in place.
+                _ = self.check_disk(disk, stores);
+            }
         }
         self.scrubs.start_scheduled(stores);
         self.lost.report_readable(&mut self.reports);
@@ -174,11 +184,14 @@ impl Integrity {
         if request.layers.is_none() && *postponed > 0 {
             self.scrubs.schedule_repeat(disk);
         }
+        if request.layers.is_some() && *repaired > 0 && *postponed == 0 && self.is_unrepaired(disk)
+        {
+            self.to_recheck.insert(disk);
+        }
         self.lost.report_lost(disk, lost, &mut self.reports);
         self.lost.report_unlisted(disk, unlisted, &mut self.reports);
         // A background scrub that found nothing is reported only to supersede an earlier finding.
-        if request.id != BACKGROUND_SCRUB || severity != Severity::Info || self.is_unrepaired(disk)
-        {
+        if request.id != BACKGROUND_SCRUB || severity != Severity::Info || self.has_finding(disk) {
             let message = describe_result(request.id, disk, &found);
             self.reports.add_event(severity, "scrub_done", message, format!("disk {}", disk.0));
             self.reports.add_result(request.id, disk, found);
@@ -213,6 +226,8 @@ impl Integrity {
             let found = state::ScrubResult { bad: postponed, postponed, ..Default::default() };
             self.reports.add_result(BACKGROUND_SCRUB, disk, found);
             self.scrubs.schedule_repeat(disk);
+        } else if repaired > 0 && postponed == 0 && self.has_finding(disk) {
+            self.to_recheck.insert(disk);
         }
         self.reports.flush();
         if repaired + postponed > 0 {
@@ -230,6 +245,16 @@ impl Integrity {
             state.integrity().disk_checks.iter().rfind(|check| check.disk == disk).copied()
         });
         newest.flatten().is_some_and(|check| check.result.postponed > 0)
+    }
+
+    /// Returns whether a current result for the disk, also of a volume, has corrupt blocks left.
+    fn has_finding(&self, disk: DiskId) -> bool {
+        let is_found = |state: &state::ClusterState| {
+            let state::Integrity { scrubs, disk_checks, .. } = state.integrity();
+            let mut all = scrubs.iter().flat_map(|scrub| &scrub.results).chain(disk_checks);
+            all.any(|one| one.disk == disk && !one.is_superseded && one.result.postponed > 0)
+        };
+        self.context.meta.read(is_found) == Some(true)
     }
 
     /// Handles a store's report that a lost block was written, discarded or repaired.
