@@ -112,6 +112,12 @@ export class PeerState {
       for (const disk of digest.disks) yield [disk.id, disk.full]
   }
 
+  /** Yields the ID of each remote disk that has no room to back up the cluster state, from gossip. */
+  *remoteOutgrownBackups(): Iterable<number> {
+    for (const digest of this.#digests.values())
+      for (const disk of digest.disks) if (disk.backup_outgrown) yield disk.id
+  }
+
   /** Yields the ID and SMART data of each remote disk that has any, from gossip. */
   *remoteDiskHealth(): Iterable<[number, DiskHealth]> {
     for (const digest of this.#digests.values()) yield* digest.health ?? []

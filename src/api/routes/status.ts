@@ -23,7 +23,11 @@ const StatusSchema = Type.Object({
     leader: Nullable(Type.String()),
   }),
   peers: Type.Array(Type.Object({ name: Type.String(), state: Type.String() })),
-  disks: Type.Object({ total: Type.Integer(), in: Type.Integer() }),
+  disks: Type.Object({
+    total: Type.Integer(),
+    in: Type.Integer(),
+    down: Type.Integer({ description: 'including the disks of peers that are down' }),
+  }),
   capacity: Type.Object({
     total: Type.Integer(),
     used: Type.Integer(),

@@ -25,7 +25,7 @@ export function formatStatus(status: Reply<'status.show'>, io: Io | null = null)
         ...notUp.map(peer => `${peer.name} ${peer.state}`),
       ].join('  '),
     ],
-    ['disks', `${disks.in} of ${disks.total} in`],
+    ['disks', `${disks.in} of ${disks.total} in${disks.down > 0 ? `  ${disks.down} down` : ''}`],
     ['raw', `${formatSize(capacity.used)} of ${formatSize(capacity.total)} used`],
     ...availableFields(capacity.policies),
     ['volumes', `${volumes.total} total, ${volumes.degraded} degraded, ${volumes.blocked} blocked`],

@@ -92,6 +92,27 @@ export function enlargedDiskFindings(
     }))
 }
 
+/** Reports the disks among `outgrown`, by ID, whose backup of the cluster state is no longer updated. */
+export function outgrownBackupFindings(
+  state: ClusterState,
+  outgrown: ReadonlySet<number>,
+): Finding[] {
+  const ids = state.disks
+    .filter(disk => disk.state === 'in' && outgrown.has(disk.id))
+    .map(disk => disk.id)
+  if (ids.length === 0) return []
+  return [
+    {
+      health: 'warn',
+      code: 'state_backup_stale',
+      message:
+        `the cluster state is too large for its backup on disk${ids.length === 1 ? '' : 's'} ${ids.join(', ')}: ` +
+        'a restore from only such disks would return to an older state',
+      next: `delete unneeded snapshots and volumes, or add a larger disk and then: shoal disk drain ${ids[0]}`,
+    },
+  ]
+}
+
 function dataFullFinding({ id, path }: DiskRecord): Finding {
   return {
     health: 'warn',

@@ -42,11 +42,13 @@ import {
   enlargedDiskFindings,
   type Fullness,
   nearlyFullFindings,
+  outgrownBackupFindings,
   slowDiskFindings,
 } from './disk-findings.ts'
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostWritesFinding } from './lost-writes.ts'
+import { rebuildForecast } from './rebuild-forecast.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
@@ -77,7 +79,8 @@ export interface StatusView {
   reasons: (Reason & { severity: Health })[]
   cluster: { name: string; id: string; map_epoch: number; leader: string | null }
   peers: { name: string; state: string }[]
-  disks: { total: number; in: number }
+  /** A disk counts as `down`, and not as `in`, also while its peer is down. */
+  disks: { total: number; in: number; down: number }
   /** `total` and `used` are the raw bytes of the live disks, counting every replica. */
   capacity: {
     total: number
@@ -104,6 +107,8 @@ export interface StatusInput {
   storeStates: ReadonlyMap<number, string>
   /** The bytes to which each disk could be resized; at most its size if it was not enlarged. */
   possibleSizes?: ReadonlyMap<number, number>
+  /** The IDs of the disks that have no room to back up the cluster state. */
+  outgrownBackups?: ReadonlySet<number>
   /** ID of the local peer. */
   self: number | null
   /** Current addresses of the local peer, if they could be determined. */
@@ -133,6 +138,7 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
     ...smartFindings(state, input.smart),
     ...slowDiskFindings(state, input.writeUs),
     ...diskFullFindings(state, input.fullness),
+    ...outgrownBackupFindings(state, input.outgrownBackups ?? new Set()),
   ]
 }
 
@@ -187,7 +193,8 @@ export function clusterStatus(input: StatusInput): StatusView {
     })),
     disks: {
       total: state.disks.length,
-      in: state.disks.filter(disk => disk.state === 'in').length,
+      in: state.disks.filter(disk => disk.state === 'in' && !away.has(disk.id)).length,
+      down: away.size,
     },
     capacity: {
       ...capacity.raw,
@@ -279,7 +286,7 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
   return {
     health: 'warn',
     code: 'peer_down',
-    message: `peer ${name} is down${detail}`,
+    message: `peer ${name} is down${detail}${rebuildForecast(state, own)}`,
     next: `${start}; if it is permanently lost: shoal peer remove ${name} --force`,
   }
 }
@@ -330,7 +337,7 @@ function diskFindings(state: ClusterState): Finding[] {
     .map(disk => ({
       health: 'warn' as const,
       code: 'disk_down',
-      message: `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)} is down`,
+      message: `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)} is down${rebuildForecast(state, [disk])}`,
       next:
         `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id} gives the cause; if the disk is ` +
         `permanently lost: shoal disk remove ${disk.id} --force`,

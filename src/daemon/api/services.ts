@@ -256,6 +256,10 @@ async function readStatus(
       ...peer.remoteSizes(),
       ...local.map((disk): [number, number] => [disk.disk_id, disk.enlarged_size ?? 0]),
     ]),
+    outgrownBackups: new Set([
+      ...peer.remoteOutgrownBackups(),
+      ...local.filter(disk => disk.backup_outgrown).map(disk => disk.disk_id),
+    ]),
     self: peer.peerId,
     ...own,
     presenceOf: id => peer.presenceOf(id),

@@ -142,6 +142,7 @@ export class GossipFeed {
         state: disk.state,
         write_us: Math.min(disk.stats.write_us ?? 0, 2 ** 32 - 1),
         full: fullnessOf(disk),
+        ...(disk.backup_outgrown && { backup_outgrown: true }),
       })),
       scrubs: disks.flatMap(runningScrubOf),
       ...(health.length > 0 && { health }),

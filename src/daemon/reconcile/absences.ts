@@ -1,11 +1,9 @@
 // Gives up the disks that have been down for longer than `rebuild_after_ms`, so that their replicas
 // are rebuilt elsewhere. A disk that returns is taken back, whether or not it has been replaced in
 // the meantime. `ReconcileLoop` owns the tracker, and `decide` calls the planning function.
-import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
-import { countPositions } from '../../common/shards.ts'
+import { worthGivingUp } from '../../cluster/planning/worth-giving-up.ts'
 import type { Command } from '../../data/command.ts'
-import { downDisks } from '../../data/presence.ts'
-import { type ClusterState, width } from '../../data/state.ts'
+import type { ClusterState } from '../../data/state.ts'
 
 /**
  * How long each peer and disk has been down in ms, by ID. `nowMs` is wall-clock time, for
@@ -26,39 +24,6 @@ export function planAbsences(state: ClusterState, times: AbsenceTimes): Command[
   const gone = overdueDisks(state, times).filter(disk => !state.given_up.includes(disk))
   const worthwhile = worthGivingUp(state, gone)
   return worthwhile.length === 0 ? [] : [{ type: 'give_up_disks', disks: worthwhile }]
-}
-
-/**
- * Selects the disks that are worth giving up, which is pointless if no other disk could hold their
- * data. One free location suffices: if two replicas are gone, rebuilding one of them already lets
- * writes continue.
- */
-function worthGivingUp(state: ClusterState, gone: number[]): number[] {
-  if (gone.length === 0) return gone
-  const all = new Set(gone)
-  // A disk that went down only recently may return, but cannot receive a replica now.
-  const away = new Set([...gone, ...downDisks(state)])
-  const placesOf = maxReplicasWithout(state, away)
-  const staying = new Set(
-    state.disks.filter(({ id, state }) => state !== 'out' && !away.has(id)).map(({ id }) => id),
-  )
-  const movable = new Set<number>()
-  const stuck = new Set<number>()
-  for (const policy of state.policies) {
-    const touched = policy.pgs.filter(pg => pg.members.some(disk => all.has(disk)))
-    if (touched.length === 0) continue
-    const places = placesOf(policy)
-    for (const pg of touched) {
-      const absent = pg.members.filter(disk => all.has(disk))
-      const remaining = pg.members.filter(disk => staying.has(disk))
-      const left = countPositions(pg, remaining)
-      // The disk was rejoining a PG that already has all its replicas elsewhere.
-      if (left >= width(policy)) continue
-      const found = left < places ? movable : stuck
-      for (const disk of absent) found.add(disk)
-    }
-  }
-  return gone.filter(disk => movable.has(disk) || !stuck.has(disk))
 }
 
 /**

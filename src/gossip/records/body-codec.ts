@@ -29,6 +29,8 @@ import type {
 const kinds = ['map', 'digest', 'event'] as const satisfies readonly Kind[]
 const states = ['up', 'leaving'] as const
 const fullnesses = ['no', 'data', 'tables'] as const satisfies readonly Fullness[]
+/** This bit shares a byte with the fullness. */
+const backupOutgrownBit = 0x80
 /** Encoded size of a scrub: disk, order, done and total as u64, and the seconds left as u32. */
 const scrubBytes = 36
 /** Encodes an unknown number of seconds left. */
@@ -90,7 +92,8 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks)
     out.u64(disk.id).u64(disk.size_bytes).u64(disk.used_bytes).text(disk.state, stateBytesMax)
   for (const disk of disks) out.u32(disk.write_us)
-  for (const disk of disks) out.u8(fullnesses.indexOf(disk.full))
+  for (const disk of disks)
+    out.u8(fullnesses.indexOf(disk.full) | (disk.backup_outgrown ? backupOutgrownBit : 0))
   for (const disk of disks) out.u64(disk.free_bytes)
   writeScrubs(out, body.scrubs)
   writeHealth(out, body.health ?? [])
@@ -145,8 +148,12 @@ function readDigest(from: ByteReader): DigestBody {
   const disks: DigestDisk[] = []
   while (disks.length < count) disks.push(readDisk(from))
   for (const disk of disks) disk.write_us = from.u32()
-  // A later version may define more kinds of fullness.
-  for (const disk of disks) disk.full = fullnesses[from.u8()] ?? 'no'
+  for (const disk of disks) {
+    const byte = from.u8()
+    // A later version may define more kinds of fullness.
+    disk.full = fullnesses[byte & ~backupOutgrownBit] ?? 'no'
+    if (byte & backupOutgrownBit) disk.backup_outgrown = true
+  }
   for (const disk of disks) disk.free_bytes = from.u64()
   const scrubs = readScrubs(from)
   const health = from.left > 0 ? { health: readHealth(from) } : {}

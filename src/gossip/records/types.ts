@@ -36,6 +36,8 @@ export interface DigestDisk {
   /** Median latency of small writes in microseconds; 0 if unknown. */
   write_us: number
   full: Fullness
+  /** Set while the cluster state is too large for the disk's backup of it. */
+  backup_outgrown?: boolean
 }
 
 /**

@@ -86,6 +86,10 @@ pub struct LocalDisk {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub enlarged_size: Option<u64>,
+    /// Set while the cluster state is too large for the disk's backup of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub backup_outgrown: Option<bool>,
     /// The store's counters. The JSON is `{}` if its thread did not report in time.
     #[serde(serialize_with = "serialize_or_empty")]
     #[ts(type = "Partial<StoreStats>")]

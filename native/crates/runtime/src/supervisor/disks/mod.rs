@@ -398,6 +398,11 @@ impl Disks {
         self.backup.on_refused(disk, refused);
     }
 
+    /// Returns whether the cluster state has outgrown the disk's room for its backup.
+    pub fn is_backup_outgrown(&self, disk: DiskId) -> bool {
+        self.backup.is_outgrown(disk)
+    }
+
     /// The disk has not completed any I/O for too long.
     pub fn on_stalled(&mut self, disk: DiskId) {
         self.health.on_stalled(disk, &mut self.stores);

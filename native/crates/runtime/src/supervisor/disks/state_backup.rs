@@ -39,7 +39,7 @@ pub(super) struct StateBackup {
     next_refresh_ms: u64,
     /// The disks on which no store of this process has served yet.
     unopened: HashSet<DiskId>,
-    /// The last refusal of each disk, so that the operator is notified only once.
+    /// The last refusal of each disk, for as long as it applies.
     refusals: HashMap<DiskId, MapRefused>,
 }
 
@@ -63,6 +63,7 @@ impl StateBackup {
     pub fn on_store_opened(&mut self, disk: DiskId) {
         self.sent = MapOrder::default();
         self.unopened.remove(&disk);
+        self.refusals.remove(&disk);
     }
 
     /// Returns whether this peer is the only voter and its consensus log is older than the backup
@@ -91,7 +92,16 @@ impl StateBackup {
         self.sent = order;
         self.next_allowed_ms = now_ms + MIN_INTERVAL_MS.max(body.len() as u64 / BYTES_PER_MS);
         self.next_refresh_ms = now_ms + REFRESH_INTERVAL_MS;
+        self.refusals.retain(|_, refusal| match *refusal {
+            MapRefused::NoRegion => true,
+            MapRefused::TooLarge { max_bytes, .. } => body.len() as u64 > max_bytes,
+        });
         stores.send_to_all(|| StoreMessage::SaveMap { order, body: body.clone() });
+    }
+
+    /// Returns whether the state has outgrown the disk's room for its backup.
+    pub fn is_outgrown(&self, disk: DiskId) -> bool {
+        matches!(self.refusals.get(&disk), Some(MapRefused::TooLarge { .. }))
     }
 
     pub fn on_refused(&mut self, disk: DiskId, refusal: MapRefused) {

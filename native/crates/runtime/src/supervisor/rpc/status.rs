@@ -26,6 +26,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A read-only view of the components.
 pub struct Reporter<'a> {
     context: &'a Context,
+    disks: &'a Disks,
     stores: &'a Stores,
     heads: &'a Heads,
     integrity: &'a Integrity,
@@ -38,7 +39,7 @@ impl<'a> Reporter<'a> {
         heads: &'a Heads,
         integrity: &'a Integrity,
     ) -> Self {
-        Self { context, stores: disks.stores(), heads, integrity }
+        Self { context, disks, stores: disks.stores(), heads, integrity }
     }
 
     /// Builds the reply to `disk.list`.
@@ -51,6 +52,7 @@ impl<'a> Reporter<'a> {
                 state: entry.status(),
                 reason: entry.failure_reason().map(str::to_owned),
                 enlarged_size: entry.enlarged_bytes(),
+                backup_outgrown: self.disks.is_backup_outgrown(disk).then_some(true),
                 stats: report.as_ref().map(store_stats),
                 scrub: report.as_ref().and_then(scrub_progress),
                 checks: self.integrity.pending_checks(disk),
