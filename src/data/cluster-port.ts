@@ -7,6 +7,7 @@ import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
+import { describeRejection } from './rejection-text.ts'
 import type { ClusterState } from './state.ts'
 import { applyDelta } from './state-delta.ts'
 
@@ -103,8 +104,14 @@ export class ClusterPort {
       proposal_id: this.#random.hex(16),
     })
     this.invalidate()
-    if ('rejected' in outcome) throw rejectionError(outcome.rejected)
+    if ('rejected' in outcome) throw rejectionError(this.#withNames(outcome.rejected))
     return outcome.applied
+  }
+
+  #withNames(rejection: Rejection): Rejection {
+    return this.#last
+      ? { ...rejection, message: describeRejection(rejection, this.#last) }
+      : rejection
   }
 
   /**
@@ -112,6 +119,11 @@ export class ClusterPort {
    * reports either that the peer is in no cluster or that it is already in one.
    */
   #rethrow(thrown: unknown): never {
+    if (thrown instanceof ShoalError && Object.hasOwn(errorCodes, String(thrown.data?.code))) {
+      const { code, message, why, next, data } = thrown
+      const named = this.#withNames({ ...data, message } as Rejection)
+      throw new ShoalError(code, named.message, { why, next, data })
+    }
     const isMembershipError =
       thrown instanceof ShoalError && ['unavailable', 'exists'].includes(thrown.code)
     if (isMembershipError && this.#last?.duplicate)

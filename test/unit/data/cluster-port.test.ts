@@ -4,8 +4,10 @@ import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort, rejectionError } from '../../../src/data/cluster-port.ts'
-import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+import { PretendError } from '../../helpers/pretend-data.ts'
 
 const port = suite('cluster port')
 
@@ -50,6 +52,24 @@ port('the error for a rejected promotion names the disk and the next step', () =
   assert.is(error.code, 'would_lose_data')
   assert.is(error.message, message)
   assert.match(error.next ?? '', /shoal disk undrain 3 /)
+})
+
+port('a rejection names its objects, whether a proposal or a request caused it', async () => {
+  const fixture = await startApi(data => {
+    data.state = { ...threePeers(), volumes: [makeVolume(1, 'db')] }
+  })
+  const { cluster, data } = fixture
+  await cluster.state()
+  const inUse = await failure(cluster.propose({ type: 'delete_policy', policy: 1 }), 'busy')
+  data.overrides.set('device.list', () => {
+    throw new PretendError('conflict', 'by ID', { code: 'head_held', volume: 1, peer: 2 })
+  })
+  const held = await failure(cluster.data.request('device.list', {}), 'conflict')
+  await fixture.close()
+  assert.equal(
+    [inUse.message, held.message],
+    ['policy default is in use by volume db', 'peer p2 may still serve volume db'],
+  )
 })
 
 port.run()

@@ -20,7 +20,8 @@ impl ClusterState {
         let volume = self.attachable(*id, *peer)?;
         if let Some(held) = volume.rival_of(*peer) {
             check_takeover(volume, held, *takeover)?;
-            let message = format!("attachment of peer {} was taken over", held.peer.0);
+            let holder = self.peer_name(held.peer);
+            let message = format!("the attachment of {} on {holder} was taken over", volume.name);
             let subject = format!("volume {}", id.0);
             self.push_event(Severity::Warn, "attachment_fenced", message, subject);
             self.cut_attachment(*id, held);

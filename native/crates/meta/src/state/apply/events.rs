@@ -2,6 +2,8 @@
 //! operator: a fact on which a decision depends belongs in a record of its own, such as
 //! [`crate::state::Faults`].
 
+use shoal_types::PeerId;
+
 use crate::state::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::state::{
     Applied, ClusterState, Event, Fault, Kind, Outcome, Rejection, RequestReport, Severity,
@@ -9,6 +11,11 @@ use crate::state::{
 };
 
 impl ClusterState {
+    /// Returns the name of a peer for an event, or its ID if it has been removed.
+    pub(super) fn peer_name(&self, id: PeerId) -> String {
+        self.peer(id).map_or_else(|_| format!("peer {}", id.0), |peer| peer.name.clone())
+    }
+
     pub(in crate::state) fn record_event(
         &mut self,
         severity: Severity,

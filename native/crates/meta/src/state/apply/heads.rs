@@ -41,8 +41,8 @@ impl ClusterState {
         self.abort_for_new_head(*id);
         self.history.inventory.resume(*id);
         if let Some(old) = fenced {
-            let message =
-                format!("head of {name} moved from peer {} to peer {}", old.peer.0, peer.0);
+            let (from, to) = (self.peer_name(old.peer), self.peer_name(*peer));
+            let message = format!("the head of {name} moved from {from} to {to}");
             self.push_event(Severity::Warn, "head_taken_over", message, format!("volume {}", id.0));
         }
         Ok(Applied::Head { head_epoch })

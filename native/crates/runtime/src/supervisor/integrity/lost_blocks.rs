@@ -60,7 +60,7 @@ impl LostBlocks {
                 "blocks {} of volume {} have no good replica: reads of them fail until they are \
                  rewritten",
                 format_ranges(&ranges),
-                volume.0
+                self.name_of(volume)
             );
             reports.add_command(Command::RecordLostBlocks { volume, ranges, unlisted_blocks: 0 });
             reports.add_event(
@@ -84,7 +84,7 @@ impl LostBlocks {
             let message = format!(
                 "{disk} found {blocks} more lost blocks of volume {} than a scrub can list: \
                  the next scrub lists more, once the listed ones have been rewritten",
-                volume.0
+                self.name_of(volume)
             );
             let (ranges, unlisted_blocks) = (Vec::new(), blocks);
             reports.add_command(Command::RecordLostBlocks { volume, ranges, unlisted_blocks });
@@ -136,7 +136,7 @@ impl LostBlocks {
             let message = format!(
                 "blocks {} of volume {} are readable again: they were written, discarded or repaired",
                 format_ranges(&ranges),
-                volume.0
+                self.name_of(volume)
             );
             reports.add_command(Command::ClearLostBlocks { volume, ranges });
             reports.add_event(
@@ -156,6 +156,11 @@ impl LostBlocks {
             .meta
             .read(|state| local::volume_block(state, disk, stored.pg, stored.block));
         self.volume_of(stored.layer).zip(block.flatten())
+    }
+
+    fn name_of(&self, volume: VolumeId) -> String {
+        let name = self.context.meta.read(|state| Some(state.volumes().get(&volume)?.name.clone()));
+        name.flatten().unwrap_or_else(|| volume.0.to_string())
     }
 
     fn volume_of(&self, layer: LayerId) -> Option<VolumeId> {
