@@ -3,6 +3,7 @@
 // shows which ranges may revert to older data or become unreadable. `Volumes.recover` executes it
 // once the operator has accepted it.
 import { createHash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import { countUsable, hasShards, isRecovering, needsFullRebuild } from '../common/shards.ts'
 import { policiesReadBy } from '../data/lookups.ts'
 import { closedDisks, noObservations, type Observations } from '../data/presence.ts'
@@ -68,8 +69,13 @@ export function planRecovery(
   seen: Observations = noObservations,
 ): RecoveryPlan {
   const closed = closedDisks(state, seen)
-  const parts = placementsOf(volume).map(one => planPart(state, volume, one, gone, closed))
-  const promotions = parts.flatMap(part => part.promotions)
+  const parts = placementsReadBy(state, volume).map(({ owner, placement }) =>
+    planPart(state, owner, placement, gone, closed),
+  )
+  const byPg = parts
+    .flatMap(part => part.promotions)
+    .map(one => [JSON.stringify(one.pg), one] as const)
+  const promotions = [...new Map(byPg).values()]
   const total = (count: (part: PartPlan) => number) =>
     parts.reduce((sum, part) => sum + count(part), 0)
   return {
@@ -80,9 +86,22 @@ export function planRecovery(
     rebuilding: total(part => part.rebuilding),
     hopeless: total(part => part.hopeless),
     ...rangesIn(state, volume, parts),
-    others: [...new Set(parts.flatMap(part => part.others))],
+    others: [...new Set(parts.flatMap(part => part.others))].filter(name => name !== volume.name),
     newer: [...new Set(parts.flatMap(part => part.newer))].sort((a, b) => a - b),
   }
+}
+
+/** Returns the placements of a volume and, if it is a clone, those of its ancestors that differ. */
+function placementsReadBy(
+  state: ClusterState,
+  volume: VolumeRecord,
+): { owner: VolumeRecord; placement: VolumePlacement }[] {
+  const own = placementsOf(volume)
+  const parent = state.volumes.find(one => one.id === volume.parent?.volume)
+  const inherited = (parent ? placementsReadBy(state, parent) : []).filter(
+    ({ placement }) => !own.some(one => isDeepStrictEqual(one, placement)),
+  )
+  return [...own.map(placement => ({ owner: volume, placement })), ...inherited]
 }
 
 /** The plan for the PGs of one policy. A volume has two while its policy is being changed. */
@@ -118,7 +137,8 @@ function planPart(
   const countOwn = (pgs: PgRecord[]) => pgs.filter(pg => used.has(pg.index)).length
   const indexes = new Set(chosen.map(one => one.pg.index).filter(index => used.has(index)))
   const isAffected = (one: VolumeRecord) =>
-    inheritsFrom(state, one, policy.id) || (indexes.size > 0 && siblings.includes(one))
+    inheritsFrom(state, one, policy.id) ||
+    (indexes.size > 0 && (one === volume || siblings.includes(one)))
   return {
     placement,
     indexes,

@@ -23,6 +23,7 @@ import {
   redundancyText,
   snapshotsOf,
   type VolumeRecord,
+  width,
 } from '../data/state.ts'
 import { isTransferExport } from '../data/transfer-exports.ts'
 import { nbdUri } from './nbd-uri.ts'
@@ -65,7 +66,13 @@ export interface VolumeView {
   fenced: string[]
   exports: ExportView[]
   /** The snapshot that a clone depends on, as `VOLUME@SNAPSHOT`. */
-  parent: { snapshot: string; deleted: boolean; flattening: boolean } | null
+  parent: {
+    snapshot: string
+    deleted: boolean
+    flattening: boolean
+    /** A policy that holds inherited data and survives fewer failures than the clone's own. */
+    weaker_policy: string | null
+  } | null
   /** The names of the volume's snapshots without the volume's, oldest first. */
   snapshots: string[]
   schedules: ScheduleView[]
@@ -182,6 +189,7 @@ function viewOf(
       snapshot: fullName(parent),
       deleted: parent.snapshot.state === 'deleted',
       flattening: volume.parent!.is_flattening,
+      weaker_policy: weakerPolicy(state, volume),
     },
     snapshots: snapshotsOf(volume).map(one => one.name),
     schedules: scheduleViews(volume),
@@ -193,6 +201,17 @@ function viewOf(
 function deletionState(volume: VolumeRecord): VolumeView['state'] {
   if (volume.recycled) return 'deleted'
   return volume.state === 'retained' ? 'retained' : 'deleting'
+}
+
+function weakerPolicy(state: ClusterState, volume: VolumeRecord): string | null {
+  const tolerated = (policy: PolicyRecord) => width(policy) - dataShards(policy)
+  const inherited = policiesReadBy(state, volume).slice(placementsOf(volume).length)
+  const [weakest] = inherited
+    .map(id => policyById(state, id))
+    .sort((a, b) => tolerated(a) - tolerated(b))
+  return weakest && tolerated(weakest) < tolerated(policyById(state, volume.policy))
+    ? weakest.name
+    : null
 }
 
 function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['conversion'] {

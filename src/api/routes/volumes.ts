@@ -80,6 +80,11 @@ export const VolumeSchema = Type.Object({
       snapshot: Type.String({ description: 'the VOLUME@SNAPSHOT that this clone depends on' }),
       deleted: Type.Boolean(),
       flattening: Type.Boolean(),
+      weaker_policy: Nullable(
+        Type.String({
+          description: "a policy of inherited data that survives fewer failures than the clone's",
+        }),
+      ),
     }),
   ),
   snapshots: Type.Array(Type.String(), { description: 'their names after the @, oldest first' }),

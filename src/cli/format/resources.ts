@@ -95,6 +95,8 @@ function snapshotFields({ parent, snapshots, schedules }: Volume): [string, stri
   if (parent) {
     const notes = [parent.deleted ? ' (deleted)' : '', parent.flattening ? ', flattening' : '']
     fields.push(['parent', `${parent.snapshot}${notes.join('')}`])
+    if (parent.weaker_policy)
+      fields.push(['warning', `the inherited data has the weaker policy ${parent.weaker_policy}`])
   }
   if (snapshots.length > 0) fields.push(['snapshots', abbreviate(snapshots.toReversed())])
   for (const schedule of schedules) fields.push(['schedule', formatSchedule(schedule)])

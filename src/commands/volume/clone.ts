@@ -43,5 +43,11 @@ export default class VolumeClone extends ShoalCommand {
     this.print(flags.json, clones, () =>
       clones.map(one => `created ${one.name} from ${args.snapshot}`).join('\n'),
     )
+    const [first] = clones
+    if (!first?.parent?.weaker_policy) return
+    this.note(
+      `warning: the inherited data stays in policy ${first.parent.weaker_policy}, which survives ` +
+        `fewer failures than ${first.policy}; to copy it: shoal volume flatten ${first.name}`,
+    )
   }
 }

@@ -132,7 +132,12 @@ test('an operator takes, clones and deletes a snapshot', async () => {
   await button('Delete snapshot').click()
   await see('The volume has no snapshots')
   const { parent } = await api().call('volume.show', { params: { name: 'copy' } })
-  assert.equal(parent, { snapshot: 'demo@monday', deleted: true, flattening: false })
+  assert.equal(parent, {
+    snapshot: 'demo@monday',
+    deleted: true,
+    flattening: false,
+    weaker_policy: null,
+  })
   await open('Volumes')
 })
 

@@ -58,6 +58,22 @@ recovery('a clone shares the state and the risk of the policy of its deleted par
   assert.is.not(volumeView(state, { ...clone, parent: null }, null, () => 'up').state, 'blocked')
 })
 
+recovery("a clone that its parent's policy blocks is recovered there", () => {
+  const { state, volume } = setUp([3], out)
+  state.policies.push({ ...makePolicy(2, 'pair'), pgs: [makePg(0, [1, 2])] })
+  const parent = { volume: volume.id, snapshot: 1, is_flattening: false }
+  const clone = { ...makeVolume(3, 'clone', 2), size_bytes: volume.size_bytes, parent }
+  state.volumes.push(clone)
+  const { promotions, old_bytes } = planRecovery(state, volume, new Set([3]))
+  const plan = planRecovery(state, clone, new Set([3]))
+  assert.equal(
+    [plan.promotions, plan.old_bytes, plan.others],
+    [promotions, old_bytes, ['db', 'other']],
+  )
+  volume.state = 'retained'
+  assert.equal(planRecovery(state, clone, new Set([3])).promotions, promotions)
+})
+
 recovery('lists the absent disks that have newer replicas', () => {
   const { state, volume } = setUp([3], out)
   for (const at of [1, 2]) state.peers[at]!.state = 'down'

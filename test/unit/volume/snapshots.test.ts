@@ -133,7 +133,12 @@ test('a clone is never blank, and retains its deleted parent', async () => {
   await call('volume.delete', { ...named('a'), query: { purge: true } })
   const [parent, , child] = await call('volume.list')
   assert.is(parent!.state, 'retained')
-  assert.equal(child!.parent, { snapshot: 'a@s', deleted: true, flattening: false })
+  assert.equal(child!.parent, {
+    snapshot: 'a@s',
+    deleted: true,
+    flattening: false,
+    weaker_policy: null,
+  })
   assert.equal(await listed(), [])
   assert.equal((await call('snapshot.list', { query: { all: true } }))[0]!.clones, ['c'])
   await call('volume.flatten', named('c'))
@@ -253,6 +258,39 @@ test("a snapshot of the target's own schedule does not pass for a received one",
   })
   await call('schedule.remove', named('a'))
   assert.match((await refusal()).message, 'taken by a schedule')
+})
+
+test('an export is reported only once the data process serves it', async () => {
+  let queries = 0
+  fixture.data.overrides.set('device.list', () =>
+    ++queries < 3 ? [] : [{ volume_id: 1, exported: true }],
+  )
+  await exportHere('a')
+  assert.is(queries, 3)
+})
+
+test('a clone names the weaker policy that holds its inherited data', async () => {
+  const weak = {
+    ...makePolicy(2, 'weak'),
+    redundancy: { replicas: { copies: 2 } },
+    pgs: [makePg(0, [1, 2])],
+  }
+  await fixture.mutate(state => {
+    state.policies.push(weak)
+    Object.assign(record('b'), { policy: 2, pg_count: 1 })
+  })
+  await create(['a@s', 'b@s'])
+  const weakerOf = async (name: string, names: string[], policy: string) =>
+    (await call('volume.clone', { params: { name }, body: { names, policy } }))[0]!.parent!
+      .weaker_policy
+  assert.is(await weakerOf('b@s', ['up'], 'default'), 'weak')
+  assert.is(await weakerOf('a@s', ['down'], 'weak'), null)
+})
+
+test('the size that is suggested for an invalid one is accepted', async () => {
+  const resize = (size: number) => call('volume.resize', { ...named('a'), body: { size } })
+  const { next } = await failure(resize(7_000_000_000), 'bad_request')
+  assert.is((await resize(parseSize(next!.replace('for example ', '')))).size, 6676 * 2 ** 20)
 })
 
 test.run()
