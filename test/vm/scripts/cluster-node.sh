@@ -91,6 +91,14 @@ start_writer() {
 stop_writer() { touch /run/enough; eventually test -e /run/finished; }
 
 is_quorate() { dlm_tool status | grep -q 'quorate 1'; }
+is_running() { pidof "$1" >/dev/null; }
+quorum_is_decided() { ! is_running corosync || ! is_running dlm_controld || is_quorate; }
+
+# Waits for the quorum, but fails as soon as one of the daemons has exited.
+await_quorum() {
+  eventually quorum_is_decided
+  for daemon in corosync dlm_controld; do is_running $daemon || die "$daemon has exited"; done
+}
 
 no_kernel_errors() {
   ! dmesg | grep -E 'BUG:|WARNING: CPU|I/O error|withdraw|ocfs2_.*error' || die "the kernel logged errors"

@@ -52,20 +52,22 @@ test('GFS2 survives the loss of a node, which is fenced and later unfenced', asy
   const [create, format, corosync, dlm, start, mount] = codeBlocks(page, 'GFS2')
   const files = {
     '/etc/corosync/corosync.conf': corosync!.replace(/token: \d+/, 'token: 40000'),
-    '/etc/dlm/dlm.conf': `post_join_delay=600\n${dlm}`,
+    // The delay also postpones the fencing of the killed node, so it must not be longer than needed.
+    '/etc/dlm/dlm.conf': `post_join_delay=120\n${dlm}`,
   }
-  const enter = `${start}eventually is_quorate\n${mount}`
+  const enter = `await_quorum\n${mount}`
   createVolume(create!)
   await n1.run(format!)
   for (const [path, text] of Object.entries(files))
     await onBoth(`mkdir -p ${dirname(path)}; cat >${path} <<END\n${text}END\nsync`)
+  await onBoth(start!)
   await onBoth(enter)
   await exchangeFiles('/mnt/gfs')
   await killHead('gfs')
   assert.match(n2.lines.join('\n'), /fence result 1 pid \d+ result 0 exit status/)
 
   await n1.boot()
-  await n1.run(enter)
+  await n1.run(`${start}${enter}`)
   await n1.run('verify_files /mnt/gfs n2-1 after; write_file /mnt/gfs returned')
   await n2.run('verify_files /mnt/gfs returned')
   await onBoth('umount /mnt/gfs; no_kernel_errors')
