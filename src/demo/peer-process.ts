@@ -1,7 +1,7 @@
 // Starts, finds and stops the control and data processes of one demo peer. Processes are identified
 // by pid and start time, so a reused pid is never signalled.
 import { spawn } from 'node:child_process'
-import { closeSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ApiClient } from '../api/client.ts'
 import { poll } from '../common/clock.ts'
@@ -68,7 +68,7 @@ function spawnControl(peer: DemoPeer): void {
   const paths = peerPaths(peer.dir)
   makeDir(paths.run)
   makeDir(paths.logDir)
-  writeFileSync(paths.config, peerSettings(peer))
+  if (!existsSync(paths.config)) writeFileSync(paths.config, peerSettings(peer))
   const log = openSync(paths.controlLog, 'a')
   const argv = [
     ...process.execArgv,

@@ -184,7 +184,7 @@ export function dockerMountDirOf(peer: DemoPeer): string {
 export function peerSettings(peer: DemoPeer): string {
   return [
     '# Configuration of a demo peer; see shoal.toml(5).',
-    '# Each start overwrites this file. To change a setting, use its environment variable.',
+    '# Changes take effect at the next start. Delete this file to restore the defaults.',
     '[peer]',
     `name = "${peer.name}"`,
     '[api]',

@@ -29,6 +29,8 @@ test('the clone is refused, and the original keeps its export, disk and vote', a
   const dir = join(demo.dir, 'clone')
   await tool('cp', '-a', demo.peer('p3').dir, dir)
   rmSync(peerPaths(dir).run, { recursive: true })
+  // The clone gets new ports in place of a new address.
+  rmSync(peerPaths(dir).config)
   await qemuIo('write -P 0xbb 0 8M')
   clone = await demo.startNonMember('p3', 'clone')
 
