@@ -10,7 +10,10 @@ export const fenceParameters = {
   action: { short: 'o', text: 'The action to perform. The default is off.' },
   plug: { short: 'n', text: 'The name of the peer to fence. Pacemaker supplies it.' },
   volumes: { short: 'd', text: 'The shared volumes, separated by commas.' },
-  server: { short: 's', text: 'The daemon to connect to. The default is the local one.' },
+  server: {
+    short: 's',
+    text: 'The daemon to connect to. The default is SHOAL_SERVER, or the local one.',
+  },
   token_file: { short: 'p', text: 'The file with the token for an https server.' },
   ca_file: { short: 'c', text: 'The CA certificate with which to verify an https server.' },
   power_timeout: {
@@ -85,9 +88,9 @@ async function perform(values: Values): Promise<number> {
   const seconds = Number(values.power_timeout ?? 0) || defaultTimeoutSeconds
   if (action === 'validate-all') return exitCodes.ok
   const server = {
-    server: values.server,
+    server: values.server ?? process.env.SHOAL_SERVER,
     'token-file': values.token_file,
-    'ca-file': values.ca_file,
+    'ca-file': values.ca_file ?? process.env.SHOAL_CA_FILE,
   }
   const api = new ApiClient(resolveServer(server, process.env.SHOAL_TOKEN))
   if (action === 'list') return print((await api.call('peer.list')).map(one => one.name).join('\n'))

@@ -33,6 +33,12 @@ before(cli, async context => {
 })
 cli.after(context => context.fixture.close())
 
+cli('the fence agent connects to the daemon in SHOAL_SERVER', async ({ fixture }) => {
+  const env = { SHOAL_SERVER: `unix:${fixture.api.socketPath}` }
+  const ran = await runShoal(['fence-agent'], { env, input: 'action=list\nvolumes=any\n' })
+  assert.is(ran.stdout, 'p1\np2\np3\n', ran.stderr)
+})
+
 cli('a join token is read from stdin', async () => {
   const fixture = await startApi()
   const env = { SHOAL_SERVER: `unix:${fixture.api.socketPath}` }
