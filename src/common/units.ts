@@ -44,6 +44,20 @@ export function formatSize(bytes: number): string {
   return `${Number(value.toFixed(digits))}${prefixes[power]}iB`
 }
 
+/** Formats bytes so that `parseSize` returns the same number. Use it for a size to be typed. */
+export function formatExactSize(bytes: number): string {
+  const power = prefixes.findLastIndex((_, at) => bytes >= 1024 ** at && bytes % 1024 ** at === 0)
+  return power > 0 ? `${bytes / 1024 ** power}${prefixes[power]}iB` : `${bytes}B`
+}
+
+/**
+ * Parses a size, or an increment such as `+10GiB`, which is added to the bytes that `current` returns.
+ * Throws like `parseSize`.
+ */
+export async function parseNewSize(text: string, current: () => Promise<number>): Promise<number> {
+  return text.startsWith('+') ? parseSize(text.slice(1)) + (await current()) : parseSize(text)
+}
+
 function badSize(text: string, hint: string): ShoalError {
   return new ShoalError('usage', `invalid size "${text}"`, { next: hint })
 }

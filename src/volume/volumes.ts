@@ -8,7 +8,7 @@ import { ShoalError } from '../common/errors.ts'
 import { checkLabels, type Labels } from '../common/labels.ts'
 import { checkNewVolumeName } from '../common/names.ts'
 import { countUsable } from '../common/shards.ts'
-import { formatSize } from '../common/units.ts'
+import { formatExactSize, formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { releaseAdvice } from '../data/held-elsewhere.ts'
@@ -316,7 +316,7 @@ function checkSize(size: number): number {
   const rounded = Math.max(1, Math.ceil(size / 2 ** 20)) * 2 ** 20
   throw new ShoalError('bad_request', `${size} bytes is not a valid volume size`, {
     why: `the size must be a multiple of ${formatSize(alignBytes)}, at most ${formatSize(sizeBytesMax)}`,
-    next: `for example ${formatSize(Math.min(rounded, sizeBytesMax))}`,
+    next: `for example ${formatExactSize(Math.min(rounded, sizeBytesMax))}`,
   })
 }
 

@@ -2,7 +2,7 @@ import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { withFileProgress } from '../../cli/file-progress.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
-import { formatSize, parseSize } from '../../common/units.ts'
+import { formatSize, parseNewSize } from '../../common/units.ts'
 
 export default class DiskResize extends ShoalCommand {
   static override summary = 'Use the added space of an enlarged disk of this peer'
@@ -16,15 +16,20 @@ export default class DiskResize extends ShoalCommand {
   ]
   static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
-    size: Flags.string({ description: 'extend a file to this size first', helpValue: 'SIZE' }),
+    size: Flags.string({
+      description: 'first extend a file to this size, or by an increment such as +10GiB',
+      helpValue: 'SIZE',
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskResize)
     const api = this.client(flags)
     const params = { id: args.id }
-    const body = { size: flags.size === undefined ? null : parseSize(flags.size) }
-    const { path } = await api.call('disk.show', { params })
+    const { path, size } = await api.call('disk.show', { params })
+    const body = {
+      size: flags.size === undefined ? null : await parseNewSize(flags.size, async () => size),
+    }
     const disk = await withFileProgress(api, path, api.call('disk.resize', { params, body }))
     const before = formatSize(disk.previous_size)
     const after = formatSize(disk.size)

@@ -5,7 +5,7 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { awaitDeviceGrowth } from '../../cli/device-growth.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import type { ShoalError } from '../../common/errors.ts'
-import { parseSize } from '../../common/units.ts'
+import { parseNewSize } from '../../common/units.ts'
 import { growableMount, growMounted } from '../../mount/grower.ts'
 
 export default class VolumeResize extends ShoalCommand {
@@ -27,9 +27,10 @@ export default class VolumeResize extends ShoalCommand {
     const { args, flags } = await this.parse(VolumeResize)
     const api = this.client(flags)
     const params = { name: args.name }
-    const isIncrement = args.size.startsWith('+')
-    const bytes = parseSize(isIncrement ? args.size.slice(1) : args.size)
-    const size = isIncrement ? (await api.call('volume.show', { params })).size + bytes : bytes
+    const size = await parseNewSize(
+      args.size,
+      async () => (await api.call('volume.show', { params })).size,
+    )
     const volume = await api.call('volume.resize', { params, body: { size } })
     const notes = await awaitDeviceGrowth(volume, () => api.call('device.list'))
     await this.#growFileSystem(api, volume).catch(({ message, why }: ShoalError) => {
