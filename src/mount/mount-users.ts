@@ -7,7 +7,8 @@ const namedMax = 5
 
 /** Describes the mounts of a block device in other mount namespaces, such as those of containers. */
 export async function foreignMountsOf(device: string): Promise<string[]> {
-  const [number, own] = [await deviceNumber(device), await readlink('/proc/self/ns/mnt')]
+  const number = await deviceNumber(device)
+  const own = await readlink('/proc/self/ns/mnt')
   const found: string[] = []
   for (const { id, pid, mounts } of await mountNamespaces()) {
     const mount = mounts.find(one => one.device === number)
