@@ -19,6 +19,7 @@ import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
+import { timeRoutes } from './routes/time.ts'
 import { transferRoutes } from './routes/transfers.ts'
 import { volumeRoutes } from './routes/volumes.ts'
 
@@ -40,6 +41,7 @@ export const routes = {
   ...capacityRoutes,
   ...doctorRoutes,
   ...taskRoutes,
+  ...timeRoutes,
   ...accessRoutes,
   ...historyRoutes,
 } satisfies Record<EndpointName, unknown>

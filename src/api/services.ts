@@ -5,6 +5,7 @@ import type { Socket } from 'node:net'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
 import type { StatusView } from '../cluster/health/status.ts'
 import type { History } from '../cluster/history.ts'
+import type { ClusterTime } from '../cluster/membership/cluster-time.ts'
 import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
@@ -45,6 +46,7 @@ export interface EventQuery {
 export interface Services {
   cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp'>
   membership: Membership
+  time: ClusterTime
   peers: Peers
   disks: Disks
   diskHealth: DiskHealthMonitor

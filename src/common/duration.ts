@@ -48,3 +48,8 @@ export function formatDuration(ms: number): string {
     return `${Math.floor(seconds / 3_600)}h${Math.floor((seconds % 3_600) / 60)}m`
   return `${Math.floor(seconds / 86_400)}d${Math.floor((seconds % 86_400) / 3_600)}h`
 }
+
+/** Formats by how many milliseconds a clock is ahead: 4m12s ahead, 1d0h behind. */
+export function formatClockOffset(ms: number): string {
+  return `${formatDuration(Math.abs(ms))} ${ms < 0 ? 'behind' : 'ahead'}`
+}

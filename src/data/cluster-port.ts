@@ -7,6 +7,7 @@ import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
+import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
 import type { ClusterState } from './state.ts'
 import { applyDelta } from './state-delta.ts'
@@ -69,6 +70,19 @@ export class ClusterPort {
       return Promise.resolve(cached.state)
     this.#reading ??= this.#read(this.#generation)
     return this.#reading
+  }
+
+  /** Returns the cluster time, and how the peers' clocks compare with it. */
+  time(): Promise<TimeReport> {
+    return this.data.request('time.get', {})
+  }
+
+  /**
+   * Returns the cluster time in ms since the Unix epoch. Every time in the cluster state must be
+   * compared with this, and never with this peer's clock. See also `expiryTimeMs`.
+   */
+  async nowMs(): Promise<number> {
+    return (await this.time()).time_ms
   }
 
   /**

@@ -116,6 +116,14 @@ export function snapshotsOf(volume: VolumeRecord): SnapshotRecord[] {
   return volume.tree.snapshots.filter(one => one.state === 'sealed')
 }
 
+/**
+ * Returns the time against which every deadline that protects data must be compared. It is the
+ * cluster time `nowMs`, except that it stops while expiry is suspended.
+ */
+export function expiryTimeMs(state: ClusterState, nowMs: number): number {
+  return state.clock.suspended_ms ?? Math.max(nowMs, state.time_ms)
+}
+
 /** Returns the name of a peer for messages, or a placeholder if the ID is null or unknown. */
 export function peerName(state: ClusterState, id: number | null): string {
   return state.peers.find(peer => peer.id === id)?.name ?? (id === null ? 'no peer' : `peer ${id}`)

@@ -14,7 +14,7 @@ const renewBeforeMs = 120 * dayMs
 const backdateMs = 7 * dayMs
 
 /**
- * Returns the commands that publish all certificates that are due. It returns none until the
+ * Returns the commands that publish all certificates that are due at the cluster time `nowMs`. It returns none until the
  * cluster's current authority key has arrived at `authorityPath`.
  * @throws ShoalError if that file is unreadable or damaged.
  */
@@ -40,7 +40,7 @@ export async function issueCertificates(
   return [{ type: 'set_api_ca', certificate: createCaCertificate(issuer) }, ...commands]
 }
 
-/** A certificate that is not valid yet was issued while the leader's clock was wrong. */
+/** A certificate that is not valid yet was issued before the cluster time was corrected. */
 function isDue({ certificate }: ApiEndpointRecord, nowMs: number): boolean {
   if (certificate === null) return true
   const { validFromDate, validToDate } = new X509Certificate(certificate)

@@ -123,7 +123,7 @@ export class RemoteApi {
 
   /** Returns whether nothing is left to do. */
   async #update(): Promise<boolean> {
-    const { cluster, paths, clock, listen } = this.#init
+    const { cluster, paths, listen } = this.#init
     const self = this.#init.selfId()
     const state = self === null ? null : await cluster.state()
     if (self === null || state === null || state.removed) {
@@ -139,7 +139,7 @@ export class RemoteApi {
     )
     await this.#register(state, self)
     if (state.is_leader) {
-      const commands = await issueCertificates(state, paths.authority, clock.nowMs())
+      const commands = await issueCertificates(state, paths.authority, await cluster.nowMs())
       for (const command of commands) await cluster.propose(command)
     }
     return (this.#isServing() || listen === null) && this.#fault === null

@@ -1,13 +1,11 @@
 // Creates, lists, revokes and checks the bearer tokens of the remote API. The cluster state holds
 // only their SHA-256 hashes. A token has 256 random bits, so a slow hash would add nothing.
 import { createHash } from 'node:crypto'
-import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { systemRandom } from '../common/random.ts'
 import type { Caller, Role } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import type { ApiTokenRecord, ClusterState } from '../data/state.ts'
 
 /** A token without its secret. Times are in RFC 3339 format. */
 export interface TokenView {
@@ -24,11 +22,9 @@ const askForToken = 'ask an administrator for a new one: shoal token create NAME
 /** The token service. */
 export class ApiTokens {
   readonly #cluster: ClusterPort
-  readonly #clock: Clock
 
-  constructor(cluster: ClusterPort, clock: Clock) {
+  constructor(cluster: ClusterPort) {
     this.#cluster = cluster
-    this.#clock = clock
   }
 
   /**
@@ -49,11 +45,11 @@ export class ApiTokens {
   }
 
   async list(): Promise<TokenView[]> {
-    const state = await this.#cluster.state()
+    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
     return state.api_tokens.map(record => ({
       name: record.name,
       role: record.role,
-      state: this.#isExpired(state, record) ? 'expired' : 'active',
+      state: record.expires_ms <= nowMs ? 'expired' : 'active',
       created_at: new Date(record.created_ms).toISOString(),
       expires_at: new Date(record.expires_ms).toISOString(),
     }))
@@ -81,7 +77,7 @@ export class ApiTokens {
         next: `check the token, or ${askForToken}`,
       })
     }
-    if (this.#isExpired(state, found)) {
+    if (found.expires_ms <= (await this.#cluster.nowMs())) {
       const message = `token ${found.name} expired at ${new Date(found.expires_ms).toISOString()}`
       throw new ShoalError('unauthorized', message, { next: askForToken })
     }
@@ -95,11 +91,6 @@ export class ApiTokens {
     throw new ShoalError('not_found', 'no token has this name', {
       next: 'list the tokens: shoal token list',
     })
-  }
-
-  /** Cluster time advances only with proposals, and this peer's clock may be behind. */
-  #isExpired(state: ClusterState, record: ApiTokenRecord): boolean {
-    return record.expires_ms <= Math.max(state.time_ms, this.#clock.nowMs())
   }
 }
 

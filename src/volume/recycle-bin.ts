@@ -67,16 +67,16 @@ export class RecycleBin {
 
   /**
    * Moves a volume with its snapshots to the bin, and returns its entry there. Returns null if the
-   * deletion was final, because of `purge` or because the retention is 0. `nowMs` is the wall-clock
-   * time.
+   * deletion was final, because of `purge` or because the retention is 0.
    * @throws ShoalError `busy` if it or a snapshot is attached or exported; `refused` if it is
    *   protected or a snapshot is locked.
    */
-  async delete(name: string, purge: boolean, nowMs: number): Promise<DeletedVolumeView | null> {
+  async delete(name: string, purge: boolean): Promise<DeletedVolumeView | null> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     refuseIfProtected(volume)
     refuseIfAttached(state, volume)
+    const nowMs = await this.#cluster.nowMs()
     for (const snapshot of snapshotsOf(volume))
       refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
     const type = purge ? 'delete_volume' : 'recycle_volume'

@@ -79,6 +79,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'state.barrier': {},
   'history.list': { before: 9 },
   'counters.get': {},
+  'time.get': {},
 }
 
 const headerBytes = 4

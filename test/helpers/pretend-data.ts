@@ -14,6 +14,7 @@ import type {
   DataMethods,
   LocalDisk,
   MethodName,
+  TimeReport,
 } from '../../src/data/protocol.ts'
 import {
   attachedOn,
@@ -51,6 +52,8 @@ export class PretendData {
   selfId: number | null = null
   /** Fields that `disk.list` reports for every local disk instead of those of a healthy one. */
   localDisk: Partial<LocalDisk> = {}
+  /** Fields that `time.get` reports instead of those of agreeing clocks. */
+  time: Partial<TimeReport> = {}
   /** Every request received so far. */
   readonly calls: { method: string; params: Params }[] = []
   /** The reports for the history, which the state's JSON form does not hold. */
@@ -176,6 +179,15 @@ export class PretendData {
     },
     'history.list': () => [],
     'state.barrier': () => ({}),
+    'time.get': () => ({
+      time_ms: Math.max(Date.now(), this.#requireState().time_ms),
+      steps: this.#requireState().clock.steps,
+      is_after_outage: false,
+      is_confirmed: true,
+      offset_ms: 0,
+      skewed: [],
+      ...this.time,
+    }),
     'log.take': () => ({ deltas: [] }),
     'log.offer': () => 'ignore',
     'disk.probe': () => ({ size: 2 ** 31, kind: 'file', found: null, refusal: null }),

@@ -96,6 +96,8 @@ export const endpoints = {
   'task.resume': 'POST /v1/tasks/:id/resume',
   'task.limits': 'GET /v1/tasks/:id/limits',
   'task.set': 'POST /v1/tasks/:id/limits',
+  'time.show': 'GET /v1/cluster/time',
+  'time.step': 'POST /v1/cluster/time',
   'token.create': 'POST /v1/tokens',
   'token.list': 'GET /v1/tokens',
   'token.revoke': 'DELETE /v1/tokens/:name',

@@ -44,7 +44,7 @@ export const recycleBinRoutes = {
     },
     ({ services, caller, params, query }) => {
       if (query.purge) requireRole(caller, 'admin', 'purging a volume')
-      return services.recycleBin.delete(params.name, query.purge === true, services.clock.nowMs())
+      return services.recycleBin.delete(params.name, query.purge === true)
     },
   ),
   'volume.list_deleted': define(

@@ -22,7 +22,7 @@ const windowMs = 600_000
 const toleratedLosses = 2
 const flapBackoffFirstMs = 5_000
 
-/** Returns the backoffs in effect at wall-clock time `nowMs`. None is longer than `maxMs`. */
+/** Returns the backoffs in effect at cluster time `nowMs`. None is longer than `maxMs`. */
 export function flapBackoffs(state: ClusterState, nowMs: number, maxMs: number): FlapBackoff[] {
   const evictions = { peer: state.faults.peer_evictions, disk: state.faults.disk_evictions }
   const backoffs: FlapBackoff[] = []
@@ -88,7 +88,7 @@ const joinBackoffFirstMs = 5_000
  * space or no reachable source.
  *
  * The remedies (deleting data, adding a disk, repairing a link) take time, and every abandoned join
- * costs work on all voters and on the PG's heads. `nowMs` is wall-clock time. `maxMs` caps the
+ * costs work on all voters and on the PG's heads. `nowMs` is cluster time. `maxMs` caps the
  * backoff, but not below its initial value.
  */
 export function disksInJoinBackoff(

@@ -5,7 +5,7 @@
 import { countPositions } from '../../common/shards.ts'
 import { policiesReadBy } from '../../data/lookups.ts'
 import { downDisks } from '../../data/presence.ts'
-import type { DataStatus, TaskProgress } from '../../data/protocol.ts'
+import type { DataStatus, TaskProgress, TimeReport } from '../../data/protocol.ts'
 import {
   type Address,
   type ClusterState,
@@ -35,6 +35,7 @@ import {
   worstState,
 } from '../views.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
+import { clockFindings } from './clock-findings.ts'
 import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
 import {
   closedStoreFindings,
@@ -103,6 +104,7 @@ export interface StatusInput {
   /** What each disk has run out of space for. */
   fullness: ReadonlyMap<number, Fullness>
   smart?: SmartData
+  time?: TimeReport
   /** State of each disk's store. */
   storeStates: ReadonlyMap<number, string>
   /** The bytes to which each disk could be resized; at most its size if it was not enlarged. */
@@ -159,6 +161,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...blockedIoFindings(state, input.presenceOf),
     ...cutOffFindings(state),
     ...silentPeerFindings(input),
+    ...clockFindings(state, input.time),
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),
     ...peerLossFindings(capacity.policies),

@@ -1,6 +1,5 @@
 // Lists and revokes join tokens, for `shoal cluster token --list` and `--revoke`. The cluster keeps
 // only the hash of a token, whose first digits serve as its ID.
-import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { peerName } from '../../data/state.ts'
@@ -22,18 +21,16 @@ export function joinTokenId(hash: string): string {
 /** The service for existing join tokens. `Membership` creates them. */
 export class JoinTokens {
   readonly #cluster: ClusterPort
-  readonly #clock: Clock
 
-  constructor(cluster: ClusterPort, clock: Clock) {
+  constructor(cluster: ClusterPort) {
     this.#cluster = cluster
-    this.#clock = clock
   }
 
   /** Lists the tokens by expiry. Expired ones remain until the next token is created. */
   async list(): Promise<JoinTokenView[]> {
     await this.#cluster.tryCatchUp()
     const state = await this.#cluster.state()
-    const nowMs = Math.max(state.time_ms, this.#clock.nowMs())
+    const nowMs = await this.#cluster.nowMs()
     const tokens = state.tokens.toSorted((a, b) => a.expires_ms - b.expires_ms)
     return tokens.map(({ hash, expires_ms, used_by }) => {
       const unusedState = expires_ms > nowMs ? 'open' : 'expired'

@@ -28,12 +28,11 @@ export type RemovalAssessor = (
   available: ReadonlySet<number>,
 ) => { lost: number; lost_coded: number; degraded: number; stuck: number }
 
-/** Dependencies of `Peers`. `nowMs` returns wall-clock time. */
+/** Dependencies of `Peers`. */
 export interface PeersInit {
   assessRemoval: RemovalAssessor
   presenceOf: PresenceOf
   seen: () => Promise<Observations>
-  nowMs: () => number
 }
 
 /** Safety checks that the operator overrides for a removal. */
@@ -106,7 +105,7 @@ export class Peers {
   async maintenance(name: string, forMs: number): Promise<PeerView> {
     const state = await this.#cluster.state()
     const peer = findPeer(state, name)
-    const maintenance_until_ms = forMs === 0 ? 0 : this.#init.nowMs() + forMs
+    const maintenance_until_ms = forMs === 0 ? 0 : (await this.#cluster.nowMs()) + forMs
     await this.#cluster.propose(updatePeer(peer.id, { maintenance_until_ms }))
     return this.#view(state, { ...peer, maintenance_until_ms })
   }

@@ -10,6 +10,7 @@ import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-back
 import type { SmartData } from '../../cluster/health/smart-findings.ts'
 import { clusterStatus, type Finding, taskView } from '../../cluster/health/status.ts'
 import { History } from '../../cluster/history.ts'
+import { ClusterTime } from '../../cluster/membership/cluster-time.ts'
 import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
@@ -88,8 +89,8 @@ export function buildServices(init: ServicesInit): Services {
   const spaces = () => readSpaces(cluster, peer)
   const usage: MeasureVolumes = (state, volumes) => measureVolumes(cluster, clock, state, volumes)
   const movement = new Movement(cluster, spaces, clock)
-  const backoffs = (state: ClusterState) =>
-    flapBackoffs(state, clock.nowMs(), config['reconcile.resync_backoff_max'])
+  const backoffs = (state: ClusterState, nowMs: number) =>
+    flapBackoffs(state, nowMs, config['reconcile.resync_backoff_max'])
   const access = accessServices(init)
   const placement = new PlacementService(cluster, spaces, self.peerName)
   const diskHealth = healthMonitor(init, placement)
@@ -103,6 +104,7 @@ export function buildServices(init: ServicesInit): Services {
   return {
     ...access,
     membership: new Membership(cluster, self, presenceOf, peer),
+    time: new ClusterTime(cluster),
     peers: peerService(init),
     disks: diskService(init, diskHealth),
     diskHealth,
@@ -184,8 +186,8 @@ function accessServices({ cluster, config, paths, self, peer, clock }: ServicesI
     clock,
     localUser,
     history: new History(cluster, { clock, random: systemRandom, peerName: self.peerName }),
-    joinTokens: new JoinTokens(cluster, clock),
-    tokens: new ApiTokens(cluster, clock),
+    joinTokens: new JoinTokens(cluster),
+    tokens: new ApiTokens(cluster),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({
       cluster,
@@ -233,17 +235,19 @@ async function readStatus(
   cluster: ClusterPort,
   peer: PeerState,
   movement: Movement,
-  backoffs: (state: ClusterState) => FlapBackoff[],
+  backoffs: (state: ClusterState, nowMs: number) => FlapBackoff[],
   own: ReturnType<typeof localFacts>,
 ) {
-  const [state, data, local, moving] = await Promise.all([
+  const [state, time, data, local, moving] = await Promise.all([
     cluster.state(),
+    cluster.time(),
     cluster.data.request('status.get', { elsewhere: true }),
     cluster.data.request('disk.list', {}),
     movement.tasks(),
   ])
   return clusterStatus({
     state,
+    time,
     data,
     spaces: spacesOf(peer, local),
     writeUs: writeUsOf(peer, local),
@@ -266,7 +270,7 @@ async function readStatus(
     tasks: peer.tasks.list(),
     scrubs: runningScrubs(peer, local),
     movement: moving,
-    backoffs: backoffs(state),
+    backoffs: backoffs(state, time.time_ms),
   })
 }
 
@@ -347,11 +351,10 @@ function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScr
   return [...others, ...local.flatMap(runningScrubOf)]
 }
 
-function peerService({ cluster, peer, clock }: ServicesInit): Peers {
+function peerService({ cluster, peer }: ServicesInit): Peers {
   return new Peers(cluster, {
     assessRemoval: (state, disks, there) => assessRemoval(state, disks, there, maxReplicasWithout),
     presenceOf: id => peer.presenceOf(id),
     seen: () => readObservations(cluster, peer),
-    nowMs: () => clock.nowMs(),
   })
 }

@@ -6,7 +6,7 @@ import type { Command } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
 
 /**
- * How long each peer and disk has been down in ms, by ID. `nowMs` is wall-clock time, for
+ * How long each peer and disk has been down in ms, by ID. `nowMs` is cluster time, for
  * comparison with maintenance windows.
  */
 export interface AbsenceTimes {
@@ -84,15 +84,15 @@ interface ObservedAbsence {
 /**
  * Measures how long peers and disks have been down, on the local monotonic clock.
  *
- * Timestamps in the cluster state are unsuitable: wall clocks jump, and cluster time follows the
- * fastest clock that any leader had. A new leader or a restarted control process starts counting
+ * Timestamps in the cluster state are unsuitable: the cluster time may be stepped, and it includes
+ * outages of the whole cluster. A new leader or a restarted control process starts counting
  * from zero, so it may give up a disk late, but never early.
  */
 export class AbsenceTracker {
   #peers: ReadonlyMap<number, ObservedAbsence> = new Map()
   #disks: ReadonlyMap<number, ObservedAbsence> = new Map()
 
-  /** Call this with every state while this peer is the leader. `nowMs` is wall-clock time. */
+  /** Call this with every state while this peer is the leader. `nowMs` is cluster time. */
   update(state: ClusterState, monotonicMs: number, nowMs: number): AbsenceTimes {
     const peers = state.peers_down.map(({ peer, since_ms }): [number, number] => [peer, since_ms])
     const disks = state.disks_down.map(({ disk, since_ms }): [number, number] => [disk, since_ms])

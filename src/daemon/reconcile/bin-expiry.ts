@@ -1,5 +1,5 @@
-// Purges the volumes whose time in the recycle bin has ended. It runs on the leader. The local clock
-// only decides when to ask: the cluster rejects an expiry that its own time has not reached.
+// Purges the volumes whose time in the recycle bin has ended. It runs on the leader. This loop only
+// decides when to ask: the cluster rejects an expiry that its own time has not reached.
 import type { History } from '../../cluster/history.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
@@ -8,7 +8,7 @@ import { isRecycled, type RecycledVolume } from '../../data/state.ts'
 
 /** Bounds the number of passes while the cluster state changes constantly. */
 const passGapMsMin = 1_000
-/** Bounds the delay that a step of the wall clock can cause. */
+/** Bounds the error of the timer, because the cluster time does not follow the local clock exactly. */
 const passGapMsMax = 60_000
 /** The pause after a failure. A rejection changes the state too, so it must not cause a new pass. */
 const retryMs = 10_000
@@ -62,7 +62,7 @@ export class BinExpiry {
       if (this.#isWoken || waitMs < passGapMsMin) this.#schedule('waiting', passGapMsMin)
       else this.#schedule('idle', Math.min(waitMs, passGapMsMax))
     } catch (thrown) {
-      // This is expected without a cluster or a leader, and while this peer's clock is ahead.
+      // This is expected without a cluster or a leader.
       this.#log.debug({ err: thrown }, 'failed to expire the recycle bin')
       this.#schedule('waiting', retryMs)
     }
@@ -71,10 +71,11 @@ export class BinExpiry {
   /** Purges what is due, oldest first, and returns the time until the next expiry. */
   async #pass(): Promise<number> {
     const state = await this.#cluster.state(stateAgeMsMax)
-    if (!state.is_leader) return Infinity
     const bin = state.volumes.filter(isRecycled)
+    if (!state.is_leader || bin.length === 0 || state.clock.suspended_ms !== null) return Infinity
+    const nowMs = await this.#cluster.nowMs()
     for (const volume of bin.sort((a, b) => a.recycled.expires_ms - b.recycled.expires_ms)) {
-      const waitMs = volume.recycled.expires_ms - Math.max(state.time_ms, this.#clock.nowMs())
+      const waitMs = volume.recycled.expires_ms - nowMs
       if (waitMs > 0) return waitMs
       await this.#expire(volume)
     }

@@ -124,7 +124,7 @@ export class ReconcileLoop {
     }
     const status = await this.#cluster.data.request('status.get', {})
     const sessions = this.#sessions.update(status.sessions)
-    const nowMs = this.#init.clock.nowMs()
+    const nowMs = await this.#cluster.nowMs()
     const absences = this.#absences.update(state, this.#init.clock.monotonicMs(), nowMs)
     const liveness = sessions.map(one => `${one.peer}:${one.isLive}`)
     const { backoffMsMax } = this.#init.limits

@@ -12,7 +12,7 @@ import { type Housekeeping, planHousekeeping } from '../../volume/snapshots/hous
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 
 const passGapMsMin = 500
-/** Bounds the delay that a step of the wall clock can cause. */
+/** Bounds the error of the timer, because the cluster time does not follow the local clock exactly. */
 const passGapMsMax = 60_000
 /** Spreads the work of many volumes that are due at the same time. */
 const volumesPerPassMax = 16
@@ -83,13 +83,18 @@ export class SnapshotScheduler {
     if (!state.is_leader) return passGapMsMax
     for (const [volume, { failedMs }] of this.#failures)
       if (this.#clock.monotonicMs() - failedMs > reportGapMs) this.#failures.delete(volume)
-    const plan = planHousekeeping(state, this.#clock.nowMs())
+    const { time_ms: nowMs, steps } = await this.#cluster.time()
+    // The deadlines in the state have moved since it was read.
+    if (steps !== state.clock.steps) return 0
+    const startedMs = this.#clock.monotonicMs()
+    const plan = planHousekeeping(state, nowMs)
     for (const group of plan.abort) await this.#cluster.propose({ type: 'abort_snapshots', group })
     for (const one of plan.expire.slice(0, volumesPerPassMax)) await this.#expire(one)
     await this.#take(state, plan.take)
     for (const { volume, group } of plan.overdue)
       await this.#report(volume, describeDelay(state, group))
-    return Math.min(plan.nextMs - this.#clock.nowMs(), plan.take.length > 0 ? retryMs : Infinity)
+    const waitMs = plan.nextMs - nowMs - (this.#clock.monotonicMs() - startedMs)
+    return Math.min(waitMs, plan.take.length > 0 ? retryMs : Infinity)
   }
 
   async #expire({ volume, snapshots: ids }: Housekeeping['expire'][number]): Promise<void> {

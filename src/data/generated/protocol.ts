@@ -5,6 +5,7 @@ import type {
   Address,
   ApiEndpointRecord,
   ApiTokenRecord,
+  ClockRecord,
   ClusterState,
   DamageRecord,
   DiskClass,
@@ -276,6 +277,8 @@ export type DataMethods = {
   'state.barrier': { params: Empty; result: Empty }
   /** Returns about 256 KiB of the history of API requests, newest first. An empty list is the end. */
   'history.list': { params: ListHistoryParams; result: Array<HistoryEntry> }
+  /** Returns the cluster time, and how the peers' wall clocks compare with it. */
+  'time.get': { params: Empty; result: TimeReport }
   /** Proposes a command, and replies after this peer has applied it. */
   propose: { params: ProposeParams; result: Proposed }
   /** Returns the signed deltas of the log that this peer has to publish as the leader. */
@@ -865,6 +868,11 @@ export type RejectionReason =
       /** When the lock ends, in ms of cluster time. */
       until_ms: number
     }
+  | {
+      code: 'lock_too_long'
+      /** The longest lock. */
+      max_ms: number
+    }
 
 /** The parameters of `disk.resize`. */
 export type ResizeDiskParams = {
@@ -1013,6 +1021,14 @@ export type ShutdownParams = {
   deadline_ms: number
 }
 
+/** A peer whose wall clock is wrong. */
+export type SkewedClock = {
+  /** The ID of the peer. */
+  peer: PeerId
+  /** By how many ms its clock is ahead. */
+  offset_ms: number
+}
+
 /** A slow client operation, with the time that each stage took. Durations are in microseconds. */
 export type SlowOperation = {
   /** The name of the volume. */
@@ -1120,8 +1136,10 @@ export type StateView = {
   level: number
   /** The log index of the last applied entry. */
   index: number
-  /** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
+  /** The cluster time of the last applied proposal, in ms since the Unix epoch. */
   time_ms: number
+  /** The steps of the cluster time, and whether expiry is suspended. */
+  clock: ClockRecord
   /** The epoch of the topology map. */
   map_epoch: MapEpoch
   /** The last map epoch that changed a peer, a disk or a policy. */
@@ -1330,6 +1348,28 @@ export type TaskState = 'running' | 'done' | 'failed'
 
 /** The unit in which a task counts its work. */
 export type TaskUnit = 'bytes' | 'items'
+
+/** The cluster time, and how the peers' wall clocks compare with it. */
+export type TimeReport = {
+  /** The cluster time, in ms since the Unix epoch. */
+  time_ms: number
+  /** The number of steps that `time_ms` includes. */
+  steps: number
+  /** Whether the cluster has had an outage that `time_ms` does not include yet. */
+  is_after_outage: boolean
+  /** Whether a majority of the clocks agrees with the cluster time. */
+  is_confirmed: boolean
+  /**
+   * By how many ms a majority of the clocks is ahead of the cluster time. It is absent if no
+   * majority agrees on any time, or if no leader is reachable.
+   */
+  offset_ms: number | null
+  /**
+   * At most 32 of the peers whose clocks differ from those of the majority or, if there is none,
+   * from the cluster time.
+   */
+  skewed: Array<SkewedClock>
+}
 
 /** The reply to a client that already has the current state. */
 export type UnchangedState = {

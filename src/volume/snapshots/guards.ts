@@ -7,6 +7,7 @@ import { isStrandedReader, readersOf } from '../../data/readers.ts'
 import {
   type ClusterState,
   conversionOf,
+  expiryTimeMs,
   peerName,
   policyName,
   type SnapshotRecord,
@@ -28,11 +29,11 @@ export function refuseUndeletable(
   { nowMs, force }: { nowMs: number; force: boolean },
 ): void {
   const name = fullName(owned)
-  if (isLocked(owned.snapshot, Math.max(nowMs, state.time_ms))) {
+  if (isLocked(owned.snapshot, expiryTimeMs(state, nowMs))) {
     const until = new Date(owned.snapshot.locked_until_ms!).toISOString()
     throw new ShoalError('refused', `${name} is locked until ${until}`, {
       why: 'a lock protects the snapshot and its volume from deletion, and cannot be overridden',
-      next: 'retry after that time',
+      next: lockAdvice(state),
       data: { snapshot: name, locked_until: until },
     })
   }
@@ -45,6 +46,11 @@ export function refuseUndeletable(
     next: releaseAdvice(state, reader),
     data: { snapshot: name, holder },
   })
+}
+
+function lockAdvice({ clock }: ClusterState): string {
+  if (clock.suspended_ms === null) return 'retry after that time'
+  return 'no lock ends while the clocks disagree with the cluster time: shoal cluster time'
 }
 
 /** @throws ShoalError `busy` while the volume's policy is being changed. */

@@ -31,11 +31,11 @@ export interface Housekeeping {
    * would add a layer that nothing can merge until the head is back.
    */
   overdue: { volume: VolumeRecord; group: number }[]
-  /** The next wall-clock time at which work becomes due without a change of the state. */
+  /** The next cluster time at which work becomes due without a change of the state. */
   nextMs: number
 }
 
-/** Returns the work that is due at the wall-clock time `nowMs`. */
+/** Returns the work that is due at the cluster time `nowMs`. Nothing expires while expiry is suspended. */
 export function planHousekeeping(state: ClusterState, nowMs: number): Housekeeping {
   const plan: Housekeeping = { take: [], expire: [], abort: [], overdue: [], nextMs: Infinity }
   const attached = new Set(
@@ -51,7 +51,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
       if (pending.schedule_ms !== null) plan.overdue.push({ volume, group: pending.group })
       else if (!plan.abort.includes(pending.group)) plan.abort.push(pending.group)
     }
-    const expired = expiredSnapshots(volume, nowMs)
+    const expired = state.clock.suspended_ms === null ? expiredSnapshots(volume, nowMs) : []
     const snapshots = expired.filter(one => !isLocked(one, nowMs) && !attached.has(one.id))
     if (snapshots.length > 0) plan.expire.push({ volume, snapshots: snapshots.map(one => one.id) })
     plan.nextMs = Math.min(plan.nextMs, ...deadlines(volume, nowMs).filter(ms => ms > nowMs))

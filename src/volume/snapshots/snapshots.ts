@@ -122,7 +122,7 @@ export class Snapshots {
     refuseRepeated(names)
     const state = await this.#cluster.state()
     const all = names.map(name => findSnapshot(state, name))
-    const nowMs = this.#init.clock.nowMs()
+    const nowMs = await this.#cluster.nowMs()
     for (const one of all) refuseUndeletable(state, one, { nowMs, force })
     const ids = new Set(all.map(one => one.snapshot.id))
     const owners = [...new Set(all.map(one => one.volume))]

@@ -84,6 +84,8 @@ for (const days of [1, -1]) {
     await net.kill('p3')
     await harness.waitForReplies(50)
     await net.start('p3')
+    // A wrong clock causes a warning, and the verification waits for a healthy cluster.
+    clock.set(0)
     await stopAndVerify()
     for (const name of ['p1', 'p2']) {
       await net.kill(name)

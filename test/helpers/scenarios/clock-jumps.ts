@@ -1,13 +1,11 @@
 // The scenario of the clock-jump tests. Each peer has its own wall clock, which jumps by days while
 // two clients read and write.
 import { once } from 'node:events'
-import { readFileSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
-import { join } from 'node:path'
 import * as assert from 'uvu/assert'
 import { peerPaths } from '../../../src/common/paths.ts'
-import { NetCluster } from '../cluster/net-cluster.ts'
-import { WallClock } from '../faults/wall-clock.ts'
+import { ClockedCluster } from '../cluster/clocked-cluster.ts'
 import { sleep } from '../sleep.ts'
 import { PartitionHarness } from './partition-harness.ts'
 
@@ -16,31 +14,6 @@ const dayMs = 86_400_000
 
 /** The new clock offset of each named peer, in days. Other peers keep their offset. */
 export type Jump = Record<string, number>
-
-class ClockedCluster extends NetCluster {
-  readonly #clocks = new Map<string, WallClock>()
-
-  clock(name: string): WallClock {
-    const known = this.#clocks.get(name)
-    if (known) return known
-    const clock = new WallClock(join(this.dir, `${name}.clock`))
-    this.#clocks.set(name, clock)
-    return clock
-  }
-
-  override start(name: string, prefix = this.clock(name).prefix): Promise<void> {
-    return super.start(name, prefix)
-  }
-
-  /** Also removes the shared memory that libfaketime leaves behind when its process is killed. */
-  override async down(): Promise<void> {
-    const pids = this.names.flatMap(name => Object.values(this.pids(name)))
-    await super.down()
-    for (const pid of pids)
-      for (const kind of ['faketime_shm', 'sem.faketime_sem'])
-        rmSync(`/dev/shm/${kind}_${pid}`, { force: true })
-  }
-}
 
 /** Three peers with adjustable wall clocks, and two clients. */
 export class ClockJumpScenario {
@@ -74,6 +47,8 @@ export class ClockJumpScenario {
       await harness.waitForReplies(100)
       assert.equal(await net.outOfSync('v0', 'p1'), [], JSON.stringify(jump))
     }
+    // A wrong clock causes a warning.
+    for (const name of net.names) net.clock(name).set(0)
     await net.waitHealthy(limitMs)
     await Promise.all(harness.clients.map(client => client.stop()))
     assert.equal(

@@ -58,6 +58,7 @@ function lagging(accepts: boolean, joinMs = 0) {
   const data = {
     request: async (method: string, params: { command: Command }) => {
       if (method === 'state.get') return structuredClone(state)
+      if (method === 'time.get') return { time_ms: clock.nowMs() }
       return method === 'propose' ? propose(params.command) : { sessions: [] }
     },
   } as unknown as DataPort
@@ -153,6 +154,7 @@ function leading() {
   const data = {
     request: async (method: string) => {
       if (method === 'state.get') return state
+      if (method === 'time.get') return { time_ms: clock.nowMs() }
       passes.push(clock.nowMs())
       return { sessions }
     },

@@ -107,4 +107,15 @@ test('an abandoned group is aborted, but a scheduled snapshot waits for its head
   }
 })
 
+test('while expiry is suspended, a schedule takes snapshots but nothing is deleted', () => {
+  const { state, add, settle, names } = world('1h')
+  add('kept', { expires_ms: startMs })
+  state.clock.suspended_ms = startMs
+  for (const hour of [1, 2, 3]) settle(startMs + hour * hourMs)
+  assert.is(names().length, 4)
+  state.clock.suspended_ms = null
+  settle(startMs + 3 * hourMs)
+  assert.is(names().length, 1)
+})
+
 test.run()

@@ -6,6 +6,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_meta::log_delta::DeltaVerdict;
+use shoal_meta::service::TimeReport;
 use shoal_meta::state::HistoryEntry;
 use ts_rs::TS;
 
@@ -74,6 +75,8 @@ methods! {
     "state.barrier" => ReadBarrier(Empty) -> Empty;
     /// Returns about 256 KiB of the history of API requests, newest first. An empty list is the end.
     "history.list" => ListHistory(ListHistoryParams) -> Vec<HistoryEntry>;
+    /// Returns the cluster time, and how the peers' wall clocks compare with it.
+    "time.get" => GetTime(Empty) -> TimeReport;
     /// Proposes a command, and replies after this peer has applied it.
     "propose" => Propose(ProposeParams) -> Proposed;
     /// Returns the signed deltas of the log that this peer has to publish as the leader.

@@ -20,6 +20,10 @@ pub enum Mutant {
     SealBeforeDrain,
     /// A new head does not abort a pending snapshot.
     SealAcrossHeads,
+    /// The leader stamps proposals with its own wall clock.
+    LeaderClockTrusted,
+    /// The cluster time follows a majority of the wall clocks, whatever the monotonic clock shows.
+    ClockStepFollowed,
     /// A head cuts before its takeover is complete.
     CutBeforeTakeover,
     /// The heads of a group do not hold their writes for each other.
@@ -249,7 +253,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 118] = [
+    pub const ALL: [Self; 120] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -338,6 +342,8 @@ impl Mutant {
         Self::PartialReplicaTrusted,
         Self::RestoredJoinResumed,
         Self::CloneAccepted,
+        Self::LeaderClockTrusted,
+        Self::ClockStepFollowed,
         Self::SilenceNotAwaited,
         Self::AuditOverwritesWrite,
         Self::AuditOfUnsettledChunk,

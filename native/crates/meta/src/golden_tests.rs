@@ -16,7 +16,7 @@ use crate::log_store::{
     Dir, DirLog, HardState, LogEntry, LogStore, MemDir, Payload, Position, ProposalBytes, Snapshot,
 };
 use crate::raft::{MessageKind, RaftMessage};
-use crate::service::{ProposeRefused, ReportKind, ServiceMessage};
+use crate::service::{ProposeRefused, ReportKind, ServiceMessage, SkewedClock, TimeReport};
 use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
@@ -173,6 +173,9 @@ fn later_commands() -> Vec<Command> {
         Command::RecordFailedJoin { disk: DiskId(4) },
         Command::SetCutOff { peer: PeerId(3), disk: DiskId(4), is_cut_off: true },
         Command::MarkDiskFailing { disk: DiskId(4) },
+        Command::ConfirmTime {},
+        Command::SuspendExpiry { confirmed_ms: 9 },
+        Command::StepTime { kind: StepKind::Correct, by_ms: -10, expected: 11 },
         Command::RecycleVolume { volume },
         Command::RestoreVolume { volume, name: "back".into(), labels: [("a".into(), "b".into())].into() },
         Command::PurgeVolume { volume, expected: 9 },
@@ -196,7 +199,7 @@ fn commands() {
     let commands = every_command();
     let tags = commands.iter().map(|c| u16::from_le_bytes([encode(c)[0], encode(c)[1]]));
     assert!(tags.eq(COMMANDS.iter().map(|command| command.tag)), "every command, in order");
-    for (command, tag) in commands.iter().zip(1..) {
+    for (command, tag) in commands.iter().zip(COMMANDS.iter().map(|command| command.tag)) {
         let is_newer = command.level() > 1;
         assert_eq!(
             is_newer,
@@ -411,6 +414,14 @@ fn services() -> Vec<ServiceMessage> {
     let served = Rejection::Served { pg, disk, peer: PeerId(22) };
     let behind = Rejection::Behind { level: 2, peers: vec![PeerId(23)] };
     let held = Rejection::HeadHeld { volume, peer: PeerId(8), head_epoch: expected };
+    let time = TimeReport {
+        time_ms: 25,
+        steps: 26,
+        is_after_outage: false,
+        is_confirmed: true,
+        offset_ms: Some(-27),
+        skewed: vec![SkewedClock { peer: PeerId(28), offset_ms: 29 }],
+    };
     vec![
         M::Raft { bytes: vec![9].into() },
         M::Propose { proposal },
@@ -419,8 +430,8 @@ fn services() -> Vec<ServiceMessage> {
         M::NotProposed { id, why: ProposeRefused::Rejected { outcome: Err(held) } },
         M::Read { request: 11 },
         M::ReadAnswer { request: 11, index: 12 },
-        M::Renew { sequence: 13, process, level: 1 },
-        M::Granted { sequence: 13, duration_ms: 4_000, applied: 14 },
+        M::Renew { sequence: 13, process, level: 1, wall_ms: 24 },
+        M::Granted { sequence: 13, duration_ms: 4_000, applied: 14, time },
         M::EndSession { process },
         M::Report { disk, kind: ReportKind::StoreUnfit },
         M::Blamed { disk },

@@ -63,11 +63,14 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     // These need a clone of a running peer.
     (Mutant::CloneAccepted, 1),
     (Mutant::SilenceNotAwaited, 129),
+    // These need a step of the wall clocks.
+    (Mutant::LeaderClockTrusted, 11),
+    (Mutant::ClockStepFollowed, 171),
     // These need snapshots.
     (Mutant::AbsentRolledAsZero, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::ClearOverBase, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::ExtentsOfTopOnly, FIRST_SNAPSHOT_SEED + 4),
-    (Mutant::BadFallsThrough, FIRST_SNAPSHOT_SEED + 26),
+    (Mutant::BadFallsThrough, FIRST_SNAPSHOT_SEED + 22),
     (Mutant::SealBeforeDrain, FIRST_SNAPSHOT_SEED + 20),
     (Mutant::SealAcrossHeads, FIRST_SNAPSHOT_SEED + 17),
     (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 132),

@@ -25,7 +25,7 @@ macro_rules! integer {
     )*};
 }
 
-integer!(u8, u16, u32, u64);
+integer!(u8, u16, u32, u64, i64);
 
 macro_rules! newtype {
     ($($name:ident),*) => {$(

@@ -13,7 +13,6 @@ mod shared;
 mod sources;
 mod store_views;
 mod stores;
-mod tokens;
 mod views;
 
 pub use chains::{ChainCache, ChainTracker, chain_of, layers_to_reset, volume_chains};
@@ -38,7 +37,6 @@ pub use stores::{
     layers_to_purge, must_purge_layer, purge_report, report_kind, restart_join, set_disk_state,
     set_down, set_peer_state,
 };
-pub use tokens::token_expiry_ms;
 pub use views::{changed_views, views_of, views_to_publish};
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ pub struct ServiceInit<S> {
 pub struct Now {
     /// `CLOCK_BOOTTIME`, for leases and timeouts.
     pub boot_ms: u64,
-    /// The time since the Unix epoch, for tokens and events. It may jump.
+    /// The time since the Unix epoch, which only checks the cluster time. It may jump.
     pub wall_ms: u64,
 }
 

@@ -8,6 +8,7 @@ use crate::codec::{Codec, DecodeError, Reader, codec_enum};
 use crate::follow::{FollowReply, FollowRequest};
 use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::raft::MESSAGE_BYTES_MAX;
+use crate::service::TimeReport;
 use crate::state::{Outcome, Proposal};
 
 /// A message between two services, encoded as a version byte, a tag byte and the fields.
@@ -20,7 +21,7 @@ pub enum ServiceMessage {
     },
     /// Forwards a proposal to the leader.
     Propose {
-        /// The leader replaces its timestamp with its own.
+        /// The leader sets its timestamp.
         proposal: Proposal,
     },
     /// Asks the leader for a volume's head (rule 11).
@@ -64,6 +65,8 @@ pub enum ServiceMessage {
         process: ProcessNonce,
         /// The highest cluster level that the sender supports.
         level: u32,
+        /// The sender's wall clock, in ms since the Unix epoch.
+        wall_ms: u64,
     },
     /// Grants a lease.
     Granted {
@@ -73,6 +76,8 @@ pub enum ServiceMessage {
         duration_ms: u64,
         /// The holder must apply the log up to this index before it relies on the lease.
         applied: u64,
+        /// The cluster time.
+        time: TimeReport,
     },
     /// Releases the sender's lease. Its heads must have stopped serving before this is sent.
     EndSession {
@@ -202,8 +207,8 @@ codec_enum!(ServiceMessage: u8 {
     4 => NotProposed { id, why },
     5 => Read { request },
     6 => ReadAnswer { request, index },
-    7 => Renew { sequence, process, level },
-    8 => Granted { sequence, duration_ms, applied },
+    7 => Renew { sequence, process, level, wall_ms },
+    8 => Granted { sequence, duration_ms, applied, time },
     9 => EndSession { process },
     10 => Report { disk, kind },
     11 => Blamed { disk },

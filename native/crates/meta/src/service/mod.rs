@@ -11,6 +11,7 @@
 //!   [`MetaService::take_head`] and [`MetaService::report`].
 
 mod api;
+mod clock;
 mod cluster_level;
 mod eviction;
 mod following;
@@ -28,6 +29,8 @@ mod voters;
 use shoal_types::{HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 pub use self::api::{Now, Output, ServiceConfig, ServiceInit, SessionState, Unavailable};
+use self::clock::ClusterClock;
+pub use self::clock::{SkewedClock, TOLERANCE_MS as CLOCK_TOLERANCE_MS, TimeReport};
 use self::eviction::Eviction;
 use self::following::Following;
 use self::leases::{LeaseClient, SessionTable};
@@ -71,6 +74,7 @@ pub struct MetaService<S> {
 
     // Each of these is private to the submodule that defines its type.
     ticks: Ticks,
+    clock: ClusterClock,
     following: Following,
     gossip: LogGossip,
     proposals: Proposals,
@@ -99,6 +103,7 @@ impl<S: LogStore> MetaService<S> {
             published: Default::default(),
             in_batch: false,
             ticks: Ticks::new(now.boot_ms),
+            clock: ClusterClock::new(config.peer, config.lease_ms),
             following: Following::new(init.contacts),
             proposals: Proposals::new(config.process),
             reads: Reads::default(),
@@ -172,6 +177,7 @@ impl<S: LogStore> MetaService<S> {
         self.ticks.record(self.now.boot_ms);
         self.tick_consensus()?;
         self.settle()?;
+        self.drive_clock()?;
         self.drive_proposals()?;
         self.drive_reads()?;
         self.drive_lease_length()?;
@@ -322,8 +328,12 @@ impl<S: LogStore> MetaService<S> {
                 self.poll_if_needed();
                 Ok(())
             }
-            M::Renew { sequence, process, level } => self.on_renew(from, sequence, process, level),
-            M::Granted { sequence, duration_ms, applied } => {
+            M::Renew { sequence, process, level, wall_ms } => {
+                self.clock.record_wall_clock(from, wall_ms, self.now);
+                self.on_renew(from, sequence, process, level)
+            }
+            M::Granted { sequence, duration_ms, applied, time } => {
+                self.adopt_time(sequence, duration_ms, time);
                 self.on_granted(from, sequence, duration_ms, applied);
                 Ok(())
             }
@@ -441,6 +451,7 @@ impl<S: LogStore> MetaService<S> {
             self.reset_sessions(term);
             self.reads.clear_rounds();
             self.eviction.on_role_change();
+            self.clock.on_role_change();
         }
         if self.is_leader() {
             self.sessions.inherit(self.longest_lease_ms(), self.config.lease_ms);

@@ -112,7 +112,7 @@ impl<S: LogStore> MetaService<S> {
         match (leader, pending) {
             (None, _) => Ok(()),
             (Some(leader), Pending::Command(command)) => {
-                let proposal = Proposal { id, time_ms: self.now.wall_ms, command };
+                let proposal = Proposal { id, time_ms: 0, command };
                 match leader == peer {
                     true => self.on_propose(peer, proposal),
                     false => {
@@ -134,8 +134,7 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// Handles a proposal on the leader. The leader sets the timestamp, so that another peer's
-    /// wrong clock cannot expire tokens.
+    /// Handles a proposal on the leader.
     pub(super) fn on_propose(&mut self, from: PeerId, proposal: Proposal) -> Result<(), Fatal> {
         let id = proposal.id;
         if self.is_removed(from) {
@@ -151,7 +150,6 @@ impl<S: LogStore> MetaService<S> {
             return self.refuse(from, id, why);
         }
         let Some(mut proposal) = self.guard(from, proposal)? else { return Ok(()) };
-        proposal.time_ms = self.now.wall_ms;
         self.fence_expired_attachment(&mut proposal.command);
         self.propose_as_leader(from, proposal)
     }
@@ -167,13 +165,14 @@ impl<S: LogStore> MetaService<S> {
     /// Proposes a command on behalf of the leader's own service.
     pub(super) fn propose_own(&mut self, command: Command) -> Result<(), Fatal> {
         let (id, own) = (self.proposals.fresh_id(), self.config.peer);
-        self.propose_as_leader(own, Proposal { id, time_ms: self.now.wall_ms, command })
+        self.propose_as_leader(own, Proposal { id, time_ms: 0, command })
     }
 
+    /// Sets the proposal's timestamp and appends it to the log.
     pub(super) fn propose_as_leader(
         &mut self,
         from: PeerId,
-        proposal: Proposal,
+        mut proposal: Proposal,
     ) -> Result<(), Fatal> {
         let leader = self.leader().map_or(0, |leader| leader.0);
         let is_leader = self.is_leader();
@@ -189,9 +188,15 @@ impl<S: LogStore> MetaService<S> {
             let why = ProposeRefused::Rejected { outcome: Err(rejection) };
             return self.refuse(from, proposal.id, why);
         }
+        self.stamp(&mut proposal);
         let node = self.node.as_mut().expect("a leader has a node");
         match node.propose(&proposal)? {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                if matches!(proposal.command, Command::StepTime { .. }) {
+                    self.clock.on_step_proposed(proposal.id);
+                }
+                Ok(())
+            }
             Err(NotProposed::TooLarge { .. }) => {
                 self.refuse(from, proposal.id, ProposeRefused::TooLarge)
             }
@@ -296,7 +301,7 @@ impl<S: LogStore> MetaService<S> {
         }
         let peer = from;
         let command = Command::TakeHead { volume, peer, process, generation, expected, basis };
-        self.propose_as_leader(from, Proposal { id, time_ms: self.now.wall_ms, command })
+        self.propose_as_leader(from, Proposal { id, time_ms: 0, command })
     }
 
     /// Turns an `Attach` into a takeover if the current holder's lease has expired or the holder is

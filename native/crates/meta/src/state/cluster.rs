@@ -13,11 +13,11 @@ use crate::codec::{
 use crate::hex::{ClusterId, PublicKey, TokenHash};
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{
-    ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Conversion, Counters, Disk, Event, Export,
-    Faults, FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer,
-    OutcomeCache, Peer, PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory,
-    Rejection, RequestHistory, RestoreProgress, SnapshotGroup, Token, Touched, Volume, VolumeTable,
-    Voters, check_name,
+    ApiAccess, AutoGrowPolicies, Branch, ChangeLog, ClockRecord, Conversion, Counters, Disk, Event,
+    Export, Faults, FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState,
+    NewPeer, OutcomeCache, Peer, PgTable, PlacementSettings, Policy, RecoveryHistory,
+    RecoveryInventory, Rejection, RequestHistory, RestoreProgress, SnapshotGroup, Token, Touched,
+    Volume, VolumeTable, Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -46,6 +46,7 @@ pub struct ClusterState {
     pub(super) level: u32,
     pub(super) index: u64,
     pub(super) time_ms: u64,
+    pub(super) clock: ClockRecord,
     pub(super) map_epoch: MapEpoch,
     pub(super) topology_epoch: MapEpoch,
     pub(super) counters: Counters,
@@ -111,6 +112,7 @@ impl ClusterState {
             level: LEVEL_NEWEST,
             index: Self::GENESIS_INDEX,
             time_ms: genesis.time_ms,
+            clock: ClockRecord::default(),
             map_epoch: MapEpoch(1),
             topology_epoch: MapEpoch(1),
             counters: Counters { peer: 1, ..Counters::default() },
@@ -195,8 +197,8 @@ impl ClusterState {
         self.index
     }
 
-    /// Returns the cluster time: the greatest timestamp of any applied proposal, in ms since the
-    /// Unix epoch.
+    /// Returns the cluster time of the last applied proposal, in ms since the Unix epoch. Compare
+    /// deadlines that protect data with [`Self::expiry_time_ms`] instead.
     pub fn time_ms(&self) -> u64 {
         self.time_ms
     }
@@ -436,6 +438,7 @@ codec_struct!(ClusterState {
     level,
     index,
     time_ms,
+    clock,
     map_epoch,
     topology_epoch,
     counters,

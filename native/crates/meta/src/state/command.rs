@@ -21,7 +21,8 @@ use crate::state::{
     Address, BlockRange, CertificateRequest, ClassRule, Domains, Endpoint, ExportOwner,
     FailureDomain, FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState,
     NewDisk, NewPeer, NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, RequestReport,
-    Role, Rules, Schedule, ScrubResult, Settings, Severity, TableDelta, TakeBasis, Target, Via,
+    Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind, TableDelta, TakeBasis,
+    Target, Via,
 };
 
 commands! {
@@ -789,6 +790,27 @@ commands! {
         disk: DiskId,
     } => cluster.mark_disk_failing(*disk);
 
+    /// Commits the time while a majority of the clocks agrees with it, and resumes expiry. Only the
+    /// leader may propose it.
+    87 => ConfirmTime {} => cluster.confirm_time();
+
+    /// Commits the time while no majority agrees with it, and suspends expiry. Only the leader may
+    /// propose it.
+    88 => SuspendExpiry {
+        /// The last cluster time that a majority confirmed.
+        confirmed_ms: u64,
+    } => cluster.suspend_expiry(*confirmed_ms);
+
+    /// Steps the cluster time (`docs/internals/time.md`), and resumes expiry.
+    89 => StepTime {
+        /// Decides which deadlines move with the time.
+        kind: StepKind,
+        /// The size of the step. Only a correction may be negative.
+        by_ms: i64,
+        /// The number of steps so far, for compare-and-set.
+        expected: u64,
+    } => cluster.step_time(*kind, *by_ms, *expected);
+
     /// Moves a volume to the recycle bin for `volume_retention_ms`, and renames it to `NAME~ID`. Its
     /// job pauses. It is rejected when `delete_volume` would be, and equals it if the retention is 0.
     97 => RecycleVolume {
@@ -814,7 +836,7 @@ commands! {
         expected: u64,
     } => cluster.purge_volume(*volume, *expected);
 
-    /// Applies `delete_volume` to a volume in the recycle bin. Rejected until the cluster time has
+    /// Applies `delete_volume` to a volume in the recycle bin. Rejected until the expiry time has
     /// reached the volume's expiry.
     100 => ExpireVolume {
         /// A volume in the bin.
@@ -858,6 +880,8 @@ impl Command {
                 | Self::SetCutOff { .. }
                 | Self::SetLongestLease { .. }
                 | Self::CloseInventory {}
+                | Self::ConfirmTime {}
+                | Self::SuspendExpiry { .. }
         ) && !matches!(
             self,
             Self::PgRemove { reason: RemovalReason::Ordered | RemovalReason::Unverified, .. }

@@ -67,6 +67,7 @@ impl ClusterState {
             level: view.level,
             index: view.index,
             time_ms: view.time_ms,
+            clock: view.clock,
             map_epoch: view.map_epoch,
             topology_epoch: view.topology_epoch,
             voters: Voters { voters: view.voters, learners: view.learners },

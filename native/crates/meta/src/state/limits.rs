@@ -28,6 +28,8 @@ pub const LAYERS_MAX: usize = shoal_types::chain::LAYER_RANGES_MAX - 1;
 pub const ANCESTORS_MAX: usize = 8;
 /// The age at which an unsealed group of snapshots yields to a new one.
 pub const GROUP_TIMEOUT_MS: u64 = 30_000;
+/// The latest time to which the cluster time can be stepped: the year 5000.
+pub const TIME_MS_MAX: u64 = 95_617_584_000_000;
 /// The number of snapshot schedules of one volume, and of retention tiers of one schedule.
 pub const SCHEDULES_MAX: usize = 8;
 /// The shortest interval of a snapshot schedule.

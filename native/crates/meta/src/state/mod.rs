@@ -33,6 +33,7 @@ pub use outcome::{
 };
 pub use proposal::Proposal;
 pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role};
+pub use records::clock::{ClockRecord, StepKind};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
 pub use records::event::{Event, Severity};

@@ -431,6 +431,8 @@ pub enum Fault {
     Layered,
     /// The volume is moving to another policy.
     Converting,
+    /// A step of the cluster time has the wrong direction or is too large.
+    Step,
     /// The extents of the source are too small for the rows of an erasure-coded policy.
     ExtentMismatch,
     /// The volume is protected from deletion.
@@ -491,6 +493,7 @@ impl Fault {
             Self::Schedule => {
                 "a schedule needs an interval of at least 1 s, and 1 to 8 retention tiers that are no shorter"
             }
+            Self::Step => "only a correction may set the time back, and not beyond 1970 or 5000",
             Self::Protected => "it is protected from deletion",
             Self::Recycled => "it is in the recycle bin",
             Self::NotRecycled => "it is not in the recycle bin",
@@ -616,6 +619,7 @@ codec_enum!(Fault: u8 {
     35 => Layered,
     36 => Converting,
     37 => ExtentMismatch,
+    47 => Step,
     60 => Protected,
     61 => Recycled,
     62 => NotRecycled,

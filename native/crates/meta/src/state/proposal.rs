@@ -11,8 +11,8 @@ pub struct Proposal {
     /// The idempotency key. A retry has the same ID, is not applied again, and returns the first
     /// outcome.
     pub id: ProposalId,
-    /// The proposer's wall clock, in ms since the Unix epoch. Cluster time is the maximum of these,
-    /// so it never decreases.
+    /// The cluster time at which the leader appended the proposal, in ms since the Unix epoch. A
+    /// value below the time of the state leaves that unchanged.
     pub time_ms: u64,
     /// The change to apply.
     pub command: Command,

@@ -10,9 +10,9 @@ use ts_rs::TS;
 
 use crate::hex::{ClusterId, PublicKey};
 use crate::state::{
-    ApiEndpoint, ApiToken, ClusterState, Damage, Disk, DiskResult, Event, Export, Faults,
-    MoveRates, Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, SnapshotGroup, Token,
-    Volume,
+    ApiEndpoint, ApiToken, ClockRecord, ClusterState, Damage, Disk, DiskResult, Event, Export,
+    Faults, MoveRates, Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, SnapshotGroup,
+    Token, Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -30,8 +30,10 @@ pub struct StateView {
     pub level: u32,
     /// The log index of the last applied entry.
     pub index: u64,
-    /// The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch.
+    /// The cluster time of the last applied proposal, in ms since the Unix epoch.
     pub time_ms: u64,
+    /// The steps of the cluster time, and whether expiry is suspended.
+    pub clock: ClockRecord,
     /// The epoch of the topology map.
     pub map_epoch: MapEpoch,
     /// The last map epoch that changed a peer, a disk or a policy.
@@ -197,6 +199,7 @@ impl ClusterState {
             level: self.level,
             index: self.index,
             time_ms: self.time_ms,
+            clock: self.clock,
             map_epoch: self.map_epoch,
             topology_epoch: self.topology_epoch,
             voters: self.voters.voters.clone(),

@@ -14,8 +14,8 @@ pub fn now_ms() -> u64 {
     now_us() / 1_000
 }
 
-/// Returns the milliseconds since the Unix epoch, for event timestamps and token expiry. This clock
-/// can jump, so safety must never depend on it.
+/// Returns the milliseconds since the Unix epoch, for logs and for checking the cluster time. This
+/// clock can jump, so safety must never depend on it.
 pub fn wall_ms() -> u64 {
     let spec = read(libc::CLOCK_REALTIME);
     spec.tv_sec as u64 * 1_000 + spec.tv_nsec as u64 / 1_000_000

@@ -262,8 +262,7 @@ impl<S: LogStore> MetaService<S> {
     fn propose_eviction(&mut self, disk: DiskId, command: Command) -> Result<(), Fatal> {
         let id = self.proposals.fresh_id();
         self.eviction.reports.case_mut(disk).set_proposal(id);
-        let (time_ms, own) = (self.now.wall_ms, self.config.peer);
-        self.propose_as_leader(own, Proposal { id, time_ms, command })
+        self.propose_as_leader(self.config.peer, Proposal { id, time_ms: 0, command })
     }
 
     fn request_probe(&mut self, disk: DiskId, peer: PeerId) {

@@ -81,6 +81,11 @@ impl LeaseClient {
         self.outstanding.contains_key(&self.sequence)
     }
 
+    /// Returns when an unanswered renewal was sent.
+    pub(super) fn sent_ms(&self, sequence: u64) -> Option<u64> {
+        self.outstanding.get(&sequence).copied()
+    }
+
     pub(super) fn next_attempt(&mut self) {
         self.attempt += 1;
     }

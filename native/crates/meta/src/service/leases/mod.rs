@@ -19,7 +19,7 @@ use crate::hex::ProcessNonce;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::reads::Purpose;
-use crate::service::{MetaService, Now, ServiceMessage, SessionState};
+use crate::service::{MetaService, Now, ServiceMessage, SessionState, TimeReport};
 use crate::state::{ClusterState, Command, HeadOwner};
 
 // The holder's side, which every peer runs.
@@ -58,7 +58,8 @@ impl<S: LogStore> MetaService<S> {
             if leader == self.config.peer {
                 self.on_renew(leader, sequence, process, level)?;
             } else {
-                self.send(leader, ServiceMessage::Renew { sequence, process, level });
+                let wall_ms = self.now.wall_ms;
+                self.send(leader, ServiceMessage::Renew { sequence, process, level, wall_ms });
                 self.report_lost_log(leader);
                 self.report_silent_control(leader);
             }
@@ -71,6 +72,14 @@ impl<S: LogStore> MetaService<S> {
         let is_redirect = self.lease.recipient() == Some(from) && self.leader_hint.is_some();
         if is_redirect && !self.lease.follow_redirect(self.now.boot_ms) {
             self.leader_hint = None;
+        }
+    }
+
+    /// Adopts the cluster time from a grant, unless the grant was delayed and its time is outdated.
+    pub(super) fn adopt_time(&mut self, sequence: u64, duration_ms: u64, time: TimeReport) {
+        let is_recent = |sent_ms| self.now.boot_ms - sent_ms < duration_ms;
+        if self.lease.sent_ms(sequence).is_some_and(is_recent) && !self.is_leader() {
+            self.clock.adopt(time, self.now);
         }
     }
 
@@ -159,6 +168,7 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn grant(&mut self, renewals: Vec<(PeerId, u64)>) {
         let applied = self.state().map_or(0, ClusterState::index);
         let duration_ms = self.lease_to_grant_ms();
+        let time = self.report_for_grants();
         for (peer, sequence) in renewals {
             if !self.sessions.grant(peer, duration_ms, self.now.boot_ms) {
                 continue;
@@ -166,7 +176,8 @@ impl<S: LogStore> MetaService<S> {
             if peer == self.config.peer {
                 self.on_granted(peer, sequence, duration_ms, applied);
             } else {
-                self.send(peer, ServiceMessage::Granted { sequence, duration_ms, applied });
+                let time = time.clone();
+                self.send(peer, ServiceMessage::Granted { sequence, duration_ms, applied, time });
             }
         }
     }

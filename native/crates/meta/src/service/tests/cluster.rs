@@ -13,8 +13,8 @@ use crate::log_store::{DirLog, MemDir};
 use crate::raft::bootstrap;
 use crate::service::*;
 use crate::state::{
-    Applied, ClusterState, Command, ConfChange, Outcome, PgMembers, ReadMode, TableDelta, Via,
-    fixture,
+    Applied, ClusterState, Command, ConfChange, Genesis, Outcome, PgMembers, ReadMode, TableDelta,
+    Via, fixture,
 };
 
 pub type Service = MetaService<DirLog<MemDir>>;
@@ -36,6 +36,8 @@ pub struct TestCluster {
     pub loss: u64,
     pub delay_ms: u64,
     pub now_ms: u64,
+    /// The errors of the wall clocks, by peer.
+    pub wall_offsets_ms: BTreeMap<u64, i64>,
     pub starts: u8,
     pub proposed: BTreeMap<ProposalId, Result<(u64, Outcome), Unavailable>>,
     pub barriers: BTreeMap<u64, Result<(), Unavailable>>,
@@ -73,6 +75,7 @@ impl TestCluster {
             loss: 0,
             delay_ms: 0,
             now_ms: 1_000_000,
+            wall_offsets_ms: BTreeMap::new(),
             starts: 0,
             proposed: BTreeMap::new(),
             barriers: BTreeMap::new(),
@@ -87,7 +90,8 @@ impl TestCluster {
             levels: BTreeMap::new(),
             manages_voters: false,
         };
-        let state = ClusterState::genesis(fixture::genesis()).unwrap();
+        let genesis = Genesis { time_ms: cluster.now().wall_ms, ..fixture::genesis() };
+        let state = ClusterState::genesis(genesis).unwrap();
         let dir = MemDir::new();
         bootstrap(&mut DirLog::open(dir.clone(), state.cluster_id(), 1), &state).unwrap();
         cluster.dirs.insert(1, dir);
@@ -134,7 +138,13 @@ impl TestCluster {
     }
 
     pub fn now(&self) -> Now {
-        Now { boot_ms: self.now_ms, wall_ms: self.now_ms + 7_000_000 }
+        Now { boot_ms: self.now_ms, wall_ms: self.now_ms + 1_600_000_000_000 }
+    }
+
+    /// Returns the time by the clocks of one peer.
+    pub fn now_of(&self, id: u64) -> Now {
+        let (now, offset_ms) = (self.now(), self.wall_offsets_ms.get(&id).copied().unwrap_or(0));
+        Now { wall_ms: now.wall_ms.saturating_add_signed(offset_ms), ..now }
     }
 
     pub fn start(&mut self, id: u64) {
@@ -149,7 +159,7 @@ impl TestCluster {
         // The founder has no initial contacts.
         let contacts = if id == 1 { vec![] } else { vec![PeerId(1), PeerId(2)] };
         let init = ServiceInit { log, has_log, state, contacts };
-        let service = Service::open(config, init, self.now()).unwrap();
+        let service = Service::open(config, init, self.now_of(id)).unwrap();
         self.services.insert(id, service);
     }
 
@@ -178,7 +188,7 @@ impl TestCluster {
             if self.isolated.contains(&from) || self.isolated.contains(&to) {
                 continue;
             }
-            let now = self.now();
+            let now = self.now_of(to);
             let sender_incarnation = self.services.get(&from).and_then(Service::state);
             let (sender_incarnation, branch) = (
                 sender_incarnation.map(|s| s.incarnation()),
@@ -212,7 +222,7 @@ impl TestCluster {
         self.answer_probes();
         let ids: Vec<u64> = self.services.keys().copied().collect();
         for id in ids {
-            let now = self.now();
+            let now = self.now_of(id);
             let service = self.services.get_mut(&id).unwrap();
             service.tick(now).unwrap();
             if self.now_ms.is_multiple_of(ANNOUNCE_INTERVAL_MS) {
@@ -232,7 +242,7 @@ impl TestCluster {
             } else {
                 Probe::Refused
             };
-            let now = self.now();
+            let now = self.now_of(leader);
             let service = self.services.get_mut(&leader);
             if let Some(service) = service.filter(|service| !service.eviction.is_reported(disk)) {
                 service.record_probe(disk, probe, now).unwrap();
@@ -321,7 +331,7 @@ impl TestCluster {
     }
 
     pub fn propose(&mut self, on: u64, command: Command) -> ProposalId {
-        let (id, now) = (self.fresh_id(), self.now());
+        let (id, now) = (self.fresh_id(), self.now_of(on));
         self.services.get_mut(&on).unwrap().propose(id, command, now).unwrap();
         self.collect(on);
         id

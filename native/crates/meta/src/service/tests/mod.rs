@@ -1,6 +1,7 @@
 //! Tests of whole services, and the in-memory cluster that they run on.
 
 mod basics;
+mod clock;
 mod cluster;
 mod cut_off;
 mod following;

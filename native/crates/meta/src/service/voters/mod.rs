@@ -102,7 +102,8 @@ impl<S: LogStore> MetaService<S> {
             let left = maintenance.left.contains_key(&peer);
             return if left { Liveness::Absent } else { Liveness::Present };
         };
-        let planned = state.peers()[&peer].maintenance_until_ms > self.now.wall_ms;
+        let time_ms = self.cluster_time_ms(self.now).expect("the state exists");
+        let planned = state.peers()[&peer].maintenance_until_ms > time_ms;
         let long = self.now.boot_ms - since >= maintenance.settings.replace_voter_after_ms;
         if long && !planned { Liveness::Gone } else { Liveness::Absent }
     }

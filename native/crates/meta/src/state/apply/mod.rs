@@ -3,6 +3,7 @@
 
 mod api_access;
 mod attachments;
+mod clock;
 mod disks;
 mod events;
 mod faults;

@@ -69,7 +69,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn expire_volume(&mut self, id: VolumeId) -> Outcome {
-        if self.time_ms < self.recycled(id)?.expires_ms {
+        if self.expiry_time_ms() < self.recycled(id)?.expires_ms {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::NotExpired });
         }
         self.delete_volume(id)

@@ -2,6 +2,7 @@
 //! `apply` and `recovery` modules change them.
 
 pub mod api_access;
+pub mod clock;
 pub mod counters;
 pub mod disk;
 pub mod event;

@@ -55,7 +55,7 @@ codec_struct!(RecoveryHistory { branch, removed, inventory });
 pub struct Branch(pub u64);
 
 impl Branch {
-    /// Combines the cluster time of the recovery, in ms, with the low 16 bits of the survivor's ID.
+    /// Combines the time of the recovery, in ms, with the low 16 bits of the survivor's ID.
     pub fn new(time_ms: u64, survivor: PeerId) -> Self {
         Self(time_ms << 16 | survivor.0 & 0xffff)
     }

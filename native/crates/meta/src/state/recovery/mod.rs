@@ -26,7 +26,8 @@ const EPOCH_JUMP: u32 = RECOVERY_JUMP;
 
 impl ClusterState {
     /// Returns the first state of the next incarnation, with `survivor` as its only voter.
-    /// `time_ms` is the wall clock in ms since the Unix epoch.
+    /// `time_ms` is the wall clock in ms since the Unix epoch. It only orders rival recoveries, and
+    /// does not advance the cluster time.
     ///
     /// # Panics
     /// If `survivor` is not a peer of the cluster, or if a 32-bit counter overflows.
@@ -42,8 +43,7 @@ impl ClusterState {
         // The certificates depend on the old authority, and the lost voters may have revoked tokens.
         self.api = Default::default();
         self.index += JUMP;
-        self.time_ms = self.time_ms.max(time_ms);
-        self.history.branch = Branch::new(self.time_ms, survivor);
+        self.history.branch = Branch::new(self.time_ms.max(time_ms), survivor);
         self.unblock_shards();
         let newest_layer = self.newest_known_layer();
         // A restore from disks needs no inventory, because each disk reports its epochs when it

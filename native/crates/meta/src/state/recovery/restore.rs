@@ -94,7 +94,6 @@ impl ClusterState {
         time_ms: u64,
     ) -> Result<(Self, PeerId), Rejection> {
         peer.check()?;
-        self.time_ms = self.time_ms.max(time_ms);
         let records = self.tables.values().flat_map(|table| table.records());
         self.restored = RestoreProgress {
             missing: self.disks.keys().copied().collect(),

@@ -2,6 +2,7 @@
 
 mod api_access;
 mod changes;
+mod clock;
 mod commands;
 mod erasure;
 mod faults;

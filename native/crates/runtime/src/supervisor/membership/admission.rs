@@ -6,7 +6,6 @@ use std::sync::mpsc::SyncSender;
 
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::{Hex, PublicKey as MetaKey, TokenHash};
-use shoal_meta::local;
 use shoal_meta::state::{
     AddressRole, Applied, ClusterState, Command, Kind, NewPeer, Peer, Rejection,
 };
@@ -17,7 +16,6 @@ use tracing::warn;
 
 use super::credentials::record_of;
 use super::{MembershipEvent, data_addresses};
-use crate::os::clock;
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, internal_error, no_cluster};
 use crate::supervisor::{Context, Event};
@@ -46,29 +44,10 @@ impl Welcome {
 }
 
 /// Lets non-members connect only while the cluster has an unused, unexpired token.
-///
-/// This peer's wall clock may be wrong, so expiry uses the cluster's time: the time in the cluster
-/// state plus what has elapsed on the boot clock since that changed.
-#[derive(Default)]
-pub(super) struct JoinGate {
-    state_time_ms: u64,
-    observed_at_ms: u64,
-}
-
-impl JoinGate {
-    pub fn update(&mut self, context: &Context) {
-        let has_token = |state: &ClusterState| {
-            state.has_open_token(self.cluster_time_ms(state.time_ms(), clock::now_ms()))
-        };
-        context.trust.keys.set_joins_open(context.meta.read(has_token) == Some(true));
-    }
-
-    fn cluster_time_ms(&mut self, state_time_ms: u64, boot_ms: u64) -> u64 {
-        if state_time_ms != self.state_time_ms {
-            *self = Self { state_time_ms, observed_at_ms: boot_ms };
-        }
-        state_time_ms + (boot_ms - self.observed_at_ms)
-    }
+pub(super) fn update_join_gate(context: &Context) {
+    let has_token = |time_ms| context.meta.read(|state| state.has_open_token(time_ms));
+    let is_open = context.meta.shared().time_ms().and_then(has_token) == Some(true);
+    context.trust.keys.set_joins_open(is_open);
 }
 
 pub(super) fn create_token(
@@ -92,18 +71,16 @@ fn generate_token(
     let secret = TokenSecret::generate()
         .map_err(|_| internal_error("the system's random number generator failed"))?;
     let hash = token_hash(&secret.key().public());
-    let build = |state: &ClusterState| {
-        let expires_ms = local::token_expiry_ms(state, clock::wall_ms(), request.ttl_ms);
-        let token = JoinToken {
-            cluster: state.cluster_id().0,
-            authority: PublicKey(state.authority_key().0),
-            secret,
-            expires_unix_s: expires_ms.div_ceil(1_000),
-            addresses: token_addresses(state, request),
-        };
-        (token, expires_ms)
+    let time_ms = context.meta.shared().time_ms().ok_or_else(no_cluster)?;
+    let expires_ms = time_ms.saturating_add(request.ttl_ms);
+    let build = |state: &ClusterState| JoinToken {
+        cluster: state.cluster_id().0,
+        authority: PublicKey(state.authority_key().0),
+        secret,
+        expires_unix_s: expires_ms.div_ceil(1_000),
+        addresses: token_addresses(state, request),
     };
-    let (token, expires_ms) = context.meta.read(build).ok_or_else(no_cluster)?;
+    let token = context.meta.read(build).ok_or_else(no_cluster)?;
     let text = token.encode().map_err(|_| {
         ControlError::new(ErrorCode::Conflict, "no voter has an address that fits into a token")
     })?;
@@ -251,13 +228,5 @@ mod tests {
             assert_eq!(read.contacts.len() as u64, voters);
             assert!(read.contacts.iter().map(|contact| contact.addresses.len()).sum::<usize>() > 6);
         }
-    }
-
-    #[test]
-    fn the_cluster_time_advances_between_commands() {
-        let mut gate = JoinGate::default();
-        assert_eq!(gate.cluster_time_ms(5_000, 100), 5_000);
-        assert_eq!(gate.cluster_time_ms(5_000, 400), 5_300);
-        assert_eq!(gate.cluster_time_ms(6_000, 500), 6_000);
     }
 }

@@ -23,9 +23,9 @@ use shoal_wire::identity::PublicKey;
 use shoal_wire::identity::join::{JoinReply, JoinRequest};
 use tracing::warn;
 
+use admission::Admission;
 #[cfg(test)]
 pub use admission::Welcome;
-use admission::{Admission, JoinGate};
 use authority::AuthorityKey;
 pub use connection_router::ConnectionRouter;
 pub use credentials::{install_credentials, update_incarnation};
@@ -70,7 +70,6 @@ pub enum MembershipEvent {
 pub struct Membership {
     context: Rc<Context>,
     authority: AuthorityKey,
-    join_gate: JoinGate,
     is_announcing_return: bool,
     /// The nonce of the last clone of each peer that was reported.
     reported_clones: HashMap<PeerId, u64>,
@@ -78,11 +77,9 @@ pub struct Membership {
 
 impl Membership {
     pub fn new(context: Rc<Context>) -> Self {
-        let (authority, join_gate) = Default::default();
         Self {
             context,
-            authority,
-            join_gate,
+            authority: Default::default(),
             is_announcing_return: false,
             reported_clones: HashMap::new(),
         }
@@ -248,8 +245,8 @@ impl Membership {
     }
 
     /// This also runs on every tick, because a token expires without a change of the state.
-    pub fn update_join_gate(&mut self) {
-        self.join_gate.update(&self.context);
+    pub fn update_join_gate(&self) {
+        admission::update_join_gate(&self.context);
     }
 
     /// Requests the authority key if this peer is a voter and lacks it.

@@ -22,7 +22,7 @@ pub use peer_queries::PeerQueries;
 pub use state::StateQueries;
 pub use status::Reporter;
 
-use super::errors::meta_error;
+use super::errors::{meta_error, no_cluster};
 use super::membership::StartupSync;
 use super::recovery::{from_disks, quorum_loss};
 use super::volumes::exports;
@@ -51,6 +51,9 @@ impl Supervisor {
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),
             Request::ReadBarrier(_, to) => read_barrier(context, to),
             Request::ListHistory(params, to) => to.answer(state::history(context, &params)),
+            Request::GetTime(_, to) => {
+                to.answer(context.meta.shared().time_report().ok_or_else(no_cluster))
+            }
             Request::Propose(params, to) => propose(context, params, to),
             Request::TakeDeltas(_, to) => to.answer(log_deltas::take(context)),
             Request::OfferDelta(params, to) => log_deltas::offer(context, &params, to),

@@ -9,7 +9,7 @@ use shoal_meta::local;
 use shoal_meta::log_delta::LogDelta;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::service::{
-    LogTraffic, MetaService, ReportKind, RivalRecovery, SessionState, Unavailable,
+    LogTraffic, MetaService, ReportKind, RivalRecovery, SessionState, TimeReport, Unavailable,
 };
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;
@@ -17,6 +17,7 @@ use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use shoal_wire::hello::Duplicate;
 
 use super::MetaMessage;
+use super::thread::now;
 use crate::os::clock;
 use crate::ring::Sender;
 
@@ -133,6 +134,20 @@ impl MetaShared {
     pub fn is_reachable(&self) -> bool {
         let now_ms = clock::now_ms();
         self.with(|service| service.lease_until_ms() > now_ms).unwrap_or(false)
+    }
+
+    /// Returns the cluster time in ms since the Unix epoch, if there is a state.
+    pub fn time_ms(&self) -> Option<u64> {
+        self.with(|service| service.cluster_time_ms(now())).flatten()
+    }
+
+    /// Returns the cluster time and the skew of the clocks. After this peer's removal, it returns the
+    /// time of the last known state.
+    pub fn time_report(&self) -> Option<TimeReport> {
+        let last =
+            |state: &ClusterState| TimeReport { time_ms: state.time_ms(), ..Default::default() };
+        let current = self.with(|service| service.time_report(now())).flatten();
+        current.or_else(|| self.read_final_state(last))
     }
 
     /// Returns the write error of the consensus log, if one prevents this peer from voting.

@@ -610,6 +610,6 @@ impl MetaThread {
     }
 }
 
-fn now() -> Now {
+pub(super) fn now() -> Now {
     Now { boot_ms: clock::now_ms(), wall_ms: clock::wall_ms() }
 }

@@ -112,6 +112,7 @@ impl SimCluster {
         }
         self.committed.positions.extend(summary.positions);
         summary.grants.into_iter().for_each(|grant| self.check_grant(grant));
+        self.check_cluster_time(peer);
         self.observe_snapshots(peer);
         self.observe_fences(peer);
         self.observe_volumes(&summary.volumes, &summary.deleting);

@@ -1,5 +1,5 @@
 //! Faults that need metadata services: crashes and partitions of the leader and the voters, lost
-//! Raft logs, wall-clock jumps and outages. The fault table in `cluster::faults` refers to them.
+//! Raft logs and outages. The fault table in `cluster::faults` refers to them.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,6 @@ use super::sim_peer::Continuation;
 use crate::cluster::SimCluster;
 use crate::cluster::event::{Event, Requester};
 
-/// Maximum error of a wall clock: one day.
-const WALL_JUMP_MS: u64 = 86_400_000;
 /// Maximum number of Raft logs that one run loses.
 const LOST_LOGS_MAX: u64 = 2;
 
@@ -119,13 +117,6 @@ impl SimCluster {
         let (peer, until_us) =
             (self.random_peer(), self.now_us + self.rng.range(100_000, 4_000_000));
         self.process(peer).stalled_until_us = until_us;
-        true
-    }
-
-    pub fn fault_wall_clock(&mut self) -> bool {
-        let peer = self.random_peer();
-        let by = self.rng.below(2 * WALL_JUMP_MS) as i64 - WALL_JUMP_MS as i64;
-        self.sim_peer(peer).wall_offset_ms = by;
         true
     }
 

@@ -17,6 +17,7 @@ mod recovery;
 mod shared;
 mod sim_peer;
 mod snapshots;
+mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,6 +82,7 @@ pub struct Services {
     decommissions: Decommissions,
     snapshots: snapshots::Snapshots,
     shared: shared::Shared,
+    time_origin: time::TimeOrigin,
 }
 
 /// The ID of every simulated cluster.
@@ -130,6 +132,7 @@ impl Services {
             decommissions: Decommissions::default(),
             snapshots: snapshots::Snapshots::default(),
             shared: shared::Shared::default(),
+            time_origin: time::TimeOrigin::default(),
         }
     }
 

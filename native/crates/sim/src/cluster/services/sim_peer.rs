@@ -15,6 +15,7 @@ use shoal_types::{DiskId, LayerId, MapEpoch, PgEpoch, PgId, VolumeId};
 use super::data_process::handshake::Handshake;
 use super::data_process::heads::LocalHeads;
 use super::data_process::shutdown::Closing;
+use super::time::WallClock;
 
 pub type Service = MetaService<DirLog<MemDir>>;
 
@@ -26,8 +27,7 @@ pub struct SimPeer {
     pub cached_at_ms: u64,
     /// The cluster incarnation recorded in this peer's `cluster.json`.
     pub config_incarnation: u32,
-    /// The error of this peer's wall clock.
-    pub wall_offset_ms: i64,
+    pub wall_clock: WallClock,
     pub process: Process,
 }
 
@@ -123,7 +123,7 @@ impl SimPeer {
             cached_state: None,
             cached_at_ms: 0,
             config_incarnation: 1,
-            wall_offset_ms: 0,
+            wall_clock: WallClock::default(),
             process: Process::new(rng),
         }
     }

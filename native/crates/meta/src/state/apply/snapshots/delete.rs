@@ -26,7 +26,7 @@ impl ClusterState {
     }
 
     fn check_unlocked(&self, snapshot: &Snapshot) -> Result<(), Rejection> {
-        match snapshot.locked_until_ms.filter(|until_ms| *until_ms > self.time_ms) {
+        match snapshot.locked_until_ms.filter(|until_ms| *until_ms > self.expiry_time_ms()) {
             Some(until_ms) => Err(Rejection::Locked { snapshot: snapshot.id, until_ms }),
             None => Ok(()),
         }

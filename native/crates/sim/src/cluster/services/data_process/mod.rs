@@ -54,8 +54,8 @@ impl SimCluster {
 
     pub fn now_of(&self, peer: u64) -> Now {
         let boot_ms = self.peers[peer as usize].clock.local_us(self.now_us) / 1000;
-        let offset = self.meta.services().map_or(0, |s| s.sim_peers[peer as usize].wall_offset_ms);
-        let wall_ms = (WALL_START_MS + self.now_us / 1000).saturating_add_signed(offset);
+        let clock = self.meta.services().map(|s| &s.sim_peers[peer as usize].wall_clock);
+        let wall_ms = clock.map_or(WALL_START_MS, |clock| clock.read_ms(self.now_us));
         Now { boot_ms, wall_ms }
     }
 

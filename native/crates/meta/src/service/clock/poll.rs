@@ -1,0 +1,35 @@
+//! Finds what a majority of wall clocks agrees on (`docs/internals/time.md`, rule T2).
+
+use super::TOLERANCE_MS;
+
+/// The readings of the clocks that decide, all for the same instant.
+pub struct ClockPoll {
+    /// In ms since the Unix epoch, ascending.
+    readings: Vec<u64>,
+    majority: usize,
+}
+
+impl ClockPoll {
+    /// Takes one item for each clock that decides; `None` if it has not been read recently.
+    pub fn new(clocks: impl Iterator<Item = Option<u64>>) -> Self {
+        let clocks: Vec<Option<u64>> = clocks.collect();
+        let majority = clocks.len() / 2 + 1;
+        let mut readings: Vec<u64> = clocks.into_iter().flatten().collect();
+        readings.sort_unstable();
+        Self { readings, majority }
+    }
+
+    /// If a majority is within the tolerance of `time_ms`, returns the latest time that such a
+    /// majority has reached.
+    pub fn confirm(&self, time_ms: u64) -> Option<u64> {
+        let near = self.readings.iter().filter(|ms| ms.abs_diff(time_ms) <= TOLERANCE_MS);
+        near.rev().nth(self.majority - 1).copied()
+    }
+
+    /// If the clocks of a majority are within the tolerance of one another, returns the latest time
+    /// that such a majority has reached.
+    pub fn agreed_ms(&self) -> Option<u64> {
+        let is_close = |window: &&[u64]| window[self.majority - 1] - window[0] <= TOLERANCE_MS;
+        self.readings.windows(self.majority).rev().find(is_close).map(|window| window[0])
+    }
+}

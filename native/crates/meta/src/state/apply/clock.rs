@@ -1,0 +1,155 @@
+//! Applies the commands that suspend and resume expiry, and those that step the cluster time
+//! (`docs/internals/time.md`, rules T3 to T5).
+
+use crate::state::limits::TIME_MS_MAX;
+use crate::state::{
+    Applied, ClockRecord, ClusterState, Fault, Kind, Outcome, Recycled, Rejection, Severity,
+    Snapshot, StepKind, Touched,
+};
+
+/// One step of the cluster time.
+#[derive(Clone, Copy)]
+struct Step {
+    kind: StepKind,
+    by_ms: i64,
+    /// The expiry time before the step.
+    confirmed_ms: u64,
+}
+
+impl Step {
+    fn shift(self, time_ms: &mut u64) {
+        *time_ms = time_ms.saturating_add_signed(self.by_ms);
+    }
+
+    /// Returns whether the cluster time was wrong when it showed `time_ms`.
+    fn was_wrong_at(self, time_ms: u64) -> bool {
+        match self.kind {
+            StepKind::Outage => false,
+            StepKind::Accept => time_ms > self.confirmed_ms,
+            StepKind::Correct => true,
+        }
+    }
+
+    /// Returns whether a deadline that protects data, and was set at `set_ms`, moves with the step.
+    fn moves_deadline(self, set_ms: u64, deadline_ms: u64) -> bool {
+        let is_postponed = self.kind == StepKind::Outage && deadline_ms > self.confirmed_ms;
+        is_postponed || self.was_wrong_at(set_ms)
+    }
+
+    fn changes_snapshot(self, snapshot: &Snapshot) -> bool {
+        let mut deadlines = snapshot.expires_ms.into_iter().chain(snapshot.locked_until_ms);
+        self.was_wrong_at(snapshot.created_ms)
+            || deadlines.any(|deadline_ms| self.moves_deadline(snapshot.created_ms, deadline_ms))
+    }
+
+    fn shift_snapshot(self, snapshot: &mut Snapshot) {
+        let set_ms = snapshot.created_ms;
+        for deadline_ms in snapshot.expires_ms.iter_mut().chain(&mut snapshot.locked_until_ms) {
+            if self.moves_deadline(set_ms, *deadline_ms) {
+                self.shift(deadline_ms);
+            }
+        }
+        if self.was_wrong_at(set_ms) {
+            self.shift(&mut snapshot.created_ms);
+        }
+    }
+}
+
+impl ClusterState {
+    /// Returns the number of steps of the cluster time, and whether expiry is suspended.
+    pub fn clock(&self) -> ClockRecord {
+        self.clock
+    }
+
+    /// Returns the time against which every deadline that protects data must be compared, in ms
+    /// since the Unix epoch. It is the cluster time, except that it stops while expiry is suspended.
+    pub fn expiry_time_ms(&self) -> u64 {
+        self.clock.suspended_ms.unwrap_or(self.time_ms)
+    }
+
+    pub(in crate::state) fn confirm_time(&mut self) -> Outcome {
+        if self.clock.suspended_ms.take().is_some() {
+            let message = "the clocks agree with the cluster time again; expiry has resumed".into();
+            self.push_event(Severity::Info, "expiry_resumed", message, "cluster".into());
+        }
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn suspend_expiry(&mut self, confirmed_ms: u64) -> Outcome {
+        if self.clock.suspended_ms.is_none() {
+            self.clock.suspended_ms = Some(confirmed_ms.min(self.time_ms));
+            let message =
+                "no majority of the clocks agrees with the cluster time; expiry is suspended";
+            self.push_event(Severity::Warn, "expiry_suspended", message.into(), "cluster".into());
+        }
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn step_time(
+        &mut self,
+        kind: StepKind,
+        by_ms: i64,
+        expected: u64,
+    ) -> Outcome {
+        if expected != self.clock.steps {
+            let current = self.clock.steps;
+            return Err(Rejection::Stale { what: Kind::Cluster, expected, current });
+        }
+        let is_allowed = by_ms > 0 || kind == StepKind::Correct;
+        let to_ms = self.time_ms.checked_add_signed(by_ms);
+        let Some(to_ms) = to_ms.filter(|to_ms| is_allowed && *to_ms <= TIME_MS_MAX) else {
+            return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::Step });
+        };
+        let step = Step { kind, by_ms, confirmed_ms: self.expiry_time_ms() };
+        self.shift_data_deadlines(step);
+        self.shift_other_deadlines(step);
+        self.time_ms = to_ms;
+        self.clock = ClockRecord { steps: expected + 1, suspended_ms: None };
+        let (severity, reason) = match kind {
+            StepKind::Outage => (Severity::Info, "advanced after an outage"),
+            StepKind::Accept => (Severity::Warn, "advanced by the operator"),
+            StepKind::Correct => (Severity::Warn, "corrected by the operator"),
+        };
+        let message = format!("the cluster time was {reason}, by {} s", by_ms / 1_000);
+        self.push_event(severity, "time_stepped", message, "cluster".into());
+        Ok(Applied::Done)
+    }
+
+    fn shift_data_deadlines(&mut self, step: Step) {
+        let changes = |snapshot: &Snapshot| step.changes_snapshot(snapshot);
+        for volume in self.volumes.select_mut(|volume| volume.tree.snapshots.iter().any(changes)) {
+            volume.tree.snapshots.iter_mut().for_each(|snapshot| step.shift_snapshot(snapshot));
+        }
+        let is_moved = |bin: &Recycled| step.moves_deadline(bin.deleted_ms, bin.expires_ms);
+        let recycled = self.volumes.select_mut(|one| one.recycled.as_ref().is_some_and(is_moved));
+        for bin in recycled.filter_map(|volume| volume.recycled.as_mut()) {
+            step.shift(&mut bin.expires_ms);
+            if step.was_wrong_at(bin.deleted_ms) {
+                step.shift(&mut bin.deleted_ms);
+            }
+        }
+        let groups = self.snapshot_groups.values_mut();
+        for group in groups.filter(|group| step.was_wrong_at(group.begun_ms)) {
+            step.shift(&mut group.begun_ms);
+        }
+    }
+
+    /// An outage does not prolong credentials or maintenance, because their end destroys nothing.
+    fn shift_other_deadlines(&mut self, step: Step) {
+        let api_tokens = self.api.tokens.values_mut();
+        for token in api_tokens.filter(|token| step.was_wrong_at(token.created_ms)) {
+            step.shift(&mut token.created_ms);
+            step.shift(&mut token.expires_ms);
+        }
+        if step.kind != StepKind::Correct {
+            return;
+        }
+        self.tokens.values_mut().for_each(|token| step.shift(&mut token.expires_ms));
+        self.maintenance.peers_down.values_mut().for_each(|since_ms| step.shift(since_ms));
+        self.maintenance.disks_down.values_mut().for_each(|since_ms| step.shift(since_ms));
+        for peer in self.peers.values_mut().filter(|peer| peer.maintenance_until_ms > 0) {
+            step.shift(&mut peer.maintenance_until_ms);
+            self.derived.touched.insert(Touched::Peer(peer.id));
+        }
+    }
+}
