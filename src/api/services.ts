@@ -66,6 +66,8 @@ export interface Services {
   tokens: ApiTokens
   remote: RemoteApi
   forwarder: Forwarder
+  /** Whether a token may do what `requireLocalCaller` guards. */
+  allowsRemoteProvisioning: boolean
   clock: Clock
   status: () => Promise<StatusView>
   doctor: () => Promise<Check[]>

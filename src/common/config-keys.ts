@@ -47,6 +47,14 @@ export const configKeys = {
       'Serve the API over TLS to clients that have a token, and to other peers for --peer. The ' +
       'port is open only while this peer is a member of a cluster.',
   },
+  'api.remote_provisioning': {
+    kind: 'flag',
+    default: false,
+    doc:
+      'Let admin tokens do through this peer what otherwise needs a local socket: create join ' +
+      'tokens, add disks, force removals, and accept the loss of data or a step of the time. ' +
+      'Such a token can then destroy locked snapshots.',
+  },
   'api.listen': {
     kind: 'address',
     default: null,

@@ -195,6 +195,7 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
   hearing: 'busy',
   behind: 'conflict',
   locked: 'refused',
+  lock_too_long: 'refused',
 }
 
 const rejectionHints: Partial<Record<Rejection['code'], string>> = {

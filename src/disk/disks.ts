@@ -14,6 +14,7 @@ import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
 import { countReplicas, describeLoss, type ReplicaCounts } from '../data/holdings.ts'
+import { refuseLockedReplicas } from '../data/locks.ts'
 import {
   availableDisks,
   availableDisksWithout,
@@ -315,6 +316,10 @@ export class Disks {
         next: available.has(id) ? `drain it first: shoal disk drain ${id}` : lastReplicaAdvice,
         data: { ...losses },
       })
+    }
+    if (losses.stuck > 0 && available.has(id)) {
+      const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal disk drain ${id}` }
+      refuseLockedReplicas(state, new Set([id]), context)
     }
     if (losses.stuck > 0 && !options.allow_degraded) {
       throw new ShoalError('would_lose_data', `removing disk ${id} would leave too few replicas`, {

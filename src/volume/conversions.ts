@@ -27,6 +27,8 @@ import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { refuseIfConverting } from './snapshots/guards.ts'
 import type { MeasureVolumes } from './usage.ts'
 
+const domains = ['disk', 'peer', 'rack', 'zone'] as const
+
 /** One side of a policy change. `tolerates` is the number of members that a PG can lose. */
 export interface SchemeView {
   policy: string
@@ -91,6 +93,16 @@ export class Conversions {
     if (isDryRun) return { ...view, state: 'planned', space }
     await this.#cluster.propose(command)
     return { ...view, state: 'running', space }
+  }
+
+  /** Returns whether `policy` survives the loss of fewer disks, peers, racks or zones than the volume's. */
+  async reducesRedundancy(name: string, policy: string): Promise<boolean> {
+    const state = await this.#cluster.state()
+    const [from, to] = [
+      policyById(state, findVolume(state, name).policy),
+      findPolicy(state, policy),
+    ]
+    return domains.some(domain => tolerated(to, domain) < tolerated(from, domain))
   }
 
   /** The old data is freed only at the end, so all of the new data must fit beside it. */
@@ -188,4 +200,12 @@ function refuseUnhealthy(
   if (unreadable === 0) return
   const message = `${unreadable} placement groups of policy ${source.name} cannot be read`
   throw new ShoalError('unavailable', message, { next })
+}
+
+/** Returns how many domains of one kind a PG of the policy can lose, wherever its members are. */
+function tolerated(policy: PolicyRecord, domain: (typeof domains)[number]): number {
+  const limitOf = (one: typeof domain) =>
+    policy.max_per[one] ?? (one === 'disk' || one === policy.failure_domain ? 1 : Infinity)
+  const membersMax = Math.min(...domains.slice(domains.indexOf(domain)).map(limitOf))
+  return Math.floor((width(policy) - dataShards(policy)) / membersMax)
 }

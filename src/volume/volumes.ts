@@ -12,6 +12,7 @@ import { formatExactSize, formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { releaseAdvice } from '../data/held-elsewhere.ts'
+import { explainLock } from '../data/locks.ts'
 import { findIntactVolume, findSnapshot, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
 import {
@@ -242,7 +243,7 @@ export class Volumes {
   /**
    * Renames a volume.
    * @throws ShoalError `exists` if the name is taken; `busy` if the volume or one of its snapshots
-   *   is attached or exported, unless `force` is set.
+   *   is attached or exported, unless `force` is set; `refused` if a snapshot is locked.
    */
   async rename(name: string, wanted: string, force: boolean): Promise<VolumeView> {
     const state = await this.#cluster.state()
@@ -250,7 +251,9 @@ export class Volumes {
     const to = checkNewVolumeName(wanted)
     refuseTaken(state, to)
     if (!force) refuseInUse(state, volume, to)
-    await this.#cluster.propose({ type: 'rename_volume', volume: volume.id, name: to })
+    await this.#cluster
+      .propose({ type: 'rename_volume', volume: volume.id, name: to })
+      .catch(explainLock(state, 'a lock protects the name of its volume'))
     return this.#find(to)
   }
 

@@ -3,6 +3,7 @@
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
+import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { Default, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
@@ -40,6 +41,7 @@ const ClusterSchema = Type.Object({
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
   volume_retention_ms: Type.Integer(),
+  longest_lock_ms: Type.Integer(),
 })
 
 const RestoredSchema = Type.Object({
@@ -88,6 +90,7 @@ const SettingsSchema = Type.Object({
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
   volume_retention_ms: Type.Integer(),
+  longest_lock_ms: Type.Integer(),
 })
 
 /** From one second, below which a failure looks like a restart, to one year. */
@@ -95,6 +98,8 @@ const TimeoutMs = OrNull(Type.Integer({ minimum: 1_000, maximum: 31_536_000_000 
 
 /** From 0, which turns the recycle bin off, to one year. */
 const RetentionMs = OrNull(Type.Integer({ minimum: 0, maximum: 31_536_000_000 }))
+/** Up to a century. 0 forbids new locks. */
+const LongestLockMs = OrNull(Type.Integer({ minimum: 0, maximum: 3_155_760_000_000 }))
 
 const ByName = Type.Object({ name: Name })
 
@@ -162,7 +167,10 @@ export const clusterRoutes = {
         warning: AddressWarning,
       }),
     },
-    ({ services, body }) => services.membership.token(body.ttl_ms),
+    ({ services, caller, body }) => {
+      requireLocalCaller({ caller, services }, 'creating a join token')
+      return services.membership.token(body.ttl_ms)
+    },
   ),
   'cluster.list_tokens': define(
     {
@@ -203,7 +211,10 @@ export const clusterRoutes = {
       body: Type.Object({ name: Name }),
       reply: Type.Object({ incarnation: Type.Integer() }),
     },
-    ({ services, body }) => services.membership.recover(body.name),
+    ({ services, caller, body }) => {
+      requireLocalCaller({ caller, services }, 'recovering the cluster')
+      return services.membership.recover(body.name)
+    },
   ),
   'cluster.recover_from_disks': define(
     {
@@ -227,6 +238,7 @@ export const clusterRoutes = {
         rebuild_after_ms: TimeoutMs,
         replace_voter_after_ms: TimeoutMs,
         volume_retention_ms: RetentionMs,
+        longest_lock_ms: LongestLockMs,
       }),
       reply: SettingsSchema,
     },
@@ -297,7 +309,11 @@ export const clusterRoutes = {
       query: RemovalQuery,
       reply: PeerSchema,
     },
-    ({ services, params, query }) => services.peers.remove(params.name, toRemovalOptions(query)),
+    ({ services, caller, params, query }) => {
+      if (query.force || query.allow_degraded)
+        requireLocalCaller({ caller, services }, 'a forced removal')
+      return services.peers.remove(params.name, toRemovalOptions(query))
+    },
   ),
   'peer.check_removal': define(
     {

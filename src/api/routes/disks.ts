@@ -2,6 +2,7 @@
 // (placement.ts), and disk checks are in scrubs.ts.
 import { Type } from 'typebox'
 import { verdicts } from '../../common/disk-health.ts'
+import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { ById, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
@@ -107,7 +108,10 @@ export const diskRoutes = {
       }),
       reply: DiskSchema,
     },
-    ({ services, body }) => services.disks.add(body),
+    ({ services, caller, body }) => {
+      requireLocalCaller({ caller, services }, 'adding a disk')
+      return services.disks.add(body)
+    },
   ),
   'disk.check_add': define(
     {
@@ -156,7 +160,11 @@ export const diskRoutes = {
       query: RemovalQuery,
       reply: DiskSchema,
     },
-    ({ services, params, query }) => services.disks.remove(params.id, toRemovalOptions(query)),
+    ({ services, caller, params, query }) => {
+      if (query.force || query.allow_degraded)
+        requireLocalCaller({ caller, services }, 'a forced removal')
+      return services.disks.remove(params.id, toRemovalOptions(query))
+    },
   ),
   'disk.check_removal': define(
     {

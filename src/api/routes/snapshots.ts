@@ -154,10 +154,12 @@ export const snapshotRoutes = {
           }),
           { minItems: 1, maxItems: 8 },
         ),
+        lock_ms: Type.Optional(Nullable(Milliseconds('lock each snapshot for this time'))),
       }),
       reply: ScheduleSchema,
     },
-    ({ services, params, body }) => services.schedules.add(params.name, body.every_ms, body.keep),
+    ({ services, params, body }) =>
+      services.schedules.add(params.name, { ...body, lock_ms: body.lock_ms ?? null }),
   ),
   'schedule.remove': define(
     {

@@ -1,5 +1,6 @@
 // The API routes that show and step the cluster time.
 import { Type } from 'typebox'
+import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { Nullable, OrNull } from './schemas.ts'
 
@@ -47,6 +48,10 @@ export const timeRoutes = {
       }),
       reply: StepSchema,
     },
-    ({ services, body }) => services.time.step(body.mode, body.by_ms),
+    ({ services, caller, body }) => {
+      const endsLocks = body.mode === 'accept' && body.by_ms !== null
+      if (endsLocks) requireLocalCaller({ caller, services }, 'accepting a step of the time')
+      return services.time.step(body.mode, body.by_ms)
+    },
   ),
 }

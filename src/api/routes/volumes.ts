@@ -1,6 +1,8 @@
 // The API routes for the life cycle of volumes. The handlers delegate to src/volume.
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
+import { requireRole } from '../../common/roles.ts'
+import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { Default, Flag, Name, Nullable, OrNull } from './schemas.ts'
 
@@ -20,6 +22,7 @@ export const ScheduleSchema = Type.Object({
   keep: Type.Array(Type.Object({ period_ms: Type.Integer(), count: Type.Integer() }), {
     description: 'each tier keeps the first snapshot of the latest `count` periods that have one',
   }),
+  lock_ms: Nullable(Type.Integer({ description: 'the time for which each snapshot is locked' })),
 })
 
 /** The labels of a volume. */
@@ -280,13 +283,16 @@ export const volumeRoutes = {
     {
       endpoint: 'POST /v1/volumes/:name/policy',
       role: 'operator',
-      summary: 'Start moving a volume to another policy, while it stays usable',
+      summary: 'Start moving a volume in use to another policy; a weaker one requires an admin',
       params: ByName,
       body: Type.Object({ policy: Type.String(), dry_run: Flag() }),
       reply: ConversionSchema,
     },
-    ({ services, params, body }) =>
-      services.conversions.start(params.name, body.policy, body.dry_run),
+    async ({ services, caller, params, body }) => {
+      if (await services.conversions.reducesRedundancy(params.name, body.policy))
+        requireRole(caller, 'admin', 'moving a volume to a weaker policy')
+      return services.conversions.start(params.name, body.policy, body.dry_run)
+    },
   ),
   'volume.recover': define(
     {
@@ -303,6 +309,10 @@ export const volumeRoutes = {
       }),
       reply: RecoverySchema,
     },
-    ({ services, params, body }) => services.volumes.recover(params.name, body.accept),
+    ({ services, caller, params, body }) => {
+      if (body.accept !== null)
+        requireLocalCaller({ caller, services }, 'accepting the loss of data')
+      return services.volumes.recover(params.name, body.accept)
+    },
   ),
 }

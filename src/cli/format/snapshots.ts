@@ -57,11 +57,13 @@ export const scheduleColumns: Column<Schedule>[] = [
   { header: 'volume', value: row => row.volume },
   { header: 'every', value: row => formatInterval(row.every_ms) },
   { header: 'keep', value: formatRetention },
+  { header: 'lock', value: row => (row.lock_ms === null ? '-' : formatInterval(row.lock_ms)) },
 ]
 
 /** Describes a schedule, as in `every 1h, keep 24 x 1h, 7 x 1d`. */
 export function formatSchedule(schedule: Schedule): string {
-  return `every ${formatInterval(schedule.every_ms)}, keep ${formatRetention(schedule)}`
+  const lock = schedule.lock_ms === null ? '' : `, locked for ${formatInterval(schedule.lock_ms)}`
+  return `every ${formatInterval(schedule.every_ms)}, keep ${formatRetention(schedule)}${lock}`
 }
 
 function formatRetention({ keep }: Schedule): string {

@@ -50,6 +50,7 @@ export interface ClusterView {
   rebuild_after_ms: number
   replace_voter_after_ms: number
   volume_retention_ms: number
+  longest_lock_ms: number
 }
 
 /** The identity of the local peer after it has created or joined a cluster. */
@@ -196,6 +197,7 @@ export class Membership {
       rebuild_after_ms: wanted.rebuild_after_ms ?? settings.rebuild_after_ms,
       replace_voter_after_ms: wanted.replace_voter_after_ms ?? settings.replace_voter_after_ms,
       volume_retention_ms: wanted.volume_retention_ms ?? settings.volume_retention_ms,
+      longest_lock_ms: wanted.longest_lock_ms ?? settings.longest_lock_ms,
     }
     await this.#cluster.propose({ type: 'set_settings', settings: next })
     return next

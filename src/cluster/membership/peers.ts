@@ -6,6 +6,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { setDisk, updatePeer } from '../../data/command.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
 import { countReplicas, describeLoss } from '../../data/holdings.ts'
+import { refuseLockedReplicas } from '../../data/locks.ts'
 import {
   availableDisks,
   availableDisksWithout,
@@ -97,7 +98,12 @@ export class Peers {
     const available = availableDisks(state, seen)
     const isServing = disks.every(disk => available.has(disk.id))
     const left = availableDisksWithout(ids, state, seen)
-    refuseLoss(peer, isServing, this.#init.assessRemoval(state, ids, left), options)
+    const loss = this.#init.assessRemoval(state, ids, left)
+    if (loss.stuck > 0) {
+      const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal peer drain ${name}` }
+      refuseLockedReplicas(state, new Set([...ids].filter(id => available.has(id))), context)
+    }
+    refuseLoss(peer, isServing, loss, options)
     return { state, peer, disks }
   }
 

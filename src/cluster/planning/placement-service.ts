@@ -2,6 +2,7 @@
 // before it is proposed, so that an impossible one is refused. The API routes call this service.
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { explainLock } from '../../data/locks.ts'
 import { type ClusterState, peerName, policyName, width } from '../../data/state.ts'
 import {
   CAPACITY_DEFAULTS,
@@ -67,10 +68,17 @@ export class PlacementService {
       const name = change.change.name ?? change.policy
       refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
     }
+    const explain = explainLock(
+      state,
+      'a lock protects the redundancy of the policies that store it',
+    )
     for (const [index, command] of commandsFor(state, change, after).entries()) {
-      await this.#cluster.propose(command).catch(thrown => {
-        throw index === 0 ? thrown : partlyApplied(thrown)
-      })
+      await this.#cluster
+        .propose(command)
+        .catch(explain)
+        .catch(thrown => {
+          throw index === 0 ? thrown : partlyApplied(thrown)
+        })
     }
     return plan
   }

@@ -24,6 +24,10 @@ export default class ClusterSet extends ShoalCommand {
         'keep volumes that are deleted from now on in the recycle bin this long; 0s makes deletion final (initially 1d)',
       helpValue: 'DURATION',
     }),
+    'longest-lock': Flags.string({
+      description: 'refuse longer locks on new snapshots; 0s forbids them (initially 365d)',
+      helpValue: 'DURATION',
+    }),
   }
 
   async run(): Promise<void> {
@@ -32,6 +36,7 @@ export default class ClusterSet extends ShoalCommand {
       rebuild_after_ms: parseOptionalDuration(flags['rebuild-after']),
       replace_voter_after_ms: parseOptionalDuration(flags['replace-voter-after']),
       volume_retention_ms: parseOptionalDuration(flags['volume-retention']),
+      longest_lock_ms: parseOptionalDuration(flags['longest-lock']),
     }
     if (Object.values(settings).every(value => value === null))
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
@@ -41,6 +46,7 @@ export default class ClusterSet extends ShoalCommand {
         ['rebuild after', formatDuration(set.rebuild_after_ms)],
         ['replace voter after', formatDuration(set.replace_voter_after_ms)],
         ['volume retention', formatDuration(set.volume_retention_ms)],
+        ['longest lock', formatDuration(set.longest_lock_ms)],
       ]),
     )
   }

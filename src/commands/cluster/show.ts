@@ -24,6 +24,7 @@ export default class ClusterShow extends ShoalCommand {
         ['rebuild after', formatDuration(cluster.rebuild_after_ms)],
         ['replace voter after', formatDuration(cluster.replace_voter_after_ms)],
         ['volume retention', formatDuration(cluster.volume_retention_ms)],
+        ['longest lock', formatDuration(cluster.longest_lock_ms)],
         ['safety', cluster.safety],
       ]),
     )

@@ -187,6 +187,7 @@ function accessServices({ cluster, config, paths, self, peer, clock }: ServicesI
     localUser,
     history: new History(cluster, { clock, random: systemRandom, peerName: self.peerName }),
     joinTokens: new JoinTokens(cluster),
+    allowsRemoteProvisioning: config['api.remote_provisioning'],
     tokens: new ApiTokens(cluster),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({

@@ -114,13 +114,13 @@ export class SnapshotScheduler {
     const ready = due.filter(one => retryFromMs(one.volume.id) <= this.#clock.monotonicMs())
     if (ready.length === 0) return
     const usages = await readIndexUsage(this.#cluster)
-    for (const { volume, name, every_ms } of ready.slice(0, volumesPerPassMax)) {
+    for (const { volume, name, every_ms, lock_ms } of ready.slice(0, volumesPerPassMax)) {
       if (volume.conversion) {
         await this.#report(volume, 'its policy is being changed')
         continue
       }
       const snapshots = [{ volume: volume.id, name, identity: newIdentity(systemRandom) }]
-      const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
+      const times = { keep_ms: null, lock_ms, schedule_ms: every_ms }
       try {
         refuseFullIndex(state, volume.policy, usages)
         await this.#cluster.propose({ type: 'begin_snapshots', snapshots, ...times })

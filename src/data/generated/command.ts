@@ -313,7 +313,7 @@ export type Command =
       expected: number
     }
   | {
-      /** Renames an active volume. */
+      /** Renames an active volume. Rejected while one of its snapshots is locked. */
       type: 'rename_volume'
       /** The volume to rename. */
       volume: VolumeId
@@ -471,7 +471,10 @@ export type Command =
       total: number | null
     }
   | {
-      /** Changes the settings of a policy that affect placement. An absent field is left unchanged. */
+      /**
+       * Changes the settings of a policy that affect placement. An absent field is left unchanged.
+       * Rejected if it would reduce the redundancy of a locked snapshot.
+       */
       type: 'set_policy_placement'
       /** The policy to change. */
       policy: PolicyId
@@ -939,6 +942,32 @@ export type Command =
     }
   | {
       /**
+       * Commits the time while a majority of the clocks agrees with it, and resumes expiry. Only the
+       * leader may propose it.
+       */
+      type: 'confirm_time'
+    }
+  | {
+      /**
+       * Commits the time while no majority agrees with it, and suspends expiry. Only the leader may
+       * propose it.
+       */
+      type: 'suspend_expiry'
+      /** The last cluster time that a majority confirmed. */
+      confirmed_ms: number
+    }
+  | {
+      /** Steps the cluster time (`docs/internals/time.md`), and resumes expiry. */
+      type: 'step_time'
+      /** Decides which deadlines move with the time. */
+      kind: StepKind
+      /** The size of the step. Only a correction may be negative. */
+      by_ms: number
+      /** The number of steps so far, for compare-and-set. */
+      expected: number
+    }
+  | {
+      /**
        * Moves a volume to the recycle bin for `volume_retention_ms`, and renames it to `NAME~ID`. Its
        * job pauses. It is rejected when `delete_volume` would be, and equals it if the retention is 0.
        */
@@ -1032,6 +1061,7 @@ export type Fault =
   | 'scheme'
   | 'layered'
   | 'converting'
+  | 'step'
   | 'extent_mismatch'
   | 'protected'
   | 'recycled'
@@ -1400,6 +1430,11 @@ export type Rejection = {
       /** When the lock ends, in ms of cluster time. */
       until_ms: number
     }
+  | {
+      code: 'lock_too_long'
+      /** The longest lock. */
+      max_ms: number
+    }
 )
 
 /** The kind of object that a rejection refers to. */
@@ -1454,6 +1489,9 @@ export type RequestReport = {
   /** The code and message of the error; empty if there was none. */
   error: string
 }
+
+/** The reason for a step of the cluster time, which decides the deadlines that move with it. */
+export type StepKind = 'outage' | 'accept' | 'correct'
 
 /** The changed rows of a PG table, in ascending order of PG index. */
 export type TableDelta = Array<PgMembers>

@@ -66,6 +66,14 @@ export type CertificateRequest = {
  */
 export type ChainEpoch = number
 
+/** Whether the cluster time can be trusted, and how often it was set. */
+export type ClockRecord = {
+  /** The number of steps so far. Times that were read before and after a step are not comparable. */
+  steps: number
+  /** While expiry is suspended, the last cluster time that a majority of the clocks confirmed. */
+  suspended_ms: number | null
+}
+
 /** The cluster state as this peer has applied it, and this peer's view of the consensus group. */
 export type ClusterState = {
   /** An opaque value that changes whenever the status or the replicated state does. */
@@ -100,8 +108,10 @@ export type ClusterState = {
   level: number
   /** The log index of the last applied entry. */
   index: number
-  /** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
+  /** The cluster time of the last applied proposal, in ms since the Unix epoch. */
   time_ms: number
+  /** The steps of the cluster time, and whether expiry is suspended. */
+  clock: ClockRecord
   /** The epoch of the topology map. */
   map_epoch: MapEpoch
   /** The last map epoch that changed a peer, a disk or a policy. */
@@ -691,6 +701,8 @@ export type ScheduleRecord = {
    * `count` periods.
    */
   keep: Array<[number, number]>
+  /** The time for which each snapshot is locked, if any. */
+  lock_ms: number | null
 }
 
 /** A requested scrub of all replicas of a volume. */
@@ -725,7 +737,7 @@ export type ScrubResult = {
   metadata: number
 }
 
-/** The cluster-wide timeouts of automatic maintenance. */
+/** The cluster-wide settings. */
 export type SettingsRecord = {
   /** After a peer or disk has been down for this long, its data is rebuilt elsewhere. */
   rebuild_after_ms: number
@@ -733,6 +745,8 @@ export type SettingsRecord = {
   replace_voter_after_ms: number
   /** A deleted volume stays in the recycle bin for this long. With 0, deletion is final. */
   volume_retention_ms: number
+  /** No new snapshot can be locked for longer than this. */
+  longest_lock_ms: number
 }
 
 /** The urgency of an event. */

@@ -1,7 +1,9 @@
 // The checks that precede changes to snapshots. The cluster enforces the same rules, but its
 // rejections carry only IDs; these name the snapshot and the operator's next step.
+import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
+import { isLocked, lockedError } from '../../data/locks.ts'
 import { fullName, type OwnedSnapshot } from '../../data/lookups.ts'
 import { isStrandedReader, readersOf } from '../../data/readers.ts'
 import {
@@ -10,14 +12,8 @@ import {
   expiryTimeMs,
   peerName,
   policyName,
-  type SnapshotRecord,
   type VolumeRecord,
 } from '../../data/state.ts'
-
-/** Whether the snapshot's lock forbids its deletion at `nowMs`. */
-export function isLocked({ locked_until_ms }: SnapshotRecord, nowMs: number): boolean {
-  return locked_until_ms !== null && locked_until_ms > nowMs
-}
 
 /**
  * Checks that a snapshot can be deleted. `force` disregards attachments on peers that are down.
@@ -29,14 +25,8 @@ export function refuseUndeletable(
   { nowMs, force }: { nowMs: number; force: boolean },
 ): void {
   const name = fullName(owned)
-  if (isLocked(owned.snapshot, expiryTimeMs(state, nowMs))) {
-    const until = new Date(owned.snapshot.locked_until_ms!).toISOString()
-    throw new ShoalError('refused', `${name} is locked until ${until}`, {
-      why: 'a lock protects the snapshot and its volume from deletion, and cannot be overridden',
-      next: lockAdvice(state),
-      data: { snapshot: name, locked_until: until },
-    })
-  }
+  if (isLocked(owned.snapshot, expiryTimeMs(state, nowMs)))
+    throw lockedError(state, owned, 'a lock protects the snapshot and its volume from deletion')
   const readers = readersOf(state, owned.snapshot)
   const reader = readers.find(one => !(force && isStrandedReader(state, one)))
   if (!reader) return
@@ -48,9 +38,14 @@ export function refuseUndeletable(
   })
 }
 
-function lockAdvice({ clock }: ClusterState): string {
-  if (clock.suspended_ms === null) return 'retry after that time'
-  return 'no lock ends while the clocks disagree with the cluster time: shoal cluster time'
+/** @throws ShoalError `refused` if the cluster's settings forbid a lock of this length. */
+export function refuseLongLock({ settings }: ClusterState, lockMs: number | null): void {
+  if (lockMs === null || lockMs <= settings.longest_lock_ms) return
+  const limit = settings.longest_lock_ms === 0 ? '0s' : formatInterval(settings.longest_lock_ms)
+  throw new ShoalError('refused', `a lock may last at most ${limit} in this cluster`, {
+    why: 'a lock cannot be shortened, and the space of its snapshot cannot be freed before it ends',
+    next: 'choose a shorter lock, or have an admin raise the limit: shoal cluster set --longest-lock DURATION',
+  })
 }
 
 /** @throws ShoalError `busy` while the volume's policy is being changed. */

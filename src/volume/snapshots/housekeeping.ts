@@ -2,6 +2,7 @@
 // and the time. The leader's `SnapshotScheduler` proposes the result. A stale plan is harmless: the
 // cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
 import { formatInterval } from '../../common/duration.ts'
+import { isLocked } from '../../data/locks.ts'
 import {
   type ClusterState,
   isActive,
@@ -11,7 +12,6 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { isTransferExport } from '../../data/transfer-exports.ts'
-import { isLocked } from './guards.ts'
 
 /** A group of this age is overdue. No request waits for one that long. */
 const overdueMs = 60_000
@@ -21,7 +21,7 @@ const lateMs = 60_000
 /** The work that is due. */
 export interface Housekeeping {
   /** The scheduled snapshots to take; at most one per volume. */
-  take: { volume: VolumeRecord; name: string; every_ms: number }[]
+  take: { volume: VolumeRecord; name: string; every_ms: number; lock_ms: number | null }[]
   /** The IDs of the snapshots to delete. */
   expire: { volume: VolumeRecord; snapshots: number[] }[]
   /** The IDs of the groups whose requester has gone. */
@@ -45,7 +45,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   for (const volume of state.volumes.filter(isActive)) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.
-    const due = receiving.has(volume.id) ? [] : dueSnapshots(volume, nowMs)
+    const due = receiving.has(volume.id) ? [] : dueSnapshots(state, volume, nowMs)
     if (!pending) plan.take.push(...due.slice(0, 1))
     else if (nowMs >= pending.created_ms + overdueMs) {
       if (pending.schedule_ms !== null) plan.overdue.push({ volume, group: pending.group })
@@ -63,13 +63,19 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
  * Only the current interval counts, so the intervals that an outage has skipped cause no burst. The
  * replacement of a deleted snapshot needs another name, because streams identify a base by name.
  */
-function dueSnapshots(volume: VolumeRecord, nowMs: number): Housekeeping['take'] {
-  return volume.schedules.flatMap(({ every_ms }) => {
+function dueSnapshots(
+  state: ClusterState,
+  volume: VolumeRecord,
+  nowMs: number,
+): Housekeeping['take'] {
+  return volume.schedules.flatMap(({ every_ms, lock_ms }) => {
     const startMs = nowMs - (nowMs % every_ms)
     const [first, end] = [startMs, startMs + every_ms].map(ms => scheduledName(every_ms, ms))
     if (volume.tree.snapshots.some(({ name }) => name >= first! && name < end!)) return []
     const name = scheduledName(every_ms, nowMs - startMs < lateMs ? startMs : nowMs)
-    return [{ volume, name, every_ms }]
+    // A limit that was lowered later shortens the locks, but must not stop the schedule.
+    const lockMs = Math.min(lock_ms ?? 0, state.settings.longest_lock_ms)
+    return [{ volume, name, every_ms, lock_ms: lockMs > 0 ? lockMs : null }]
   })
 }
 

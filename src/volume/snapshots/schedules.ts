@@ -6,7 +6,8 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { findVolume } from '../../data/lookups.ts'
 import type { ScheduleRecord, VolumeRecord } from '../../data/state.ts'
 import { isActive } from '../../data/state.ts'
-import { type RetentionTier, type ScheduleView, scheduleViews } from './snapshot-view.ts'
+import { refuseLongLock } from './guards.ts'
+import { type ScheduleView, scheduleViews } from './snapshot-view.ts'
 
 /** Leaves room below a volume's 4,096 snapshots, so that the next one can always be taken. */
 const retainedMax = 4_000
@@ -29,21 +30,25 @@ export class Schedules {
 
   /**
    * Adds a schedule. Idempotent.
-   * @throws ShoalError `exists` if the interval has a schedule with another retention; `bad_request`
-   *   for an invalid schedule.
+   * @throws ShoalError `exists` if the interval has a schedule with another retention or lock;
+   *   `bad_request` for an invalid schedule; `refused` if the lock is too long.
    */
-  async add(name: string, every_ms: number, tiers: RetentionTier[]): Promise<ScheduleView> {
-    const volume = findVolume(await this.#cluster.state(), name)
-    const added: ScheduleRecord = { every_ms, keep: tiers.map(one => [one.period_ms, one.count]) }
+  async add(name: string, wanted: Omit<ScheduleView, 'volume'>): Promise<ScheduleView> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const { every_ms, keep: tiers, lock_ms } = wanted
+    const keep = tiers.map((one): [number, number] => [one.period_ms, one.count])
+    const added: ScheduleRecord = { every_ms, keep, lock_ms }
     const existing = volume.schedules.find(one => one.every_ms === every_ms)
-    if (existing && existing.keep.join() !== added.keep.join()) {
+    if (!existing) refuseLongLock(state, lock_ms)
+    else if (existing.keep.join() !== keep.join() || existing.lock_ms !== lock_ms) {
       const every = formatInterval(every_ms)
       throw new ShoalError('exists', `${name} already has a schedule for every ${every}`, {
         next: `remove it first, which keeps its snapshots: shoal snapshot schedule remove ${name} --every ${every}`,
       })
     }
     if (!existing) await this.#set(volume, checkSchedules([...volume.schedules, added]))
-    return { volume: name, every_ms, keep: tiers }
+    return { volume: name, ...wanted }
   }
 
   /**
@@ -82,10 +87,20 @@ function checkSchedules(all: ScheduleRecord[]): ScheduleRecord[] {
     const next = 'remove one of them: shoal snapshot schedule list'
     throw invalid(`a volume has at most ${schedulesMax} schedules`, next)
   }
-  const retained = all.flatMap(one => one.keep).reduce((sum, [, count]) => sum + count, 0)
+  const retained = all.reduce((sum, one) => sum + countRetained(one), 0)
   if (retained <= retainedMax) return all
   throw invalid(
     `the volume's schedules would keep ${retained} snapshots, but the limit is ${retainedMax}`,
-    'thin them out sooner, for example with --keep 24h,7d,4w',
+    'thin them out sooner, for example with --keep 24h,7d,4w, or lock them for a shorter time',
   )
+}
+
+/** Returns an upper bound. Every locked snapshot is retained, whatever the tiers say. */
+function countRetained({ every_ms, keep, lock_ms }: ScheduleRecord): number {
+  const locked = Math.ceil((lock_ms ?? 0) / every_ms)
+  const counts = keep.map(([periodMs, count]) =>
+    periodMs === every_ms ? Math.max(count, locked) : count,
+  )
+  const hasFullTier = keep.some(([periodMs]) => periodMs === every_ms)
+  return counts.reduce((sum, count) => sum + count, hasFullTier ? 0 : locked)
 }

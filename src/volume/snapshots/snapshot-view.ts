@@ -39,6 +39,8 @@ export interface ScheduleView {
   volume: string
   every_ms: number
   keep: RetentionTier[]
+  /** The time for which each snapshot is locked. */
+  lock_ms: number | null
 }
 
 /**
@@ -79,10 +81,11 @@ export function snapshotViews(
 
 /** Builds the views of a volume's schedules. */
 export function scheduleViews({ name, schedules }: VolumeRecord): ScheduleView[] {
-  return schedules.map(({ every_ms, keep }) => ({
+  return schedules.map(({ every_ms, keep, lock_ms }) => ({
     volume: name,
     every_ms,
     keep: keep.map(([period_ms, count]) => ({ period_ms, count })),
+    lock_ms,
   }))
 }
 

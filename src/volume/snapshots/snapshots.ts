@@ -18,7 +18,7 @@ import {
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { measureEach } from '../usage.ts'
 import { cutGroup, newIdentity } from './cut.ts'
-import { refuseIfConverting, refuseRepeated, refuseUndeletable } from './guards.ts'
+import { refuseIfConverting, refuseLongLock, refuseRepeated, refuseUndeletable } from './guards.ts'
 import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
 import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
 
@@ -84,6 +84,7 @@ export class Snapshots {
   ): Promise<SnapshotView[]> {
     refuseRepeated(wanted.snapshots)
     const state = await this.#cluster.state()
+    refuseLongLock(state, wanted.lock_ms)
     const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
     const volumes = [...new Set(targets.map(one => one.volume))]
     const devices = wanted.freeze ? await this.#devicesToFreeze(state, volumes) : []

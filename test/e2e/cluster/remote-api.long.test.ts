@@ -53,7 +53,9 @@ test('a token and the CA certificate are valid on every peer', async () => {
 
 test('--peer runs peer-local commands elsewhere, and never falls back to this machine', async () => {
   const disk = join(demo.peer('p3').dir, 'extra')
-  assert.match(await remote('p1', `disk add ${disk} --size 64MiB --peer p3`), 'on p3')
+  const add = `disk add ${disk} --size 64MiB --peer p3`
+  assert.match(await remote('p1', add, 4), 'not allowed with a token')
+  assert.match((await demo.shoal('p1', ...add.split(' '))).stdout, 'on p3')
   await remote('p1', 'volume create db --size 16MiB')
   const created = await demo.json<{ uri: string }>('p1', 'export', 'create', 'db', '--peer', 'p2')
   assert.match(created.uri, '/p2/')

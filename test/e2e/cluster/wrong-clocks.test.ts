@@ -60,7 +60,7 @@ before(test, async () => {
   await net.up()
   await succeed('volume create db --size 16MiB')
   await succeed('snapshot create db@a --lock-for 90d --keep 180d')
-  await succeed('snapshot schedule add db --every 1s --keep 1h')
+  await succeed('snapshot schedule add db --every 1s --keep 1h --lock-for 1m')
   await api().call('token.create', { body: { name: 'ci', role: 'viewer', ttl_ms: 30 * dayMs } })
 })
 test.after(() => net.down())
@@ -73,6 +73,8 @@ test('a wrong clock on the leader is reported on every peer, and ends nothing', 
     await until('the warning', async () => warning.test(await clockWarnings(peer)))
   await awaitScheduler()
   await assertNothingExpired()
+  const { created_at, locked_until } = (await api().call('snapshot.list', { query: {} })).at(-1)!
+  assert.is(Date.parse(locked_until!) - Date.parse(created_at), 60_000)
   const { expires_at } = await api(leader).call('cluster.token', { body: { ttl_ms: 60_000 } })
   assert.ok(Date.parse(expires_at) < Date.now() + dayMs, expires_at)
 })
@@ -83,7 +85,10 @@ test('a step of all clocks suspends expiry until the operator accepts it', async
   await awaitScheduler()
   await assertNothingExpired()
   await succeed('snapshot create db@b --lock-for 1d --keep 2d')
-  assert.match((await shoal('cluster time --accept')).stderr, 'end 1 locks, let 1 snapshots expire')
+  assert.match(
+    (await shoal('cluster time --accept')).stderr,
+    /end \d+ locks, let 1 snapshots expire/,
+  )
   await assertNothingExpired()
   await succeed('cluster time --accept --confirm net')
   await until('the expiry of db@a', async () => !(await snapshots()).includes('db@a'))

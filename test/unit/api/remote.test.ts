@@ -29,7 +29,7 @@ const tokens = {} as Record<Role, string>
 let p1: RemoteFixture
 
 before(test, async () => {
-  p1 = await startRemoteApi(state, 1)
+  p1 = await startRemoteApi(state, 1, { 'api.remote_provisioning': true })
   for (const role of roles) tokens[role] = await p1.createToken(role, role)
 })
 test.after(() => p1.close())

@@ -17,7 +17,10 @@ function world(keep?: string) {
   const [state, volume] = [threePeers(), makeVolume(1, 'a')]
   state.volumes.push(volume)
   const tiers = keep ? parseRetention(keep, hourMs) : []
-  if (keep) volume.schedules = [{ every_ms: hourMs, keep: tiers.map(t => [t.period_ms, t.count]) }]
+  if (keep)
+    volume.schedules = [
+      { every_ms: hourMs, keep: tiers.map(t => [t.period_ms, t.count]), lock_ms: null },
+    ]
   let id = 0
   const add = (name: string, fields: Partial<SnapshotRecord> = {}) => {
     const record = { id: ++id, group: id, name, layer: 1, size_bytes: 1, created_ms: startMs }
@@ -116,6 +119,16 @@ test('while expiry is suspended, a schedule takes snapshots but nothing is delet
   state.clock.suspended_ms = null
   settle(startMs + 3 * hourMs)
   assert.is(names().length, 1)
+})
+
+test('a schedule locks its snapshots for at most as long as the cluster allows', () => {
+  const { state } = world('2h')
+  state.volumes[0]!.schedules[0]!.lock_ms = dayMs
+  const locks = [2 * dayMs, hourMs, 0].map(limitMs => {
+    state.settings.longest_lock_ms = limitMs
+    return planHousekeeping(state, startMs).take[0]!.lock_ms
+  })
+  assert.equal(locks, [dayMs, hourMs, null])
 })
 
 test.run()

@@ -113,7 +113,7 @@ fn commands_from_34() -> Vec<Command> {
             rules: Some(fixture::rules()),
         },
         Command::SetDiskLabels { disk, labels: ["fast".into()].into() },
-        Command::SetSettings { settings: Settings { rebuild_after_ms: 27, replace_voter_after_ms: 28, volume_retention_ms: 29 } },
+        Command::SetSettings { settings: Settings { rebuild_after_ms: 27, replace_voter_after_ms: 28, volume_retention_ms: 29, longest_lock_ms: 30 } },
         Command::NeverVote { peer },
         Command::LeavePeer { peer, process },
         Command::ReturnPeer { peer },
@@ -157,7 +157,7 @@ fn snapshot_commands() -> Vec<Command> {
         Command::FlattenVolume { volume },
         Command::OpenSnapshot { volume, snapshot, peer: PeerId(4) },
         Command::LayerPurged { volume, layer, disks: vec![DiskId(4)] },
-        Command::SetSchedules { volume, schedules: vec![Schedule { every_ms: 1_000, keep: vec![(2_000, 3)] }] },
+        Command::SetSchedules { volume, schedules: vec![Schedule { every_ms: 1_000, keep: vec![(2_000, 3)], lock_ms: Some(4) }] },
     ]
 }
 

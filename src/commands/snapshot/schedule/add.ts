@@ -10,9 +10,11 @@ export default class ScheduleAdd extends ShoalCommand {
     'The cluster takes the first snapshot now, and then one at the start of each interval, in ' +
     'UTC. The shortest duration in --keep retains every snapshot, and each longer one retains a ' +
     'snapshot per unit: 24h,7d,4w keeps all of the last 24 hours, one for each of 7 days and one ' +
-    'for each of 4 weeks. A schedule deletes only its own snapshots, and none that is attached.'
+    'for each of 4 weeks. A schedule deletes only its own snapshots, and none that is attached ' +
+    'or locked.'
   static override examples = [
     '<%= config.bin %> snapshot schedule add db0 --every 1h --keep 24h,7d,4w',
+    '<%= config.bin %> snapshot schedule add db0 --every 1d --keep 30d --lock-for 14d',
   ]
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
@@ -26,14 +28,20 @@ export default class ScheduleAdd extends ShoalCommand {
       description: 'comma-separated retention times, in the units s, m, h, d and w',
       helpValue: 'DURATIONS',
     }),
+    'lock-for': Flags.string({
+      description: 'lock each snapshot for this time, with no override',
+      helpValue: 'DURATION',
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ScheduleAdd)
     const every_ms = parsePositiveDuration(flags.every)
+    const lockFor = flags['lock-for']
+    const lock_ms = lockFor === undefined ? null : parsePositiveDuration(lockFor)
     const added = await this.client(flags).call('schedule.add', {
       params: { name: args.volume },
-      body: { every_ms, keep: parseRetention(flags.keep, every_ms) },
+      body: { every_ms, keep: parseRetention(flags.keep, every_ms), lock_ms },
     })
     this.print(flags.json, added, () => `snapshots of ${added.volume}: ${formatSchedule(added)}`)
   }

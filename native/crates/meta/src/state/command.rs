@@ -214,7 +214,7 @@ commands! {
         expected: u64,
     } => cluster.resize_volume(*volume, *size_bytes, *expected);
 
-    /// Renames an active volume.
+    /// Renames an active volume. Rejected while one of its snapshots is locked.
     21 => RenameVolume {
         /// The volume to rename.
         volume: VolumeId,
@@ -363,6 +363,7 @@ commands! {
     } => cluster.set_movement(command);
 
     /// Changes the settings of a policy that affect placement. An absent field is left unchanged.
+    /// Rejected if it would reduce the redundancy of a locked snapshot.
     35 => SetPolicyPlacement {
         /// The policy to change.
         policy: PolicyId,

@@ -300,13 +300,19 @@ pub enum Rejection {
         /// The peers that block the upgrade.
         peers: Vec<PeerId>,
     },
-    /// The snapshot cannot be deleted yet, and neither can its volume.
+    /// The command would delete a locked snapshot, rename its volume or reduce its redundancy.
     #[error("snapshot {} is locked", .snapshot.0)]
     Locked {
         /// The locked snapshot.
         snapshot: SnapshotId,
         /// When the lock ends, in ms of cluster time.
         until_ms: u64,
+    },
+    /// The lock would last longer than the cluster's settings allow.
+    #[error("a lock may last at most {max_ms} ms")]
+    LockTooLong {
+        /// The longest lock.
+        max_ms: u64,
     },
 }
 
@@ -596,6 +602,7 @@ codec_enum!(Rejection: u8 {
     15 => Behind { level, peers },
     16 => InventoryPending { disks },
     17 => Locked { snapshot, until_ms },
+    27 => LockTooLong { max_ms },
 });
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,

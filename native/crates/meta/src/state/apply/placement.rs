@@ -60,6 +60,7 @@ impl ClusterState {
         if let Some(rules) = rules {
             rules.check()?;
         }
+        self.check_keeps_locked_data(&policy, rules.as_ref())?;
         self.commit_placement(policy, rules.as_ref());
         Ok(Applied::Done)
     }

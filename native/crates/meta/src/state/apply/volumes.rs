@@ -128,6 +128,7 @@ impl ClusterState {
     pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.changeable(id)?.name != name {
             self.check_volume_name(name)?;
+            self.check_no_lock(&self.volumes[&id])?;
             name.clone_into(&mut self.volume_mut(id).name);
             self.rename_readers(id, name);
         }

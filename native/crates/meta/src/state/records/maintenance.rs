@@ -10,7 +10,7 @@ use ts_rs::TS;
 use crate::codec::codec_struct;
 use crate::hex::ProcessNonce;
 
-/// The cluster-wide timeouts of automatic maintenance.
+/// The cluster-wide settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 #[ts(rename = "SettingsRecord")]
@@ -21,6 +21,8 @@ pub struct Settings {
     pub replace_voter_after_ms: u64,
     /// A deleted volume stays in the recycle bin for this long. With 0, deletion is final.
     pub volume_retention_ms: u64,
+    /// No new snapshot can be locked for longer than this.
+    pub longest_lock_ms: u64,
 }
 
 impl Default for Settings {
@@ -29,6 +31,7 @@ impl Default for Settings {
             rebuild_after_ms: 600_000,
             replace_voter_after_ms: 120_000,
             volume_retention_ms: 86_400_000,
+            longest_lock_ms: 365 * 86_400_000,
         }
     }
 }
@@ -70,5 +73,10 @@ impl Maintenance {
     }
 }
 
-codec_struct!(Settings { rebuild_after_ms, replace_voter_after_ms, volume_retention_ms });
+codec_struct!(Settings {
+    rebuild_after_ms,
+    replace_voter_after_ms,
+    volume_retention_ms,
+    longest_lock_ms
+});
 codec_struct!(Maintenance { settings, peers_down, disks_down, left, given_up, voted, never_vote });

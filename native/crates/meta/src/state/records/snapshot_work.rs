@@ -156,6 +156,8 @@ pub struct Schedule {
     /// The retention tiers, as (period in ms, count): one snapshot is kept for each of the latest
     /// `count` periods.
     pub keep: Vec<(u64, u32)>,
+    /// The time for which each snapshot is locked, if any.
+    pub lock_ms: Option<u64>,
 }
 
 /// The layers on one disk, each with its volume, as it reports them after a cluster recovery.
@@ -210,5 +212,5 @@ codec_enum!(LayerReport: u8 {
 });
 codec_struct!(SweepProgress { percent, stall });
 codec_enum!(SweepStall: u8 { 1 => NoSpace, 2 => Unreadable, 3 => Degraded });
-codec_struct!(Schedule { every_ms, keep });
+codec_struct!(Schedule { every_ms, keep, lock_ms });
 codec_struct!(HeldLayers { live, deleted });

@@ -9,6 +9,7 @@ mod faults;
 mod growth;
 mod integrity;
 mod inventory;
+mod locks;
 mod placement;
 mod properties;
 mod recycle_bin;

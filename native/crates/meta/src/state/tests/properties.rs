@@ -149,7 +149,7 @@ fn random_placement(random: &mut SeededRng) -> Command {
 #[rustfmt::skip] // One line per command, so that the match reads as a table.
 fn random_maintenance(random: &mut SeededRng, peer: PeerId, disk: DiskId, pg: PgId, expected: PgEpoch) -> Command {
     match random.below(7) {
-        0 => Command::SetSettings { settings: Settings { rebuild_after_ms: random.below(9), replace_voter_after_ms: random.below(9), volume_retention_ms: random.below(9) } },
+        0 => Command::SetSettings { settings: Settings { rebuild_after_ms: random.below(9), replace_voter_after_ms: random.below(9), volume_retention_ms: random.below(9), ..Settings::default() } },
         1 => Command::NeverVote { peer },
         2 => Command::LeavePeer { peer, process: Hex([random.below(2) as u8; 16]) },
         3 => Command::ReturnPeer { peer },

@@ -25,6 +25,7 @@ impl ClusterState {
             unreachable!("dispatched by variant");
         };
         self.check_layers_known()?;
+        self.check_lock_length(*lock_ms)?;
         let volumes = self.check_new_snapshots(snapshots)?;
         volumes.iter().for_each(|volume| self.abort_snapshots_of(*volume));
         let (group, now_ms) = (SnapshotId(self.counters.snapshot + 1), self.time_ms);

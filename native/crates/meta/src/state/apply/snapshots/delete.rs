@@ -7,8 +7,7 @@ use shoal_types::{DiskId, LayerId, SnapshotId, VolumeId};
 
 use super::check_room_for_layer;
 use crate::state::{
-    Applied, ClusterState, Kind, Outcome, Parent, Rejection, Snapshot, SnapshotState, Volume,
-    VolumeState,
+    Applied, ClusterState, Kind, Outcome, Parent, Rejection, SnapshotState, Volume, VolumeState,
 };
 
 impl ClusterState {
@@ -23,13 +22,6 @@ impl ClusterState {
         let volumes: BTreeSet<VolumeId> = all.iter().map(|(volume, _)| *volume).collect();
         volumes.into_iter().for_each(|volume| self.collect_snapshots(volume));
         Ok(Applied::Done)
-    }
-
-    fn check_unlocked(&self, snapshot: &Snapshot) -> Result<(), Rejection> {
-        match snapshot.locked_until_ms.filter(|until_ms| *until_ms > self.expiry_time_ms()) {
-            Some(until_ms) => Err(Rejection::Locked { snapshot: snapshot.id, until_ms }),
-            None => Ok(()),
-        }
     }
 
     /// Checks that no peer has one of the snapshots attached.

@@ -1,7 +1,8 @@
 //! Applies the commands for snapshots and clones. Rule numbers refer to
 //! `docs/internals/snapshots.md`.
 //!
-//! `create` takes snapshots, `delete` removes them and frees their layers, `clones` derives volumes
+//! `create` takes snapshots, `delete` removes them and frees their layers, `locks` protects
+//! them, `clones` derives volumes
 //! from them, `conversion` moves a volume to another policy, `jobs` gives a head to each detached volume that has work to do, and `adopt`
 //! restores the layers that a recovered cluster has missed.
 
@@ -11,6 +12,7 @@ mod conversion;
 mod create;
 mod delete;
 mod jobs;
+mod locks;
 
 use std::collections::BTreeSet;
 
@@ -83,7 +85,9 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn set_schedules(&mut self, id: VolumeId, all: &[Schedule]) -> Outcome {
-        self.writable(id)?;
+        let current = &self.writable(id)?.schedules;
+        let mut added = all.iter().filter(|one| !current.contains(one));
+        added.try_for_each(|one| self.check_lock_length(one.lock_ms))?;
         let is_valid = |one: &Schedule| {
             let is_tier =
                 |(period_ms, count): &(u64, u32)| *period_ms >= one.every_ms && *count > 0;
