@@ -13,6 +13,7 @@ import type { PlacementService } from '../cluster/planning/placement-service.ts'
 import type { Policies } from '../cluster/policies/policies.ts'
 import type { Stats } from '../cluster/stats/stats.ts'
 import type { Movement } from '../cluster/tasks/movement.ts'
+import type { TaskControl } from '../cluster/tasks/task-control.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { Clock } from '../common/clock.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -28,6 +29,7 @@ import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
 import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
+import type { Flattens } from '../volume/flatten.ts'
 import type { RecycleBin } from '../volume/recycle-bin.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
@@ -56,6 +58,7 @@ export interface Services {
   volumes: Volumes
   recycleBin: RecycleBin
   conversions: Conversions
+  flattens: Flattens
   snapshots: Snapshots
   schedules: Schedules
   transfers: Transfers
@@ -75,6 +78,7 @@ export interface Services {
   movement: Movement
   /** Lists this peer's tasks and, if it is a cluster member, the cluster-wide tasks. */
   tasks: () => Promise<TaskView[]>
+  taskControl: TaskControl
   map: () => Promise<object>
   events: (query: EventQuery) => Promise<EventRecord[]>
   history: History

@@ -6,7 +6,7 @@ import type { Progress } from '../common/text/progress.ts'
 
 const pollMs = 500
 
-/** Updates `progress`, and passes each new stall to `note`, until the task is no longer listed. */
+/** Updates `progress`, and passes each new stall or pause to `note`, until the task is no longer listed. */
 export async function followSweep(
   api: ApiClient,
   taskId: string,
@@ -19,7 +19,7 @@ export async function followSweep(
     const task = (await api.call('task.list')).find(one => one.id === taskId)
     progress?.update(task?.done ?? 100, 100)
     if (!task) return
-    const stall = task.state === 'blocked' ? task.message : null
+    const stall = ['blocked', 'paused'].includes(task.state) ? task.message : null
     if (stall !== null && stall !== lastStall) note(stall)
     lastStall = stall
   }

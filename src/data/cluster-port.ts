@@ -213,7 +213,8 @@ const limitHints: Partial<Record<RejectionSubject, string>> = {
   volume: 'delete volumes, and purge those in the recycle bin: shoal volume list --deleted',
   snapshot:
     'delete snapshots that are no longer needed: shoal snapshot list; those of volumes in the recycle bin count too: shoal volume list --deleted',
-  layer: 'wait until the layers of deleted snapshots are merged and purged: shoal task list',
+  layer:
+    'the layers of deleted snapshots must be merged first; see whether that is running: shoal task list',
   ancestor: 'make the source volume independent first: shoal volume flatten VOLUME',
 }
 
@@ -223,7 +224,7 @@ const faultHints: Partial<Record<Fault, string>> = {
   protected: 'end the protection first: shoal volume set VOLUME --no-protect',
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
-  converting: 'wait until the policy of the volume has been changed: shoal task list',
+  converting: 'the change of policy must finish first; see whether it is running: shoal task list',
 }
 
 /** Converts a rejected command into an error with a next step. `data` holds the rejection. */

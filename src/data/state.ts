@@ -170,3 +170,8 @@ export function vacancyHolders(
 export function hasMissingDisks(state: ClusterState, peerId: number): boolean {
   return state.disks.some(disk => disk.peer === peerId && state.missing.includes(disk.id))
 }
+
+/** Whether the volume's data is still stored: it is active, or retained for its clones. */
+export function hasData({ state }: VolumeRecord): boolean {
+  return typeof state === 'string' || !('deleting' in state)
+}

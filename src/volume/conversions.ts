@@ -4,6 +4,7 @@ import { capacityView } from '../cluster/capacity/capacity-view.ts'
 import { type DiskSpaces, movementFullRatio, roomOf } from '../cluster/capacity/disk-space.ts'
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { findPolicy } from '../cluster/policies/policies.ts'
+import { sweepAdvice } from '../cluster/tasks/layer-tasks.ts'
 import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
@@ -87,7 +88,7 @@ export class Conversions {
     }
     refuseIfConverting(state, volume)
     refuseIfReceiving(state, volume)
-    refuseLayered(volume)
+    refuseLayered(state, volume)
     refuseUnhealthy(state, source, target, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, target)
     if (isDryRun) return { ...view, state: 'planned', space }
@@ -124,7 +125,8 @@ export class Conversions {
     let promised = 0
     for (const other of others) {
       const to = policyById(state, conversionOf(other)!.to)
-      const left = (usage.get(other.id)?.bytes ?? 0) * (1 - (other.sweep?.percent ?? 0) / 100)
+      const left =
+        (usage.get(other.id)?.bytes ?? 0) * (1 - other.sweeps.copy.progress.percent / 100)
       if (sharesDisks(to, target)) promised += (left * overheadOf(to)) / overheadOf(target)
     }
     const available = Math.max(0, Math.floor(room - promised))
@@ -146,7 +148,7 @@ function schemeOf(policy: PolicyRecord): SchemeView {
 }
 
 /** Returns the bytes that fit below the threshold for data movement; null if that is unknown. */
-function roomUnder(
+export function roomUnder(
   state: ClusterState,
   policy: PolicyRecord,
   spaces: DiskSpaces,
@@ -163,7 +165,7 @@ function sharesDisks(one: PolicyRecord, other: PolicyRecord): boolean {
   return other.pgs.some(pg => pg.members.some(disk => disks.has(disk)))
 }
 
-function refuseLayered(volume: VolumeRecord): void {
+function refuseLayered(state: ClusterState, volume: VolumeRecord): void {
   const { name, parent, tree } = volume
   const refusal = (why: string, next: string) =>
     new ShoalError('conflict', `the policy of ${name} cannot be changed`, { why, next })
@@ -181,7 +183,7 @@ function refuseLayered(volume: VolumeRecord): void {
     )
   }
   if (tree.layers.length > 1)
-    throw refusal('its deleted snapshots are still being merged', 'wait for that: shoal task list')
+    throw refusal('its deleted snapshots are still being merged', sweepAdvice(state, volume))
 }
 
 function refuseUnhealthy(

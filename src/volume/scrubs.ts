@@ -1,12 +1,18 @@
 // Implements `shoal volume scrub` and `shoal disk check`. The data process performs them; this
 // service starts them and reads the results from the cluster state.
 import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
-import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
+import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { findIntactVolume } from '../data/lookups.ts'
 import type { LocalDisk } from '../data/protocol.ts'
-import { type DiskRecord, peerName, type ScrubResult } from '../data/state.ts'
+import {
+  type ClusterState,
+  type DiskRecord,
+  peerName,
+  pgsOf,
+  type ScrubResult,
+} from '../data/state.ts'
 import { type ScrubView, scrubOf } from './scrub-view.ts'
 
 /** The state of a disk check. `done` and `total` are bytes. */
@@ -36,6 +42,9 @@ export class Scrubs {
 
   /** Requests a scrub of the named volume, and returns without waiting for it. */
   async start(name: string): Promise<ScrubView> {
+    const state = await this.#cluster.state()
+    const members = pgsOf(state, findIntactVolume(state, name).policy).flatMap(pg => pg.in_sync)
+    refusePaused(state, new Set(members))
     const { scrub } = await this.#cluster.data.request('volume.scrub', { volume: name })
     this.#cluster.invalidate()
     const view = await this.show(name, scrub)
@@ -60,6 +69,7 @@ export class Scrubs {
    */
   async checkDisk(disk: number): Promise<CheckView> {
     await this.#localDisk(disk)
+    refusePaused(await this.#cluster.state(), [disk])
     const { scrub } = await this.#cluster.data.request('disk.check', { disk_id: disk })
     return { id: scrub, running: null, result: null }
   }
@@ -103,13 +113,22 @@ export class Scrubs {
   }
 }
 
+/** A scrub would wait for as long as the pause lasts. */
+function refusePaused(state: ClusterState, disks: Iterable<number>): void {
+  const paused = [...disks].find(disk => isScrubPaused(state, disk))
+  if (paused === undefined) return
+  throw new ShoalError('busy', `the scrubs of disk ${paused} are paused`, {
+    next: `resume them first: shoal task resume scrub-disk-${paused}`,
+  })
+}
+
 /** The cluster keeps only recent results, and a disk that is reopened drops its pending checks. */
 function withoutResult(disk: number, id: number): ShoalError {
   return new ShoalError(
     'not_found',
     `check ${id} of disk ${disk} is not running and has no result`,
     {
-      why: 'the disk failed or was reopened in the meantime, or the result has expired',
+      why: 'it was cancelled, the disk failed or was reopened in the meantime, or the result has expired',
       next: `start a new check: shoal disk check ${disk} --wait`,
     },
   )

@@ -1,10 +1,12 @@
-// Measures the used space of many volumes, for `shoal volume list` and `shoal df`. Each measurement
+// Measures the used space of many volumes, as for `shoal volume list`. Each measurement
 // is one request to the data process, which queries the peers that hold the volume.
+
+import type { Used } from '../cluster/capacity/used-space.ts'
 import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
-import { type Used, usedBytes } from './volume-view.ts'
+import { usedBytes } from './volume-view.ts'
 
 const concurrency = 16
 /** No measurement starts after this time, so that a list stays fast while a peer is silent. */
@@ -24,7 +26,7 @@ export function measureVolumes(
   volumes: readonly VolumeRecord[],
 ): Promise<ReadonlyMap<number, Used>> {
   return measureEach(clock, volumes, async volume => {
-    const { written_bytes } = await cluster.data.request('volume.usage', { volume: volume.name })
+    const { written_bytes } = await cluster.data.request('volume.usage', { volume: volume.id })
     return usedBytes(state, volume, written_bytes)
   })
 }
@@ -42,7 +44,7 @@ export async function measureEach<T>(
     while (next < volumes.length && clock.monotonicMs() < endMs) {
       const volume = volumes[next++]!
       const result = await measure(volume).catch(thrown => {
-        // The volume may have been renamed or deleted since the state was read.
+        // The volume may have been deleted since the state was read.
         if (thrown instanceof ShoalError) return null
         throw thrown
       })

@@ -2,6 +2,7 @@
 // uses. These are pure functions of the cluster state, called by the volume and export services and
 // by the metrics.
 
+import { type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
@@ -16,7 +17,6 @@ import {
   overheadOf,
   type PolicyRecord,
   peerName,
-  pgsOf,
   placementsOf,
   policyById,
   policyName,
@@ -86,18 +86,6 @@ export interface AttachmentView {
   via: string
   read_only: boolean
   generation: number
-}
-
-/** The space that a volume uses. */
-export interface Used {
-  /**
-   * The bytes that it takes of its policy's usable space, which is the size of one replica. Under
-   * erasure coding, sparse rows take more than their data, because their parity is complete.
-   */
-  bytes: number
-  /** The bytes on the disks, with all replicas or parity. */
-  stored: number
-  isEstimate: boolean
 }
 
 /** An export as the API shows it. `uri` is the address for NBD clients. */
@@ -216,7 +204,7 @@ function weakerPolicy(state: ClusterState, volume: VolumeRecord): string | null 
 
 function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['conversion'] {
   const ids = conversionOf(volume)
-  const percent = volume.sweep?.percent ?? 0
+  const percent = volume.sweeps.copy.progress.percent
   return ids && { from: policyName(state, ids.from), to: policyName(state, ids.to), percent }
 }
 
@@ -245,7 +233,7 @@ export function usedBytes(
   writtenByDisk: Readonly<Record<string, number>>,
 ): Used | null {
   if (volume.conversion?.phase === 'copying') return usedWhileCopying(state, volume, writtenByDisk)
-  const estimate = usageEstimator(state, volume, disk => writtenByDisk[disk] !== undefined)
+  const estimate = usageEstimator(state, volume.policy, disk => writtenByDisk[disk] !== undefined)
   return estimate?.(disk => writtenByDisk[disk]!) ?? null
 }
 
@@ -259,31 +247,6 @@ function usedWhileCopying(
   if (reports.length === 0) return null
   const stored = reports.reduce((sum, bytes) => sum + bytes, 0)
   const [target, old] = placementsOf(volume).map(one => overheadOf(policyById(state, one.policy)))
-  const done = (volume.sweep?.percent ?? 0) / 100
+  const done = volume.sweeps.copy.progress.percent / 100
   return { bytes: Math.round(stored / (old! + done * target!)), stored, isEstimate: true }
-}
-
-/** Prepares `usedBytes` for many figures that the same disks have reported. */
-export function usageEstimator(
-  state: ClusterState,
-  volume: VolumeRecord,
-  hasReported: (disk: number) => boolean,
-): ((bytesOn: (disk: number) => number) => Used) | null {
-  const pgs = pgsOf(state, volume.policy)
-  const replicas = pgs.flatMap(pg => pg.in_sync)
-  const reported = replicas.filter(hasReported)
-  if (reported.length === 0) return null
-  const disks = [...new Set(reported)]
-  const [first] = pgs
-  const isSettled = pgs.every(
-    ({ members, in_sync }) =>
-      in_sync.length === members.length && in_sync.length === first!.in_sync.length,
-  )
-  const isEstimate = !isSettled || reported.length < replicas.length
-  const dataMembers = pgs.length * dataShards(policyById(state, volume.policy))
-  return bytesOn => {
-    const written = disks.reduce((sum, disk) => sum + bytesOn(disk), 0)
-    const scaledTo = (members: number) => Math.round((written * members) / reported.length)
-    return { bytes: scaledTo(dataMembers), stored: scaledTo(replicas.length), isEstimate }
-  }
 }

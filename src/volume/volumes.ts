@@ -18,7 +18,7 @@ import { absentDisks, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
   dataShards,
-  isActive,
+  hasData,
   isAttached,
   type PgRecord,
   peerName,
@@ -86,7 +86,8 @@ export class Volumes {
 
   async list(): Promise<VolumeView[]> {
     const state = await this.#cluster.state()
-    const usage = await this.#measure(state, state.volumes.filter(isActive))
+    const listed = state.volumes.filter(one => hasData(one) && !one.recycled)
+    const usage = await this.#measure(state, listed)
     return volumeViews(state, this.#presenceOf, usage)
   }
 
@@ -201,21 +202,6 @@ export class Volumes {
     const created = new Set(applied.type === 'volumes' ? applied.volumes : [])
     const all = volumeViews(await this.#cluster.state(), this.#presenceOf)
     return all.filter(one => created.has(one.id))
-  }
-
-  /**
-   * Starts copying the parent's data into a clone. Idempotent while the copy runs.
-   * @throws ShoalError `conflict` if the volume has no parent.
-   */
-  async flatten(name: string): Promise<VolumeView> {
-    const volume = findVolume(await this.#cluster.state(), name)
-    if (!volume.parent) {
-      throw new ShoalError('conflict', `${name} is not a clone, or has been flattened already`, {
-        next: 'list the clones of each snapshot: shoal snapshot list --all',
-      })
-    }
-    await this.#cluster.propose({ type: 'flatten_volume', volume: volume.id })
-    return this.#find(name)
   }
 
   /**

@@ -80,6 +80,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'history.list': { before: 9 },
   'counters.get': {},
   'time.get': {},
+  'policy.usage': {},
 }
 
 const headerBytes = 4

@@ -94,6 +94,7 @@ export const endpoints = {
   'task.show': 'GET /v1/tasks/:id',
   'task.pause': 'POST /v1/tasks/:id/pause',
   'task.resume': 'POST /v1/tasks/:id/resume',
+  'task.cancel': 'POST /v1/tasks/:id/cancel',
   'task.limits': 'GET /v1/tasks/:id/limits',
   'task.set': 'POST /v1/tasks/:id/limits',
   'time.show': 'GET /v1/cluster/time',

@@ -21,9 +21,13 @@ export const PolicyCapacitySchema = Type.Object({
   redundancy: Type.String(),
   overhead: Type.Number({ description: 'bytes on disks for each byte that a client writes' }),
   provisioned: Type.Integer({ description: 'sum of the sizes of its volumes' }),
-  used: Type.Integer({ description: 'includes the excess parity of sparse rows' }),
-  stored: Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
-  used_is_estimate: Type.Boolean(),
+  used: Nullable(
+    Type.Integer({ description: 'includes the parity of sparse rows; null if no disk replied' }),
+  ),
+  stored: Nullable(
+    Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
+  ),
+  used_is_estimate: Type.Boolean({ description: 'some replicas are out of sync or did not reply' }),
   peer_loss: Type.Object({
     outcome: Type.Enum([...peerLossOutcomes]),
     peer: Nullable(Type.String()),

@@ -126,9 +126,25 @@ export const snapshotRoutes = {
       role: 'operator',
       summary: "Start copying the parent's data into a clone, which then has no parent",
       params: ByVolume,
-      reply: VolumeSchema,
+      query: Type.Object({
+        force: Type.Optional(Type.Boolean({ description: 'start even if the data may not fit' })),
+        dry_run: Type.Optional(Type.Boolean()),
+      }),
+      reply: Type.Object({
+        ...VolumeSchema.properties,
+        space: Nullable(
+          Type.Object({
+            needed: Type.Integer({ description: 'an upper bound of the bytes to copy' }),
+            available: Type.Integer({ description: 'bytes that fit before the flatten stops' }),
+          }),
+        ),
+      }),
     },
-    ({ services, params }) => services.volumes.flatten(params.name),
+    async ({ services, params, query }) => {
+      const options = { force: query.force === true, isDryRun: query.dry_run === true }
+      const space = await services.flattens.start(params.name, options)
+      return { ...(await services.volumes.show(params.name)), space }
+    },
   ),
   'schedule.list': define(
     {

@@ -1,11 +1,8 @@
-// The API routes for background tasks. All tasks can be listed, but only the rebalance can be
-// paused or throttled.
+// The API routes for background tasks. They can be listed, paused and cancelled, and the rebalance
+// can be throttled.
 import { Type } from 'typebox'
-import { rebalanceId, rebuildId, requireRebalanceTask } from '../../cluster/tasks/movement.ts'
-import type { TaskView } from '../../cluster/tasks/task-view.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { requireRebalanceTask } from '../../cluster/tasks/movement.ts'
 import { define } from '../route.ts'
-import type { Services } from '../services.ts'
 import { Name, Nullable, OrNull, TaskSchema } from './schemas.ts'
 
 const ByTask = Type.Object({ id: Name })
@@ -44,27 +41,39 @@ export const taskRoutes = {
   ),
   'task.show': define(
     { endpoint: 'GET /v1/tasks/:id', summary: 'Show a task', params: ByTask, reply: TaskSchema },
-    ({ services, params }) => findTask(services, params.id),
+    ({ services, params }) => services.taskControl.show(params.id),
   ),
   'task.pause': define(
     {
       endpoint: 'POST /v1/tasks/:id/pause',
       role: 'operator',
-      summary: 'Pause the rebalance',
+      summary: 'Pause a task, or the one of which it is a part',
       params: ByTask,
-      reply: LimitsSchema,
+      reply: TaskSchema,
     },
-    ({ services, params }) => pause(services, params.id, true),
+    ({ services, params }) => services.taskControl.setPaused(params.id, true),
   ),
   'task.resume': define(
     {
       endpoint: 'POST /v1/tasks/:id/resume',
       role: 'operator',
-      summary: 'Resume the rebalance',
+      summary: 'Resume a paused task',
       params: ByTask,
-      reply: LimitsSchema,
+      reply: TaskSchema,
     },
-    ({ services, params }) => pause(services, params.id, false),
+    ({ services, params }) => services.taskControl.setPaused(params.id, false),
+  ),
+  'task.cancel': define(
+    {
+      endpoint: 'POST /v1/tasks/:id/cancel',
+      role: 'operator',
+      summary:
+        'Abandon a flatten, a scrub, a drain, or a change of policy that has not begun to copy',
+      params: ByTask,
+      query: Type.Object({ dry_run: Type.Optional(Type.Boolean()) }),
+      reply: TaskSchema,
+    },
+    ({ services, params, query }) => services.taskControl.cancel(params.id, query.dry_run === true),
   ),
   'task.limits': define(
     {
@@ -98,20 +107,4 @@ export const taskRoutes = {
       return services.movement.throttle(body)
     },
   ),
-}
-
-async function pause(services: Services, id: string, isPaused: boolean) {
-  requireRebalanceTask(id)
-  await services.movement.pause(isPaused)
-  return services.movement.limits()
-}
-
-async function findTask(services: Services, id: string): Promise<TaskView> {
-  const found = (await services.tasks()).find(task => task.id === id)
-  if (found) return found
-  if (id === rebalanceId || id === rebuildId) return services.movement.idleTask(id)
-  throw new ShoalError('not_found', `no such task: ${id}`, {
-    why: 'it has finished or was never started',
-    next: 'shoal task list shows the current tasks',
-  })
 }

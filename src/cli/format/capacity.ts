@@ -42,26 +42,32 @@ export function formatAvailable(policy: Pick<Policy, 'available' | 'limited_by'>
 export function capacityFields(policy: Policy): [string, string][] {
   return [
     ['provisioned', formatSize(policy.provisioned)],
-    ['used', `${policy.used_is_estimate ? 'about ' : ''}${formatSize(policy.used)}`],
-    ['on disks', `${policy.used_is_estimate ? 'about ' : ''}${formatSize(policy.stored)}`],
+    ['used', formatMeasured(policy, policy.used, false)],
+    ['on disks', formatMeasured(policy, policy.stored, false)],
     ['available', formatAvailable(policy)],
     ['peer loss', formatPeerLoss(policy)],
   ]
 }
 
+function formatMeasured(policy: Policy, bytes: number | null, isExact: boolean): string {
+  if (bytes === null) return 'unknown'
+  return `${policy.used_is_estimate ? 'about ' : ''}${formatSizeCell(bytes, isExact)}`
+}
+
 function policyColumns(isExact: boolean): Column<Policy>[] {
   const size = (bytes: number | null) => formatSizeCell(bytes, isExact)
-  const usable = ({ used, available }: Policy) => (available === null ? null : used + available)
-  const fill = (row: Policy) => (usable(row) ? row.used / usable(row)! : null)
+  const usable = ({ used, available }: Policy) =>
+    available === null || used === null ? null : used + available
+  const fill = (row: Policy) => (usable(row) ? row.used! / usable(row)! : null)
   return [
     { header: 'policy', value: row => row.name },
     { header: 'redundancy', value: row => row.redundancy },
     { header: 'usable', value: row => size(usable(row)), align: 'right' },
-    { header: 'used', value: row => size(row.used), align: 'right' },
+    { header: 'used', value: row => formatMeasured(row, row.used, isExact), align: 'right' },
     { header: 'avail', value: row => size(row.available), align: 'right' },
     { header: 'use', value: row => formatFill(fill(row)), align: 'right' },
     { header: 'provisioned', value: row => size(row.provisioned), align: 'right' },
-    { header: 'on disks', value: row => size(row.stored), align: 'right' },
+    { header: 'on disks', value: row => formatMeasured(row, row.stored, isExact), align: 'right' },
     { header: 'limited by', value: row => (row.limited_by ? `disk ${row.limited_by.disk}` : '-') },
     { header: 'peer loss', value: formatPeerLoss },
   ]

@@ -10,7 +10,6 @@ import {
   type PolicyRecord,
   peerName,
   redundancyText,
-  width,
 } from '../../data/state.ts'
 import { volumesOf } from '../views.ts'
 import { type DiskSpaces, deadDisks, fillOf, liveSpaces } from './disk-space.ts'
@@ -33,11 +32,6 @@ export interface PolicyCapacity {
   overhead: number
   /** The sum of the sizes of its volumes. */
   provisioned: number
-  /** `stored` divided by `overhead`, so it includes the excess parity of sparse rows. */
-  used: number
-  /** Bytes on the disks, with all replicas or parity. */
-  stored: number
-  used_is_estimate: boolean
   /**
    * What can be written before the first disk is full, if writes spread evenly over the PGs; null
    * if a live member has not reported. Policies that share disks draw on the same space.
@@ -60,14 +54,14 @@ export interface DiskCapacity {
   fill: number | null
 }
 
-/** The output of `shoal df`. `raw` counts every replica, on the live disks that are not `out`. */
+/** The space of the cluster. `raw` counts every replica, on the live disks that are not `out`. */
 export interface CapacityView {
   raw: { total: number; used: number }
   policies: PolicyCapacity[]
   disks: DiskCapacity[]
 }
 
-/** Computes the capacity report. The `used` figure of each policy is an estimate. */
+/** Computes the capacity report. */
 export function capacityView(
   state: ClusterState,
   reported: DiskSpaces,
@@ -90,9 +84,6 @@ export function capacityView(
       provisioned: volumesOf(state, policy.id)
         .filter(one => !one.recycled)
         .reduce((sum, one) => sum + one.size_bytes, 0),
-      used: Math.round(input.sizes.totalOf(policy) * dataShards(policy)),
-      stored: Math.round(input.sizes.totalOf(policy) * width(policy)),
-      used_is_estimate: true,
       ...availableSpace(input, policy),
       peer_loss: losses[i]!,
     })),

@@ -1,12 +1,19 @@
-// Implements `shoal df`. It gathers the input of `capacityView`, and replaces the estimated usage
-// of each policy with the measured usage of its volumes. The API routes call this service.
+// Implements `shoal df`. It gathers the input of `capacityView`, and adds what the disks have measured
+// for each policy. The API routes call this service.
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Observations } from '../../data/presence.ts'
-import type { ClusterState, PolicyRecord, VolumeRecord } from '../../data/state.ts'
+import type { DataMethods } from '../../data/protocol.ts'
+import {
+  type ClusterState,
+  hasData,
+  isRecycled,
+  usesPolicy,
+  type VolumeRecord,
+} from '../../data/state.ts'
 import { findPolicy } from '../policies/policies.ts'
-import { volumesOf } from '../views.ts'
 import { type CapacityView, capacityView, type PolicyCapacity } from './capacity-view.ts'
 import type { DiskSpaces } from './disk-space.ts'
+import { type Used, usageEstimator } from './used-space.ts'
 
 /** The sources of the figures that the cluster state does not contain. */
 export interface CapacitySources {
@@ -16,11 +23,22 @@ export interface CapacitySources {
   usage: (
     state: ClusterState,
     volumes: readonly VolumeRecord[],
-  ) => Promise<ReadonlyMap<number, { bytes: number; stored: number; isEstimate: boolean }>>
+  ) => Promise<ReadonlyMap<number, Used>>
+}
+
+/** The bytes that a policy holds, including retained volumes; null if none of its disks replied. */
+export interface PolicyUsage {
+  /** `stored` divided by the overhead, so it includes the excess parity of sparse rows. */
+  used: number | null
+  /** Bytes on the disks, with all replicas or parity. */
+  stored: number | null
+  /** The figures were scaled up from the disks that replied, or replicas are out of sync. */
+  used_is_estimate: boolean
 }
 
 /** The output of `shoal df`. */
 export interface CapacityReport extends CapacityView {
+  policies: (PolicyCapacity & PolicyUsage)[]
   /**
    * The volumes in the recycle bin, and their bytes without and with redundancy, which are null
    * unless all were measured. The figures of the policies and disks include them.
@@ -40,42 +58,50 @@ export class Capacity {
 
   async show(): Promise<CapacityReport> {
     const state = await this.#cluster.state()
-    return this.#view(state, state.policies)
-  }
-
-  /** @throws ShoalError `not_found` for an unknown policy. */
-  async ofPolicy(name: string): Promise<PolicyCapacity> {
-    const state = await this.#cluster.state()
-    const { policies } = await this.#view(state, [findPolicy(state, name)])
-    return policies[0]!
-  }
-
-  async #view(state: ClusterState, policies: readonly PolicyRecord[]): Promise<CapacityReport> {
-    const volumes = policies.map(policy => volumesOf(state, policy.id))
-    const [spaces, seen, usage] = await Promise.all([
-      this.#sources.spaces(),
-      this.#sources.seen(),
-      this.#sources.usage(state, volumes.flat()),
+    const bin = state.volumes.filter(isRecycled)
+    const [report, usage] = await Promise.all([
+      this.#report(state),
+      this.#sources.usage(state, bin),
     ])
-    const view = capacityView(state, spaces, seen)
-    const measured = policies.map(({ id, name }, i) => {
-      const estimated = view.policies.find(one => one.name === name)!
-      const found = volumes[i]!.flatMap(volume => usage.get(volume.id) ?? [])
-      // A deleted volume that clones retain has no name by which to measure it.
-      const hasRetained = state.volumes.some(one => one.policy === id && one.state === 'retained')
-      // A volume whose policy is changing is measured only as a whole.
-      const isShared = volumes[i]!.some(one => one.conversion)
-      if (hasRetained || isShared || found.length < volumes[i]!.length) return estimated
-      const used = found.reduce((sum, one) => sum + one.bytes, 0)
-      const stored = found.reduce((sum, one) => sum + one.stored, 0)
-      return { ...estimated, used, stored, used_is_estimate: found.some(one => one.isEstimate) }
-    })
-    const bin = [...new Set(volumes.flat())].filter(one => one.recycled)
     const total = (field: 'bytes' | 'stored') =>
       bin.every(one => usage.has(one.id))
         ? bin.reduce((sum, one) => sum + usage.get(one.id)![field], 0)
         : null
     const recycle_bin = { volumes: bin.length, used: total('bytes'), stored: total('stored') }
-    return { ...view, policies: measured, recycle_bin }
+    return { ...report, recycle_bin }
   }
+
+  /** @throws ShoalError `not_found` for an unknown policy. */
+  async ofPolicy(name: string): Promise<PolicyCapacity & PolicyUsage> {
+    const state = await this.#cluster.state()
+    const index = state.policies.indexOf(findPolicy(state, name))
+    return (await this.#report(state)).policies[index]!
+  }
+
+  async #report(state: ClusterState): Promise<Omit<CapacityReport, 'recycle_bin'>> {
+    const [spaces, seen, { disks }] = await Promise.all([
+      this.#sources.spaces(),
+      this.#sources.seen(),
+      this.#cluster.data.request('policy.usage', {}),
+    ])
+    const view = capacityView(state, spaces, seen)
+    const policies = view.policies.map((policy, i) => ({
+      ...policy,
+      ...usageOf(state, state.policies[i]!.id, disks),
+    }))
+    return { ...view, policies }
+  }
+}
+
+function usageOf(
+  state: ClusterState,
+  policy: number,
+  disks: DataMethods['policy.usage']['result']['disks'],
+): PolicyUsage {
+  if (!state.volumes.some(one => hasData(one) && usesPolicy(one, policy)))
+    return { used: 0, stored: 0, used_is_estimate: false }
+  const estimate = usageEstimator(state, policy, disk => disks[disk] !== undefined)
+  if (!estimate) return { used: null, stored: null, used_is_estimate: false }
+  const { bytes, stored, isEstimate } = estimate(disk => disks[disk]![policy] ?? 0)
+  return { used: bytes, stored, used_is_estimate: isEstimate }
 }

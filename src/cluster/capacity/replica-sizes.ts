@@ -4,7 +4,7 @@
 import {
   type ClusterState,
   dataShards,
-  isIntact,
+  hasData,
   isNewMember,
   type PolicyRecord,
   placementsOf,
@@ -71,7 +71,7 @@ export function addTo(sums: Map<number, number>, key: number, amount: number): v
 function provisionedBytes(state: ClusterState): Map<number, Float64Array> {
   const sizesByPgCount = new Map(state.policies.map(({ id }) => [id, new Map<number, number>()]))
   for (const volume of state.volumes) {
-    if (!isIntact(volume) && volume.state !== 'retained') continue
+    if (!hasData(volume)) continue
     for (const { policy, pg_count } of placementsOf(volume)) {
       const sizes = sizesByPgCount.get(policy)
       if (sizes) addTo(sizes, pg_count, volume.size_bytes)

@@ -3,7 +3,7 @@
 // use the result.
 
 import { formatSize } from '../../common/units.ts'
-import type { ClusterState, LostRange, VolumeRecord } from '../../data/state.ts'
+import { type ClusterState, isActive, type LostRange, type VolumeRecord } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
 const blockBytes = 4096
@@ -36,20 +36,37 @@ export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
   return { ranges: mergeRanges(damage.ranges), unnamed_bytes: damage.unlisted_blocks * blockBytes }
 }
 
-/** Returns one `blocks_lost` warning for each active volume that has lost blocks. */
+/** Returns one `blocks_lost` warning for each volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
   const volumes = state.volumes.filter(one => damaged.has(one.id) && !one.recycled)
-  return volumes.flatMap(volume => findingsOf(volume, damageOf(state, volume)))
+  return volumes.flatMap(volume =>
+    isActive(volume) ? findingsOf(volume, damageOf(state, volume)) : inheritedLoss(state, volume),
+  )
 }
 
-function findingsOf({ name }: VolumeRecord, { ranges, unnamed_bytes }: Damage): Finding[] {
+/** A deleted volume cannot be inspected, so its lost blocks are found through its clones. */
+function inheritedLoss(state: ClusterState, { id, name }: VolumeRecord): Finding[] {
+  const clones = state.volumes.filter(one => one.parent?.volume === id).map(one => one.name)
+  const message = `the deleted volume ${name} has blocks without a good replica, which its clones may fail to read`
+  const next = `flatten and then scrub each clone, or delete it: shoal volume flatten ${clones[0]} --wait`
+  return [{ health: 'warn', code: 'blocks_lost', message, next }]
+}
+
+function findingsOf({ name, tree }: VolumeRecord, { ranges, unnamed_bytes }: Damage): Finding[] {
   const bytes = ranges.reduce((sum, range) => sum + range.length, 0)
   const warning = (message: string, next: string): Finding[] => [
     { health: 'warn', code: 'blocks_lost', message: `volume ${name}: ${message}`, next },
   ]
   if (bytes > 0) {
     const size = (unnamed_bytes > 0 ? 'more than ' : '') + formatSize(bytes)
+    if (tree.layers.length > 1) {
+      // The record does not name the layer, so an overwrite does not clear it.
+      return warning(
+        `no good replica is left of ${size} of the volume or its snapshots; reads fail wherever they still contain these blocks`,
+        `list the ranges: shoal volume show ${name} --damage; overwrite them and delete the snapshots that contain them, then: shoal volume scrub ${name} --wait`,
+      )
+    }
     return warning(
       `no good replica is left of ${size}; reads of these blocks fail`,
       `list the ranges: shoal volume show ${name} --damage; then restore them from a backup, or discard them`,

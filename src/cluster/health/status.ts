@@ -60,6 +60,7 @@ import {
   peerLossFindings,
   withRecycleBinAdvice,
 } from './space-findings.ts'
+import { pausedTaskFindings, resumeRebuildAdvice } from './task-findings.ts'
 import { unrepairedBlockFindings } from './unrepaired-blocks.ts'
 import { voterFindings } from './voter-findings.ts'
 
@@ -164,6 +165,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...clockFindings(state, input.time),
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),
+    ...pausedTaskFindings(state),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...lostBlockFindings(state),
@@ -456,6 +458,7 @@ function adviceFor(
   if (isSelfDown) return checkOwnNetwork
   if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
   if (lacksSpace) return makeRoomAdvice
+  if (state.tasks.is_rebuild_paused) return resumeRebuildAdvice
   if (isRebuilding) return `wait for the ${memberNoun(policy)}s to be rebuilt on other disks`
   // Every PG has all its members, and none of them is down.
   if (policy.pgs.every(pg => countPositions(pg, pg.members) >= width(policy))) return waitForResync

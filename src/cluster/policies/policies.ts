@@ -25,6 +25,7 @@ import {
   tablesWithTargets,
   topologyOf,
 } from '../planning/placement-input.ts'
+import { sweepAdvice } from '../tasks/layer-tasks.ts'
 import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
 import { feasibleCopies } from './default-policy.ts'
 import { checkMinInSync } from './min-in-sync.ts'
@@ -153,7 +154,7 @@ export class Policies {
       throw new ShoalError('busy', `policy ${name} is in use by volumes`, {
         why: used.map(volume => volume.name).join(', '),
         next: first.conversion
-          ? `their policy is changing; wait for that: shoal task show convert-${first.name}`
+          ? `their policy is changing; ${sweepAdvice(state, first)}`
           : `move them first: shoal volume set ${first.name} --policy POLICY; ` +
             `or delete them: shoal volume delete ${first.name}`,
       })

@@ -12,6 +12,8 @@ export interface DrainOutlook {
   stranded: number
   /** The remaining moves have stopped because they do not fit. */
   lacksSpace: boolean
+  /** The operator has paused the remaining moves. */
+  isPaused: boolean
 }
 
 /** Returns one task for each draining disk and peer. */
@@ -53,8 +55,9 @@ function drainTask(drain: Drain): TaskView {
   }
 }
 
-function stateOf({ left, isIdle, lacksSpace }: Drain): string {
+function stateOf({ left, isIdle, lacksSpace, isPaused }: Drain): string {
   if (left === 0) return 'done'
+  if (isPaused) return 'paused'
   if (lacksSpace) return 'no_space'
   return isIdle ? 'blocked' : 'running'
 }

@@ -5,36 +5,77 @@ import { fullName, parentOf } from '../../data/lookups.ts'
 import {
   type ClusterState,
   conversionOf,
+  hasData,
   headPeer,
   isActive,
   type LayerTree,
   peerName,
   policyName,
-  type SweepStall,
+  type SweepStatus,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { movementFullRatio } from '../capacity/disk-space.ts'
 import type { TaskView } from './task-view.ts'
 
-const stallReasons: Record<SweepStall, (volume: string) => string> = {
-  no_space: () => 'a disk is full; free some space or add a disk: shoal df',
-  unreadable: volume => `a block is corrupt on every replica: shoal volume show ${volume} --damage`,
-  degraded: () => 'too few replicas or shards are in sync to accept writes: shoal status',
+/** The background work of one kind that a volume has left. */
+export interface Sweep {
+  /** The ID of its task. */
+  id: string
+  kind: 'merge' | 'flatten' | 'convert'
+  volume: VolumeRecord
+  status: SweepStatus
+  description: string
 }
 
-/** Returns one task for each volume that changes its policy, is being flattened or has layers to merge. */
+/** Returns one task for each change of policy, each flatten, and each volume with layers to merge. */
 export function layerTasks(state: ClusterState): TaskView[] {
-  return state.volumes.filter(isActive).flatMap(volume => {
-    const ids = conversionOf(volume)
-    if (ids) {
-      const what = `moving from policy ${policyName(state, ids.from)} to ${policyName(state, ids.to)}`
-      return [taskOf(state, volume, 'convert', what)]
-    }
-    const parent = volume.parent?.is_flattening ? parentOf(state, volume) : null
-    if (parent) return [taskOf(state, volume, 'flatten', `copying the data of ${fullName(parent)}`)]
-    const count = countMerges(volume.tree)
-    const what = `${count} layer${count === 1 ? '' : 's'} of deleted snapshots left to merge`
-    return count > 0 ? [taskOf(state, volume, 'merge', what)] : []
-  })
+  return allSweeps(state).map(sweep => taskOf(state, sweep))
+}
+
+/** Returns the sweeps of all volumes, including retained ones. None runs in the recycle bin. */
+export function allSweeps(state: ClusterState): Sweep[] {
+  const volumes = state.volumes.filter(one => hasData(one) && !one.recycled)
+  return volumes.flatMap(volume => sweepsOf(state, volume))
+}
+
+/**
+ * Returns the next step for an operator who needs the volume's first sweep to finish. It advises to
+ * wait only if the sweep is making progress.
+ */
+export function sweepAdvice(state: ClusterState, volume: VolumeRecord): string {
+  if (volume.recycled) return 'restore or purge the volume first: shoal volume list --deleted'
+  const [sweep] = sweepsOf(state, volume)
+  if (!sweep) return 'retry the command'
+  if (sweep.status.is_paused) return `resume that task: shoal task resume ${sweep.id}`
+  const stall = describeStall(state, sweep)
+  if (stall) return `the task ${sweep.id} is stalled because ${stall}`
+  return `wait until that has finished: shoal task show ${sweep.id}`
+}
+
+/** Returns the volume's sweeps in the order in which its head runs them. */
+function sweepsOf(state: ClusterState, volume: VolumeRecord): Sweep[] {
+  const sweeps: Sweep[] = []
+  const add = (kind: Sweep['kind'], status: SweepStatus, description: string) => {
+    // The name of a deleted volume may have been reused.
+    const id = isActive(volume) ? `${kind}-${volume.name}` : `reclaim-${volume.id}`
+    sweeps.push({ id, kind, volume, status, description })
+  }
+  const { merge, copy } = volume.sweeps
+  const count = countMerges(volume.tree)
+  if (count > 0)
+    add(
+      'merge',
+      merge,
+      `${count} layer${count === 1 ? '' : 's'} of deleted snapshots left to merge`,
+    )
+  const ids = conversionOf(volume)
+  if (ids) {
+    const [from, to] = [policyName(state, ids.from), policyName(state, ids.to)]
+    add('convert', copy, `moving from policy ${from} to ${to}`)
+  }
+  const parent = volume.parent?.is_flattening ? parentOf(state, volume) : null
+  if (parent) add('flatten', copy, `copying the data of ${fullName(parent)}`)
+  return sweeps
 }
 
 /** A layer absorbs its child if it has only one, and no snapshot. */
@@ -45,27 +86,53 @@ function countMerges({ layers, snapshots }: LayerTree): number {
   return layers.filter(({ id }) => !named.has(id) && children.get(id)?.length === 1).length
 }
 
-function taskOf(state: ClusterState, volume: VolumeRecord, kind: string, what: string): TaskView {
-  const stall = describeStall(state, volume)
+function taskOf(state: ClusterState, sweep: Sweep): TaskView {
+  const { id, kind, volume, status, description } = sweep
+  const [taskState, note] = conditionOf(state, sweep)
   return {
-    id: `${kind}-${volume.name}`,
+    id,
     kind,
-    state: stall ? 'blocked' : 'running',
-    done: volume.sweep?.percent ?? 0,
+    state: taskState,
+    done: status.progress.percent,
     total: 100,
     unit: 'percent',
-    message: `${volume.name}: ${what}${stall ? `; stalled because ${stall}` : ''}`,
+    message: `${volume.name}${isActive(volume) ? '' : ' (deleted)'}: ${description}${note}`,
     rate: null,
     eta_seconds: null,
     members_left: null,
   }
 }
 
-function describeStall(state: ClusterState, volume: VolumeRecord) {
-  const { name, sweep } = volume
-  const holder = headPeer(volume)
-  if (holder === null) return 'no peer is available to do the work'
+/** Returns the state of the task, and the end of its message. */
+function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
+  const { id, kind, volume, status } = sweep
+  if (status.is_paused) return ['paused', `; paused until: shoal task resume ${id}`]
+  if (kind !== 'merge' && !volume.sweeps.merge.is_paused && countMerges(volume.tree) > 0)
+    return ['queued', `; continues after merge-${volume.name}`]
+  const stall = describeStall(state, sweep)
+  return stall ? ['blocked', `; stalled because ${stall}`] : ['running', '']
+}
+
+function describeStall(state: ClusterState, sweep: Sweep): string | null {
+  const holder = headPeer(sweep.volume)
+  if (holder === null) return 'no peer is available to do the work: shoal status'
   if (state.peers.some(peer => peer.id === holder && peer.state === 'down'))
-    return `the volume is attached on ${peerName(state, holder)}, which is down`
-  return sweep?.stall ? stallReasons[sweep.stall](name) : null
+    return `the volume is attached on ${peerName(state, holder)}, which is down; start it, or take the volume over`
+  switch (sweep.status.progress.stall) {
+    case 'no_space':
+      return describeLackOfSpace(sweep)
+    case 'unreadable':
+      return 'a block is corrupt on every replica in sync; it is given up once all replicas are in sync: shoal status'
+    case 'degraded':
+      return 'too few replicas or shards are in sync to accept writes: shoal status'
+    case null:
+      return null
+  }
+}
+
+function describeLackOfSpace({ id, kind }: Sweep): string {
+  const remedy = 'free some space or add a disk: shoal df'
+  if (kind === 'merge') return `a disk is full, including its reserve; ${remedy}`
+  const cancel = kind === 'flatten' ? `; or give up: shoal task cancel ${id}` : ''
+  return `a disk is ${100 * movementFullRatio} % full, and the rest is left to clients; ${remedy}${cancel}`
 }

@@ -73,32 +73,32 @@ export class Movement {
     const copiesOf = (isDegraded: boolean) =>
       batch.copies.filter(one => one.isDegraded === isDegraded)
     const moving = [
-      ...this.#task(rebuildId, state.movement, copiesOf(true), size),
-      ...this.#task(rebalanceId, state.movement, copiesOf(false), size),
+      ...this.#task(rebuildId, state, copiesOf(true), size),
+      ...this.#task(rebalanceId, state, copiesOf(false), size),
     ]
     // Members that only need to be dropped move no data, but a drain is not blocked while such
     // changes are pending.
     const isCopying = batch.running + batch.waiting > 0
     const isIdle = !isCopying && (batch.stuck > 0 || batch.changes.length === 0)
     const lacksSpace = moving.length > 0 && moving.every(task => task.state === 'no_space')
-    return [...moving, ...drainTasks(state, { isIdle, stranded: batch.stranded, lacksSpace })]
+    const isPaused = moving.length > 0 && moving.every(task => task.state === 'paused')
+    const outlook = { isIdle, stranded: batch.stranded, lacksSpace, isPaused }
+    return [...moving, ...drainTasks(state, outlook)]
   }
 
-  /** Returns a task that has no work. An idle rebalance shows whether movement is paused. */
+  /** Returns a task that has no work. It shows whether new work would be paused. */
   async idleTask(id: MovementId): Promise<TaskView> {
-    if (id === rebuildId)
-      return { ...emptyTask(id, 'no replicas are being rebuilt'), state: 'done', members_left: 0 }
-    const { movement } = await this.#cluster.state()
-    const paused =
-      'paused, with no moves pending; new moves will wait for: shoal task resume rebalance'
+    const isPaused = isMovementPaused(await this.#cluster.state(), id)
+    const idle = id === rebuildId ? 'no replicas are being rebuilt' : 'all data is in place'
+    const paused = `paused, with no moves pending; new moves will wait for: shoal task resume ${id}`
     return {
-      ...emptyTask(id, movement.paused ? paused : 'all data is in place'),
-      state: movement.paused ? 'paused' : 'done',
+      ...emptyTask(id, isPaused ? paused : idle),
+      state: isPaused ? 'paused' : 'done',
       members_left: 0,
     }
   }
 
-  /** Pauses or resumes the movement of healthy data. Rebuilds are never paused. */
+  /** Pauses or resumes the movement of healthy data. Rebuilds have a pause of their own. */
   async pause(isPaused: boolean): Promise<void> {
     await this.#set({ per_disk: null, per_peer: null, total: null }, isPaused)
   }
@@ -129,7 +129,7 @@ export class Movement {
   /** Returns the task that covers `copies`, or none if it is empty. `size` is bytes per copy. */
   #task(
     id: MovementId,
-    movement: MovementRecord,
+    cluster: ClusterState,
     copies: readonly PendingCopy[],
     size: number,
   ): TaskView[] {
@@ -138,14 +138,14 @@ export class Movement {
     if (members === 0) return []
     const running = copies.filter(copy => copy.state === 'running').length
     const unfit = copies.filter(copy => copy.state === 'no_space')
-    const isPaused = movement.paused && id === rebalanceId
+    const isPaused = isMovementPaused(cluster, id)
     const isStopped = running === 0 && (isPaused || unfit.length > 0)
     const perSecond = isStopped ? null : measured.perSecond
     const rate = perSecond === null ? null : Math.round(perSecond * size)
     const state = isPaused ? 'paused' : isStopped ? 'no_space' : 'running'
     const counts = `${running} replicas being copied, ${members - running - unfit.length} queued`
     const parts = [
-      ...(state === 'no_space' ? [] : [counts, limitsText(movement, isPaused)]),
+      ...(state === 'no_space' ? [] : [counts, limitsText(cluster.movement, id, isPaused)]),
       ...(unfit.length === 0 ? [] : [unfitText(unfit, size)]),
     ]
     return [
@@ -179,7 +179,13 @@ export function bytesPerMember(state: ClusterState, used: ReadonlyMap<number, nu
   return members === 0 ? 0 : bytes / members
 }
 
-function limitsText(movement: MovementRecord, isPaused: boolean): string {
+function isMovementPaused(state: ClusterState, id: MovementId): boolean {
+  return id === rebuildId ? state.tasks.is_rebuild_paused : state.movement.paused
+}
+
+function limitsText(movement: MovementRecord, id: MovementId, isPaused: boolean): string {
+  if (isPaused && id === rebuildId)
+    return 'paused: only placement groups that cannot lose another member are rebuilt'
   if (isPaused) return 'paused: only degraded placement groups are rebuilt'
   return `at most ${movement.per_disk} per disk, ${movement.per_peer} per peer`
 }
@@ -213,19 +219,13 @@ function emptyTask(id: MovementId, message: string): Omit<TaskView, 'state'> {
 }
 
 /**
- * Checks that `id` names the rebalance task, the only one that can be paused or throttled.
+ * Checks that `id` names the rebalance task, the only one that has limits.
  * @throws ShoalError `unsupported`.
  */
 export function requireRebalanceTask(id: string): void {
   if (id === rebalanceId) return
-  if (/^(convert|flatten|merge|scrub)-/.test(id)) {
-    throw new ShoalError('unsupported', `${id} cannot be paused or throttled`, {
-      why: `only the task ${rebalanceId} has such controls, and they do not affect this one`,
-      next: `wait until it has finished: shoal task show ${id}`,
-    })
-  }
-  throw new ShoalError('unsupported', `${id} cannot be paused or throttled individually`, {
-    why: 'all movement of healthy data is a single task, and rebuilds are never paused',
-    next: `shoal task pause ${rebalanceId}`,
+  throw new ShoalError('unsupported', `${id} cannot be throttled`, {
+    why: `only the task ${rebalanceId} has limits, which cover all movement of healthy data`,
+    next: `pause it instead: shoal task pause ${id}`,
   })
 }

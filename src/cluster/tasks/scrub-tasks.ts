@@ -30,25 +30,53 @@ export function runningScrubOf({ disk_id, scrub }: LocalDisk): RunningScrub[] {
 }
 
 /**
- * Returns one task per scrub, ordered by disk. Reports from disks that are down or removed are
- * stale and are skipped.
+ * Returns one task per scrub, ordered by disk, and then one for each idle disk whose scrubs are paused.
+ * Reports from disks that are down or removed are stale and are skipped.
  */
 export function scrubTasks(state: ClusterState, running: Iterable<RunningScrub>): TaskView[] {
   const away = downDisks(state)
   const available = new Set(state.disks.map(disk => disk.id).filter(disk => !away.has(disk)))
   const byDisk = [...running].filter(one => available.has(one.disk)).sort((a, b) => a.disk - b.disk)
-  return byDisk.map(scrub => ({
-    id: `scrub-disk-${scrub.disk}`,
+  const busy = new Set(byDisk.map(scrub => scrub.disk))
+  const idle = state.tasks.scrubs.filter(one => one.is_paused && !busy.has(one.disk))
+  return [
+    ...byDisk.map(scrub => taskOf(state, scrub.disk, scrub)),
+    ...idle.map(one => idleScrubTask(state, one.disk)),
+  ]
+}
+
+/** Returns the task of a disk on which no scrub is running. */
+export function idleScrubTask(state: ClusterState, disk: number): TaskView {
+  return taskOf(state, disk, null)
+}
+
+/** Returns the disk that the ID of a scrub task names, or null for any other ID. */
+export function scrubbedDisk(id: string): number | null {
+  const match = /^scrub-disk-([1-9]\d*)$/.exec(id)
+  return match && Number(match[1])
+}
+
+/** Whether the operator has paused the scrubs of a disk. */
+export function isScrubPaused(state: ClusterState, disk: number): boolean {
+  return state.tasks.scrubs.some(one => one.disk === disk && one.is_paused)
+}
+
+function taskOf(state: ClusterState, disk: number, scrub: RunningScrub | null): TaskView {
+  const [id, isPaused] = [`scrub-disk-${disk}`, isScrubPaused(state, disk)]
+  const what = scrub ? describeScrub(state, scrub.order) : 'no scrub is running'
+  const note = isPaused ? `; paused until: shoal task resume ${id}` : ''
+  return {
+    id,
     kind: 'scrub',
-    state: 'running',
-    done: scrub.done,
-    total: scrub.total,
+    state: isPaused ? 'paused' : scrub ? 'running' : 'done',
+    done: scrub?.done ?? 0,
+    total: scrub?.total ?? 0,
     unit: 'bytes',
-    message: `disk ${scrub.disk} on ${holderName(state, scrub.disk)}, ${describeScrub(state, scrub.order)}`,
+    message: `disk ${disk} on ${holderName(state, disk)}, ${what}${note}`,
     rate: null,
-    eta_seconds: scrub.eta_s,
+    eta_seconds: isPaused ? null : (scrub?.eta_s ?? null),
     members_left: null,
-  }))
+  }
 }
 
 function holderName(state: ClusterState, disk: number): string {

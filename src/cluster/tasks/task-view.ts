@@ -5,7 +5,7 @@
 export interface TaskView {
   id: string
   kind: string
-  /** Such as `running`, `paused`, `blocked`, or `no_space` for movement that does not fit. */
+  /** Such as `running`, `queued`, `paused`, `blocked`, or `no_space` for movement that does not fit. */
   state: string
   done: number
   total: number

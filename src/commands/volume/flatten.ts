@@ -1,31 +1,57 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followSweep } from '../../cli/follow-sweep.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
+import { formatSize } from '../../common/units.ts'
 
 export default class VolumeFlatten extends ShoalCommand {
   static override summary = 'Make a clone independent of its snapshot'
   static override description =
     'A background task copies the data that the clone still reads from its snapshot. The clone ' +
-    'can be used meanwhile, and its own snapshots are kept.'
+    'can be used meanwhile, and its own snapshots are kept. The task stops while a disk is 90 % ' +
+    'full, and can be paused and cancelled.'
   static override examples = ['<%= config.bin %> volume flatten staging --wait']
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
     wait: Flags.boolean({ char: 'w', description: 'wait until the copy is complete' }),
+    force: Flags.boolean({ description: 'start even if the data may not fit', default: false }),
+    'dry-run': Flags.boolean({
+      char: 'n',
+      description: 'show the space that is needed, without changing anything',
+      default: false,
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeFlatten)
     const api = this.client(flags)
     const { name } = args
-    let volume = await api.call('volume.flatten', { params: { name } })
+    const query = { force: flags.force, dry_run: flags['dry-run'] }
+    let volume = await api.call('volume.flatten', { params: { name }, query })
+    const { space } = volume
+    if (flags['dry-run']) {
+      this.print(flags.json, volume, () =>
+        space
+          ? `needs up to ${formatSize(space.needed)}; ${formatSize(space.available)} are available`
+          : 'the need is unknown, because some disks have not reported their usage',
+      )
+      return this.note('dry run: nothing was changed')
+    }
     while (flags.wait && volume.parent) {
+      if (!volume.parent.flattening) throw cancelled(name)
       const progress = flags.json ? null : new Progress(`flatten of ${name}`, 'items')
       await followSweep(api, `flatten-${name}`, progress, text => this.note(text))
-      volume = await api.call('volume.show', { params: { name } })
+      volume = { ...(await api.call('volume.show', { params: { name } })), space }
     }
     this.print(flags.json, volume, () =>
       volume.parent ? `flattening ${name}: shoal task show flatten-${name}` : `flattened ${name}`,
     )
   }
+}
+
+function cancelled(name: string): ShoalError {
+  return new ShoalError('conflict', `the flatten of ${name} was cancelled`, {
+    next: `start it again: shoal volume flatten ${name}`,
+  })
 }

@@ -46,9 +46,9 @@ export default class VolumeScrub extends ShoalCommand {
   }
 }
 
-/** The cluster keeps only its most recent events. */
 function scrubExpired(id: number, name: string): ShoalError {
   return new ShoalError('not_found', `scrub ${id} is no longer on record`, {
+    why: 'it was cancelled, or newer scrubs have displaced it',
     next: `start a new scrub: shoal volume scrub ${name} --wait`,
   })
 }

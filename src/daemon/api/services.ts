@@ -22,6 +22,7 @@ import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
 import { layerTasks } from '../../cluster/tasks/layer-tasks.ts'
 import { Movement } from '../../cluster/tasks/movement.ts'
 import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tasks/scrub-tasks.ts'
+import { TaskControl } from '../../cluster/tasks/task-control.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -49,6 +50,7 @@ import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
 import { Conversions } from '../../volume/conversions.ts'
 import { Exports } from '../../volume/exports.ts'
+import { Flattens } from '../../volume/flatten.ts'
 import { RecycleBin } from '../../volume/recycle-bin.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
@@ -101,6 +103,8 @@ export function buildServices(init: ServicesInit): Services {
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
   const exportsInit = { socketPath: paths.nbdSocket, selfId }
+  const tasks = () => allTasks(cluster, peer, movement)
+  const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
   return {
     ...access,
     membership: new Membership(cluster, self, presenceOf, peer),
@@ -118,12 +122,11 @@ export function buildServices(init: ServicesInit): Services {
     volumes,
     recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
+    flattens: new Flattens(cluster, { spaces, seen }),
     snapshots: new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen }),
     schedules: new Schedules(cluster),
     transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),
-    scrubs: new Scrubs(cluster, async () => {
-      return runningScrubs(peer, await cluster.data.request('disk.list', {}))
-    }),
+    scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     devices,
     exports: new Exports(cluster, exportsInit),
@@ -131,7 +134,13 @@ export function buildServices(init: ServicesInit): Services {
     doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
     placement,
     movement,
-    tasks: () => allTasks(cluster, peer, movement),
+    tasks,
+    taskControl: new TaskControl(cluster, {
+      movement,
+      placement,
+      list: tasks,
+      runningScrubs: scrubs,
+    }),
     map: async () => topologyMap(await cluster.state()),
     events: async ({ after, limit }) =>
       (await cluster.state()).events.filter(event => event.id > after).slice(-limit),

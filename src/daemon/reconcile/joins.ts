@@ -19,6 +19,7 @@ import {
   type PgRecord,
   type PolicyRecord,
   vacancyHolders,
+  width,
 } from '../../data/state.ts'
 
 /** Maximum number of members that a head writes to: the in-sync set plus the joiner. */
@@ -69,10 +70,11 @@ export function planJoins(
   const candidates = state.policies
     .flatMap(policy =>
       policy.pgs.flatMap((pg): Candidate[] => {
-        // The flapping backoff applies only to PGs that have enough replicas without the disk.
+        // The flapping backoff and a pause apply only to PGs that have enough replicas as they are.
         const inSync = countInSync(pg)
         const spare = inSync - dataShards(policy)
         const hasEnough = spare > 0 && inSync >= policy.min_in_sync
+        if (state.tasks.is_rebuild_paused && hasEnough && inSync < width(policy)) return []
         const mayJoin = (disk: number) =>
           presentDisks.has(disk) &&
           !delayed.withoutRoom.has(disk) &&
@@ -132,7 +134,7 @@ function joinersOf(policy: PolicyRecord, pg: PgRecord, present: ReadonlySet<numb
   return hasShards(pg) ? [...vacancyHolders(pg), ...others] : others
 }
 
-/** Counts running and admitted joins per disk and peer. A pause affects moves but never joins. */
+/** Counts running and admitted joins per disk and peer. */
 class JoinLoad {
   readonly #peerOf: ReadonlyMap<number, number>
   readonly #bounds: { disk: number; peer: number; total: number }

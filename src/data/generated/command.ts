@@ -105,6 +105,21 @@ export type BlockRange = {
   count: number
 }
 
+/** A background task that can be abandoned at any point. */
+export type CancellableTask =
+  | {
+      kind: 'flatten'
+      /** The clone. */
+      volume: VolumeId
+    }
+  | {
+      kind: 'scrub'
+      /** A disk that is running the scrub. */
+      disk: DiskId
+      /** The ID of the scrub. */
+      scrub: number
+    }
+
 /**
  * A new value for a policy's disk class. A plain optional could not distinguish "any class" from
  * "unchanged".
@@ -1019,6 +1034,20 @@ export type Command =
       /** The reports, oldest first. */
       requests: Array<RequestReport>
     }
+  | {
+      /** Pauses or resumes a background task. A pause of a sweep that has no work changes nothing. */
+      type: 'pause_task'
+      /** The task. */
+      task: PausableTask
+      /** Whether it is paused from now on. */
+      is_paused: boolean
+    }
+  | {
+      /** Abandons a background task. It succeeds if the task has already ended. */
+      type: 'cancel_task'
+      /** The task. */
+      task: CancellableTask
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -1227,6 +1256,25 @@ export type NewSnapshot = {
 
 /** The outcome of a command, in the form that the control process receives. */
 export type Outcome = { applied: Applied } | { rejected: Rejection }
+
+/** A background task that can be paused. The rebalance has its own settings, in `Movement`. */
+export type PausableTask =
+  | {
+      kind: 'merge'
+      /** The volume, which may be retained. */
+      volume: VolumeId
+    }
+  | {
+      kind: 'copy'
+      /** The volume. */
+      volume: VolumeId
+    }
+  | { kind: 'rebuild' }
+  | {
+      kind: 'scrub'
+      /** The disk. */
+      disk: DiskId
+    }
 
 /** Identifies a placement group (PG): the extents of one policy that share an ordered member list. */
 export type PgId = {

@@ -35,6 +35,7 @@ import type {
   Severity,
   SnapshotGroup,
   SnapshotId,
+  TaskControls,
   TokenRecord,
   Via,
   VolumeId,
@@ -309,7 +310,9 @@ export type DataMethods = {
   /** Requests a scrub of every replica of a volume. */
   'volume.scrub': { params: VolumeParams; result: StartedScrub }
   /** Returns the space that a volume uses on the disks of all peers that reply within a second. */
-  'volume.usage': { params: VolumeParams; result: VolumeUsage }
+  'volume.usage': { params: VolumeUsageParams; result: VolumeUsage }
+  /** Returns the space that each policy uses on the disks of all peers that reply within a second. */
+  'policy.usage': { params: Empty; result: PolicyUsage }
   /**
    * Returns the index size of each store and the space of a volume's layers, from all peers that
    * reply within a second.
@@ -705,6 +708,15 @@ export type PeerSession = {
   state: SessionState
   /** The remaining time of the lease, in milliseconds. */
   left_ms: number
+}
+
+/** The space that the policies use on the disks that replied. */
+export type PolicyUsage = {
+  /**
+   * The stored bytes by disk and policy, without the data that is being purged. A policy without
+   * volumes is absent.
+   */
+  disks: { [key in DiskId]: { [key in PolicyId]: number } }
 }
 
 /** The parameters of `disk.probe`. */
@@ -1177,6 +1189,8 @@ export type StateView = {
   automatic_policy: PolicyId | null
   /** The limits for rebalancing. */
   movement: MovementRecord
+  /** The operator's orders for the rebuild and for scrubs. */
+  tasks: TaskControls
   /** The timeouts of automatic maintenance. */
   settings: SettingsRecord
   /** The peers that are down. */
@@ -1204,7 +1218,7 @@ export type StateView = {
   scrubs: Array<ScrubRecord>
   /** The most recent results of disk checks and of background scrubs that found errors. */
   disk_checks: Array<DiskResult>
-  /** The active volumes that have lost blocks. */
+  /** The volumes that have lost blocks, including retained ones. */
   damage: Array<DamageRecord>
 }
 
@@ -1316,7 +1330,7 @@ export type StoreUsage = {
 /** The parameters of `store.usage`. */
 export type StoreUsageParams = {
   /** The volume whose layers are measured. Without one, every store reports only its index. */
-  volume: string | null
+  volume: VolumeRef | null
 }
 
 /** The use of the stores on the peers that replied. */
@@ -1399,8 +1413,17 @@ export type VolumeParams = {
   volume: string
 }
 
+/** Selects a volume. Only its ID selects one that was deleted and is retained for its clones. */
+export type VolumeRef = string | VolumeId
+
 /** The space that a volume uses. */
 export type VolumeUsage = {
   /** The stored bytes, by disk. */
   written_bytes: { [key in DiskId]: number }
+}
+
+/** The parameters of `volume.usage`. */
+export type VolumeUsageParams = {
+  /** The volume to measure. */
+  volume: VolumeRef
 }

@@ -149,6 +149,8 @@ export type ClusterState = {
   automatic_policy: PolicyId | null
   /** The limits for rebalancing. */
   movement: MovementRecord
+  /** The operator's orders for the rebuild and for scrubs. */
+  tasks: TaskControls
   /** The timeouts of automatic maintenance. */
   settings: SettingsRecord
   /** The peers that are down. */
@@ -176,7 +178,7 @@ export type ClusterState = {
   scrubs: Array<ScrubRecord>
   /** The most recent results of disk checks and of background scrubs that found errors. */
   disk_checks: Array<DiskResult>
-  /** The active volumes that have lost blocks. */
+  /** The volumes that have lost blocks, including retained ones. */
   damage: Array<DamageRecord>
 }
 
@@ -705,6 +707,21 @@ export type ScheduleRecord = {
   lock_ms: number | null
 }
 
+/** The operator's orders for the scrubs of one disk. */
+export type ScrubControl = {
+  /** The disk. */
+  disk: DiskId
+  /** Whether the disk reads nothing for any scrub. */
+  is_paused: boolean
+  /**
+   * The number of cancellations so far. Background scrubs share one ID, so the disk's peer acts
+   * on a change of this number.
+   */
+  cancellations: number
+  /** The ID of the scrub that was cancelled last. */
+  cancelled_scrub: number
+}
+
 /** A requested scrub of all replicas of a volume. */
 export type ScrubRecord = {
   /** The ID of the scrub, which is that of its `scrub_asked` event. */
@@ -805,6 +822,30 @@ export type SweepProgress = {
 /** The reason why a merge or a flatten has to retry some blocks. */
 export type SweepStall = 'no_space' | 'unreadable' | 'degraded'
 
+/** The state of one kind of sweep. It returns to the default when no such work is left. */
+export type SweepStatus = {
+  /** The head's last report. */
+  progress: SweepProgress
+  /** Whether the operator has paused the work. */
+  is_paused: boolean
+}
+
+/** The state of the two kinds of sweep of one volume (`docs/internals/snapshots.md`, rules S10, S12). */
+export type Sweeps = {
+  /** The merges, of which the progress is that of the current one. */
+  merge: SweepStatus
+  /** The flatten, or the copy to another policy. */
+  copy: SweepStatus
+}
+
+/** The operator's orders for the tasks that belong to no volume. */
+export type TaskControls = {
+  /** Whether degraded PGs that can still lose a member start no resync or rebuild. */
+  is_rebuild_paused: boolean
+  /** The disks whose scrubs were ever paused or cancelled, by ascending ID. */
+  scrubs: Array<ScrubControl>
+}
+
 /** A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join. */
 export type TokenRecord = {
   /** The SHA-256 of the token's secret. */
@@ -863,8 +904,8 @@ export type VolumeRecord = {
   conversion: Conversion | null
   /** The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers. */
   job: PeerId | null
-  /** The last reported progress of the current merge or flatten. */
-  sweep: SweepProgress | null
+  /** The progress of the merges and of the flatten, and whether they are paused. */
+  sweeps: Sweeps
   /** The snapshot schedules, by ascending interval. */
   schedules: Array<ScheduleRecord>
   /** Whether the volume is active or being deleted. */

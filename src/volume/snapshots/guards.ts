@@ -1,5 +1,6 @@
 // The checks that precede changes to snapshots. The cluster enforces the same rules, but its
 // rejections carry only IDs; these name the snapshot and the operator's next step.
+import { sweepAdvice } from '../../cluster/tasks/layer-tasks.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
@@ -54,7 +55,7 @@ export function refuseIfConverting(state: ClusterState, volume: VolumeRecord): v
   if (!ids) return
   const message = `${volume.name} is being moved to policy ${policyName(state, ids.to)}`
   throw new ShoalError('busy', message, {
-    next: `wait until that has finished: shoal task show convert-${volume.name}`,
+    next: sweepAdvice(state, volume),
   })
 }
 

@@ -10,7 +10,7 @@ import { findIntactVolume, findSnapshot, findVolume } from '../../data/lookups.t
 import { readersOf, releaseReader } from '../../data/readers.ts'
 import {
   type ClusterState,
-  isActive,
+  hasData,
   peerName,
   snapshotsOf,
   type VolumeRecord,
@@ -152,7 +152,7 @@ export class Snapshots {
   }
 
   async #measured(state: ClusterState, volumes: readonly VolumeRecord[]): Promise<SnapshotView[]> {
-    const measurable = volumes.filter(one => isActive(one) && one.tree.snapshots.length > 0)
+    const measurable = volumes.filter(one => hasData(one) && one.tree.snapshots.length > 0)
     const measured = await measureEach(this.#init.clock, measurable, volume =>
       measureSnapshots(this.#cluster, state, volume),
     )

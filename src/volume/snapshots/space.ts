@@ -1,10 +1,11 @@
 // Obtains from the stores the space of each snapshot, and the fill of their indexes. Every layer
 // needs index entries of its own, and a store with a full index rejects new blocks of all volumes.
+
+import { usageEstimator } from '../../cluster/capacity/used-space.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { DataMethods } from '../../data/protocol.ts'
 import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../../data/state.ts'
-import { usageEstimator } from '../volume-view.ts'
 import { ownLayers } from './snapshot-view.ts'
 
 /** The reports of the stores that responded, by disk ID. */
@@ -19,14 +20,25 @@ export async function measureSnapshots(
   state: ClusterState,
   volume: VolumeRecord,
 ): Promise<[number, number][]> {
-  const { disks } = await cluster.data.request('store.usage', { volume: volume.name })
-  const estimate = usageEstimator(state, volume, disk => disks[disk] !== undefined)
-  if (!estimate) return []
-  return [...ownLayers(volume)].map(([snapshot, layers]) => {
-    const bytesOn = (disk: number) =>
-      layers.reduce((sum, layer) => sum + (disks[disk]!.layer_bytes[layer] ?? 0), 0)
-    return [snapshot, estimate(bytesOn).bytes]
-  })
+  const bytesOf = await measureLayers(cluster, state, volume)
+  if (!bytesOf) return []
+  return [...ownLayers(volume)].map(([snapshot, layers]) => [snapshot, bytesOf(layers)])
+}
+
+/**
+ * Returns a function that gives the bytes of some layers of the volume, without redundancy; null if
+ * no disk responded.
+ */
+export async function measureLayers(
+  cluster: ClusterPort,
+  state: ClusterState,
+  volume: VolumeRecord,
+): Promise<((layers: readonly number[]) => number) | null> {
+  const { disks } = await cluster.data.request('store.usage', { volume: volume.id })
+  const estimate = usageEstimator(state, volume.policy, disk => disks[disk] !== undefined)
+  if (!estimate) return null
+  return layers =>
+    estimate(disk => layers.reduce((sum, id) => sum + (disks[disk]!.layer_bytes[id] ?? 0), 0)).bytes
 }
 
 /** Asks all stores for the size of their index. */

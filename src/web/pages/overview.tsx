@@ -152,24 +152,26 @@ function Capacity() {
 
 function PolicyRow({ policy }: { policy: Policy }) {
   const { used, available, limited_by: limit } = policy
-  const usable = used + (available ?? 0)
+  const usable = (used ?? 0) + (available ?? 0)
+  const measured = (bytes: number | null) =>
+    bytes === null ? 'Unknown' : `${policy.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
   return (
     <li class="task">
       <div class="line">
         <strong>{policy.name}</strong>
         <span class="muted">{policy.redundancy}</span>
         <span class="end">
-          {show.size(used)} {available !== null && `of ${show.size(usable)}`} used
+          {measured(used)} {used !== null && available !== null && `of ${show.size(usable)}`} used
         </span>
       </div>
-      <FillMeter share={available === null || usable === 0 ? 0 : used / usable} />
+      <FillMeter share={used === null || available === null || usable === 0 ? 0 : used / usable} />
       <div class="line muted">
         <span>
           {available === null ? 'A disk has not reported yet' : `${show.size(available)} available`}
           {limit && `, limited by disk ${limit.disk} on ${limit.peer}`}
         </span>
         <span class="end">
-          {show.size(policy.stored)} on disks, {show.size(policy.provisioned)} provisioned
+          {measured(policy.stored)} on disks, {show.size(policy.provisioned)} provisioned
         </span>
       </div>
     </li>

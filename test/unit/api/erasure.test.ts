@@ -90,6 +90,8 @@ test('a change of policy is a task, and excludes snapshots and other changes', a
   const { api } = fixture
   await prepare(fixture, 'db')
   assert.is((await move(fixture, 'db', 'default')).state, 'done')
+  await move(fixture, 'db', 'ec')
+  await api.call('task.cancel', { params: { id: 'convert-db' } })
   const plan = await move(fixture, 'db', 'ec', true)
   assert.equal([plan.state, plan.space], ['planned', { needed: 100 * MiB, available: 1600 * MiB }])
   assert.equal(
@@ -109,8 +111,9 @@ test('a change of policy is a task, and excludes snapshots and other changes', a
     const { next } = await failure(api.call('policy.delete', { params: { name } }), 'busy')
     assert.match(next!, 'shoal task show convert-db')
   }
-  const pause = api.call('task.pause', { params: { id: 'convert-db' } })
-  assert.not.match((await failure(pause, 'unsupported')).next!, 'pause rebalance')
+  await api.call('task.pause', { params: { id: 'convert-db' } })
+  const { next } = await failure(api.call('snapshot.create', { body }), 'busy')
+  assert.match(next!, 'shoal task resume convert-db')
   setWritten(fixture.data, 0)
   await failure(api.call('volume.blank', { params: { name: 'db' } }), 'unavailable')
   assert.is((await move(fixture, 'db', 'default')).state, 'done')

@@ -182,7 +182,7 @@ api('the rebalance task can be shown, paused, throttled and resumed', async ({ f
   const [moving] = await tasks()
   assert.equal([moving!.id, moving!.state, moving!.members_left], ['rebalance', 'running', 3])
   assert.is(moving!.rate, null)
-  assert.ok((await fixture.api.call('task.pause', { params })).paused)
+  assert.is((await fixture.api.call('task.pause', { params })).state, 'paused')
   assert.is((await fixture.api.call('task.show', { params })).state, 'paused')
   const status = await fixture.api.call('status.show')
   assert.is(status.tasks[0]!.state, 'paused')
@@ -203,7 +203,8 @@ api('the rebalance task can be shown, paused, throttled and resumed', async ({ f
   const later = await fixture.api.call('task.show', { params })
   assert.is(later.members_left, 2)
   assert.ok(later.done > 0 && later.rate! > 0 && later.eta_seconds! > 0)
-  await failure(fixture.api.call('task.pause', { params: { id: 'x' } }), 'unsupported')
+  await failure(fixture.api.call('task.pause', { params: { id: 'x' } }), 'not_found')
+  await failure(fixture.api.call('task.cancel', { params }), 'refused')
   await failure(fixture.api.call('task.show', { params: { id: 'x' } }), 'not_found')
 })
 

@@ -22,8 +22,8 @@ const oneSmallDisk: DiskSpaces = new Map([
 ])
 
 capacity('the smallest disk limits a policy that has a replica on every disk', () => {
-  const { used, available, limited_by } = policyOf(placedCluster(3, 3), oneSmallDisk)
-  assert.equal([used, available], [100, 25])
+  const { available, limited_by } = policyOf(placedCluster(3, 3), oneSmallDisk)
+  assert.is(available, 25)
   assert.equal(limited_by, { disk: 3, peer: 'p3', fill: 0.8 })
 })
 
@@ -53,7 +53,7 @@ capacity('an erasure-coded policy stores one part of each write on each member',
   state.policies[0]!.redundancy = { erasure: { data: 4, parity: 2 } }
   const found = policyOf(state, filledTo(...Array(6).fill(0.25)))
   assert.equal([found.redundancy, found.overhead], ['4+2', 1.5])
-  assert.equal([found.used, found.available], [capacityBytes, 3 * capacityBytes])
+  assert.is(found.available, 3 * capacityBytes)
 })
 
 capacity('usage is attributed only to the PGs that serve volumes', () => {

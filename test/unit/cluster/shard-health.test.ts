@@ -35,7 +35,7 @@ function converting(): ClusterState {
   state.policies.push({ ...makePolicy(2, 'old'), pg_count: 1, pgs: [makePg(0, [4, 5, 6])] })
   const volume = state.volumes[0]!
   volume.conversion = { phase: 'copying', policy: 2, lineage: 9, pg_count: 1, layer: 9 }
-  volume.sweep = { percent: 50, stall: null }
+  volume.sweeps.copy.progress.percent = 50
   return state
 }
 
@@ -92,9 +92,8 @@ test('a disk whose shard is one of the last k cannot be removed', () => {
 test('usable space and the size of a member follow the code', () => {
   const state = codedCluster('4+2', 6, six)
   const spaces = new Map(state.disks.map(({ id }) => [id, { used: 10 * MiB, free: 100 * MiB }]))
-  const { redundancy, used, stored, available } = capacityView(state, spaces, noObservations)
-    .policies[0]!
-  assert.equal([redundancy, used, stored, available], ['4+2', 40 * MiB, 60 * MiB, 400 * MiB])
+  const { redundancy, available } = capacityView(state, spaces, noObservations).policies[0]!
+  assert.equal([redundancy, available], ['4+2', 400 * MiB])
   assert.is(new ReplicaSizes(state, spaces).of(1, 0), 10 * MiB)
 })
 

@@ -26,6 +26,19 @@ reconcile('a policy without a table gets one, and then there is nothing to do', 
   assert.equal(decide({ state, sessions: allLive }, limits), [])
 })
 
+reconcile('a paused rebuild continues only in PGs that cannot lose another member', () => {
+  const state = settled(one => {
+    for (const pg of one.policies[0]!.pgs) pg.in_sync = pg.index === 0 ? [1] : [1, 2]
+  })
+  const joined = () =>
+    decide({ state, sessions: allLive }, limits).flatMap(command =>
+      command.type === 'pg_join' ? command.items.map(item => item.pg.index) : [],
+    )
+  assert.ok(joined().length > 1)
+  state.tasks.is_rebuild_paused = true
+  assert.equal(joined(), [0])
+})
+
 reconcile('a follower proposes nothing', () => {
   const state = settled(one => {
     one.is_leader = false

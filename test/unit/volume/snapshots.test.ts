@@ -10,6 +10,7 @@ import { DataClient } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import { findVolume } from '../../../src/data/lookups.ts'
 import { cutGroup } from '../../../src/volume/snapshots/cut.ts'
+import { createPolicy } from '../../helpers/cluster/api.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import {
   makePg,
@@ -152,12 +153,31 @@ test('capacity figures include snapshots, and volumes that only clones retain', 
   const used = 8 * 2 ** 30
   const spaces = new Map([1, 2, 3].map(disk => [disk, { used, free: used }]))
   assert.is(new ReplicaSizes(state, spaces).totalOf(state.policies[0]!), used)
-  fixture.data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0, 2: 0, 3: 0 } }))
-  const isEstimate = async () => (await call('capacity.show')).policies[0]!.used_is_estimate
-  await clone('a@s', ['c'])
-  assert.not(await isEstimate())
+  await createPolicy(fixture.api, 'other', { copies: 3, pg_count: 4 })
+  await call('volume.clone', { ...named('a@s'), body: { names: ['c'], policy: 'other' } })
+  for (const name of ['a', 'b'])
+    await call('volume.delete', { ...named(name), query: { purge: true } })
+  const usedAfter = async (...replied: number[]) => {
+    const disks = Object.fromEntries(replied.map(disk => [disk, { 1: 8192 }]))
+    fixture.data.overrides.set('policy.usage', () => ({ disks }))
+    return (await call('capacity.show')).policies.flatMap(one => [one.used, one.used_is_estimate])
+  }
+  assert.equal(await usedAfter(1, 2, 3), [8192, false, 0, false])
+  assert.equal(await usedAfter(1), [8192, true, 0, true])
+  assert.equal(await usedAfter(), [null, false, null, false])
+})
+
+test('a merge can be paused but not cancelled, also after its volume was deleted', async () => {
+  for (const name of ['a@1', 'a@2']) await create([name])
+  await clone('a@2', ['c'])
+  await remove(['a@1'])
+  const params = { id: 'merge-a' }
+  assert.is((await call('task.pause', { params })).state, 'paused')
+  assert.is(record('a').job, null)
+  assert.match((await failure(call('task.cancel', { params }), 'refused')).next!, 'task pause')
   await call('volume.delete', { ...named('a'), query: { purge: true } })
-  assert.ok(await isEstimate())
+  const task = await call('task.show', { params: { id: 'reclaim-1' } })
+  assert.equal([task.state, task.message!.startsWith('a (deleted)')], ['running', true])
 })
 
 test('a deleted snapshot passes its space on, and a stalled merge shows why', async () => {
@@ -171,7 +191,7 @@ test('a deleted snapshot passes its space on, and a stalled merge shows why', as
     [4096, 8192 + 16384],
   )
   await fixture.mutate(() =>
-    Object.assign(record('a'), { sweep: { percent: 40, stall: 'no_space' } }),
+    Object.assign(record('a').sweeps.merge.progress, { percent: 40, stall: 'no_space' }),
   )
   const task = await call('task.show', { params: { id: 'merge-a' } })
   assert.equal([task.state, task.done], ['blocked', 40])

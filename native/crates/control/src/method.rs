@@ -105,7 +105,9 @@ methods! {
     /// Requests a scrub of every replica of a volume.
     "volume.scrub" => ScrubVolume(VolumeParams) -> StartedScrub;
     /// Returns the space that a volume uses on the disks of all peers that reply within a second.
-    "volume.usage" => GetUsage(VolumeParams) -> VolumeUsage;
+    "volume.usage" => GetUsage(VolumeUsageParams) -> VolumeUsage;
+    /// Returns the space that each policy uses on the disks of all peers that reply within a second.
+    "policy.usage" => GetPolicyUsage(Empty) -> PolicyUsage;
     /// Returns the index size of each store and the space of a volume's layers, from all peers that
     /// reply within a second.
     "store.usage" => GetStoreUsage(StoreUsageParams) -> StoreUsages;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use shoal_meta::hex::ProposalId;
 use shoal_meta::state::{Address, Command, DiskClass, Domains};
-use shoal_types::DiskId;
+use shoal_types::{DiskId, VolumeId};
 use ts_rs::TS;
 
 /// The parameters of `hello`.
@@ -171,12 +171,30 @@ pub struct VolumeParams {
     pub volume: String,
 }
 
+/// Selects a volume. Only its ID selects one that was deleted and is retained for its clones.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(untagged)]
+pub enum VolumeRef {
+    /// The name of an active volume.
+    Name(String),
+    /// The ID of any volume.
+    Id(VolumeId),
+}
+
+/// The parameters of `volume.usage`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeUsageParams {
+    /// The volume to measure.
+    pub volume: VolumeRef,
+}
+
 /// The parameters of `store.usage`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct StoreUsageParams {
     /// The volume whose layers are measured. Without one, every store reports only its index.
-    pub volume: Option<String>,
+    pub volume: Option<VolumeRef>,
 }
 
 /// The parameters of `volume.attach`.

@@ -182,6 +182,8 @@ fn later_commands() -> Vec<Command> {
         Command::ExpireVolume { volume },
         Command::SetProtected { volume, protected: true },
         Command::RecordRequests { requests: vec![fixture::request(10, RequestOutcome::Failed)] },
+        Command::PauseTask { task: PausableTask::Merge { volume }, is_paused: true },
+        Command::CancelTask { task: CancellableTask::Scrub { disk: DiskId(4), scrub: 9 } },
     ]
 }
 

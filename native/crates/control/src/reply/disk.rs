@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use shoal_meta::hex::{ClusterId, StoreUuid};
-use shoal_types::{DiskId, LayerId};
+use shoal_types::{DiskId, LayerId, PolicyId};
 use ts_rs::TS;
 
 /// What a block device or file contains.
@@ -226,6 +226,14 @@ pub struct StoreStats {
 pub struct StoreUsages {
     /// The running stores, by disk.
     pub disks: BTreeMap<DiskId, StoreUsage>,
+}
+
+/// The space that the policies use on the disks that replied.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct PolicyUsage {
+    /// The stored bytes by disk and policy, without the data that is being purged. A policy without
+    /// volumes is absent.
+    pub disks: BTreeMap<DiskId, BTreeMap<PolicyId, u64>>,
 }
 
 /// The space that one store uses for the layers of a volume, and the size of its whole index.

@@ -6,11 +6,11 @@ use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use crate::hex::ProcessNonce;
 use crate::state::{self, ClusterState, Command, Volume};
 
-/// Returns the active volumes whose head `me` has to run, for an attachment or a job, each with its
+/// Returns the volumes whose head `me` has to run, for an attachment or a job, each with its
 /// attachment generation.
 pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
-    let active = state.busy_volumes().filter(|volume| volume.is_active());
-    active.filter_map(|volume| Some((volume.id, volume.generation_of(me)?))).collect()
+    let stored = state.busy_volumes().filter(|volume| !volume.is_tombstone());
+    stored.filter_map(|volume| Some((volume.id, volume.generation_of(me)?))).collect()
 }
 
 /// Returns whether another attachment has superseded the one that `me` had under `generation`.
@@ -83,7 +83,7 @@ pub fn head_reads(state: &ClusterState, volume: VolumeId, head_epoch: HeadEpoch)
     }
 }
 
-/// Builds the engine configuration for the head of an active volume. Returns `None` if the volume
+/// Builds the engine configuration for the head of a volume. Returns `None` if the volume
 /// or its policy is not in `state`.
 pub fn head_config(
     state: &ClusterState,

@@ -76,6 +76,7 @@ pub struct ClusterState {
     pub(super) leases: Leases,
     pub(super) history: RecoveryHistory,
     pub(super) integrity: Integrity,
+    pub(super) tasks: super::TaskControls,
     pub(super) derived: Derived,
 }
 
@@ -141,6 +142,7 @@ impl ClusterState {
             leases: Leases::default(),
             history: RecoveryHistory::default(),
             integrity: Integrity::default(),
+            tasks: Default::default(),
             derived: Derived { changes: ChangeLog::starting_at(MapEpoch(1)), ..Derived::default() },
         })
     }
@@ -398,9 +400,9 @@ impl ClusterState {
         let heads = self.leases.confirmed.iter().all(|id| self.volumes.contains_key(id));
         let voters = self.voters.voters.iter().chain(&self.voters.learners);
         let known = voters.clone().all(|peer| self.peers.contains_key(peer));
-        let is_active = |id| self.volumes.get(&id).is_some_and(Volume::is_active);
+        let has_data = |id| self.volumes.get(&id).is_some_and(|volume| !volume.is_tombstone());
         if tables
-            && self.integrity.is_valid(is_active)
+            && self.integrity.is_valid(has_data)
             && volumes
             && pg_counts
             && settings
@@ -467,5 +469,6 @@ codec_struct!(ClusterState {
     leases,
     history,
     integrity,
+    tasks,
     derived,
 });

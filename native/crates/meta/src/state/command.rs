@@ -18,11 +18,11 @@ use shoal_types::{
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, BlockRange, CertificateRequest, ClassRule, Domains, Endpoint, ExportOwner,
-    FailureDomain, FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState,
-    NewDisk, NewPeer, NewPolicy, NewSnapshot, ReadMode, Redundancy, RemovalReason, RequestReport,
-    Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind, TableDelta, TakeBasis,
-    Target, Via,
+    Address, BlockRange, CancellableTask, CertificateRequest, ClassRule, Domains, Endpoint,
+    ExportOwner, FailureDomain, FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport,
+    MemberState, NewDisk, NewPeer, NewPolicy, NewSnapshot, PausableTask, ReadMode, Redundancy,
+    RemovalReason, RequestReport, Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind,
+    TableDelta, TakeBasis, Target, Via,
 };
 
 commands! {
@@ -858,6 +858,20 @@ commands! {
         /// The reports, oldest first.
         requests: Vec<RequestReport>,
     } => cluster.record_requests(requests);
+
+    /// Pauses or resumes a background task. A pause of a sweep that has no work changes nothing.
+    127 => PauseTask {
+        /// The task.
+        task: PausableTask,
+        /// Whether it is paused from now on.
+        is_paused: bool,
+    } => cluster.pause_task(*task, *is_paused);
+
+    /// Abandons a background task. It succeeds if the task has already ended.
+    128 => CancelTask {
+        /// The task.
+        task: CancellableTask,
+    } => cluster.cancel_task(*task);
 }
 
 impl Command {

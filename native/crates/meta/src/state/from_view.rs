@@ -81,6 +81,7 @@ impl ClusterState {
                 disk_checks: view.disk_checks,
             },
             requests: Default::default(),
+            tasks: view.tasks,
             outcomes: Default::default(),
             leases: Default::default(),
             derived: Derived {

@@ -55,6 +55,9 @@ pub use records::snapshot_work::{
     CutStep, GroupMember, HeldLayers, LayerReport, NewSnapshot, Schedule, SnapshotGroup,
     SweepProgress, SweepStall,
 };
+pub use records::tasks::{
+    CancellableTask, PausableTask, ScrubControl, SweepStatus, Sweeps, TaskControls,
+};
 pub use records::token::Token;
 pub use records::volume::{
     Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, Via, Volume, VolumeState,

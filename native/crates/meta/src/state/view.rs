@@ -69,6 +69,8 @@ pub struct StateView {
     pub automatic_policy: Option<PolicyId>,
     /// The limits for rebalancing.
     pub movement: MovementView,
+    /// The operator's orders for the rebuild and for scrubs.
+    pub tasks: super::TaskControls,
     /// The timeouts of automatic maintenance.
     pub settings: Settings,
     /// The peers that are down.
@@ -94,7 +96,7 @@ pub struct StateView {
     pub scrubs: Vec<Scrub>,
     /// The most recent results of disk checks and of background scrubs that found errors.
     pub disk_checks: Vec<DiskResult>,
-    /// The active volumes that have lost blocks.
+    /// The volumes that have lost blocks, including retained ones.
     pub damage: Vec<Damage>,
 }
 
@@ -217,6 +219,7 @@ impl ClusterState {
             api_endpoints: self.api.endpoints.values().cloned().collect(),
             automatic_policy: self.automatic_policy,
             movement: MovementView { movement: self.movement(), rates: self.move_rates() },
+            tasks: self.tasks.clone(),
             settings: maintenance.settings,
             peers_down: maintenance.peers_down.iter().map(down_peer).collect(),
             disks_down: maintenance.disks_down.iter().map(down_disk).collect(),

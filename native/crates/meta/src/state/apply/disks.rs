@@ -160,6 +160,7 @@ impl ClusterState {
         self.faults.forget_disk(id);
         self.restored.forget_disk(id);
         self.integrity.forget_disk(id);
+        self.tasks.forget_disk(id);
         self.history.inventory.forget_disk(id);
         for gone in self.forget_lost_peers() {
             self.touch(Touched::Peer(gone));

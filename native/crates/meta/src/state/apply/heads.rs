@@ -19,7 +19,7 @@ impl ClusterState {
             unreachable!("dispatched by variant");
         };
         self.check_inventory_closed()?;
-        let volume = self.active(*id)?;
+        let volume = self.with_data(*id)?;
         let held = volume.generation_of(*peer) == Some(*generation);
         mutant!(GenerationUnchecked => let held = true);
         if !held {

@@ -102,7 +102,7 @@ impl ClusterState {
         ranges: &[BlockRange],
         change: impl FnOnce(&mut Damage),
     ) -> Outcome {
-        let blocks = self.writable(volume)?.size_bytes / VOLUME_ALIGN_BYTES;
+        let blocks = self.with_layers(volume)?.size_bytes / VOLUME_ALIGN_BYTES;
         let is_valid = ranges.iter().all(|range| range.count > 0 && range.end() <= blocks)
             && ranges.is_sorted_by(|one, next| one.end() <= next.first);
         if !is_valid {

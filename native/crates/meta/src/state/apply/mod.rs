@@ -19,6 +19,7 @@ mod recycle_bin;
 mod sharing;
 mod snapshots;
 mod table;
+mod tasks;
 mod tokens;
 mod volumes;
 

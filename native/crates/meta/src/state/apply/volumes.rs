@@ -24,6 +24,13 @@ impl ClusterState {
         if volume.is_active() { Ok(volume) } else { Err(deleting) }
     }
 
+    /// Looks up a volume whose data is still stored: it is active, or retained for its clones.
+    pub(super) fn with_data(&self, id: VolumeId) -> Result<&Volume, Rejection> {
+        let volume = self.volume(id)?;
+        let deleting = Rejection::Invalid { what: Kind::Volume, fault: Fault::Deleting };
+        if volume.is_tombstone() { Err(deleting) } else { Ok(volume) }
+    }
+
     pub(super) fn volume_mut(&mut self, id: VolumeId) -> &mut Volume {
         self.volumes.get_mut(&id).expect("looked up by the same command")
     }
@@ -89,7 +96,7 @@ impl ClusterState {
             reader: None,
             conversion: None,
             job: None,
-            sweep: None,
+            sweeps: Default::default(),
             schedules: Vec::new(),
             state: VolumeState::Active,
             created_ms: self.time_ms,

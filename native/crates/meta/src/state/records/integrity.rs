@@ -110,7 +110,7 @@ pub struct Integrity {
     pub scrubs: Vec<Scrub>,
     /// The most recent results of whole-disk scrubs, oldest first.
     pub disk_checks: Vec<DiskResult>,
-    /// The active volumes that have lost blocks.
+    /// The volumes that have lost blocks, including retained ones.
     pub damage: BTreeMap<VolumeId, Damage>,
 }
 
@@ -267,15 +267,15 @@ impl Integrity {
         }
     }
 
-    /// Returns whether every record belongs to a volume that `is_active`, and all ranges are sorted.
-    pub(in crate::state) fn is_valid(&self, is_active: impl Fn(VolumeId) -> bool) -> bool {
+    /// Returns whether every record belongs to a volume that `has_data`, and all ranges are sorted.
+    pub(in crate::state) fn is_valid(&self, has_data: impl Fn(VolumeId) -> bool) -> bool {
         let is_sound = |(volume, damage): (&VolumeId, &Damage)| {
             *volume == damage.volume
-                && is_active(*volume)
+                && has_data(*volume)
                 && damage.ranges.iter().all(|range| range.first.checked_add(range.count).is_some())
                 && damage.ranges.is_sorted_by(|one, next| one.end() <= next.first)
         };
-        self.scrubs.iter().all(|scrub| is_active(scrub.volume)) && self.damage.iter().all(is_sound)
+        self.scrubs.iter().all(|scrub| has_data(scrub.volume)) && self.damage.iter().all(is_sound)
     }
 }
 

@@ -19,6 +19,7 @@ pub mod policy;
 pub mod request_history;
 pub(super) mod sharing;
 pub(super) mod snapshot_work;
+pub(super) mod tasks;
 pub mod token;
 pub mod volume;
 pub mod volume_table;

@@ -9,7 +9,7 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::ProcessNonce;
-use crate::state::{Forwarder, LayerTree, Parent, Schedule, SweepProgress};
+use crate::state::{Forwarder, LayerTree, Parent, Schedule, SweepStatus, Sweeps};
 
 /// A volume, the tombstone of a deleted one, or the reader of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -38,8 +38,8 @@ pub struct Volume {
     pub conversion: Option<Conversion>,
     /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers.
     pub job: Option<PeerId>,
-    /// The last reported progress of the current merge or flatten.
-    pub sweep: Option<SweepProgress>,
+    /// The progress of the merges and of the flatten, and whether they are paused.
+    pub sweeps: Sweeps,
     /// The snapshot schedules, by ascending interval.
     pub schedules: Vec<Schedule>,
     /// Whether the volume is active or being deleted.
@@ -250,6 +250,12 @@ impl Volume {
         self.tree.stored().chain(self.conversion.and_then(Conversion::old_layer))
     }
 
+    /// Iterates over the layers that hold the volume's data, each with the policy that stores it.
+    pub fn layers_in_use(&self) -> impl Iterator<Item = (LayerId, PolicyId)> + '_ {
+        let old = self.conversion.and_then(|from| Some((from.old_layer()?, from.policy())));
+        self.tree.live().map(|layer| (layer, self.policy)).chain(old)
+    }
+
     /// Returns the attachment of `peer`, if it has one.
     pub fn attachment_of(&self, peer: PeerId) -> Option<Attachment> {
         self.attachments.iter().find(|attachment| attachment.peer == peer).copied()
@@ -276,13 +282,39 @@ impl Volume {
         self.forwarders.iter().find(|one| one.generation == generation).map_or(0, |one| one.epoch)
     }
 
-    /// Returns the background task that the volume's head has to run next.
+    /// Returns the background task that the volume's head has to run next. A merge comes first,
+    /// because it frees the space for which a flatten may be waiting (rule S17).
     pub fn next_sweep(&self) -> Option<SweepTask> {
-        let is_converting = self.conversion.and_then(Conversion::old_layer).is_some();
-        if is_converting || self.parent.is_some_and(|parent| parent.is_flattening) {
-            return self.tree.root().map(|root| SweepTask::Flatten { root });
+        let merge = self.tree.next_merge().filter(|_| !self.sweeps.merge.is_paused);
+        if let Some((upper, lower)) = merge {
+            return Some(SweepTask::Merge { upper, lower });
         }
-        self.tree.next_merge().map(|(upper, lower)| SweepTask::Merge { upper, lower })
+        let is_converting = self.conversion.and_then(Conversion::old_layer).is_some();
+        let must_copy = (is_converting || self.is_flattening()) && !self.sweeps.copy.is_paused;
+        self.tree.root().filter(|_| must_copy).map(|root| SweepTask::Flatten { root })
+    }
+
+    /// Returns `sweeps` without the progress and the pause of work that has ended.
+    pub(in crate::state) fn remaining_sweeps(&self) -> Sweeps {
+        let mut sweeps = self.sweeps;
+        if sweeps.merge != SweepStatus::default() && self.tree.next_merge().is_none() {
+            sweeps.merge = SweepStatus::default();
+        }
+        if self.conversion.is_none() && !self.is_flattening() {
+            sweeps.copy = SweepStatus::default();
+        }
+        sweeps
+    }
+
+    fn is_flattening(&self) -> bool {
+        self.parent.is_some_and(|parent| parent.is_flattening)
+    }
+
+    /// Ends the flatten. The blocks that were copied equal those of the parent, and stay.
+    pub(in crate::state) fn cancel_flatten(&mut self) {
+        if let Some(parent) = &mut self.parent {
+            parent.is_flattening = false;
+        }
     }
 }
 
@@ -298,7 +330,7 @@ codec_struct!(Volume {
     reader,
     conversion,
     job,
-    sweep,
+    sweeps,
     schedules,
     state,
     created_ms,

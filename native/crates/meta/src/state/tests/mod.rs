@@ -17,3 +17,4 @@ mod request_history;
 mod restore;
 mod sharing;
 mod snapshots;
+mod tasks;

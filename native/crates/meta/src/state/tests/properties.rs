@@ -94,7 +94,7 @@ fn random_snapshot_command(random: &mut SeededRng, state: &ClusterState, peer: P
     let (upper, lower) = tree.next_merge().unwrap_or_default();
     let reports = [LayerReport::Cut { group }, LayerReport::Held { group }, LayerReport::Merged { upper, lower }, LayerReport::Flattened { root: lower }];
     let name = format!("v{}", random.below(6));
-    match random.below(14) {
+    match random.below(17) {
         0..=2 => begin_snapshots(&[volume], &name, random.percent(10).then_some(50)),
         3 => begin_snapshots(&[volume, VolumeId(1)], &name, None),
         4 => Command::AbortSnapshots { group },
@@ -103,6 +103,9 @@ fn random_snapshot_command(random: &mut SeededRng, state: &ClusterState, peer: P
         9 => Command::RollbackVolume { volume, snapshot },
         10 => clone(volume, snapshot, &name),
         11 => Command::FlattenVolume { volume },
+        14 => Command::PauseTask { task: PausableTask::Merge { volume }, is_paused: random.percent(50) },
+        15 => Command::PauseTask { task: PausableTask::Copy { volume }, is_paused: random.percent(50) },
+        16 => Command::CancelTask { task: CancellableTask::Flatten { volume } },
         12 => Command::OpenSnapshot { volume, snapshot, peer },
         _ => Command::LayerPurged { volume, layer: tree.dropped.first().map_or(upper, |layer| layer.id), disks: vec![disk] },
     }
@@ -233,6 +236,8 @@ fn check_invariants(state: &ClusterState) {
             let is_unused = volume.attachments.is_empty() && volume.job.is_none();
             assert!(volume.is_active() && is_unused && !volume.protected, "{volume:?}");
         }
+        assert_eq!(volume.sweeps, volume.remaining_sweeps());
+        assert!(volume.job.is_none() || !volume.is_tombstone());
         assert!(volume.shared || volume.attachments.len() <= 1);
         for attachment in &volume.attachments {
             assert!(attachment.generation <= volume.generation);

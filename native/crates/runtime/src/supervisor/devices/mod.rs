@@ -440,7 +440,7 @@ mod tests {
             parent: None,
             reader: None,
             job: None,
-            sweep: None,
+            sweeps: Default::default(),
             schedules: vec![],
             state: VolumeState::Active,
             created_ms: 1,

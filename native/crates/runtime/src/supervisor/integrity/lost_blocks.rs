@@ -166,7 +166,7 @@ impl LostBlocks {
     fn volume_of(&self, layer: LayerId) -> Option<VolumeId> {
         let owner = self.context.meta.read(|state| {
             let mut volumes = state.volumes().values();
-            volumes.find(|v| v.is_active() && v.tree.layer(layer).is_some()).map(|v| v.id)
+            volumes.find(|v| !v.is_tombstone() && v.tree.layer(layer).is_some()).map(|v| v.id)
         });
         owner.flatten()
     }

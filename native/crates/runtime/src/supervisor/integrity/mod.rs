@@ -99,6 +99,7 @@ impl Integrity {
     /// Sends the stores the lost blocks and the requested scrubs from the cluster state.
     pub fn reconcile(&mut self, stores: &Stores) {
         self.lost.reconcile(stores);
+        self.scrubs.follow_controls(stores);
         self.scrubs.start_requested(stores);
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use shoal_meta::local;
-use shoal_meta::state::{BACKGROUND_SCRUB, DISK_CHECK_ID_MIN};
+use shoal_meta::state::{BACKGROUND_SCRUB, DISK_CHECK_ID_MIN, ScrubControl};
 use shoal_types::DiskId;
 use tracing::warn;
 
@@ -33,6 +33,8 @@ pub(super) struct Scrubs {
     sent: BTreeSet<(u64, DiskId)>,
     /// The running disk checks, by ID.
     checks: BTreeMap<u64, DiskId>,
+    /// The operator's orders that each store has received.
+    controls: BTreeMap<DiskId, ScrubControl>,
 }
 
 impl Scrubs {
@@ -43,6 +45,7 @@ impl Scrubs {
             background: BackgroundScrubs::default(),
             sent: BTreeSet::new(),
             checks: BTreeMap::new(),
+            controls: BTreeMap::new(),
         }
     }
 
@@ -50,6 +53,7 @@ impl Scrubs {
     pub fn on_store_opened(&mut self, disk: DiskId) {
         self.sent.retain(|(_, receiver)| *receiver != disk);
         self.background.running.remove(&disk);
+        self.controls.remove(&disk);
         self.cancel_checks(disk);
     }
 
@@ -122,14 +126,37 @@ impl Scrubs {
         self.checks.remove(&id);
     }
 
-    /// Starts the requested volume scrubs for which a local disk has no result yet.
+    /// Passes the operator's pauses and cancellations to the stores. A store that has just been opened
+    /// ignores earlier cancellations.
+    pub fn follow_controls(&mut self, stores: &Stores) {
+        for (disk, _) in stores.running() {
+            let Some(new) = self.context.meta.read(|s| s.task_controls().scrub(disk)) else {
+                return;
+            };
+            let old = self.controls.insert(disk, new);
+            if old.is_some_and(|old| old.is_paused) != new.is_paused {
+                stores.send(disk, StoreMessage::PauseScrubs(new.is_paused));
+            }
+            if old.is_some_and(|old| old.cancellations < new.cancellations) {
+                self.checks.remove(&new.cancelled_scrub);
+                stores.send(disk, StoreMessage::CancelScrub(new.cancelled_scrub));
+            }
+        }
+    }
+
+    /// Starts the requested volume scrubs for which a local disk has no result yet, and ends those
+    /// that are no longer on record.
     pub fn start_requested(&mut self, stores: &Stores) {
         for (disk, _) in stores.running() {
             let Some(pending) = self.context.meta.read(|s| local::pending_scrubs(s, disk)) else {
                 return;
             };
             let is_pending = |id: u64| pending.iter().any(|(scrub, _)| *scrub == id);
-            self.sent.retain(|&(id, receiver)| receiver != disk || is_pending(id));
+            let has_ended = |&(id, receiver): &(u64, DiskId)| receiver == disk && !is_pending(id);
+            for (id, _) in self.sent.iter().copied().filter(has_ended).collect::<Vec<_>>() {
+                self.sent.remove(&(id, disk));
+                stores.send(disk, StoreMessage::CancelScrub(id));
+            }
             for (id, layers) in pending {
                 if self.sent.insert((id, disk)) {
                     let request = ScrubRequest { id, layers: Some(layers), resume: None };

@@ -70,6 +70,7 @@ impl Supervisor {
             Request::Bench(params, to) => bench::start(context, &params, to, heads),
             Request::ScrubVolume(params, to) => integrity.scrub_volume(&params.volume, to),
             Request::GetUsage(params, to) => self.peer_queries.usage(&params, to, &reporter),
+            Request::GetPolicyUsage(_, to) => self.peer_queries.policies(to, &reporter),
             Request::GetStoreUsage(params, to) => self.peer_queries.stores(&params, to, &reporter),
             Request::CreateExport(params, to) => exports::create(context, &params, to),
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),

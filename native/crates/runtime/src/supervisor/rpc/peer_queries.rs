@@ -1,5 +1,5 @@
-//! Queries to the data processes of other peers, for `volume.usage`, `store.usage` and
-//! `status.get`. The replies only inform the control process, and the protocol does not depend on
+//! Queries to the data processes of other peers, for `volume.usage`, `policy.usage`, `store.usage`
+//! and `status.get`. The replies only inform the control process, and the protocol does not depend on
 //! them. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use shoal_control::{Responder, params, reply};
+use shoal_control::{ControlError, Responder, params, reply};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, PeerId, PgId, VolumeId};
+use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
 
 use super::status::{Reporter, join_progress};
 use crate::os::clock;
@@ -31,12 +31,15 @@ enum Query {
     Stores(Option<VolumeId>),
     /// The progress of the resyncs of returning replicas.
     Joins,
+    /// The bytes that each disk stores under each policy.
+    Policies,
 }
 
 /// A control request that waits for the replies to a query.
 enum Waiter {
     Usage(VolumeId, Responder<reply::VolumeUsage>),
     Stores(Option<VolumeId>, Responder<reply::StoreUsages>),
+    Policies(Responder<reply::PolicyUsage>),
     Status(Responder<reply::DataStatus>),
 }
 
@@ -54,11 +57,11 @@ impl PeerQueries {
     /// Handles `volume.usage`, which covers every in-sync disk whose peer replies.
     pub fn usage(
         &mut self,
-        request: &params::VolumeParams,
+        request: &params::VolumeUsageParams,
         responder: Responder<reply::VolumeUsage>,
         reporter: &Reporter,
     ) {
-        let volume = match self.context.find_volume(&request.volume) {
+        let volume = match self.resolve(&request.volume) {
             Ok(volume) => volume,
             Err(error) => return responder.answer(Err(error)),
         };
@@ -73,7 +76,7 @@ impl PeerQueries {
         responder: Responder<reply::StoreUsages>,
         reporter: &Reporter,
     ) {
-        let found = request.volume.as_ref().map(|name| self.context.find_volume(name));
+        let found = request.volume.as_ref().map(|volume| self.resolve(volume));
         let volume = match found.transpose() {
             Ok(volume) => volume,
             Err(error) => return responder.answer(Err(error)),
@@ -83,6 +86,19 @@ impl PeerQueries {
             None => state.disks().keys().copied().collect(),
         });
         self.send(peers, Query::Stores(volume), Waiter::Stores(volume, responder), reporter);
+    }
+
+    /// Handles `policy.usage`, which covers all disks.
+    pub fn policies(&mut self, responder: Responder<reply::PolicyUsage>, reporter: &Reporter) {
+        let peers = self.owners(|state| state.disks().keys().copied().collect());
+        self.send(peers, Query::Policies, Waiter::Policies(responder), reporter);
+    }
+
+    fn resolve(&self, volume: &params::VolumeRef) -> Result<VolumeId, ControlError> {
+        match volume {
+            params::VolumeRef::Name(name) => self.context.find_volume(name),
+            params::VolumeRef::Id(id) => Ok(*id),
+        }
     }
 
     /// Handles `status.get`. With `elsewhere`, it includes the resyncs on other peers. It leaves
@@ -115,6 +131,7 @@ impl PeerQueries {
                 PeerMessage::reply(message.id, &reporter.store_usage(volume))
             }
             Ok(Query::Joins) => PeerMessage::reply(message.id, &self.local_resyncs(reporter)),
+            Ok(Query::Policies) => PeerMessage::reply(message.id, &reporter.policy_usage()),
             // The query comes from a later version.
             Err(_) => return,
         };
@@ -135,6 +152,13 @@ impl PeerQueries {
                     let remote = parse_replies::<BTreeMap<DiskId, reply::StoreUsage>>(replies);
                     disks.extend(remote.flatten());
                     responder.answer(Ok(reply::StoreUsages { disks }));
+                }
+                Waiter::Policies(responder) => {
+                    let mut disks = reporter.policy_usage();
+                    let remote =
+                        parse_replies::<BTreeMap<DiskId, BTreeMap<PolicyId, u64>>>(replies);
+                    disks.extend(remote.flatten());
+                    responder.answer(Ok(reply::PolicyUsage { disks }));
                 }
                 Waiter::Status(responder) => {
                     let mut status = reporter.status();
@@ -227,8 +251,9 @@ fn parse_replies<T: serde::de::DeserializeOwned>(replies: Vec<Value>) -> impl It
 }
 
 fn in_sync_disks(state: &ClusterState, volume: VolumeId) -> BTreeSet<DiskId> {
-    let table = state.volumes().get(&volume).and_then(|volume| state.table(volume.policy));
-    table.into_iter().flat_map(|t| t.records()).flat_map(|pg| pg.in_sync.clone()).collect()
+    let Some(volume) = state.volumes().get(&volume) else { return BTreeSet::new() };
+    let tables = state.tables().iter().filter(|(policy, _)| volume.uses_policy(**policy));
+    tables.flat_map(|(_, table)| table.records()).flat_map(|pg| pg.in_sync.clone()).collect()
 }
 
 /// Returns the joining members that only lack what changed during their absence.

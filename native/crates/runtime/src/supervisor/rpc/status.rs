@@ -8,8 +8,8 @@ use std::time::Duration;
 use shoal_control::reply;
 use shoal_control::reply::ServedDevice;
 use shoal_engine::member::JoinPhase;
-use shoal_meta::state::Via;
-use shoal_types::{DiskId, LayerId, VolumeId};
+use shoal_meta::state::{Via, Volume};
+use shoal_types::{DiskId, LayerId, PolicyId, VolumeId};
 
 use crate::metrics::Exposition;
 use crate::supervisor::Context;
@@ -72,7 +72,10 @@ impl<'a> Reporter<'a> {
     /// `volume`. The result is empty if this peer does not know that volume.
     pub fn store_usage(&self, volume: Option<VolumeId>) -> BTreeMap<DiskId, reply::StoreUsage> {
         let layers = self.context.meta.read(|state| match volume {
-            Some(volume) => state.volumes().get(&volume).map(|v| v.tree.live().collect()),
+            Some(volume) => {
+                let layers = state.volumes().get(&volume)?.layers_in_use();
+                Some(layers.map(|(layer, _)| layer).collect())
+            }
             None => Some(Vec::new()),
         });
         let Some(Some(layers)) = layers else { return BTreeMap::new() };
@@ -82,6 +85,24 @@ impl<'a> Reporter<'a> {
             let layer_bytes = used.map(|(layer, blocks)| (layer, blocks * 4096)).collect();
             let (index_bytes, index_bytes_max) = (stats.index_bytes, stats.index_bytes_max);
             Some((disk, reply::StoreUsage { layer_bytes, index_bytes, index_bytes_max }))
+        };
+        self.stores.iter().filter_map(usage).collect()
+    }
+
+    /// Returns the bytes that each local store holds under each policy.
+    pub fn policy_usage(&self) -> BTreeMap<DiskId, BTreeMap<PolicyId, u64>> {
+        let policies = self.context.meta.read(|state| {
+            let volumes = state.volumes().values().filter(|volume| !volume.is_tombstone());
+            volumes.flat_map(Volume::layers_in_use).collect::<BTreeMap<LayerId, PolicyId>>()
+        });
+        let Some(policies) = policies else { return BTreeMap::new() };
+        let layers: Vec<LayerId> = policies.keys().copied().collect();
+        let usage = |(disk, entry): (DiskId, &StoreEntry)| {
+            let mut bytes = BTreeMap::new();
+            for (layer, blocks) in query_store(entry, &layers)?.usage {
+                *bytes.entry(policies[&layer]).or_default() += blocks * 4096;
+            }
+            Some((disk, bytes))
         };
         self.stores.iter().filter_map(usage).collect()
     }
@@ -157,13 +178,14 @@ impl<'a> Reporter<'a> {
     /// Returns the metrics of the data process in the Prometheus text format.
     pub fn metrics_text(&self) -> String {
         let mut out = Exposition::default();
-        for (_, entry) in self.heads.iter() {
+        // A job head serves no client, and that of a retained volume may share its name with another.
+        for (_, entry) in self.heads.iter().filter(|(_, entry)| !entry.is_job) {
             if let Some(metrics) = self.heads.metrics(entry) {
                 metrics.render(&mut out, &entry.name);
             }
         }
         for (volume, report) in self.heads.reports() {
-            if let Some(entry) = self.heads.get(volume) {
+            if let Some(entry) = self.heads.get(volume).filter(|entry| !entry.is_job) {
                 head_metrics(&mut out, &entry.name, &report);
             }
         }

@@ -40,6 +40,10 @@ pub enum StoreMessage {
     Grow { device_bytes: u64, answer: SyncSender<Result<(), GrowError>> },
     /// Queues a scrub.
     Scrub(ScrubRequest),
+    /// Pauses or resumes all scrubs.
+    PauseScrubs(bool),
+    /// Abandons the scrub with this ID, if it is running or queued.
+    CancelScrub(u64),
     /// Replaces the set of lost blocks for which this store holds a current replica.
     WatchLost(BTreeSet<BadBlock>),
     /// Saves the encoded cluster state on the disk.

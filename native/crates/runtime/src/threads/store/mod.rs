@@ -311,6 +311,8 @@ impl StoreThread {
             }
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.scrubs.add(request),
+            StoreMessage::PauseScrubs(is_paused) => self.scrubs.set_paused(is_paused),
+            StoreMessage::CancelScrub(id) => self.cancel_scrub(id),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
             StoreMessage::SaveMap { order, body } => {
                 if let Err(refused) = self.store.save_map(order, &body) {

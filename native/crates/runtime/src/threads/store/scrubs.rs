@@ -131,6 +131,7 @@ pub(super) struct Scrubs {
     failing_reported: bool,
     /// A requested scrub keeps to its rate until this time.
     limited_until_us: u64,
+    is_paused: bool,
 }
 
 /// Returns whether a store token belongs to a scrub.
@@ -175,6 +176,23 @@ impl Scrubs {
             self.suspended = running.findings;
             let resume = running.scrub.cursor();
             self.queue.push_back(ScrubRequest { resume, ..running.request });
+        }
+    }
+
+    /// Stops or resumes reading. Repairs continue.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
+    /// Abandons a scrub without a result. The lost blocks that it has found are still reported.
+    fn cancel(&mut self, id: u64) {
+        self.queue.retain(|request| request.id != id);
+        if let Some(mut running) = self.running.take_if(|running| running.request.id == id) {
+            running.findings.report_lost(&mut self.tally);
+            self.unaudited.clear();
+        }
+        if id == 0 {
+            std::mem::take(&mut self.suspended).report_lost(&mut self.tally);
         }
     }
 
@@ -332,10 +350,18 @@ impl StoreThread {
         has_moved || has_read_lost
     }
 
+    /// Abandons a scrub. The next background scrub starts after the usual interval.
+    pub(super) fn cancel_scrub(&mut self, id: u64) {
+        self.scrubs.cancel(id);
+        if id == 0 {
+            self.notify(StoreNotice::ScrubCursor(None));
+        }
+    }
+
     fn step_scrub(&mut self, now_us: u64) -> bool {
         let mut moved = false;
         while let Some(running) = self.scrubs.running.as_mut().filter(|r| !r.all_read) {
-            if self.scrubs.unaudited.len() >= UNAUDITED_MAX {
+            if self.scrubs.is_paused || self.scrubs.unaudited.len() >= UNAUDITED_MAX {
                 self.scrubs.wake_us = None;
                 break;
             }

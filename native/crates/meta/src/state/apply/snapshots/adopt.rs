@@ -37,7 +37,9 @@ impl ClusterState {
         if !is_missed || !self.take_from_other_volume(id, layer) {
             return;
         }
-        if self.writable(id).is_ok_and(|volume| volume.stored_layers().all(|known| known != layer))
+        if self
+            .with_layers(id)
+            .is_ok_and(|volume| volume.stored_layers().all(|known| known != layer))
         {
             self.volume_mut(id).tree.adopt(layer);
             self.on_tree_corrected(id);
@@ -75,7 +77,7 @@ impl ClusterState {
 
     /// Removes a layer that the lost voters have merged into its base, or discarded in a rollback.
     fn drop_deleted_layer(&mut self, id: VolumeId, layer: LayerId) {
-        let base = self.writable(id).ok().and_then(|volume| volume.tree.layer(layer)?.base);
+        let base = self.with_layers(id).ok().and_then(|volume| volume.tree.layer(layer)?.base);
         match base {
             Some(_) if self.has_resumed(id) => self.report_missed_snapshots(id),
             Some(base) => self.remove_layer(id, (layer, base), &self.disks_of_volume(id)),

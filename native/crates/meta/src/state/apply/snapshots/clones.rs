@@ -75,7 +75,6 @@ impl ClusterState {
         self.finish_conversion(id);
         let volume = self.volume_mut(id);
         if let Some(parent) = volume.parent.take_if(|parent| parent.is_flattening) {
-            volume.sweep = None;
             self.release_parent(parent);
         }
     }

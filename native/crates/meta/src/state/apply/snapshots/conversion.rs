@@ -88,7 +88,7 @@ impl ClusterState {
         let old_layer = conversion.old_layer().filter(|_| !purge.is_empty());
         let volume = self.volume_mut(id);
         volume.tree.dropped.extend(old_layer.map(|id| DroppedLayer { id, purge }));
-        (volume.sweep, volume.tree.epoch) = (None, volume.tree.epoch.next());
+        volume.tree.epoch = volume.tree.epoch.next();
     }
 }
 

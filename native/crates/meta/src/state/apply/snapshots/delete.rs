@@ -7,7 +7,8 @@ use shoal_types::{DiskId, LayerId, SnapshotId, VolumeId};
 
 use super::check_room_for_layer;
 use crate::state::{
-    Applied, ClusterState, Kind, Outcome, Parent, Rejection, SnapshotState, Volume, VolumeState,
+    Applied, ClusterState, Kind, Outcome, Parent, Rejection, SnapshotState, SweepProgress, Sweeps,
+    Volume, VolumeState,
 };
 
 impl ClusterState {
@@ -63,7 +64,7 @@ impl ClusterState {
         match (before, tree.snapshots.last().map(|newest| newest.layer)) {
             (VolumeState::Retained, None) => return self.make_tombstone(id, purge),
             // The top of a retained volume is empty, and keeps alive only what the clones need.
-            (VolumeState::Retained, Some(newest)) => self.add_top_layer(id, newest),
+            (VolumeState::Retained, Some(newest)) => self.replace_top_layer(id, newest),
             _ if !is_changed => return,
             _ => {}
         }
@@ -98,8 +99,9 @@ impl ClusterState {
         }
         self.drop_conversion(id);
         let volume = self.volume_mut(id);
-        (volume.state, volume.sweep, volume.schedules) = (VolumeState::Retained, None, Vec::new());
-        self.update_job(id);
+        (volume.state, volume.schedules) = (VolumeState::Retained, Vec::new());
+        volume.sweeps = Sweeps::default();
+        volume.cancel_flatten();
         match volume_has_snapshots {
             true => self.collect_snapshots(id),
             false => self.make_tombstone(id, self.disks_of_volume(id)),
@@ -111,11 +113,14 @@ impl ClusterState {
         // A dropped layer may be on the disks of a former policy.
         purge.extend(self.volumes[&id].tree.dropped.iter().flat_map(|layer| &layer.purge));
         self.growth.volume_pg_counts.remove(&id);
+        self.integrity.forget_volume(id);
+        self.clear_read_mode(id);
         let parent = self.volume_mut(id).parent.take();
         if purge.is_empty() {
             self.volumes.remove(&id);
         } else {
             self.volume_mut(id).state = VolumeState::Deleting { purge };
+            self.update_job(id);
         }
         parent.into_iter().for_each(|parent| self.release_parent(parent));
     }
@@ -143,15 +148,19 @@ impl ClusterState {
         }
         check_room_for_layer(volume)?;
         self.abort_snapshots_of(id);
-        self.add_top_layer(id, layer);
+        self.replace_top_layer(id, layer);
         let purge = self.disks_of_volume(id);
-        let volume = self.volume_mut(id);
-        volume.tree.prune(&purge);
-        // A job head writes no client data, but its top layer is gone.
-        (volume.job, volume.sweep) = (None, None);
-        volume.generation += 1;
+        self.volume_mut(id).tree.prune(&purge);
         self.update_job(id);
         Ok(Applied::Done)
+    }
+
+    /// Puts a new top on `base`, beside the old one, and ends the job of a head that uses the old one.
+    fn replace_top_layer(&mut self, id: VolumeId, base: LayerId) {
+        self.add_top_layer(id, base);
+        let volume = self.volume_mut(id);
+        (volume.job, volume.sweeps.merge.progress) = (None, SweepProgress::default());
+        volume.generation += 1;
     }
 
     pub(super) fn finish_merge(&mut self, id: VolumeId, upper: LayerId, lower: LayerId) {
@@ -159,7 +168,7 @@ impl ClusterState {
         let volume = self.volume_mut(id);
         if volume.tree.can_merge(upper, lower) {
             volume.tree.merge(upper, lower, &purge);
-            volume.sweep = None;
+            volume.sweeps.merge.progress = SweepProgress::default();
         }
     }
 

@@ -3,14 +3,19 @@
 
 use shoal_types::{PeerId, VolumeId};
 
-use crate::state::{ClusterState, MemberState, Volume};
+use crate::state::{ClusterState, Conversion, MemberState, Volume};
 
 impl ClusterState {
-    /// Starts, moves or ends the volume's job. Each change starts a new attachment generation.
+    /// Starts, moves or ends the volume's job, and forgets the sweeps that have ended. Each change of
+    /// the job starts a new attachment generation.
     pub(in crate::state) fn update_job(&mut self, id: VolumeId) {
         let Some(volume) = self.volumes.get(&id) else { return };
         let job = self.needs_job(volume).then(|| self.choose_job_peer(volume)).flatten();
-        if job != volume.job {
+        let (has_moved, sweeps) = (job != volume.job, volume.remaining_sweeps());
+        if sweeps != volume.sweeps {
+            self.volume_mut(id).sweeps = sweeps;
+        }
+        if has_moved {
             let volume = self.volume_mut(id);
             volume.job = job;
             volume.generation += 1;
@@ -27,11 +32,11 @@ impl ClusterState {
     fn needs_job(&self, volume: &Volume) -> bool {
         let group = volume.tree.pending().and_then(|one| self.snapshot_groups.get(&one.group));
         let must_cut = || group.is_some_and(|group| group.phase(volume.id).is_some());
-        volume.is_active()
+        !volume.is_tombstone()
             && volume.recycled.is_none()
             && volume.attachments.is_empty()
             && (must_cut()
-                || volume.conversion.is_some()
+                || matches!(volume.conversion, Some(Conversion::Draining { .. }))
                 || volume.next_sweep().is_some()
                 || !volume.fencing.is_empty())
     }

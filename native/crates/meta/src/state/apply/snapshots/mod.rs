@@ -16,6 +16,7 @@ mod locks;
 
 use std::collections::BTreeSet;
 
+use shoal_engine::head::SweepTask;
 use shoal_types::{DiskId, HeadEpoch, LayerId, PolicyId, SnapshotId, VolumeId};
 
 use crate::state::limits::{LAYERS_MAX, SCHEDULE_MS_MIN, SCHEDULES_MAX};
@@ -27,7 +28,13 @@ use crate::state::{
 impl ClusterState {
     /// Looks up an active volume that has layers of its own.
     pub(super) fn writable(&self, id: VolumeId) -> Result<&Volume, Rejection> {
-        let volume = self.active(id)?;
+        self.active(id)?;
+        self.with_layers(id)
+    }
+
+    /// Looks up a volume that has layers of its own, which may be retained for its clones.
+    pub(super) fn with_layers(&self, id: VolumeId) -> Result<&Volume, Rejection> {
+        let volume = self.with_data(id)?;
         let read_only = Rejection::Invalid { what: Kind::Volume, fault: Fault::ReadOnly };
         if volume.reader.is_none() { Ok(volume) } else { Err(read_only) }
     }
@@ -63,7 +70,7 @@ impl ClusterState {
         head_epoch: HeadEpoch,
         report: LayerReport,
     ) -> Outcome {
-        let current = self.writable(id)?.head.epoch;
+        let current = self.with_layers(id)?.head.epoch;
         if current != head_epoch {
             let (expected, current) = (u64::from(head_epoch.0), u64::from(current.0));
             return Err(Rejection::Stale { what: Kind::Head, expected, current });
@@ -77,7 +84,11 @@ impl ClusterState {
             LayerReport::Drained { epoch } => self.switch_policy(id, epoch),
             LayerReport::Progress { progress } => {
                 let volume = self.volume_mut(id);
-                volume.sweep = volume.next_sweep().map(|_| progress);
+                match volume.next_sweep() {
+                    Some(SweepTask::Merge { .. }) => volume.sweeps.merge.progress = progress,
+                    Some(SweepTask::Flatten { .. }) => volume.sweeps.copy.progress = progress,
+                    None => {}
+                }
             }
         }
         self.update_job(id);
