@@ -117,6 +117,7 @@ fn write(block: u64, seq: u64, data: &Bytes) -> StoreOp {
         stamp: PgEpoch(1),
         watermark: Some(Version::new(1, seq - 1)),
         body: Body::Data { data: data.clone(), crcs, encoding: Encoding::PLAIN },
+        origin: Default::default(),
     }
 }
 
@@ -127,7 +128,17 @@ fn clear(at: u64, number: u64) -> StoreOp {
         unreachable!("a write")
     };
     let body = Body::Clear { blocks: 256 };
-    StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body }
+    StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    }
 }
 
 fn report(what: &str, ops: u64, started: Instant) {

@@ -28,6 +28,6 @@ pub use epoch::{ChainEpoch, HeadEpoch, MapEpoch, PgEpoch, Seq, Version};
 pub use erasure::Layout;
 pub use geometry::BLOCK_BYTES;
 pub use id::{DiskId, LayerId, LineageId, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
-pub use message::{BlockState, Body, Refusal, Reply, Request, Role};
+pub use message::{BlockState, Body, Refusal, Reply, Request, Role, WriteOrigin};
 pub use pg::PgView;
 pub use store_op::{CopyItem, Raise, StoreError, StoreOp, StoreReply};

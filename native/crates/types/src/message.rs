@@ -192,6 +192,23 @@ pub enum EntryKind {
     Absent,
 }
 
+/// The cause of a write, which determines how much of a store's space it may take (rule S18).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WriteOrigin {
+    /// A client's request, or any other write that leaves only the store's reserve.
+    #[default]
+    Client,
+    /// A merge, which frees as many blocks afterwards, and may therefore borrow from the reserve.
+    Merge,
+    /// A flatten, which leaves the last tenth of the store to clients.
+    Flatten,
+}
+
+impl WriteOrigin {
+    /// A flatten leaves 1/N of a store's capacity free, as a rebuild does.
+    pub const FLATTEN_MARGIN_SHARE: u64 = 10;
+}
+
 /// A write from a head to a member (rules 4–8).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteRequest {
@@ -215,6 +232,8 @@ pub struct WriteRequest {
     pub role: Role,
     /// The new content.
     pub body: Body,
+    /// The cause of the write.
+    pub origin: WriteOrigin,
 }
 
 /// A request to one member of a PG.

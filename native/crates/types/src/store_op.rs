@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::message::{BlockState, Body, CopyEntry, EntryInfo};
+use crate::message::{BlockState, Body, CopyEntry, EntryInfo, WriteOrigin};
 use crate::{HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId};
 
 /// A set of epochs and versions to raise. A value below the stored one has no effect.
@@ -67,6 +67,8 @@ pub struct Assignment {
     /// Whether the store must not refuse data for lack of space, because it already holds it at another
     /// address. It then uses all of its reserves, and fences itself if they do not suffice.
     pub is_reserved: bool,
+    /// The cause of the write, which matters unless `is_reserved` is set.
+    pub origin: WriteOrigin,
 }
 
 /// One store operation. Operations take effect and become durable in submission order, and a read
@@ -94,6 +96,8 @@ pub enum StoreOp {
         watermark: Option<Version>,
         /// The new content.
         body: Body,
+        /// The cause of the write.
+        origin: WriteOrigin,
     },
     /// Changes several runs at once.
     Assign(Box<Assignment>),

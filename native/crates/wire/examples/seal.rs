@@ -82,6 +82,7 @@ fn write_of(blocks: usize) -> Request {
         chain_epoch: shoal_types::ChainEpoch::ZERO,
         role: Role::InSync,
         body: Body::Data { data, crcs: vec![0; blocks], encoding: Encoding::PLAIN },
+        origin: Default::default(),
     })
 }
 

@@ -80,6 +80,7 @@ fn write(body: Body, role: Role) -> Request {
         chain_epoch: ChainEpoch(10),
         role,
         body,
+        origin: Default::default(),
     })
 }
 
@@ -338,6 +339,7 @@ fn shard_messages() {
             chain_epoch: ChainEpoch(10),
             role: Role::InSync,
             body,
+            origin: Default::default(),
         })
     };
     let row = |pending| ShardRow {

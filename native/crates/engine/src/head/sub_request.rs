@@ -8,7 +8,9 @@ use std::collections::VecDeque;
 use std::ops::{Index, IndexMut, Range};
 
 use bytes::Bytes;
-use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Presence, Seq, Version, mutant};
+use shoal_types::{
+    BlockState, Body, DiskId, LayerId, PgEpoch, Presence, Role, Seq, Version, WriteOrigin, mutant,
+};
 
 use super::api::ClientError;
 use super::context::Context;
@@ -25,7 +27,7 @@ const TRACED_WAIT_MIN_US: u64 = 1_000;
 
 /// How long a block may be unreadable on every replica before it is declared lost. This is longer
 /// than a disk's own read retries take.
-const UNREADABLE_TIMEOUT_US: u64 = 10_000_000;
+pub(super) const UNREADABLE_TIMEOUT_US: u64 = 10_000_000;
 
 /// The maximum number of targets of a write: 16 shards, each with its successor, and one joiner.
 pub(super) const TARGETS_MAX: usize = 33;
@@ -64,6 +66,8 @@ pub(super) struct SubRequest {
     pub(super) layer: LayerId,
     /// Whether nothing lies beneath `layer`, so that zeros need no tombstone.
     pub(super) is_bottom: bool,
+    /// The cause of a write, which in-sync members need to admit it.
+    pub(super) origin: WriteOrigin,
     /// The layers that a read covers.
     pub(super) scope: Scope,
     /// The unchanged blocks of a partly written row, once they have been read.
@@ -311,6 +315,7 @@ impl SubRequest {
             pg,
             layer,
             is_bottom: false,
+            origin: WriteOrigin::Client,
             scope: Scope::All,
             above: None,
             siblings: Siblings::default(),
@@ -394,6 +399,12 @@ impl SubRequest {
     /// Returns whether the sub-request asks which blocks are allocated, and reads none of them.
     pub(super) fn is_index_query(&self) -> bool {
         matches!(self.work, Work::Allocation | Work::List(_))
+    }
+
+    /// Returns the origin to send to a target. A joiner may not have the blocks that a merge frees,
+    /// and its refusal of a flatten would only cancel its join (rule S18).
+    pub(super) fn origin_for(&self, role: Role) -> WriteOrigin {
+        if role == Role::InSync { self.origin } else { WriteOrigin::Client }
     }
 
     pub(super) fn is_read(&self) -> bool {

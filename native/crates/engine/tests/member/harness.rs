@@ -123,6 +123,7 @@ pub fn write(he: u32, pe: u32, role: Role) -> WriteRequest {
         chain_epoch: ChainEpoch::ZERO,
         role,
         body: Body::Data { data, crcs, encoding: Encoding::PLAIN },
+        origin: Default::default(),
     }
 }
 

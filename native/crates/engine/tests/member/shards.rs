@@ -104,6 +104,7 @@ impl Joiner {
                 chain_epoch: ChainEpoch::ZERO,
                 role: Role::Joining { join_at: self.join_at },
                 body: None,
+                origin: Default::default(),
             }));
             self.run();
         }
@@ -191,6 +192,7 @@ fn a_source_lists_a_pending_write_that_the_list_of_its_store_has_missed() {
         chain_epoch: ChainEpoch::ZERO,
         role: Role::InSync,
         body,
+        origin: Default::default(),
     }));
     source.harness.request(Request::CopyList {
         pg: PG,
@@ -227,6 +229,7 @@ fn a_write_that_is_still_being_staged_is_committed_before_the_next_one() {
             chain_epoch: ChainEpoch::ZERO,
             role: Role::InSync,
             body: Some(Body::Zero { blocks: 1 }),
+            origin: Default::default(),
         }));
     }
     let mut assigned = Vec::new();

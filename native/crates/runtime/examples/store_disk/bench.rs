@@ -93,6 +93,7 @@ impl Bench {
             stamp: PgEpoch(1),
             watermark: Some(Version::new(1, self.seq - 1)),
             body: Body::Data { data, crcs, encoding: Encoding::PLAIN },
+            origin: Default::default(),
         }
     }
 

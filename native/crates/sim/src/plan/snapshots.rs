@@ -17,6 +17,8 @@ pub struct SnapshotPlan {
     pub snapshots_max: usize,
     /// Whether volumes are cloned, flattened and rolled back.
     pub has_branches: bool,
+    /// Whether merges and flattens are paused, resumed and cancelled.
+    pub controls_tasks: bool,
     /// Relative weight of the fault that delays a peer's reaction to the cluster state.
     pub stalled_supervisor_weight: u64,
 }
@@ -43,6 +45,7 @@ impl Plan {
             snapshots_max: rng.range(1, 6) as usize,
             // A recovery cannot determine on which snapshot a missed rollback was based.
             has_branches: !plan.scenario.recovers && rng.percent(70),
+            controls_tasks: seed % 4 == 3,
             stalled_supervisor_weight: rng.below(4),
         });
         plan

@@ -98,6 +98,7 @@ fn write(stores: &mut [ModelStore], block: u64, seq: u64, value: u64, stamp: u32
                 stamp: PgEpoch(stamp),
                 watermark: None,
                 body,
+                origin: Default::default(),
             },
         );
     }

@@ -8,7 +8,7 @@ use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
 use shoal_types::store_op::Assignment;
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence,
-    Raise, StoreError, StoreOp, StoreReply, Version, VolumeId, mutant,
+    Raise, StoreError, StoreOp, StoreReply, Version, VolumeId, WriteOrigin, mutant,
 };
 
 /// The address of a block: PG, layer and block number.
@@ -42,9 +42,19 @@ impl Image {
     /// Executes one operation on a store that has room for `capacity` data blocks.
     pub fn apply(&mut self, op: &StoreOp, capacity: usize) -> Result<StoreReply, StoreError> {
         match op {
-            StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body } => {
+            StoreOp::Write {
+                volume,
+                pg,
+                layer,
+                block,
+                version,
+                stamp,
+                watermark,
+                body,
+                origin,
+            } => {
                 let layer = self.require_layer(*layer)?;
-                self.admit(*pg, layer, *block, body, capacity)?;
+                self.admit(*pg, layer, *block, body, capacity_for(*origin, capacity))?;
                 self.raise(&[(*volume, version.head_epoch)], &[(*pg, *stamp)]);
                 if let Some(wm) = watermark {
                     self.raise_mark(*pg, *volume, *wm, Version::ZERO);
@@ -121,7 +131,10 @@ impl Image {
             .iter()
             .flat_map(|(first, body)| (*first..).take(body.data_blocks() as usize));
         let need = data.filter(|address| !self.holds_data(&(pg, layer, row_at(*address)))).count();
-        self.check_space(if assignment.is_reserved { 0 } else { need }, capacity)?;
+        self.check_space(
+            if assignment.is_reserved { 0 } else { need },
+            capacity_for(assignment.origin, capacity),
+        )?;
         self.raise(&[(volume, head_epoch)], &[(pg, stamp)]);
         self.raise_mark(pg, volume, assignment.watermark.unwrap_or_default(), version);
         for (first, blocks) in &assignment.removals {
@@ -415,4 +428,14 @@ fn page<T>(from: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, bool) {
     let more = found.len() > limit;
     found.truncate(limit);
     (found, more)
+}
+
+/// Returns the number of data blocks up to which a write is admitted (rule S18).
+fn capacity_for(origin: WriteOrigin, capacity: usize) -> usize {
+    const MERGE_RESERVE_BLOCKS: usize = 4;
+    match origin {
+        WriteOrigin::Client => capacity,
+        WriteOrigin::Merge => capacity.saturating_add(MERGE_RESERVE_BLOCKS),
+        WriteOrigin::Flatten => capacity - capacity / WriteOrigin::FLATTEN_MARGIN_SHARE as usize,
+    }
 }

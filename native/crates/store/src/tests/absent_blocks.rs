@@ -39,6 +39,7 @@ fn write_after_absent(fold_between: bool) -> (Version, PgEpoch, bool) {
         stamp: PgEpoch(2),
         watermark: None,
         body: data(LAYER, block, &[7]),
+        origin: Default::default(),
     });
     let reply = rig.read(read, &mut rng).expect("readable");
     let StoreReply::Versioned(blocks) = reply else { panic!("{reply:?}") };

@@ -19,7 +19,17 @@ fn flood_of_discards_is_split_into_small_batches() {
     for i in 0..floods {
         let (version, watermark) = (Version::new(1, 1 + i), None);
         let (block, body) = (i * u64::from(blocks), Body::Clear { blocks });
-        let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
+        let op = StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        };
         rig.store.submit(rig.ops.len() as u64, op.clone());
         rig.ops.push((op, None));
     }

@@ -30,7 +30,17 @@ fn write(seq: u64) -> StoreOp {
     let (volume, layer, pg, stamp) = (VOLUME, LAYER, PgId::new(1, 0), PgEpoch(1));
     let (block, version) = (seq % 97 * 32 + 1, Version::new(1, seq));
     let (watermark, body) = (Some(Version::new(1, seq - 1)), data(layer, block, &[seq]));
-    StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body }
+    StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    }
 }
 
 /// Completes all disk commands without advancing the clock.

@@ -28,7 +28,17 @@ fn write_in_random_order() -> Vec<Vec<u8>> {
         let block = blocks.swap_remove(rng.below(blocks.len() as u64) as usize);
         let (version, stamp, watermark) = (Version::new(1, seq), PgEpoch(1), None);
         let body = data(layer, block, &[block]);
-        let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
+        let op = StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        };
         rig.submit(op);
         if seq.is_multiple_of(16) {
             let watermarks = vec![(volume, pg, version)];

@@ -32,7 +32,17 @@ impl Chunk {
         self.seq += 1;
         let (version, stamp) = (Version::new(1, self.seq), PgEpoch(epoch));
         let (volume, pg, layer, watermark) = (VOLUME, PG, LAYER, None);
-        let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
+        let op = StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        };
         self.rig.submit(op);
         let watermarks = vec![(VOLUME, PG, version)];
         self.rig.submit(StoreOp::Raise(Raise { watermarks, ..Raise::default() }));
@@ -122,6 +132,7 @@ fn a_long_list_scans_the_index_a_few_times_and_sees_later_writes() {
             stamp,
             watermark,
             body,
+            origin: Default::default(),
         });
     }
     chunk.put(1, 0, Body::Zero { blocks: 1 });

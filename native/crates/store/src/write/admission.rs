@@ -4,7 +4,7 @@
 //! The commit queue calls it for each op in order. Deletes and epoch changes need no cells and are
 //! always admitted (docs/internals/store.md, "Admission").
 
-use shoal_types::{BLOCK_BYTES, mutant};
+use shoal_types::{BLOCK_BYTES, WriteOrigin, mutant};
 
 use crate::ondisk::batch::header_cells;
 use crate::ondisk::layout::CELL_BYTES;
@@ -25,6 +25,8 @@ pub(crate) const CHUNKS_PER_PAGE: u64 = 4;
 const GROWTH_CELLS: u64 = 64;
 /// Root fill level, in 32nds, up to which client data is admitted.
 const DATA_SHARE: u64 = 24;
+/// The same limit for merges, whose upper layer keeps its entries until it is dropped.
+const MERGE_SHARE: u64 = 25;
 /// The same limit for new tombstones. It is higher because they may undo a rejected write.
 const ZEROS_SHARE: u64 = 26;
 /// The same limit for tombstones copied by a resync, which the other members already accepted.
@@ -120,6 +122,10 @@ impl Store {
             _ if assign.bypasses_log() && self.overwrites_only(assign) => {
                 self.cells_left(GROWTH_CELLS / 2)
             }
+            Room::Flatten if self.enters_client_margin(assign) => 0,
+            Room::Merge if self.metadata_full() && self.zeros_fill_index(MERGE_SHARE) => 0,
+            // This reaches further than a resync, but not as far as an overwrite of a shard.
+            Room::Merge => self.cells_left(0).saturating_sub(self.soft_reserve() * 3 / 8),
             // A lost block had a cell before, and a takeover cannot finish without it.
             _ if assign.bypasses_log() => leaving(0),
             Room::Resync => leaving(self.soft_reserve() / 2),
@@ -129,8 +135,14 @@ impl Store {
             {
                 self.cells_left(0).saturating_sub(self.soft_reserve() / 4)
             }
-            Room::Pending | Room::Client => leaving(self.soft_reserve()),
+            Room::Pending | Room::Client | Room::Flatten => leaving(self.soft_reserve()),
         }
+    }
+
+    /// Returns whether an op would add blocks to the part of the store that a flatten leaves to clients.
+    fn enters_client_margin(&self, assign: &Assign) -> bool {
+        let margin = self.capacity_blocks() / WriteOrigin::FLATTEN_MARGIN_SHARE;
+        self.free_blocks_soft() < margin + assign.data_blocks() && !self.overwrites_only(assign)
     }
 
     /// Admits an op that writes no data.
@@ -290,7 +302,10 @@ impl Store {
     /// Returns whether a fold or purge may still free cells for `op`. An op that finds no space
     /// waits once, until the records that were in the log at that time have been folded.
     fn space_may_be_freed(&self, op: &mut PendingOp) -> bool {
-        if self.background.is_stuck() {
+        // A flatten retries later, and must not delay the ops behind it.
+        let is_flatten =
+            matches!(&op.change, Change::Assign(assign) if assign.room == Room::Flatten);
+        if is_flatten || self.background.is_stuck() {
             return false;
         }
         let end = self.commits.formed_end(self.data_log.head);

@@ -8,7 +8,7 @@ use shoal_types::message::{BlockState, Body, Encoding};
 use shoal_types::store_op::Assignment;
 use shoal_types::{
     BLOCK_BYTES, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, Version,
-    VolumeId,
+    VolumeId, WriteOrigin,
 };
 
 use crate::index::Stamp;
@@ -58,10 +58,25 @@ pub enum Room {
     Client,
     /// A pending shard. If it replaces data, it needs its cell only until it is committed.
     Pending,
+    /// A flatten, which leaves a tenth of the capacity.
+    Flatten,
+    /// A merge. It needs its cells only until it has freed those of the upper layer.
+    Merge,
     /// A resync or a repair.
     Resync,
     /// The store already holds the data at another address, so it must not be refused.
     Reserved,
+}
+
+impl Room {
+    /// Returns the room of a head's write. A client's write gets `for_client`.
+    fn of(origin: WriteOrigin, for_client: Self) -> Self {
+        match origin {
+            WriteOrigin::Client => for_client,
+            WriteOrigin::Merge => Self::Merge,
+            WriteOrigin::Flatten => Self::Flatten,
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -186,13 +201,18 @@ impl Change {
 /// Validates a mutating op. Returns `None` for reads, lists and repairs.
 pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
     Some(match op {
-        StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body } => {
+        StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body, origin } => {
             let raise =
                 Some(WriteRaise { head_epoch: version.head_epoch, pg_epoch: stamp, watermark });
             let stamp = Stamp { version, epoch: stamp };
             write_run(layer, block, stamp, body).map(|run| {
                 let copied = Assign::copied(volume, pg, layer, vec![run]);
-                Change::Assign(Assign { raise, forced: false, room: Room::Client, ..copied })
+                Change::Assign(Assign {
+                    raise,
+                    forced: false,
+                    room: Room::of(origin, Room::Client),
+                    ..copied
+                })
             })
         }
         StoreOp::Copy { volume, pg, layer, items } => {
@@ -255,7 +275,11 @@ fn assign_runs(assignment: Assignment) -> Result<Assign, StoreError> {
     });
     let runs = writes.chain(removals).collect::<Result<_, _>>()?;
     let raise = Some(WriteRaise { head_epoch, pg_epoch: stamp.epoch, watermark });
-    let room = if assignment.is_reserved { Room::Reserved } else { Room::Pending };
+    let room = if assignment.is_reserved {
+        Room::Reserved
+    } else {
+        Room::of(assignment.origin, Room::Pending)
+    };
     Ok(Assign { raise, room, ..Assign::copied(volume, pg, layer, runs) })
 }
 

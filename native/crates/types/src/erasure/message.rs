@@ -33,6 +33,8 @@ pub struct ShardWrite {
     pub role: Role,
     /// The receiver's new shard, with one block per row; `None` if its committed shard stands.
     pub body: Option<Body>,
+    /// The cause of the write.
+    pub origin: crate::WriteOrigin,
 }
 
 /// What a member holds of one row.

@@ -4,7 +4,7 @@
 use shoal_types::message::{CopyEntry, Encoding, EntryInfo, EntryKind};
 use shoal_types::{
     BLOCK_BYTES, BlockState, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Role, Seq, Version,
-    VolumeId,
+    VolumeId, WriteOrigin,
 };
 
 use super::{Blocks, CodecError};
@@ -58,6 +58,14 @@ pub trait PutFields: Put {
                 self.put_u32(join_at.0);
             }
         }
+    }
+
+    fn put_origin(&mut self, origin: WriteOrigin) {
+        self.put_u8(match origin {
+            WriteOrigin::Client => 0,
+            WriteOrigin::Merge => 1,
+            WriteOrigin::Flatten => 2,
+        });
     }
 
     /// Appends a pagination cursor. `None` takes the same space, so a page's size does not depend
@@ -155,6 +163,15 @@ impl Reader<'_> {
             (true, join_at) => Ok(Role::Joining { join_at }),
             (false, PgEpoch(0)) => Ok(Role::InSync),
             (false, epoch) => Err(Malformed::Value { field: "join_at", value: epoch.0.into() }),
+        }
+    }
+
+    pub fn origin(&mut self) -> Result<WriteOrigin, Malformed> {
+        match self.u8()? {
+            0 => Ok(WriteOrigin::Client),
+            1 => Ok(WriteOrigin::Merge),
+            2 => Ok(WriteOrigin::Flatten),
+            other => Err(Malformed::Value { field: "origin", value: other.into() }),
         }
     }
 

@@ -118,6 +118,7 @@ fn encode_write(out: &mut Vec<u8>, write: &WriteRequest) {
     out.put_version(write.watermark);
     out.put_u32(write.chain_epoch.0);
     out.put_role(write.role);
+    out.put_origin(write.origin);
     encode_body(out, &write.body);
 }
 
@@ -253,6 +254,7 @@ fn decode_write(r: &mut Reader<'_>, data: &mut Blocks<'_>) -> Result<WriteReques
         watermark: r.version()?,
         chain_epoch: ChainEpoch(r.u32()?),
         role: r.role()?,
+        origin: r.origin()?,
         body: decode_body(blocks, r, data)?,
     })
 }

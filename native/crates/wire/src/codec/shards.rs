@@ -24,6 +24,7 @@ pub fn encode_write(out: &mut Vec<u8>, write: &ShardWrite) {
     out.put_version(write.watermark);
     out.put_u32(write.chain_epoch.0);
     out.put_role(write.role);
+    out.put_origin(write.origin);
     out.put_u8(write.body.is_some().into());
     write.body.iter().for_each(|body| encode_body(out, body));
 }
@@ -43,6 +44,7 @@ pub fn decode_write(r: &mut Reader<'_>, data: &mut Blocks<'_>) -> Result<ShardWr
         watermark: r.version()?,
         chain_epoch: ChainEpoch(r.u32()?),
         role: r.role()?,
+        origin: r.origin()?,
         body: if r.flag("body")? { Some(decode_body(rows, r, data)?) } else { None },
     })
 }

@@ -101,6 +101,7 @@ fn write(rng: &mut SeededRng) -> WriteRequest {
         chain_epoch: ChainEpoch(rng.wide() as u32),
         role: role(rng),
         body,
+        origin: Default::default(),
     }
 }
 
@@ -117,6 +118,7 @@ fn shard_write(rng: &mut SeededRng) -> ShardWrite {
         chain_epoch,
         role,
         body,
+        ..
     } = std::iter::repeat_with(|| write(rng)).find(is_short).expect("endless");
     let (rows, head_epoch, body) =
         (body.blocks(), HeadEpoch(rng.wide() as u32), rng.one_in(2).then_some(body));
@@ -133,6 +135,7 @@ fn shard_write(rng: &mut SeededRng) -> ShardWrite {
         chain_epoch,
         role,
         body,
+        origin: Default::default(),
     }
 }
 

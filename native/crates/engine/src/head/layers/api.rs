@@ -23,7 +23,7 @@ pub struct Chain {
     pub bases: Vec<(SnapshotId, LayerId)>,
     /// The snapshot that is being taken.
     pub cut: Option<CutOrder>,
-    /// The next background task.
+    /// The next background task that is not paused.
     pub sweep: Option<SweepTask>,
     /// Whether the head must finish its requests and hold new ones, because the volume is about to
     /// change its policy (`docs/internals/erasure-coding.md`, rule E16).
@@ -147,7 +147,7 @@ pub enum ChainReport {
 pub enum Stall {
     /// A disk has no space for the blocks that the target layer lacks.
     NoSpace,
-    /// A block is corrupt on every replica.
+    /// A block is corrupt on every in-sync replica, and cannot be given up yet (rule S19).
     Unreadable,
     /// A PG has too few in-sync members to accept writes.
     Degraded,

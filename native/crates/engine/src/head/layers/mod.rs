@@ -8,6 +8,7 @@ mod api;
 mod cut;
 mod drain;
 mod runs;
+mod suspects;
 mod sweep;
 
 use shoal_types::{LayerId, LayerSet, SnapshotId, mutant};

@@ -12,11 +12,14 @@ use crate::head::scheme::{ErasureCoded, Replicated, SweepScheme};
 use crate::head::sub_request::Work;
 
 impl SweepScheme for Replicated {
-    /// A run consists of data or of zeros.
+    /// A run consists of data, of zeros, or of one lost block.
     fn runs(&self, unit: u64, blocks: &mut [BlockState], _: &Pg) -> Vec<Range<u64>> {
         let mut runs = Vec::new();
         let mut start = unit;
-        for run in blocks.chunk_by(|a, b| std::mem::discriminant(a) == std::mem::discriminant(b)) {
+        let continues = |one: &BlockState, next: &BlockState| {
+            std::mem::discriminant(one) == std::mem::discriminant(next) && !is_lost(one)
+        };
+        for run in blocks.chunk_by(continues) {
             let end = start + run.len() as u64;
             if run[0] != BlockState::Absent {
                 runs.push(start..end);
@@ -33,6 +36,8 @@ impl SweepScheme for Replicated {
     fn copy_work(&self, blocks: &[BlockState]) -> Work {
         match blocks[0] {
             BlockState::Zero => Work::Write(Body::Zero { blocks: blocks.len() as u32 }),
+            // The checksum covers the layer, so that of the lost content does not apply to the copy.
+            BlockState::Lost { .. } => Work::Write(Body::Lost { crc: 0 }),
             _ => Work::Raw(concatenate(blocks)),
         }
     }
@@ -40,6 +45,7 @@ impl SweepScheme for Replicated {
 
 impl SweepScheme for ErasureCoded {
     /// A run consists of whole rows that have data in the same shards, so their zeros take no space.
+    /// A row with a lost block is a run of its own.
     fn runs(&self, unit: u64, blocks: &mut [BlockState], pg: &Pg) -> Vec<Range<u64>> {
         let layout = pg.layout();
         let mut runs = Vec::<Range<u64>>::new();
@@ -58,11 +64,12 @@ impl SweepScheme for ErasureCoded {
                     zeros |= 1 << shard;
                 }
             }
+            let zeros = (!row.iter().any(is_lost)).then_some(zeros);
             match runs.last_mut() {
-                Some(run) if previous_zeros == Some(zeros) => run.end = end,
+                Some(run) if zeros.is_some() && previous_zeros == zeros => run.end = end,
                 _ => runs.push(start..end),
             }
-            previous_zeros = Some(zeros);
+            previous_zeros = zeros;
         }
         runs
     }
@@ -75,6 +82,10 @@ impl SweepScheme for ErasureCoded {
     fn copy_work(&self, blocks: &[BlockState]) -> Work {
         Work::Rows(blocks.to_vec(), Siblings::default())
     }
+}
+
+pub(super) fn is_lost(state: &BlockState) -> bool {
+    matches!(state, BlockState::Lost { .. })
 }
 
 /// Copies data blocks into one buffer.

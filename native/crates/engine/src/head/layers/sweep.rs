@@ -1,5 +1,5 @@
 //! Merges and flattens layers by ordinary replicated writes (`docs/internals/snapshots.md`, rules
-//! S10–S12).
+//! S10–S12 and S17–S19).
 //!
 //! A sweep visits the volume one *unit* at a time: an aligned range that fits in one message. A
 //! *step* locks a unit, reads it, and writes what it found to the target layer. No step changes
@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use shoal_types::{BLOCK_BYTES, BlockState, Body, LayerId, mutant};
+use shoal_types::{BLOCK_BYTES, BlockState, Body, LayerId, WriteOrigin, mutant};
 
+use super::suspects::Suspects;
 use super::{ChainReport, Layers, REPORT_INTERVAL_US, Scope, Stall, SweepTask};
 use crate::common::Key;
 use crate::cover::cover;
@@ -42,6 +43,8 @@ pub(in crate::head) enum SweepPart {
 #[derive(Clone, Debug, Default)]
 pub(in crate::head) struct Sweeper {
     sweep: Option<Sweep>,
+    /// A flatten that waits for merges, and then continues where it stopped.
+    suspended: Option<Sweep>,
 }
 
 /// The progress of one [`SweepTask`].
@@ -59,6 +62,9 @@ struct Sweep {
     retries: Vec<u64>,
     retry_at_us: u64,
     stall: Option<Stall>,
+    /// The unit of a flatten that found no space. No other unit is tried until this one fits.
+    refused_unit: Option<u64>,
+    suspects: Suspects,
     is_done: bool,
     reported: Option<ChainReport>,
     report_at_us: u64,
@@ -102,8 +108,7 @@ impl Sweeper {
         }
     }
 
-    /// Ends the sweep once the cluster has committed its result or dropped its layers. It is never
-    /// abandoned for another task, because its report may be in transit.
+    /// Ends the sweep once the cluster has committed its result or dropped its layers.
     pub(in crate::head) fn end_if_obsolete(
         &mut self,
         subs: &mut SubRequests,
@@ -139,13 +144,33 @@ impl Sweeper {
         subs: &mut SubRequests,
         cx: &mut Context,
     ) {
-        if let (None, Some(task)) = (&self.sweep, cx.layers.chain.sweep) {
-            self.sweep = Some(Sweep::begin(task, subs, cx));
-        }
+        let order = cx.layers.chain.sweep;
+        self.follow(order, subs, cx);
         if let Some(sweep) = &mut self.sweep
             && sweep.open_lists == 0
+            && (sweep.is_ordered(order) || sweep.is_done)
         {
             sweep.advance(if is_idle { IDLE_STEPS_MAX } else { 1 }, subs, cx);
+        }
+    }
+
+    /// Stops a sweep that is no longer ordered once its steps have ended, and starts the one that is
+    /// (rule S17).
+    fn follow(&mut self, order: Option<SweepTask>, subs: &mut SubRequests, cx: &mut Context) {
+        if let Some(stopped) =
+            self.sweep.take_if(|sweep| !sweep.is_ordered(order) && sweep.can_stop())
+            && stopped.is_flatten()
+        {
+            self.suspended = Some(Sweep { reported: None, ..stopped });
+        }
+        let Some(task) = order else {
+            // A pause can last for so long that the replicas change beneath the finished units.
+            self.suspended = None;
+            return;
+        };
+        if self.sweep.is_none() {
+            let resumed = self.suspended.take_if(|flatten| flatten.task == task);
+            self.sweep = Some(resumed.unwrap_or_else(|| Sweep::begin(task, subs, cx)));
         }
     }
 
@@ -157,7 +182,7 @@ impl Sweeper {
         cx: &mut Context,
     ) -> Next {
         let sweep = self.sweep.as_mut().expect("a sweep outlives its sub-requests");
-        let is_flatten = matches!(sweep.task, SweepTask::Flatten { .. });
+        let is_flatten = sweep.is_flatten();
         let sub = &mut subs[lock];
         if is_flatten && cx.pgs[sub.pg].level == 0 {
             // What the root layer holds stays, and hides the ancestors' blocks.
@@ -174,6 +199,9 @@ impl Sweeper {
             zeros.for_each(|state| *state = BlockState::Absent);
         }
         subs.rewind(lock, 0, cx);
+        if !sweep.suspects.may_copy(unit, &blocks, cx.env.now_us) {
+            return Next::Finish(Err(ClientError::BadBlock { offset: unit * BLOCK }));
+        }
         let pg = &cx.pgs[subs[lock].pg];
         let runs = pg.scheme.runs(unit, &mut blocks, pg);
         if runs.is_empty() {
@@ -228,6 +256,8 @@ impl Sweep {
             retries: Vec::new(),
             retry_at_us: 0,
             stall: None,
+            refused_unit: None,
+            suspects: Suspects::default(),
             is_done: false,
             reported: None,
             report_at_us: cx.env.now_us + PROGRESS_INTERVAL_US,
@@ -237,6 +267,28 @@ impl Sweep {
             read::start_lists(sweep.listed_scope(), 0..cx.size_bytes, owner, subs, cx);
         cx.open_everywhere(sweep.target(cx));
         sweep
+    }
+
+    fn is_flatten(&self) -> bool {
+        matches!(self.task, SweepTask::Flatten { .. })
+    }
+
+    /// Returns whether the chain still orders this sweep. A merge does not yield to another merge.
+    fn is_ordered(&self, order: Option<SweepTask>) -> bool {
+        match order {
+            Some(SweepTask::Merge { .. }) => !self.is_flatten(),
+            _ => order == Some(self.task),
+        }
+    }
+
+    /// Returns whether the sweep can be dropped. A complete merge cannot: its report may be in
+    /// transit, so its upper layer must receive no more writes.
+    fn can_stop(&self) -> bool {
+        self.open_lists == 0 && self.steps.is_empty() && (self.is_flatten() || !self.is_done)
+    }
+
+    fn origin(&self) -> WriteOrigin {
+        if self.is_flatten() { WriteOrigin::Flatten } else { WriteOrigin::Merge }
     }
 
     /// Returns the layers whose extents the sweep visits.
@@ -287,6 +339,9 @@ impl Sweep {
 
     /// Returns the next unit that may hold blocks, and after the last one those that failed.
     fn next_unit(&mut self, cx: &Context) -> Option<u64> {
+        if let Some(unit) = self.refused_unit {
+            return (self.steps.is_empty() && cx.env.now_us >= self.retry_at_us).then_some(unit);
+        }
         let at = self.cursor * BLOCK;
         let block = cx.extents.hole_end(self.listed_scope(), at, cx.size_bytes.max(at)) / BLOCK;
         if block < cx.size_bytes / BLOCK {
@@ -328,7 +383,9 @@ impl Sweep {
         let work = cx.pgs.own_scheme().copy_work(&self.step(unit).blocks[in_unit]);
         mutant!(PassBeforeCopy => self.release_run(unit, run.clone(), subs, cx));
         let owner = Owner::Sweep(SweepPart::Copy { unit });
-        let write = SubRequest::new(owner, cx.pgs.of_block(0, unit), self.target(cx), run, work);
+        let mut write =
+            SubRequest::new(owner, cx.pgs.of_block(0, unit), self.target(cx), run, work);
+        write.origin = self.origin();
         self.start_write(unit, write, subs, cx);
     }
 
@@ -372,10 +429,10 @@ impl Sweep {
         if error.is_none() {
             return self.release_run(unit, copy.range(), subs, cx);
         }
-        // An overwrite needs no space, and then frees its block in the upper layer.
+        // Each block that a merge can copy frees one in the upper layer, and so makes room for the next.
         let pg = &cx.pgs[copy.pg];
         let runs = pg.scheme.smallest_runs(copy.range(), pg);
-        if runs.len() > 1 {
+        if runs.len() > 1 && !self.is_flatten() {
             cover!("sweep copies block by block");
             runs.into_iter().for_each(|run| self.copy_run(unit, run, subs, cx));
         } else {
@@ -399,6 +456,12 @@ impl Sweep {
             Some(_) => Some(Stall::NoSpace),
             None => step.stall,
         };
+        if self.is_flatten() && stall == Some(Stall::NoSpace) {
+            self.refused_unit = Some(unit);
+            self.retries.clear();
+        } else if self.refused_unit == Some(unit) {
+            self.refused_unit = None;
+        }
         if let Some(stall) = stall {
             cover!("sweep step postponed");
             self.postpone(unit, stall, env);
@@ -435,7 +498,8 @@ impl Sweep {
         let failed: BTreeSet<u64> = self.failed.iter().map(|unit| unit / extent_blocks).collect();
         let done = count(self.cursor / extent_blocks).saturating_sub(failed.len() as u64);
         let percent = (done * 100 / count(u64::MAX).max(1)).min(99) as u8;
-        let stall = if failed.is_empty() { None } else { self.stall };
+        let stall =
+            if failed.is_empty() && self.refused_unit.is_none() { None } else { self.stall };
         ChainReport::Progress { percent, stall }
     }
 }

@@ -335,6 +335,10 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
         cover!("shards: unreadable sibling");
         return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
     }
+    // A member that is out of sync may still have the block (rule S19).
+    if matches!(sub.work, Work::Sweep { .. }) && pg.is_fully_in_sync() {
+        return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
+    }
     Next::Finish(Err(ClientError::BadBlock { offset: block * BLOCK_BYTES as u64 }))
 }
 

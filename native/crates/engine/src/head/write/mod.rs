@@ -385,6 +385,7 @@ impl WriteScheme for Replicated {
             chain_epoch: cx.layers.chain().epoch,
             role,
             body,
+            origin: sub.origin_for(role),
         })
     }
 

@@ -70,9 +70,13 @@ pub(super) fn on_write_refused(
         sub.write.withdraw_seqs = true;
         return fail(sub, writer, cx);
     }
-    // A block is written as lost because no replica can read it, so there is nothing to restore.
+    // A takeover writes a block as lost because no replica can read it, so there is nothing to restore.
     // `Pass` is refused only where the member has no entry, which reads the same.
-    let is_final = matches!(sub.work, Work::Write(Body::Lost { .. } | Body::Pass { .. }));
+    let is_final = match sub.work {
+        Work::Write(Body::Lost { .. }) => !sub.is_client(),
+        Work::Write(Body::Pass { .. }) => true,
+        _ => false,
+    };
     if matches!(sub.work, Work::Write(_)) && !is_final {
         begin_undo(sub, target.disk, cx);
         return Next::Fetch(FetchStep::Send);

@@ -193,6 +193,7 @@ impl WriteScheme for ErasureCoded {
             chain_epoch: cx.layers.chain().epoch,
             role,
             body,
+            origin: sub.origin_for(role),
         })
     }
 

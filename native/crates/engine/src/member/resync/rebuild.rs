@@ -333,7 +333,8 @@ impl RowCopy {
         });
         copier.open_layer(volume, layer, volumes, outbox);
         let write = WriteId { volume, pg: self.id.pg, version, stamp };
-        let job = shards.stage(None, write, version.head_epoch, rows, body, marks, outbox);
+        let content = (body, shoal_types::WriteOrigin::Client);
+        let job = shards.stage(None, write, version.head_epoch, rows, content, marks, outbox);
         copier.live.await_job(job);
     }
 }

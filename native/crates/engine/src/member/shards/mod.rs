@@ -18,7 +18,9 @@ use std::collections::BTreeMap;
 
 use shoal_types::erasure::Area;
 use shoal_types::store_op::Assignment;
-use shoal_types::{Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, mutant};
+use shoal_types::{
+    Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, WriteOrigin, mutant,
+};
 
 pub use gather::{Gather, Goal};
 pub use load::LoadStep;
@@ -82,14 +84,15 @@ impl Shards {
         write: WriteId,
         head_epoch: HeadEpoch,
         rows: Rows,
-        body: Option<Body>,
+        (body, origin): (Option<Body>, WriteOrigin),
         marks: &mut MarkTable,
         outbox: &mut Outbox,
     ) -> Key {
         let needs_no_room = matches!(body, None | Some(Body::Clear { .. } | Body::Pass { .. }));
+        let origin = (!needs_no_room).then_some(origin);
         let WriteId { version, stamp, .. } = write;
         let part = Pending { id: 0, stage: Stage::Staging, rows, version, stamp, body };
-        self.submit_parts(to, write, head_epoch, vec![part], needs_no_room, marks, outbox)
+        self.submit_parts(to, write, head_epoch, vec![part], origin, marks, outbox)
     }
 
     /// Stages the parts of a write again under a new stamp. The store has them already.
@@ -106,16 +109,17 @@ impl Shards {
             part.stage = Stage::Staging;
             part.stamp = write.stamp;
         }
-        self.submit_parts(Some(to), write, head_epoch, parts, true, marks, outbox);
+        self.submit_parts(Some(to), write, head_epoch, parts, None, marks, outbox);
     }
 
+    /// `origin` is `None` if the store must not refuse the parts for lack of space.
     fn submit_parts(
         &mut self,
         to: Option<ReplyTo>,
         write: WriteId,
         head_epoch: HeadEpoch,
         parts: Vec<Pending>,
-        is_reserved: bool,
+        origin: Option<WriteOrigin>,
         marks: &mut MarkTable,
         outbox: &mut Outbox,
     ) -> Key {
@@ -132,7 +136,8 @@ impl Shards {
             watermark: durable_watermark(volume, marks),
             removals: self.pending.replaced_runs(volume, &parts),
             writes: parts.iter().map(Pending::stored).collect(),
-            is_reserved,
+            is_reserved: origin.is_none(),
+            origin: origin.unwrap_or_default(),
         };
         let ids = parts.into_iter().map(|part| self.pending.add(volume, part)).collect();
         marks.raise_newest(volume, version);
@@ -204,6 +209,7 @@ impl Shards {
             removals,
             writes: body.map(|body| (rows.range.start, body)).into_iter().collect(),
             is_reserved: true,
+            origin: WriteOrigin::Client,
         };
         outbox.submit(Job::Commit { pg: self.pg, volume, id }, StoreOp::Assign(Box::new(op)))
     }
@@ -284,6 +290,7 @@ impl Shards {
             removals: Vec::new(),
             writes: Vec::new(),
             is_reserved: true,
+            origin: WriteOrigin::Client,
         }
     }
 }

@@ -106,8 +106,9 @@ impl WritePath {
         replica.accept_write(stamp);
         let marks = Marks { watermark: watermark.unwrap_or(Version::ZERO), newest: version };
         replica.marks_mut().raise(volume, marks);
-        let body = write.body;
-        let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
+        let WriteRequest { body, origin, .. } = write;
+        let op =
+            StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body, origin };
         mutant!(AckBeforeDurable => return Ok(Some(self.ack_early(to, id, run, op, outbox))));
         let key = outbox.submit(Job::Write(WriteJob { to, id, stays_refused }), op);
         if let Some(live) = live {

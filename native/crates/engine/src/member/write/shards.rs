@@ -58,7 +58,7 @@ impl WritePath {
         } else if write.body.is_some() && self.was_refused(id) {
             refuse_no_space(to, id, outbox);
         } else {
-            shards.stage(Some(to), id, head_epoch, rows, write.body, marks, outbox);
+            shards.stage(Some(to), id, head_epoch, rows, (write.body, write.origin), marks, outbox);
         }
         Ok(())
     }

@@ -126,6 +126,7 @@ mod tests {
             stamp: PgEpoch::ZERO,
             watermark: None,
             body: Body::Zero { blocks },
+            origin: Default::default(),
         }
     }
 

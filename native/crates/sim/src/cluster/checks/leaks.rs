@@ -42,7 +42,7 @@ impl SimCluster {
     pub fn check_nothing_leaks(&mut self) {
         for head in self.heads.values() {
             let status = head.head.status();
-            // On a full disk, a merge may retry forever.
+            // On a full disk, a flatten may retry forever.
             let may_sweep = self.plan.snapshots.is_some() && self.plan.can_run_full();
             if status.ops_in_flight > 0 || (status.sub_requests_in_flight > 0 && !may_sweep) {
                 return self.fail(format!("an idle head has requests in flight: {status:?}"));

@@ -50,7 +50,9 @@ pub struct Model {
 impl Model {
     pub fn apply(&mut self, op: &StoreOp) {
         match op {
-            StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body } => {
+            StoreOp::Write {
+                volume, pg, layer, block, version, stamp, watermark, body, ..
+            } => {
                 if self.layers.get(layer) != Some(volume) || self.deleted.contains(layer) {
                     return;
                 }

@@ -152,6 +152,7 @@ impl Rig {
                 stamp,
                 watermark,
                 body,
+                origin: Default::default(),
             });
             block += 32;
             rig.settle(rng);

@@ -195,6 +195,7 @@ impl Workload {
             removals: Vec::new(),
             writes: vec![(pending, body.clone())],
             is_reserved: false,
+            origin: Default::default(),
         };
         let (removals, writes) = (vec![(pending, rows as u32)], vec![(row, body)]);
         let commit = Assignment { removals, writes, is_reserved: true, ..stage.clone() };
@@ -226,7 +227,17 @@ impl Workload {
     ) -> StoreOp {
         let watermark = self.watermark(rng);
         let stamp = PgEpoch(self.epoch);
-        StoreOp::Write { volume, pg: pg_of(block), layer, block, version, stamp, watermark, body }
+        StoreOp::Write {
+            volume,
+            pg: pg_of(block),
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        }
     }
 
     fn copy(&mut self, rng: &mut SeededRng) -> StoreOp {

@@ -22,7 +22,17 @@ fn write(rig: &mut Rig, block: u64, blocks: u64, rng: &mut SeededRng) {
     let body = data(LAYER, block, &seeds);
     let version = Version::new(1, rig.store.newest_version(VOLUME, PG).seq.0 + 1);
     let (volume, pg, layer, stamp, watermark) = (VOLUME, PG, LAYER, PgEpoch(1), None);
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     rig.settle(rng);
 }
 
@@ -141,7 +151,17 @@ fn overwrite_and_fold(rig: &mut Rig, rng: &mut SeededRng) {
     let body = data(LAYER, 5, &[1000]);
     let (volume, pg, layer, stamp) = (VOLUME, PG, LAYER, PgEpoch(1));
     let (version, watermark) = (Version::new(2, 1), None);
-    rig.submit(StoreOp::Write { volume, pg, layer, block: 5, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block: 5,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     while rig.step(rng) {}
     rig.store.fold();
     while rig.store.stats().folds == folds {

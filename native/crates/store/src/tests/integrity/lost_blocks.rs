@@ -146,6 +146,7 @@ fn original_write_restores_the_data() {
         stamp,
         watermark,
         body,
+        origin: Default::default(),
     });
     fixture.fold();
     let found = vec![BlockState::Data { data: Bytes::from(fill(4)), crc: crc_of(4) }];
@@ -174,6 +175,7 @@ fn intact_neighbor_is_not_overwritten() {
         stamp,
         watermark,
         body,
+        origin: Default::default(),
     });
     fixture.fold();
     assert_eq!(fixture.read(), Ok(StoreReply::Blocks(vec![intact])));
@@ -209,6 +211,7 @@ fn only_a_write_replaces_it_if_the_checksum_is_unknown() {
         stamp,
         watermark,
         body,
+        origin: Default::default(),
     });
     fixture.fold();
     assert!(fixture.read().is_ok());
@@ -228,7 +231,17 @@ fn full_index_accepts_it_over_an_existing_block() {
         let (volume, pg, layer, version, stamp) =
             (VOLUME, pg_of(BLOCK), LAYER, Version::new(4, seq), PgEpoch(4));
         let watermark = Some(Version::new(4, seq - 1));
-        let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
+        let op = StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        };
         fixture.rig.submit(op);
         fixture.rig.settle(&mut fixture.rng);
         fixture.rig.ops.last().expect("just submitted").1.expect("the store is idle")

@@ -30,7 +30,17 @@ fn write(rig: &mut Rig, block: u64, body: Body) -> usize {
     let (volume, pg, layer, stamp) = (VOLUME, PG, LAYER, PgEpoch(1));
     let seq = rig.ops.len() as u64 + 1;
     let (version, watermark) = (Version::new(1, seq), Some(Version::new(1, seq - 1)));
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     rig.ops.len() - 1
 }
 

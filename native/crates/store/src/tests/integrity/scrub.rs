@@ -110,7 +110,17 @@ fn scrub_of_absent_layers_scans_the_index_in_steps() {
         let (pg, block) = (PgId::new(9, index), u64::from(index) * 32);
         let (version, body) = (Version::new(1, block + 1), data(layer, block, &[block + 1]));
         let watermark = Some(version);
-        rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+        rig.submit(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        });
     }
     rig.settle(&mut rng);
     rig.store.fold();
@@ -279,7 +289,17 @@ fn unfolded_direct_writes_are_scrubbed() {
     let (pg, version) = (pg_of(block), shoal_types::Version::new(900, 1));
     let seeds: Vec<u64> = (1..=32).collect();
     let body = crate::tests::harness::workload::data(layer, block, &seeds);
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     rig.settle(&mut rng);
     let direct = rig.store.state.dirty.chunks().flat_map(|(_, chunk)| chunk.iter());
     let cells = direct.filter_map(|(bit, block)| match block.content {
@@ -374,7 +394,17 @@ fn repair_never_overwrites_a_newer_write() {
         let version = shoal_types::Version::new(900, 1);
         let body = crate::tests::harness::workload::data(layer, block, &[777_777]);
         let (stamp, watermark) = (shoal_types::PgEpoch(90), None);
-        rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+        rig.submit(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        });
         rig.settle(&mut rng);
         assert!(rig.replies.remove(&repair).is_some(), "a repair is always answered");
         let now = rig.model_at(rig.ops.len());

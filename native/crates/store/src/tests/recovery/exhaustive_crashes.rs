@@ -60,6 +60,7 @@ impl Action {
             stamp: PgEpoch(1),
             watermark: Some(Version::new(1, seq)),
             body,
+            origin: Default::default(),
         };
         let write = |block, body| write_to(LAYER, block, body);
         match self {

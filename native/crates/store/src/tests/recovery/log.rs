@@ -28,7 +28,17 @@ pub fn written(rng: &mut SeededRng) -> (Image, Ring) {
         let version = shoal_types::Version::new(1, i + 1);
         let (pg, stamp, body) = (pg_of(i), shoal_types::PgEpoch(1), data(layer, i, &[i]));
         let watermark = None;
-        rig.submit(StoreOp::Write { volume, pg, layer, block: i, version, stamp, watermark, body });
+        rig.submit(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block: i,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        });
         while rig.outstanding() > 0 {
             assert!(rig.step(rng));
         }
@@ -218,7 +228,17 @@ fn reformatted_store_starts_beyond_its_predecessor() {
         let (pg, version) = (pg_of(0), shoal_types::Version::new(1, i + 1));
         let (stamp, watermark) = (shoal_types::PgEpoch(1), Some(version));
         let body = data(layer, 0, &[i]);
-        old.submit(StoreOp::Write { volume, pg, layer, block: 0, version, stamp, watermark, body });
+        old.submit(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block: 0,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        });
         old.settle(&mut rng);
     }
     let image = reformatted(DISK_BYTES, last_known);

@@ -22,7 +22,17 @@ fn write_data(rig: &mut Rig, block: u64, rng: &mut SeededRng) {
     let body = data(LAYER, block, &seeds);
     let version = Version::new(1, rig.ops.len() as u64 + 1);
     let (volume, pg, layer, stamp, watermark) = (VOLUME, PG, LAYER, PgEpoch(1), None);
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     while rig.outstanding() > 0 {
         assert!(rig.step(rng));
     }
@@ -107,7 +117,17 @@ fn loses_superseded_block(mutant: Option<Mutant>) -> bool {
     let body = data(LAYER, 3, &[1000]);
     let (volume, pg, layer, block, watermark) = (VOLUME, PG, LAYER, 3, None);
     let (version, stamp) = (Version::new(2, 9), PgEpoch(1));
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     enable(mutant);
     rig.store.fold();
     for _ in 0..200 {

@@ -3,7 +3,7 @@
 use shoal_types::message::Body;
 use shoal_types::rng::SeededRng;
 use shoal_types::{
-    LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, StoreReply, Version, VolumeId,
+    LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, StoreReply, Version, VolumeId, WriteOrigin,
 };
 
 use crate::tests::harness::disk::{Disk, Image};
@@ -36,7 +36,17 @@ impl Writer {
         let version = Version::new(1, self.seq);
         let watermark = Some(Version::new(1, self.seq - 1));
         let stamp = PgEpoch(1);
-        StoreOp::Write { volume: VOLUME, pg: PG, layer, block, version, stamp, watermark, body }
+        StoreOp::Write {
+            volume: VOLUME,
+            pg: PG,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        }
     }
 
     fn write(&mut self, block: u64, blocks: u64, seed: u64) -> Result<(), StoreError> {
@@ -445,7 +455,17 @@ fn full_tables_reject_only_new_pairs() {
         w.run(StoreOp::OpenLayer { volume, layer })?;
         let pg = PgId::new(1, (i % 8) as u32);
         let (stamp, watermark) = (PgEpoch(1), None);
-        w.run(StoreOp::Write { volume, pg, layer, block: i, version, stamp, watermark, body })
+        w.run(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block: i,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        })
     };
     for i in 0..20_000 {
         let layer = LayerId(100 + i / 8);
@@ -497,4 +517,26 @@ fn full_tables_reject_only_new_pairs() {
     assert!(!w.rig.store.stats().tables_full);
     let known: Vec<VolumeId> = w.rig.store.volumes().into_iter().map(|(v, _)| v).collect();
     assert_eq!(known, [VOLUME, VolumeId(10 + 30_002 / 8)]);
+}
+
+#[test]
+fn a_flatten_stops_before_clients_and_a_merge_after_them() {
+    let (mut writer, mut block) = (Writer::new(3), 0);
+    let mut fill = |writer: &mut Writer, wanted: WriteOrigin| {
+        let first = block;
+        loop {
+            let mut op = writer.op(LAYER, block, data(LAYER, block, &[block]));
+            let StoreOp::Write { origin, .. } = &mut op else { unreachable!("built above") };
+            *origin = wanted;
+            if writer.run(op).is_err() {
+                return block - first;
+            }
+            block += 1;
+        }
+    };
+    let flattened = fill(&mut writer, WriteOrigin::Flatten);
+    let written = fill(&mut writer, WriteOrigin::Client);
+    assert!(written * 12 > flattened && written * 6 < flattened, "{written} after {flattened}");
+    assert!(fill(&mut writer, WriteOrigin::Merge) > 0);
+    assert_eq!(writer.write(0, 1, 7), Ok(()), "an overwrite still succeeds");
 }

@@ -33,7 +33,17 @@ fn fill(rig: &mut Rig, from: u64, rng: &mut SeededRng) -> u64 {
         let body = data(LAYER, block, &(block + 1..block + 33).collect::<Vec<_>>());
         let (version, stamp) = (Version::new(1, block + 1), PgEpoch(1));
         let (volume, pg, layer, watermark) = (VOLUME, PG, LAYER, Some(version));
-        rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+        rig.submit(StoreOp::Write {
+            volume,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        });
         rig.settle(rng);
         rig.ops.last().expect("just submitted").1 != Some(Ok(()))
     };

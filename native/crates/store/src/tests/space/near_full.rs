@@ -49,7 +49,17 @@ impl FullStore {
         let version = Version::new(1, self.seq);
         let watermark = Some(Version::new(1, self.seq - 1));
         let (pg, layer, stamp) = (PG, LAYER, PgEpoch(1));
-        StoreOp::Write { volume: VOLUME, pg, layer, block, version, stamp, watermark, body }
+        StoreOp::Write {
+            volume: VOLUME,
+            pg,
+            layer,
+            block,
+            version,
+            stamp,
+            watermark,
+            body,
+            origin: Default::default(),
+        }
     }
 
     fn write(&mut self, block: u64, blocks: u64) {

@@ -43,7 +43,17 @@ fn write(rig: &mut Rig, layer: LayerId, block: u64, seq: u64) {
     let (volume, pg, stamp) = (VOLUME, PG, PgEpoch(1));
     let (version, watermark) = (Version::new(1, seq), None);
     let body = Body::Zero { blocks: 1 };
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
 }
 
 fn entries(rig: &Rig) -> usize {
@@ -108,6 +118,7 @@ fn deleted_volume_leaves_only_small_rows() {
                 stamp,
                 watermark,
                 body,
+                origin: Default::default(),
             });
         }
         rig.submit(StoreOp::DeleteLayer { layer });
@@ -314,7 +325,17 @@ fn checkpoint_frees_old_pages_in_small_steps() {
     let (volume, pg, layer, block) = (VOLUME, PG, LAYER, CHUNKS * 32);
     let (version, stamp, watermark) = (Version::new(1, CHUNKS + 1), PgEpoch(1), None);
     let body = data(LAYER, block, &[1]);
-    rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    rig.submit(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    });
     rig.settle(&mut rng);
     (0..CHUNKS).for_each(|chunk| write(&mut rig, LAYER, chunk * 32, CHUNKS + 2 + chunk));
     rig.settle(&mut rng);

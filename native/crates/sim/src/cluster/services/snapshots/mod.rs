@@ -215,7 +215,9 @@ impl SimCluster {
 fn is_idle(state: &ClusterState, may_lack_space: bool) -> bool {
     state.snapshot_groups().is_empty()
         && state.volumes().values().all(|volume| {
-            let is_swept = may_lack_space || !volume.is_active() || volume.next_sweep().is_none();
+            // Only a flatten needs more space than it frees (rule S18).
+            let is_swept = volume.tree.next_merge().is_none()
+                && (may_lack_space || !volume.parent.is_some_and(|parent| parent.is_flattening));
             is_swept
                 && volume.conversion.is_none()
                 && !is_open_reader(state, volume)

@@ -2,7 +2,9 @@
 //! rolls volumes back. Like all its commands, these may commit late or never.
 
 use shoal_meta::hex::Hex;
-use shoal_meta::state::{ClusterState, Command, NewSnapshot, Via, Volume};
+use shoal_meta::state::{
+    CancellableTask, ClusterState, Command, NewSnapshot, PausableTask, Via, Volume,
+};
 use shoal_types::{PolicyId, SnapshotId, VolumeId};
 
 use super::Taken;
@@ -38,6 +40,7 @@ impl SimCluster {
                 .values_mut()
                 .for_each(|action| *action = OfflineAction::Wait { until_us: 0 });
             self.require_final_reads();
+            self.resume_sweeps();
         } else if self.rng.percent(plan.action_percent) {
             self.start_action(plan);
         }
@@ -47,6 +50,9 @@ impl SimCluster {
 
     fn start_action(&mut self, plan: SnapshotPlan) {
         let Some(volume) = self.random_volume() else { return };
+        if plan.controls_tasks && self.rng.percent(30) {
+            return self.control_sweep(volume);
+        }
         if let Some(policy) = self.random_policy().filter(|_| self.rng.percent(30)) {
             return self.propose_anywhere(Command::ConvertVolume { volume, policy });
         }
@@ -69,6 +75,31 @@ impl SimCluster {
             _ => return,
         };
         self.snapshots().offline.insert(volume, offline);
+    }
+
+    /// Pauses, resumes or cancels a sweep. It also starts more flattens than the other runs have.
+    fn control_sweep(&mut self, volume: VolumeId) {
+        let is_paused = self.rng.percent(60);
+        let command = match self.rng.below(6) {
+            0..2 => Command::PauseTask { task: PausableTask::Merge { volume }, is_paused },
+            2 => Command::PauseTask { task: PausableTask::Copy { volume }, is_paused },
+            3 => Command::CancelTask { task: CancellableTask::Flatten { volume } },
+            _ => Command::FlattenVolume { volume },
+        };
+        self.propose_anywhere(command);
+    }
+
+    fn resume_sweeps(&mut self) {
+        let paused = |state: &ClusterState| {
+            let of_volume = |&Volume { id: volume, sweeps, .. }: &Volume| {
+                let merge = sweeps.merge.is_paused.then_some(PausableTask::Merge { volume });
+                merge.or(sweeps.copy.is_paused.then_some(PausableTask::Copy { volume }))
+            };
+            state.volumes().values().filter_map(of_volume).collect::<Vec<_>>()
+        };
+        for task in self.newest(paused).unwrap_or_default() {
+            self.propose_anywhere(Command::PauseTask { task, is_paused: false });
+        }
     }
 
     /// Picks one of the two policies, in the runs that have two.

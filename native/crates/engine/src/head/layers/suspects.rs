@@ -1,0 +1,38 @@
+//! Decides when a sweep gives up a block that no replica can read (`docs/internals/snapshots.md`,
+//! rule S19). A read error can be transient, so the block must fail again after a timeout. The sweep
+//! holds no lock meanwhile.
+
+use std::collections::BTreeMap;
+
+use shoal_types::BlockState;
+
+use super::runs::is_lost;
+use crate::head::sub_request::UNREADABLE_TIMEOUT_US;
+
+/// The blocks that were unreadable when their unit was last read, by the unit's first block.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Suspects(BTreeMap<u64, Suspect>);
+
+#[derive(Clone, Debug)]
+struct Suspect {
+    since_us: u64,
+    /// The positions in the unit, in ascending order.
+    positions: Vec<usize>,
+}
+
+impl Suspects {
+    /// Records the blocks that were read in a unit. Returns whether they may be copied, because every
+    /// unreadable one has been so for the whole timeout.
+    pub(super) fn may_copy(&mut self, unit: u64, blocks: &[BlockState], now_us: u64) -> bool {
+        let positions: Vec<usize> = (0..blocks.len()).filter(|at| is_lost(&blocks[*at])).collect();
+        if positions.is_empty() {
+            self.0.remove(&unit);
+            return true;
+        }
+        let is_known =
+            |old: &&Suspect| positions.iter().all(|at| old.positions.binary_search(at).is_ok());
+        let since_us = self.0.get(&unit).filter(is_known).map_or(now_us, |old| old.since_us);
+        self.0.insert(unit, Suspect { since_us, positions });
+        now_us >= since_us + UNREADABLE_TIMEOUT_US
+    }
+}
