@@ -14,6 +14,7 @@ const optionReplyBytes = 20
 const replyBytes = 16
 const commandRead = 0
 const commandWrite = 1
+const commandTrim = 4
 
 /**
  * The result of a request: an NBD errno (0 on success), or 'gone' if the connection closed first.
@@ -25,7 +26,7 @@ interface Waiting {
   resolve: (outcome: Outcome) => void
 }
 
-/** One NBD connection over a Unix socket, which reads and writes single blocks. */
+/** One NBD connection over a Unix socket, which addresses data by block. */
 export class NbdSocket {
   readonly #socket: Socket
   readonly #waiting = new Map<number, Waiting>()
@@ -66,8 +67,12 @@ export class NbdSocket {
     return this.#isGone
   }
 
-  read(block: number): Promise<Outcome> {
-    return this.#send(commandRead, block, null)
+  read(block: number, bytes = blockBytes): Promise<Outcome> {
+    return this.#send(commandRead, block, null, bytes)
+  }
+
+  discard(block: number, bytes: number): Promise<Outcome> {
+    return this.#send(commandTrim, block, null, bytes)
   }
 
   write(block: number, data: Buffer): Promise<Outcome> {
@@ -105,7 +110,12 @@ export class NbdSocket {
     }
   }
 
-  #send(command: number, block: number, data: Buffer | null): Promise<Outcome> {
+  #send(
+    command: number,
+    block: number,
+    data: Buffer | null,
+    bytes = data!.length,
+  ): Promise<Outcome> {
     if (this.#isGone) return Promise.resolve('gone')
     const cookie = this.#next++
     const header = Buffer.alloc(28)
@@ -113,9 +123,9 @@ export class NbdSocket {
     header.writeUInt16BE(command, 6)
     header.writeBigUInt64BE(BigInt(cookie), 8)
     header.writeBigUInt64BE(BigInt(block * blockBytes), 16)
-    header.writeUInt32BE(data?.length ?? blockBytes, 24)
+    header.writeUInt32BE(bytes, 24)
     return new Promise(resolve => {
-      this.#waiting.set(cookie, { length: data ? 0 : blockBytes, resolve })
+      this.#waiting.set(cookie, { length: command === commandRead ? bytes : 0, resolve })
       this.#socket.write(data ? Buffer.concat([header, data]) : header)
     })
   }

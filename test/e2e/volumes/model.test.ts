@@ -1,0 +1,23 @@
+// Runs random volume and snapshot commands on a nearly full pool, and compares every byte with a model.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { SmallPool } from '../../helpers/cluster/small-pool.ts'
+import { VolumeModel } from '../../helpers/scenarios/volume-model.ts'
+
+const test = suite('volume model')
+const pool = new SmallPool()
+before(test, async () => {
+  await pool.up(96)
+  await VolumeModel.prepare(pool)
+})
+test.after(() => pool.down())
+
+test('two rounds of all commands keep every byte', async () => {
+  const model = new VolumeModel(pool, 1)
+  await model.run(2)
+  const missed = [...Object.keys(model.commands), 'refused'].filter(name => !model.counts.has(name))
+  assert.equal(missed, [], 'every command has run, and a write has found the pool full')
+})
+
+test.run()
