@@ -224,6 +224,7 @@ const faultHints: Partial<Record<Fault, string>> = {
   protected: 'end the protection first: shoal volume set VOLUME --no-protect',
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
+  held: 'adopt a newer state or finish the recovery, as shoal status describes',
   converting: 'the change of policy must finish first; see whether it is running: shoal task list',
 }
 

@@ -25,7 +25,7 @@ export const noObservations: Observations = {
 /** The next step for an operator who tries to remove the last in-sync replica of a PG. */
 export const lastReplicaAdvice =
   'bring the other replicas back first (see shoal status); if this one is permanently lost, ' +
-  'shoal volume recover VOLUME shows what the stale replicas hold'
+  'shoal policy recover POLICY shows what can be saved, and gives up the rest'
 
 const brokenStates: readonly (string | undefined)[] = ['failed', 'fenced']
 /**

@@ -163,7 +163,8 @@ function inheritsFrom(state: ClusterState, volume: VolumeRecord, policy: number)
   return policiesReadBy(state, volume).includes(policy, placementsOf(volume).length)
 }
 
-function hashOf(promotions: readonly Promotion[]): string {
+/** Identifies a list of promotions. */
+export function hashOf(promotions: readonly Promotion[]): string {
   const list = promotions.map(({ pg, disk, expected }) => [pg.policy, pg.index, disk, expected])
   return createHash('sha256').update(JSON.stringify(list)).digest('hex').slice(0, 16)
 }
@@ -174,7 +175,7 @@ function hashOf(promotions: readonly Promotion[]): string {
  * or lost writes and is of unknown age. Members that were marked for a rebuild are never chosen,
  * because their data may already be erased.
  */
-function chooseStale(
+export function chooseStale(
   pg: PgRecord,
   gone: ReadonlySet<number>,
   closed: ReadonlySet<number>,
@@ -193,7 +194,7 @@ function chooseStale(
  * data for a missing position. If there is none, any member will do, and the reconciler adds
  * replacements.
  */
-function chooseShard(
+export function chooseShard(
   pg: PgRecord,
   gone: ReadonlySet<number>,
   closed: ReadonlySet<number>,

@@ -1,6 +1,7 @@
 // Implements `shoal volume scrub` and `shoal disk check`. The data process performs them; this
 // service starts them and reads the results from the cluster state.
 import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
+import { type LostRanges, lostRangesOf } from '../cluster/health/lost-ranges.ts'
 import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -58,9 +59,17 @@ export class Scrubs {
   }
 
   /** Returns the lost blocks of the named volume. */
-  async damage(name: string): Promise<Damage> {
+  async damage(name: string): Promise<Damage & { abandoned: LostRanges }> {
     const state = await this.#cluster.state()
-    return damageOf(state, findIntactVolume(state, name))
+    const volume = findIntactVolume(state, name)
+    return { ...damageOf(state, volume), abandoned: lostRangesOf(state, volume) }
+  }
+
+  /** Lets the abandoned ranges of the named volume read as if they had never been written. */
+  async clearLost(name: string): Promise<null> {
+    const { id } = findIntactVolume(await this.#cluster.state(), name)
+    await this.#cluster.propose({ type: 'clear_loss', volume: id })
+    return null
   }
 
   /**

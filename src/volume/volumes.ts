@@ -30,6 +30,7 @@ import {
 import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
+import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type FenceRequest, fence, setShared } from './sharing.ts'
 import { refuseRepeated } from './snapshots/guards.ts'
@@ -148,6 +149,11 @@ export class Volumes {
       refused += pgResults(done).filter(one => one.result === 'refused').length
     }
     return { ...plan, groups: promotions.length, refused }
+  }
+
+  /** See `recoverPolicy`. */
+  async recoverPolicy(name: string, accepted: string | null): Promise<PolicyRecoveryView> {
+    return recoverPolicy(this.#cluster, await this.#seen(), name, accepted)
   }
 
   /**

@@ -18,6 +18,28 @@ const JoinedSchema = Type.Object({
   warning: AddressWarning,
 })
 
+const Names = (description: string) => Type.Array(Type.String(), { description })
+const Ids = (description: string) => Type.Array(Type.Integer(), { description })
+
+const ReviewSchema = Type.Object({
+  is_open: Type.Boolean({ description: 'whether there was a recovery to finish' }),
+  findings: Type.Integer(),
+  newer: Type.Array(
+    Type.Object({
+      peer: Type.String(),
+      time_ms: Type.Integer(),
+      volumes: Names('some of the volumes that the state describes differently'),
+      stale_groups: Type.Integer(),
+    }),
+    { description: 'peers that have a newer state' },
+  ),
+  changed: Names('volumes whose layers on the disks differ from the cluster state'),
+  held: Names('changed volumes that are not served until the recovery is finished'),
+  unknown: Ids('volumes that the disks hold and the cluster state does not list'),
+  withheld: Ids('disks that stay closed because they have newer data'),
+  absent: Names('peers that are down, and may have a newer state'),
+})
+
 const LeavingSchema = Type.Object({
   cluster: Type.String(),
   cluster_id: Type.String(),
@@ -215,6 +237,22 @@ export const clusterRoutes = {
       requireLocalCaller({ caller, services }, 'recovering the cluster')
       return services.membership.recover(body.name)
     },
+  ),
+  'cluster.finish_recovery': define(
+    {
+      endpoint: 'POST /v1/cluster/finish-recovery',
+      summary: 'Review or finish a cluster recovery, which discards what its state does not know',
+      body: Type.Object({
+        accept: OrNull(
+          Type.Integer({
+            minimum: 0,
+            description: 'the `findings` of an earlier reply; without it, nothing is changed',
+          }),
+        ),
+      }),
+      reply: ReviewSchema,
+    },
+    ({ services, body }) => services.membership.finishRecovery(body.accept),
   ),
   'cluster.recover_from_disks': define(
     {

@@ -37,6 +37,17 @@ const policyFields = {
 
 const PolicySchema = Type.Object(policyFields)
 
+const RecoverySchema = Type.Object({
+  plan: Type.String({ description: 'identifies this exact loss; pass it as `accept` to proceed' }),
+  resumed: Type.Integer({ description: 'PGs that continue from stale replicas or too few shards' }),
+  abandoned: Type.Integer({ description: 'PGs that restart empty' }),
+  refused: Type.Integer({ description: 'PGs that changed meanwhile' }),
+  volumes: Type.Array(
+    Type.Object({ name: Type.String(), stale_bytes: Type.Integer(), lost_bytes: Type.Integer() }),
+  ),
+  discarded: Type.Array(Type.Integer(), { description: 'offline disks whose data is discarded' }),
+})
+
 const ByName = Type.Object({ name: Name })
 
 /** The `policy.*` routes. */
@@ -97,6 +108,22 @@ export const policyRoutes = {
       reply: Nullable(PolicySchema),
     },
     ({ services }) => services.policies.createDefault(),
+  ),
+  'policy.recover': define(
+    {
+      endpoint: 'POST /v1/policies/:name/recover',
+      summary: 'Plan or perform the recovery of all offline placement groups, accepting data loss',
+      params: ByName,
+      body: Type.Object({
+        accept: OrNull(
+          Type.String({
+            description: 'the `plan` of an earlier reply; without it, only the plan is computed',
+          }),
+        ),
+      }),
+      reply: RecoverySchema,
+    },
+    ({ services, params, body }) => services.volumes.recoverPolicy(params.name, body.accept),
   ),
   'policy.delete': define(
     { endpoint: 'DELETE /v1/policies/:name', summary: 'Delete an unused policy', params: ByName },

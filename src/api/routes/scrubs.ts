@@ -52,12 +52,21 @@ const CheckSchema = Type.Object({
   result: Nullable(ScrubResult),
 })
 
+const Ranges = Type.Array(
+  Type.Object({
+    offset: Type.Integer({ description: 'bytes' }),
+    length: Type.Integer({ description: 'bytes' }),
+  }),
+)
+
 const DamageSchema = Type.Object({
-  ranges: Type.Array(
-    Type.Object({
-      offset: Type.Integer({ description: 'bytes' }),
-      length: Type.Integer({ description: 'bytes' }),
-    }),
+  ranges: Ranges,
+  abandoned: Type.Object(
+    { ranges: Ranges, bytes: Type.Integer() },
+    {
+      description:
+        'the first 1,000 ranges that were given up with their placement groups, and the size of all',
+    },
   ),
   unnamed_bytes: Type.Integer({
     description:
@@ -98,6 +107,14 @@ export const scrubRoutes = {
       reply: DamageSchema,
     },
     ({ services, params }) => services.scrubs.damage(params.name),
+  ),
+  'volume.clear_lost': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/clear-lost',
+      summary: 'Let the ranges of a volume that were given up read as if they were never written',
+      params: ByName,
+    },
+    ({ services, params }) => services.scrubs.clearLost(params.name),
   ),
   'disk.check': define(
     {

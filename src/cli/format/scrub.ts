@@ -75,6 +75,11 @@ export function formatDamage(damage: Reply<'volume.damage'>, scrub: Scrub | null
       `one disk found ${formatSize(damage.unnamed_bytes)} more lost data than a scrub can list: ` +
         'overwrite the listed ranges and scrub again to see the rest',
     )
+  const { ranges, bytes } = damage.abandoned
+  for (const { offset, length } of ranges)
+    lines.push(`bytes ${offset}..${offset + length}: given up (${formatSize(length)})`)
+  if (bytes > 0)
+    lines.push(`${formatSize(bytes)} were given up in all, and fail to read until overwritten`)
   if (lines.length === 0) lines.push('no known damage')
   return [...lines, formatLastScrub(scrub)].join('\n')
 }

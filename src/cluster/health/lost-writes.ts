@@ -2,6 +2,7 @@
 // writes. `clusterStatus` shows this instead of the general `writes_blocked` error.
 
 import { countUsable, needsFullRebuild } from '../../common/shards.ts'
+import { downDisks } from '../../data/presence.ts'
 import {
   type ClusterState,
   dataShards,
@@ -23,6 +24,9 @@ export function lostWritesFinding(state: ClusterState, policy: PolicyRecord): Fi
   const names = state.disks
     .filter(disk => holders.has(disk.id))
     .map(disk => `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)}`)
+  // A replica that is offline too cannot be resumed from.
+  const away = downDisks(state)
+  if ([...holders].every(disk => away.has(disk))) return null
   const volumes = volumesOf(state, policy.id)
   const [first] = volumes
   // The recovery command takes a volume, although it acts on the policy's PGs.

@@ -48,8 +48,11 @@ import {
 } from './disk-findings.ts'
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
+import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
+import { writeOffAdvice } from './offline-advice.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
+import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
@@ -158,6 +161,7 @@ export function clusterStatus(input: StatusInput): StatusView {
   const consensus = voterFindings(state, input.self, input.presenceOf, input.addresses)
   const others = [
     ...(input.ownFindings ?? []),
+    ...recoveryFindings(state),
     ...peerFindings(state, input.self),
     ...blockedIoFindings(state, input.presenceOf),
     ...cutOffFindings(state),
@@ -169,15 +173,15 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...lostBlockFindings(state),
+    ...lostRangeFindings(state),
     ...unrepairedBlockFindings(state),
     ...failureDomainFindings(state),
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
   ]
   // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
-  const findings = state.duplicate
-    ? consensus
-    : [...consensus, ...withRecycleBinAdvice(state, others)]
+  const own = state.duplicate ? consensus : [...consensus, ...withRecycleBinAdvice(state, others)]
+  const findings = state.has_newer_state ? [ownNewerStateFinding] : own
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(({ health, code, message, next }) => ({
@@ -250,7 +254,7 @@ function volumeCounts(
   const states = state.volumes
     .filter(isActive)
     .map(volume =>
-      cutOff.has(volume.id)
+      cutOff.has(volume.id) || state.recovery?.held.includes(volume.id)
         ? 'blocked'
         : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
     )
@@ -267,6 +271,7 @@ function peerFindings(state: ClusterState, self: number | null): Finding[] {
   return state.peers
     .filter(peer => peer.state === 'down')
     .filter(peer => !hasMissingDisks(state, peer.id))
+    .filter(peer => !state.recovery?.newer.some(one => one.peer === peer.id))
     .map(peer => (peer.id === self ? ownDownFinding(peer) : downFinding(state, peer)))
 }
 
@@ -292,7 +297,7 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
     health: 'warn',
     code: 'peer_down',
     message: `peer ${name} is down${detail}${rebuildForecast(state, own)}`,
-    next: `${start}; if it is permanently lost: shoal peer remove ${name} --force`,
+    next: `${start}; if it is permanently lost: ${writeOffAdvice(state, own, `shoal peer remove ${name}`)}`,
   }
 }
 
@@ -324,7 +329,8 @@ function missingDiskFindings(state: ClusterState): Finding[] {
 }
 
 function unreportedDiskFindings(state: ClusterState): Finding[] {
-  if (!state.unreported?.length) return []
+  // With a newer state, the cluster waits for the operator instead.
+  if (!state.unreported?.length || state.recovery?.newer.length) return []
   const names = state.unreported.map(id => `disk ${id}`).join(', ')
   return [
     {
@@ -345,7 +351,7 @@ function diskFindings(state: ClusterState): Finding[] {
       message: `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)} is down${rebuildForecast(state, [disk])}`,
       next:
         `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id} gives the cause; if the disk is ` +
-        `permanently lost: shoal disk remove ${disk.id} --force`,
+        `permanently lost: ${writeOffAdvice(state, [disk], `shoal disk remove ${disk.id}`)}`,
     }))
 }
 
@@ -395,7 +401,10 @@ function blockedFinding(
     message:
       `${volumesText(state, policy)}: writes are blocked, fewer than ${policy.min_in_sync} ${memberNoun(policy)}s are ` +
       `available and in sync; ${reads}`,
-    next: advice,
+    next:
+      unreadable === 0
+        ? advice
+        : `${advice}; if the data is permanently lost: shoal policy recover ${policy.name}`,
   }
 }
 

@@ -10,6 +10,7 @@ import { peerName, type SettingsRecord } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
+import { finishRecovery, type ReviewView } from './recovery-review.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
 
 /** The name, addresses and failure domains with which the local peer registers. */
@@ -172,6 +173,11 @@ export class Membership {
     const recovered = await this.#cluster.data.request('cluster.recover', { name })
     this.#cluster.invalidate()
     return recovered
+  }
+
+  /** See `finishRecovery`. */
+  finishRecovery(accepted: number | null): Promise<ReviewView> {
+    return finishRecovery(this.#cluster, accepted)
   }
 
   /**

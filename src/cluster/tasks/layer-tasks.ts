@@ -114,6 +114,7 @@ function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
 }
 
 function describeStall(state: ClusterState, sweep: Sweep): string | null {
+  if (state.recovery) return 'the cluster recovery is not finished: shoal cluster finish-recovery'
   const holder = headPeer(sweep.volume)
   if (holder === null) return 'no peer is available to do the work: shoal status'
   if (state.peers.some(peer => peer.id === holder && peer.state === 'down'))

@@ -18,8 +18,10 @@ export default class ClusterRecover extends ShoalCommand {
     'other surviving peers follow automatically. Run it on exactly one survivor, the one ' +
     'with the highest map epoch in shoal cluster show.\n\n' +
     'Start all surviving peers first. Each disk reports the replicas that it holds, and ' +
-    'every volume continues from the newest replicas that are present. Peers that return ' +
-    'later are resynced. A volume with the erasure code K+M needs K of its newest shards in ' +
+    'every volume continues from the newest replicas that are present. Nothing that this ' +
+    "peer's state does not know is discarded until shoal cluster finish-recovery. If shoal " +
+    'status reports a peer with a newer state, run this command again on that peer to adopt ' +
+    'it. A volume with the erasure code K+M needs K of its newest shards in ' +
     'every placement group, and stays blocked until they are present or it is recovered with ' +
     'shoal volume recover.\n\n' +
     'Warning: the most recent decisions of the lost voters, such as the creation of a ' +
@@ -79,8 +81,8 @@ export default class ClusterRecover extends ShoalCommand {
       () => `recovered the cluster from this peer as incarnation ${recovered.incarnation}`,
     )
     this.note(
-      'next: remove the permanently lost peers (shoal peer list, shoal peer remove PEER); keep ' +
-        'any peer that may return, as it will rejoin automatically',
+      'next: check shoal status; when no further peer will return, run shoal cluster ' +
+        'finish-recovery, and remove the lost peers (shoal peer list, shoal peer remove PEER)',
     )
   }
 
@@ -118,7 +120,7 @@ export default class ClusterRecover extends ShoalCommand {
     )
     this.note(
       'next, for each other peer: run shoal cluster token here, then run shoal cluster join on ' +
-        'that peer, and shoal disk add PATH --existing for each of its disks',
+        'that peer, and shoal disk add PATH --existing for each of its disks; finally: shoal cluster finish-recovery',
     )
   }
 }

@@ -81,7 +81,8 @@ function describeNewerDisks(disks: readonly number[], holdings: string): string 
 }
 
 function explainNoRecovery(name: string, { hopeless, rebuilding }: Plan): string {
-  if (hopeless > 0) return `${hopeless} placement groups of ${name} have no replica to recover from`
+  if (hopeless > 0)
+    return `${hopeless} placement groups of ${name} have no replica to recover from; to give them up: shoal policy recover POLICY`
   if (rebuilding > 0)
     return `${rebuilding} placement groups of ${name} were recovered and are being rebuilt: shoal status`
   return `all data of ${name} is in sync on available disks: nothing to recover`

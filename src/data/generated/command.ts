@@ -16,6 +16,7 @@ import type {
   Localize,
   MapEpoch,
   MemberState,
+  NewerState,
   PeerId,
   PgEpoch,
   PolicyId,
@@ -1035,6 +1036,42 @@ export type Command =
       requests: Array<RequestReport>
     }
   | {
+      /** Records that a peer has a newer state than the one that the cluster was recovered from (rule 38). */
+      type: 'report_newer_state'
+      /** What that state has and this one lacks. */
+      newer: NewerState
+    }
+  | {
+      /**
+       * Ends the review of a cluster recovery, and discards what the state does not know (rule 37).
+       * Idempotent.
+       */
+      type: 'finish_recovery'
+      /** The number of findings that the operator has seen, for compare-and-set. */
+      findings: number
+    }
+  | {
+      /** Gives up all data of PGs that have no replica left, with the operator's consent (rule 40). */
+      type: 'pg_abandon'
+      /** Each PG with its current epoch, and the disk on which it is to restart. */
+      items: Array<JoinItem>
+    }
+  | {
+      /** Restarts an abandoned PG on the disk that has dropped whatever it held of it (rule 40). */
+      type: 'pg_restart'
+      /** The PG, the disk, and the epoch in which the disk was emptied. */
+      item: JoinItem
+    }
+  | {
+      /**
+       * Lets the blocks that were lost with abandoned PGs read as if they had never been written.
+       * Idempotent.
+       */
+      type: 'clear_loss'
+      /** The volume. The losses of the deleted volumes that it descends from are cleared too. */
+      volume: VolumeId
+    }
+  | {
       /** Pauses or resumes a background task. A pause of a sweep that has no work changes nothing. */
       type: 'pause_task'
       /** The task. */
@@ -1089,6 +1126,7 @@ export type Fault =
   | 'schedule'
   | 'scheme'
   | 'layered'
+  | 'held'
   | 'converting'
   | 'step'
   | 'extent_mismatch'

@@ -21,6 +21,7 @@ import type {
   FaultsRecord,
   HeadEpoch,
   LayerId,
+  LossRecord,
   MapEpoch,
   MovementRecord,
   PeerId,
@@ -29,6 +30,7 @@ import type {
   PgRecord,
   PolicyId,
   PolicyRecord,
+  RecoveryReview,
   RivalPeer,
   ScrubRecord,
   SettingsRecord,
@@ -628,6 +630,8 @@ export type LocalStatus = {
   lost_log: boolean
   /** A peer that continues from a different recovery of the cluster. */
   rival: RivalPeer | null
+  /** Whether this peer does not follow a recovery, because that started from an older state. */
+  has_newer_state: boolean
   /** Whether the cluster has removed this peer. The state is then the last one that it received. */
   removed: boolean
   /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
@@ -1212,6 +1216,10 @@ export type StateView = {
   unreported: Array<DiskId> | null
   /** The faults on which backoffs and other decisions are based. */
   faults: FaultsRecord
+  /** The findings of a cluster recovery that the operator has not finished. */
+  recovery: RecoveryReview | null
+  /** The PGs that have lost blocks of existing volumes. */
+  losses: Array<LossRecord>
   /** The most recent events, oldest first. */
   events: Array<EventRecord>
   /** The most recent scrubs of active volumes, oldest first. */

@@ -90,6 +90,8 @@ export type ClusterState = {
   lost_log: boolean
   /** A peer that continues from a different recovery of the cluster. */
   rival: RivalPeer | null
+  /** Whether this peer does not follow a recovery, because that started from an older state. */
+  has_newer_state: boolean
   /** Whether the cluster has removed this peer. The state is then the last one that it received. */
   removed: boolean
   /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
@@ -172,6 +174,10 @@ export type ClusterState = {
   unreported: Array<DiskId> | null
   /** The faults on which backoffs and other decisions are based. */
   faults: FaultsRecord
+  /** The findings of a cluster recovery that the operator has not finished. */
+  recovery: RecoveryReview | null
+  /** The PGs that have lost blocks of existing volumes. */
+  losses: Array<LossRecord>
   /** The most recent events, oldest first. */
   events: Array<EventRecord>
   /** The most recent scrubs of active volumes, oldest first. */
@@ -491,6 +497,19 @@ export type LineageId = number
 /** A location that holds one member of every PG, as far as the topology allows. */
 export type Localize = { peer: PeerId } | { zone: string }
 
+/** Some PGs of one policy that have lost the blocks of some volumes. */
+export type LossRecord = {
+  /** The policy of the PGs. */
+  policy: PolicyId
+  /** The indexes of the PGs. */
+  pgs: Array<number>
+  /**
+   * The lineage of each volume, with the size in bytes that the volume had. A volume that changes
+   * its policy has a second lineage meanwhile.
+   */
+  lineages: Array<[LineageId, number]>
+}
+
 /** Consecutive 4 KiB blocks of a volume that have no good replica. */
 export type LostRange = {
   /** The first block, counted from the start of the volume. */
@@ -524,6 +543,20 @@ export type MovementRecord = {
   disk_rate: number
   /** Bytes per second into all disks of one peer; 0 means unlimited. */
   peer_rate: number
+}
+
+/** A state that is newer than the one from which the cluster was recovered. */
+export type NewerState = {
+  /** The peer that has it. */
+  peer: PeerId
+  /** Its log index. */
+  index: number
+  /** Its cluster time, in ms since the Unix epoch. */
+  time_ms: number
+  /** The names of at most 32 volumes that it describes differently. */
+  volumes: Array<string>
+  /** The number of PGs that have continued from replicas which it knows to be stale. */
+  stale_pgs: number
 }
 
 /** A member whose replica is outdated or invalid. */
@@ -655,6 +688,32 @@ export type PolicyRecord = {
  * and 29).
  */
 export type ReadMode = 'lease' | 'confirmed'
+
+/** The state from which a recovery started. */
+export type RecoveryBase = {
+  /** Its incarnation. */
+  incarnation: number
+  /** Its log index. */
+  index: number
+  /** A checksum of its volumes and of the members of its PGs. */
+  digest: number
+}
+
+/** An unfinished cluster recovery. */
+export type RecoveryReview = {
+  /** The state from which each unfinished recovery started, oldest first. */
+  bases: Array<RecoveryBase>
+  /** The peers that keep a newer state instead of following the recovery, by ascending ID. */
+  newer: Array<NewerState>
+  /** The volumes whose layers on the disks differ from those in the state. */
+  changed: Array<VolumeId>
+  /** The changed volumes that have not been served since the recovery. They get no head. */
+  held: Array<VolumeId>
+  /** The volumes that disks hold and that the state does not list. */
+  unknown: Array<VolumeId>
+  /** The disks that reported late with newer data. They stay closed, so that no resync overwrites it. */
+  withheld: Array<DiskId>
+}
 
 /** The stay of a deleted volume in the recycle bin. */
 export type Recycled = {

@@ -40,6 +40,7 @@ test('a survivor recovers the cluster alone, and the others follow it when they 
   assert.equal(alone.voters, ['p1'])
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.ok(events.some(event => event.code === 'cluster_recovered'))
+  await demo.finishRecovery('p1')
   await demo.act('start', 'p2')
   await demo.act('start', 'p3')
   await demo.waitForCluster(

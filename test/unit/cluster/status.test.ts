@@ -312,6 +312,17 @@ status('does not advise starting a peer whose disks were given up', () => {
   assert.not.match(nexts.join(), 'start shoal on p3')
 })
 
+status('advises only a removal that the cluster accepts', () => {
+  const advice = (inSync: number[]) =>
+    of(state => {
+      state.peers[2]!.state = 'down'
+      state.policies[0]!.pgs[0]!.in_sync = inSync
+    }).reasons.find(reason => reason.code === 'peer_down')!.next
+  assert.match(advice([1, 2, 3]), 'add a replacement, then: shoal peer remove p3 --force')
+  assert.match(advice([3]), 'shoal policy recover default')
+  assert.not.match(advice([3]), 'peer remove')
+})
+
 status('a disk missing after a restore is an error, and its former peer is not reported', () => {
   const found = of(state => {
     state.peers[2]!.state = 'down'

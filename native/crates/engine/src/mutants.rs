@@ -44,6 +44,18 @@ pub enum Mutant {
     RecoveryForgetsLayer,
     /// A disk that reports late after a cluster recovery removes a layer that is in use again.
     LateDiskDropsLayer,
+    /// A recovered cluster merges layers before the operator has finished the recovery.
+    SweepDuringReview,
+    /// A recovered cluster purges the volumes that it does not know before the recovery is finished.
+    UnknownVolumePurged,
+    /// A recovered cluster serves a volume whose layers on the disks contradict its state.
+    ChangedVolumeServed,
+    /// A peer follows a recovery that has missed a part of its state.
+    NewerStateDiscarded,
+    /// A recovery from a newer state continues from the replicas that served after the first recovery.
+    AbandonedReplicaWins,
+    /// A recovered cluster serves zeros for a volume whose data the lost voters had purged.
+    VanishedVolumeReadsZeros,
     /// The head of a reader whose record was removed receives newer views, and continues to read.
     RemovedReaderContinues,
     /// A forwarded write gives up its lock when it is answered, not when it is confirmed.
@@ -253,7 +265,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 120] = [
+    pub const ALL: [Self; 126] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -270,6 +282,12 @@ impl Mutant {
         Self::RowsGoWithLayer,
         Self::RecoveryForgetsLayer,
         Self::LateDiskDropsLayer,
+        Self::SweepDuringReview,
+        Self::UnknownVolumePurged,
+        Self::ChangedVolumeServed,
+        Self::NewerStateDiscarded,
+        Self::AbandonedReplicaWins,
+        Self::VanishedVolumeReadsZeros,
         Self::RemovedReaderContinues,
         Self::UnlockBeforeConfirm,
         Self::ServeBeforeResend,

@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 102;
+const LAST_OF_LEVEL_1: u16 = 128;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -48,7 +48,15 @@ fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
 }
 
 fn every_command() -> Vec<Command> {
-    [commands_1_to_33(), commands_from_34(), snapshot_commands(), later_commands()].concat()
+    [
+        commands_1_to_33(),
+        commands_from_34(),
+        snapshot_commands(),
+        later_commands(),
+        recovery_commands(),
+        task_commands(),
+    ]
+    .concat()
 }
 
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
@@ -182,6 +190,12 @@ fn later_commands() -> Vec<Command> {
         Command::ExpireVolume { volume },
         Command::SetProtected { volume, protected: true },
         Command::RecordRequests { requests: vec![fixture::request(10, RequestOutcome::Failed)] },
+    ]
+}
+
+fn task_commands() -> Vec<Command> {
+    let volume = VolumeId(5);
+    vec![
         Command::PauseTask { task: PausableTask::Merge { volume }, is_paused: true },
         Command::CancelTask { task: CancellableTask::Scrub { disk: DiskId(4), scrub: 9 } },
     ]
@@ -325,6 +339,28 @@ fn states_after_a_recovery() {
     check_state(&cluster, "peer-removed");
 }
 
+#[rustfmt::skip]
+fn recovery_commands() -> Vec<Command> {
+    let (disk, volume, pg, epoch) = (DiskId(4), VolumeId(5), PgId::new(6, 7), PgEpoch(10));
+    vec![
+        Command::ReportNewerState { newer: newer_state() },
+        Command::FinishRecovery { findings: 3 },
+        Command::PgAbandon { items: vec![JoinItem { pg, disk, expected: epoch }] },
+        Command::PgRestart { item: JoinItem { pg, disk, expected: epoch } },
+        Command::ClearLoss { volume },
+    ]
+}
+
+fn newer_state() -> NewerState {
+    NewerState {
+        peer: PeerId(2),
+        index: 41,
+        time_ms: 42,
+        volumes: vec!["db".into()],
+        stale_pgs: 43,
+    }
+}
+
 fn check_state(cluster: &Cluster, name: &str) {
     let bytes = cluster.state.encode();
     check(&format!("meta-state-{name}.bin"), &bytes);
@@ -446,6 +482,7 @@ fn services() -> Vec<ServiceMessage> {
         M::Key { seed: Hex([18; 32]) },
         M::Superseded { incarnation: 19 },
         M::ControlSilent {},
+        M::NewerState { newer: newer_state() },
         M::NotProposed { id, why: ProposeRefused::Rejected { outcome: Err(served) } },
         M::NotProposed { id, why: ProposeRefused::Rejected { outcome: Err(behind) } },
     ]

@@ -25,7 +25,7 @@ use plan::Plan;
 use shoal_engine::{cover, mutants};
 
 pub use cluster::Counts;
-pub use plan::{FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED};
+pub use plan::{FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED};
 
 /// The result of simulating one seed.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ pub const OPS_COUNTED: u64 = 1_000;
 /// A panic, such as a failed assertion in production code, is caught and returned in
 /// [`Outcome::failure`].
 pub fn run(seed: u64, verbose: bool) -> Outcome {
-    run_plan(seed, Plan::from_seed(seed), verbose)
+    run_plan(seed, Plan::from_seed(base_of(seed)), verbose)
 }
 
 /// Like [`run`], but members do not verify their replicas after a start (rule 34).
@@ -90,10 +90,17 @@ pub fn run_with_audits(seed: u64, verbose: bool) -> Outcome {
     run_plan(seed, Plan { audits: true, ..Plan::from_seed(seed) }, verbose)
 }
 
+/// This plus any seed below it repeats that seed, and then runs the liveness check.
+pub const FIRST_LIVENESS_SEED: u64 = 10_000_000_000;
+
+fn base_of(seed: u64) -> u64 {
+    if seed / FIRST_LIVENESS_SEED == 1 { seed - FIRST_LIVENESS_SEED } else { seed }
+}
+
 fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
     let simulate = || {
-        let mut cluster = SimCluster::new(seed, plan, verbose);
-        cluster.run();
+        let mut cluster = SimCluster::new(base_of(seed), plan, verbose);
+        cluster.run(base_of(seed) != seed);
         Outcome {
             seed,
             hash: cluster.trace.hash(),

@@ -164,6 +164,12 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ParityNotChecked,
     Mutant::CommitAfterNextWrite,
     Mutant::LateDiskDropsLayer,
+    Mutant::SweepDuringReview,
+    Mutant::UnknownVolumePurged,
+    Mutant::ChangedVolumeServed,
+    Mutant::NewerStateDiscarded,
+    Mutant::AbandonedReplicaWins,
+    Mutant::VanishedVolumeReadsZeros,
 ];
 
 #[test]

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, run, run_with_block_status,
+    FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, run,
+    run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
@@ -253,6 +254,13 @@ fn seeds_with_shared_volumes_pass() {
         let report = run_seeds(first..first + 200);
         assert!(report.to_string().contains("lost answers"), "{report}");
     }
+}
+
+#[test]
+fn seeds_with_reviewed_recoveries_pass() {
+    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (4, 4) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_RECOVERY_SEED + seed));
+    assert!(report.to_string().contains("recovered cluster"), "{report}");
 }
 
 /// These seeds once exposed bugs. The long tier adds fresh ones.

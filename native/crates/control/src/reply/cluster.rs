@@ -144,6 +144,8 @@ pub struct LocalStatus {
     pub lost_log: bool,
     /// A peer that continues from a different recovery of the cluster.
     pub rival: Option<RivalPeer>,
+    /// Whether this peer does not follow a recovery, because that started from an older state.
+    pub has_newer_state: bool,
     /// Whether the cluster has removed this peer. The state is then the last one that it received.
     pub removed: bool,
     /// Set if this process was refused as a clone of a running peer. It then serves nothing.

@@ -22,6 +22,7 @@ mod context;
 mod extents;
 mod layers;
 mod links;
+mod lost;
 mod open_layers;
 mod pg;
 mod read;
@@ -49,7 +50,9 @@ pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
     HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
-pub use layers::{Ancestor, Chain, ChainReport, CutOrder, CutPhase, Placement, Stall, SweepTask};
+pub use layers::{
+    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LostPgs, Placement, Stall, SweepTask,
+};
 
 /// After the takeover, the PGs are checked only once in this many ticks, because only a view can be
 /// missing.
@@ -509,6 +512,10 @@ impl Head {
         let old = self.cx.layers.replace_chain(chain);
         self.follow_placement();
         let (subs, cx) = (&mut self.subs, &mut self.cx);
+        if old.lost != cx.layers.chain().lost {
+            lost::forget_stored_blocks(subs);
+            lost::forget_watermarks(&old.lost, cx);
+        }
         if !cx.grant.is_granted() {
             cx.layers.write_to_first_layer();
         }

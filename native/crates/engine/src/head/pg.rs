@@ -377,6 +377,12 @@ impl SeqWindow {
         self.advance();
     }
 
+    /// Forgets the complete writes, which no member holds after the PG has restarted empty.
+    pub(super) fn forget_complete(&mut self) {
+        self.open.retain(|(_, is_complete)| !is_complete);
+        self.complete = Seq::ZERO;
+    }
+
     fn advance(&mut self) {
         while let Some((seq, true)) = self.open.front() {
             self.complete = *seq;

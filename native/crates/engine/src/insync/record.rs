@@ -387,6 +387,24 @@ impl PgRecord {
         Ok(())
     }
 
+    /// Invalidates every replica, because the operator has given up the PG's data (rule 40).
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`].
+    pub fn abandon(&mut self, expected: PgEpoch) -> Result<(), InsyncError> {
+        self.check_epoch(Some(expected))?;
+        self.members.iter_mut().for_each(|member| member.full = true);
+        self.joining = None;
+        self.advance();
+        Ok(())
+    }
+
+    /// Makes `disk`, which holds nothing of the PG, its only member (rule 40).
+    pub fn restart(&mut self, disk: DiskId) {
+        *self = Self { epoch: self.epoch, layout: self.layout, ..Self::new(self.pg, &[disk]) };
+        self.advance();
+    }
+
     /// Skips [`RECOVERY_JUMP`] epochs and cancels any join, when the cluster is recovered from one
     /// surviving voter.
     ///

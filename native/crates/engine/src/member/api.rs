@@ -114,6 +114,14 @@ pub enum MemberEvent {
         /// the current one.
         epoch: PgEpoch,
     },
+    /// The PG was abandoned and restarts on this disk, which must first drop what it holds of it (rule
+    /// 40). [`MemberOutput::PgEmptied`] follows, unless the member has seen a newer epoch.
+    EmptyPg {
+        /// The abandoned PG.
+        pg: PgId,
+        /// An epoch in which it has not restarted yet.
+        epoch: PgEpoch,
+    },
     /// Every member has confirmed the deletion of a layer, so its tombstone may be dropped.
     ForgetLayer {
         /// The deleted layer.
@@ -251,6 +259,13 @@ pub enum MemberOutput {
     LayerDeleted {
         /// The deleted layer.
         layer: LayerId,
+    },
+    /// The store durably holds nothing of an abandoned PG.
+    PgEmptied {
+        /// The abandoned PG.
+        pg: PgId,
+        /// The epoch of the request.
+        epoch: PgEpoch,
     },
     /// The store has failed permanently. The member refuses all further I/O.
     StoreLost {

@@ -5,7 +5,7 @@
 //! next step needs, and the member routes it to the part that submitted it.
 
 use shoal_types::message::{CopyEntry, WriteRequest};
-use shoal_types::{LayerId, PgId, Refusal, Reply, StoreError, StoreReply, VolumeId};
+use shoal_types::{LayerId, PgEpoch, PgId, Refusal, Reply, StoreError, StoreReply, VolumeId};
 
 use super::ReplyTo;
 use super::blocks::BlockAt;
@@ -53,6 +53,11 @@ pub enum Job {
     CheckParity(Box<ParityCheck>),
     DeleteLayer {
         layer: LayerId,
+    },
+    /// Drops the replica of an abandoned PG.
+    EmptyPg {
+        pg: PgId,
+        epoch: PgEpoch,
     },
     /// An operation whose result is not needed.
     Background,

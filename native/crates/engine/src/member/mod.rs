@@ -112,6 +112,7 @@ impl Member {
             MemberEvent::Connected { disk } => outbox.on_connected(disk),
             MemberEvent::Chains(chains) => volumes.chain_epochs_mut().update(chains),
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
+            MemberEvent::EmptyPg { pg, epoch } => self.on_empty_pg(pg, epoch),
             MemberEvent::RemovedFromPg { pg, epoch } => self.on_removed_from_pg(pg, epoch),
             MemberEvent::ForgetLayer { layer } => volumes.forget_layer(layer, replicas, outbox),
             MemberEvent::ResetLayer { layer } => volumes.reset_layer(layer, replicas, outbox),
@@ -350,7 +351,10 @@ impl Member {
             Job::DeleteLayer { layer } if result.is_ok() => {
                 outbox.emit(MemberOutput::LayerDeleted { layer });
             }
-            Job::DeleteLayer { .. } | Job::Background => {}
+            Job::EmptyPg { pg, epoch } if result.is_ok() => {
+                outbox.emit(MemberOutput::PgEmptied { pg, epoch });
+            }
+            Job::DeleteLayer { .. } | Job::EmptyPg { .. } | Job::Background => {}
         }
     }
 
@@ -538,7 +542,16 @@ impl Member {
 
     fn on_removed_from_pg(&mut self, pg: PgId, epoch: PgEpoch) {
         if self.replicas.get(pg).is_removed_at(epoch) {
-            self.replicas.entry(pg).drop_data(epoch, &mut self.outbox);
+            self.replicas.entry(pg).drop_data(epoch, Job::Background, &mut self.outbox);
+            self.writes.forget_refusals(|of, _| of == pg);
+        }
+    }
+
+    /// A newer epoch means that the PG has restarted since, and may hold new writes.
+    fn on_empty_pg(&mut self, pg: PgId, epoch: PgEpoch) {
+        let replica = self.replicas.entry(pg);
+        if replica.epoch() <= epoch {
+            replica.drop_data(epoch, Job::EmptyPg { pg, epoch }, &mut self.outbox);
             self.writes.forget_refusals(|of, _| of == pg);
         }
     }

@@ -24,6 +24,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
             volume: volume.id,
             epoch: tree.epoch,
             layers: LayerSet::single(layer),
+            lost: state.losses().of(lineage),
             placement,
         });
     }
@@ -43,9 +44,10 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         bases: bases.map(|snapshot| (snapshot.id, snapshot.layer)).collect(),
         epoch: tree.epoch,
         live: tree.live().collect(),
-        sweep: volume.next_sweep(),
+        sweep: state.permitted_sweep(volume),
         is_draining: matches!(volume.conversion, Some(Conversion::Draining { .. })),
         placement: Some((own, policy.min_in_sync.into())),
+        lost: state.losses().of(volume.lineage),
         readable,
         ancestors,
         cut,
@@ -58,6 +60,7 @@ fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {
     Some(Ancestor {
         volume: volume.id,
         epoch: volume.tree.epoch,
+        lost: state.losses().of(volume.lineage),
         layers: volume.tree.chain(volume.tree.snapshot(parent.snapshot)?.layer),
         placement: placement(policy, volume.lineage, state.volume_pg_count(volume.id)?),
     })
@@ -113,8 +116,8 @@ impl ChainCache {
 /// Returns the layers that a store must reset before it serves, because the cluster uses them although
 /// the store has deleted them or holds them for another volume (rule S16).
 ///
-/// `state` must include the store's announcement. A deleted root is never reset: the volume's data
-/// is gone, and must not read as zeros.
+/// `state` must include the store's announcement. A replica that has purged a root is either resynced, or
+/// its volume is marked as lost (`docs/internals/protocol.md`, rule 39).
 pub fn layers_to_reset(state: &ClusterState, store: &HeldLayers) -> Vec<LayerId> {
     if state.incarnation() == 1 {
         return Vec::new();
@@ -126,7 +129,7 @@ pub fn layers_to_reset(state: &ClusterState, store: &HeldLayers) -> Vec<LayerId>
     let held = live.chain(store.deleted.iter().map(|held| (held, true)));
     held.filter_map(|(&(volume, layer), is_deleted)| {
         let owner = owners.get(&layer)?;
-        (owner.id != volume || is_deleted && owner.tree.root() != Some(layer)).then_some(layer)
+        (owner.id != volume || is_deleted).then_some(layer)
     })
     .collect()
 }
@@ -185,7 +188,9 @@ impl ChainTracker {
             && granted.is_none_or(|epoch| epoch == volume.head.epoch);
         let old = std::mem::replace(&mut self.sent, chain.clone());
         if !is_current {
-            let is_same = old.live == chain.live && old.ancestors == chain.ancestors;
+            let is_same = old.live == chain.live
+                && old.ancestors == chain.ancestors
+                && old.lost == chain.lost;
             return (!is_same).then_some(HeadEvent::Revoked);
         }
         self.policies.insert(volume.policy);

@@ -26,6 +26,8 @@ pub struct StoreViewTracker {
 pub struct StoreUpdate {
     /// PGs in which the store is the last in-sync member but lost writes.
     pub blocked: Vec<PgId>,
+    /// Abandoned PGs that restart on the store, which must drop what it holds of them (rule 40).
+    pub emptied: Vec<(PgId, PgEpoch)>,
     /// New views of the PGs that concern the store.
     pub views: Vec<PgView>,
     /// PGs in which the store may now serve, each from the given epoch on.
@@ -54,9 +56,15 @@ impl StoreViewTracker {
         self.admitted.retain(|pg| !blocked.contains(pg));
         let mut admitted = admitted_pgs(state, disk, pgs());
         admitted.retain(|(pg, _)| self.admitted.insert(*pg));
+        let restarts_here = |view: &&PgView| {
+            let restart = state.losses().restarts.get(&view.pg);
+            restart.is_some_and(|(on, at)| *on == disk && view.epoch >= *at)
+        };
+        let emptied =
+            views.iter().filter(restarts_here).map(|view| (view.pg, view.epoch)).collect();
         let concerned = |view: &&PgView| self.observe(disk, view, now_ms);
         let views = views.iter().filter(concerned).cloned().collect();
-        StoreUpdate { blocked, views, admitted }
+        StoreUpdate { blocked, emptied, views, admitted }
     }
 
     fn observe(&mut self, disk: DiskId, view: &PgView, now_ms: u64) -> bool {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use shoal_engine::head::ReportReason;
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::ResyncNeeded;
-use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId, mutant};
 
 use crate::hex::ProcessNonce;
 use crate::service::ReportKind;
@@ -67,6 +67,13 @@ pub fn cancel_join(
 ) -> Option<Command> {
     let expected = epoch_of_join(state, disk, pg, join_at)?;
     Some(Command::PgCancelJoin { pg, disk, expected })
+}
+
+/// Returns the command that restarts an abandoned PG on the disk that was emptied for it, or `None` if
+/// the cluster does not wait for that (rule 40).
+pub fn restart_pg(state: &ClusterState, item: JoinItem) -> Option<Command> {
+    let (disk, at) = *state.losses().restarts.get(&item.pg)?;
+    (disk == item.disk && item.expected >= at).then_some(Command::PgRestart { item })
 }
 
 /// Returns the command that evicts `disk` from this one PG so that it resyncs. It is used when,
@@ -160,7 +167,7 @@ pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    state.busy_volumes().flat_map(move |volume| {
+    state.busy_volumes().filter(|volume| !state.is_held(volume)).flat_map(move |volume| {
         let whole = awaits_purge_on(volume, disk).then(|| volume.tree.stored().rev());
         let dropped = volume
             .tree
@@ -209,6 +216,8 @@ pub struct DeletedVolumes {
     cursor: Option<StateCursor>,
     volumes: BTreeSet<VolumeId>,
     layers: BTreeSet<LayerId>,
+    /// What the disks held when they were opened during an unfinished recovery.
+    deferred: Option<Box<Self>>,
 }
 
 impl DeletedVolumes {
@@ -217,9 +226,26 @@ impl DeletedVolumes {
     /// The candidates are the contents of `self` from the previous call, `found` (present on local
     /// disks) and `dropped` (already dropped by local disks). After a cluster recovery, absence
     /// does not prove deletion: the survivor may have missed the creation, and the operator may
-    /// recover again from another peer. So `found` is ignored then, and so is what was remembered
-    /// from an earlier incarnation.
+    /// recover again from another peer. So `found` is put aside until the recovery is finished (rule
+    /// 37), and what was remembered from an earlier incarnation is ignored.
     pub fn take_deleted(
+        &mut self,
+        state: &ClusterState,
+        mut found: Self,
+        dropped: impl IntoIterator<Item = LayerId>,
+    ) -> Self {
+        let incarnation = state.incarnation();
+        let deferred = self.deferred.take().filter(|_| self.incarnation == incarnation);
+        found.extend(deferred.map(|deferred| *deferred).unwrap_or_default());
+        let is_reviewing = state.review().is_some();
+        mutant!(UnknownVolumePurged => let is_reviewing = false);
+        let deferred = is_reviewing.then(|| Box::new(std::mem::take(&mut found)));
+        let gone = self.compare_with(state, found, dropped);
+        self.deferred = deferred;
+        gone
+    }
+
+    fn compare_with(
         &mut self,
         state: &ClusterState,
         mut found: Self,
@@ -237,9 +263,6 @@ impl DeletedVolumes {
         if is_same && found.is_empty() && dropped.peek().is_none() {
             return found;
         }
-        if incarnation > 1 {
-            found = Self::default();
-        }
         found.volumes.retain(|volume| volume.0 <= newest);
         found.layers.extend(dropped);
         if !is_complete {
@@ -248,7 +271,8 @@ impl DeletedVolumes {
             }
             let layers = state.volumes().values().flat_map(Volume::stored_layers).collect();
             let volumes = state.volumes().keys().copied().collect();
-            *self = Self { incarnation, seen, cursor: Some(state.cursor()), volumes, layers };
+            let cursor = Some(state.cursor());
+            *self = Self { incarnation, seen, cursor, volumes, layers, deferred: None };
         }
         found.volumes.retain(|volume| !self.volumes.contains(volume));
         found.layers.retain(|layer| !self.layers.contains(layer));

@@ -233,6 +233,10 @@ impl<S: LogStore> MetaService<S> {
         if self.following.asked.is_none_or(|(asked, _)| asked != from) {
             return Ok(());
         }
+        if self.declines_recovery(from, &reply) {
+            self.following.asked = Some((from, self.now.boot_ms + self.config.follow_hold_ms));
+            return Ok(());
+        }
         match self.follower.receive(reply)? {
             Ok(followed) => {
                 for entry in followed.applied {

@@ -9,7 +9,7 @@ use crate::follow::{FollowReply, FollowRequest};
 use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::raft::MESSAGE_BYTES_MAX;
 use crate::service::TimeReport;
-use crate::state::{Outcome, Proposal};
+use crate::state::{NewerState, Outcome, Proposal};
 
 /// A message between two services, encoded as a version byte, a tag byte and the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +122,11 @@ pub enum ServiceMessage {
         /// The sender's incarnation.
         incarnation: u32,
     },
+    /// The sender does not follow the recipient's recovery, because it has a newer state.
+    NewerState {
+        /// What the recovery lacks.
+        newer: NewerState,
+    },
     /// Sends the authority's secret key to a voter.
     Key {
         /// The Ed25519 seed.
@@ -220,6 +225,7 @@ codec_enum!(ServiceMessage: u8 {
     17 => Key { seed },
     18 => Superseded { incarnation },
     19 => ControlSilent {},
+    40 => NewerState { newer },
 });
 codec_enum!(ReportKind: u8 {
     1 => Unreachable, 2 => StoreOut, 3 => StoreUnfit, 4 => StoreSlow, 5 => Silent,

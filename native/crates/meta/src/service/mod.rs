@@ -368,6 +368,7 @@ impl<S: LogStore> MetaService<S> {
                 self.on_superseded(from, incarnation);
                 Ok(())
             }
+            M::NewerState { newer } => self.on_newer_state(from, newer),
             M::Key { seed } => {
                 self.on_key(from, seed);
                 Ok(())

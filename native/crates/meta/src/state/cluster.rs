@@ -14,7 +14,7 @@ use crate::hex::{ClusterId, PublicKey, TokenHash};
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{
     ApiAccess, AutoGrowPolicies, Branch, ChangeLog, ClockRecord, Conversion, Counters, Disk, Event,
-    Export, Faults, FillFactors, Growth, Integrity, Kind, Leases, Maintenance, MemberState,
+    Export, Faults, FillFactors, Growth, Integrity, Kind, Leases, Losses, Maintenance, MemberState,
     NewPeer, OutcomeCache, Peer, PgTable, PlacementSettings, Policy, RecoveryHistory,
     RecoveryInventory, Rejection, RequestHistory, RestoreProgress, SnapshotGroup, Token, Touched,
     Volume, VolumeTable, Voters, check_name,
@@ -74,6 +74,7 @@ pub struct ClusterState {
     /// The `min_in_sync` that each policy gets once it blocks no writes.
     pub(super) deferred_min_in_sync: BTreeMap<PolicyId, u8>,
     pub(super) leases: Leases,
+    pub(super) losses: Losses,
     pub(super) history: RecoveryHistory,
     pub(super) integrity: Integrity,
     pub(super) tasks: super::TaskControls,
@@ -140,6 +141,7 @@ impl ClusterState {
             auto_grow: AutoGrowPolicies::default(),
             deferred_min_in_sync: BTreeMap::new(),
             leases: Leases::default(),
+            losses: Losses::default(),
             history: RecoveryHistory::default(),
             integrity: Integrity::default(),
             tasks: Default::default(),
@@ -467,6 +469,7 @@ codec_struct!(ClusterState {
     auto_grow,
     deferred_min_in_sync,
     leases,
+    losses,
     history,
     integrity,
     tasks,

@@ -20,9 +20,9 @@ use crate::state::command_table::commands;
 use crate::state::{
     Address, BlockRange, CancellableTask, CertificateRequest, ClassRule, Domains, Endpoint,
     ExportOwner, FailureDomain, FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport,
-    MemberState, NewDisk, NewPeer, NewPolicy, NewSnapshot, PausableTask, ReadMode, Redundancy,
-    RemovalReason, RequestReport, Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind,
-    TableDelta, TakeBasis, Target, Via,
+    MemberState, NewDisk, NewPeer, NewPolicy, NewSnapshot, NewerState, PausableTask, ReadMode,
+    Redundancy, RemovalReason, RequestReport, Role, Rules, Schedule, ScrubResult, Settings,
+    Severity, StepKind, TableDelta, TakeBasis, Target, Via,
 };
 
 commands! {
@@ -858,6 +858,38 @@ commands! {
         /// The reports, oldest first.
         requests: Vec<RequestReport>,
     } => cluster.record_requests(requests);
+
+    /// Records that a peer has a newer state than the one that the cluster was recovered from (rule 38).
+    117 => ReportNewerState {
+        /// What that state has and this one lacks.
+        newer: NewerState,
+    } => cluster.report_newer_state(newer);
+
+    /// Ends the review of a cluster recovery, and discards what the state does not know (rule 37).
+    /// Idempotent.
+    118 => FinishRecovery {
+        /// The number of findings that the operator has seen, for compare-and-set.
+        findings: u64,
+    } => cluster.finish_recovery(*findings);
+
+    /// Gives up all data of PGs that have no replica left, with the operator's consent (rule 40).
+    119 => PgAbandon {
+        /// Each PG with its current epoch, and the disk on which it is to restart.
+        items: Vec<JoinItem>,
+    } => cluster.pg_abandon(items);
+
+    /// Restarts an abandoned PG on the disk that has dropped whatever it held of it (rule 40).
+    120 => PgRestart {
+        /// The PG, the disk, and the epoch in which the disk was emptied.
+        item: JoinItem,
+    } => cluster.pg_restart(*item);
+
+    /// Lets the blocks that were lost with abandoned PGs read as if they had never been written.
+    /// Idempotent.
+    121 => ClearLoss {
+        /// The volume. The losses of the deleted volumes that it descends from are cleared too.
+        volume: VolumeId,
+    } => cluster.clear_loss(*volume);
 
     /// Pauses or resumes a background task. A pause of a sweep that has no work changes nothing.
     127 => PauseTask {

@@ -11,8 +11,8 @@ use crate::state::cluster::Derived;
 use crate::state::view::PolicyView;
 use crate::state::{
     ApiAccess, AutoGrowPolicies, ChangeLog, ClusterState, Counters, FillFactors, Growth, Integrity,
-    Maintenance, PgTable, PlacementSettings, RecoveryHistory, RecoveryInventory, RestoreProgress,
-    StateView, Voters,
+    Losses, Maintenance, PgTable, PlacementSettings, RecoveryHistory, RecoveryInventory,
+    RestoreProgress, StateView, Voters,
 };
 
 impl ClusterState {
@@ -74,7 +74,12 @@ impl ClusterState {
             events: view.events.into(),
             faults: view.faults,
             restored: RestoreProgress { missing: view.missing, ..RestoreProgress::default() },
-            history: RecoveryHistory { inventory, ..RecoveryHistory::default() },
+            history: RecoveryHistory {
+                inventory,
+                review: view.recovery,
+                ..RecoveryHistory::default()
+            },
+            losses: Losses { records: view.losses, ..Losses::default() },
             integrity: Integrity {
                 damage: index(&view.damage, |damage| (damage.volume, damage.clone())),
                 scrubs: view.scrubs,

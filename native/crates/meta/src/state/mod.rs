@@ -44,6 +44,7 @@ pub use records::integrity::{
     Scrub, ScrubResult,
 };
 pub use records::layers::{DroppedLayer, Layer, LayerTree, Parent, Snapshot, SnapshotState};
+pub use records::losses::{Loss, Losses};
 pub use records::maintenance::{Maintenance, Settings};
 pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Peer};
 pub use records::pg::PgTable;
@@ -66,6 +67,7 @@ pub use records::voters::{ConfChange, Voters};
 pub use recovery::history::Branch;
 pub use recovery::inventory::RecoveryInventory;
 pub use recovery::restore::RestoreProgress;
+pub use recovery::review::{NewerState, RecoveryBase, RecoveryReview};
 pub use table_delta::{PgMembers, TableDelta};
 pub use view::{StateView, state_json};
 

@@ -435,6 +435,8 @@ pub enum Fault {
     Scheme,
     /// The volume has snapshots or a parent, so its policy cannot change.
     Layered,
+    /// The volume or disk is kept unchanged until the cluster recovery is finished.
+    Held,
     /// The volume is moving to another policy.
     Converting,
     /// A step of the cluster time has the wrong direction or is too large.
@@ -494,6 +496,7 @@ impl Fault {
                 "the erasure coding scheme of a policy cannot change; move its volumes to another policy"
             }
             Self::Layered => "it has snapshots or a parent, or their layers are still being merged",
+            Self::Held => "the recovered cluster has missed changes of it, and keeps it unchanged",
             Self::Converting => "it is moving to another policy",
             Self::ExtentMismatch => "its extent size does not divide that of the source's policy",
             Self::Schedule => {
@@ -624,6 +627,7 @@ codec_enum!(Fault: u8 {
     33 => Client,
     34 => Scheme,
     35 => Layered,
+    80 => Held,
     36 => Converting,
     37 => ExtentMismatch,
     47 => Step,

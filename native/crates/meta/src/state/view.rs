@@ -11,8 +11,8 @@ use ts_rs::TS;
 use crate::hex::{ClusterId, PublicKey};
 use crate::state::{
     ApiEndpoint, ApiToken, ClockRecord, ClusterState, Damage, Disk, DiskResult, Event, Export,
-    Faults, MoveRates, Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, SnapshotGroup,
-    Token, Volume,
+    Faults, Loss, MoveRates, Movement, Peer, PgJson, Policy, RecoveryReview, Rules, Scrub,
+    Settings, SnapshotGroup, Token, Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -90,6 +90,10 @@ pub struct StateView {
     pub unreported: Option<BTreeSet<DiskId>>,
     /// The faults on which backoffs and other decisions are based.
     pub faults: Faults,
+    /// The findings of a cluster recovery that the operator has not finished.
+    pub recovery: Option<RecoveryReview>,
+    /// The PGs that have lost blocks of existing volumes.
+    pub losses: Vec<Loss>,
     /// The most recent events, oldest first.
     pub events: Vec<Event>,
     /// The most recent scrubs of active volumes, oldest first.
@@ -229,6 +233,8 @@ impl ClusterState {
             missing: self.restored.missing.clone(),
             unreported: inventory.is_open.then(|| inventory.unreported.clone()),
             faults: self.faults.clone(),
+            recovery: self.history.review.clone(),
+            losses: self.losses.records.clone(),
             events: Vec::new(),
             scrubs: self.integrity.scrubs.clone(),
             disk_checks: self.integrity.disk_checks.clone(),

@@ -42,7 +42,7 @@ use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
 use shoal_engine::member::JoinFailure;
 use shoal_meta::local::{self, VolumeInput};
-use shoal_meta::state::{ClusterState, InSyncItem, StateCursor};
+use shoal_meta::state::{ClusterState, InSyncItem, JoinItem, StateCursor};
 use shoal_types::{DiskId, MapEpoch, StoreError};
 use shoal_wire::hello::Duplicate;
 use tracing::warn;
@@ -386,6 +386,9 @@ impl Supervisor {
             }
             StoreNotice::ResyncNeeded(replicas) => self.resyncs.evict_unverified(disk, &replicas),
             StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
+            StoreNotice::PgEmptied { pg, epoch } => {
+                self.resyncs.restart_abandoned(JoinItem { pg, disk, expected: epoch })
+            }
             StoreNotice::MapRefused(refused) => self.disks.on_backup_refused(disk, refused),
             StoreNotice::Stalled => self.disks.on_stalled(disk),
             StoreNotice::BackingFull(is_full) => self.disks.on_backing_full(disk, is_full),

@@ -7,6 +7,7 @@ use shoal_engine::member::{
     COMPARISON_RETRY_US, Member, MemberConfig, MemberEvent, MemberOutput, Recovered, ReplyTo,
 };
 use shoal_meta::local::{DeletedVolumes, StoreViewTracker};
+use shoal_meta::state::JoinItem;
 use shoal_types::erasure::Area;
 use shoal_types::{DiskId, LayerId, PgId, PgView, Request, StoreOp};
 
@@ -253,6 +254,9 @@ impl SimCluster {
                 self.send_to_cluster(self.plan.peer_of(id), message);
             }
             MemberOutput::LayerDeleted { layer } => self.layer_deleted(id, layer),
+            MemberOutput::PgEmptied { pg, epoch } => {
+                self.restart_abandoned(JoinItem { pg, disk: id, expected: epoch })
+            }
             MemberOutput::RepairEnded { .. } => {}
             MemberOutput::ChunkDiffered { pg, outcome, .. } => {
                 self.check_difference(id, pg, outcome)

@@ -198,7 +198,22 @@ impl SimCluster {
 
     /// Injects faults, heals the cluster, waits for convergence and runs the final checks.
     /// Afterwards `failure` holds the first violation, if any.
-    pub fn run(&mut self) {
+    pub fn run(&mut self, checks_liveness: bool) {
+        self.run_and_check();
+        if checks_liveness && self.failure.is_none() && self.has_services() {
+            self.check_liveness(!self.has_ended_early());
+        }
+    }
+
+    /// Processes the events of the next `duration_us` microseconds.
+    fn pass(&mut self, duration_us: u64) {
+        let until_us = self.now_us + duration_us;
+        while self.failure.is_none() && self.now_us < until_us {
+            self.step();
+        }
+    }
+
+    fn run_and_check(&mut self) {
         // A run in which few requests get through is extended, up to three times its length.
         let max_us = self.plan.faults_until_us * 3;
         while self.is_running()

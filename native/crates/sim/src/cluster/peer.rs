@@ -169,6 +169,9 @@ impl SimCluster {
     }
 
     pub fn restart_peer(&mut self, peer: u64) {
+        if self.is_kept_off(peer) {
+            return;
+        }
         let has_joined = self.has_joined(peer);
         let p = &mut self.peers[peer as usize];
         if p.alive || !has_joined {

@@ -60,7 +60,7 @@ impl Plan {
         (self.replicas, self.layout) = (width, Some(layout));
     }
 
-    fn add_second_policy(&mut self, rng: &mut SeededRng) {
+    pub(super) fn add_second_policy(&mut self, rng: &mut SeededRng) {
         let layout = Some(Layout { data: 2, parity: 1, blocks_per_extent: self.blocks_per_extent })
             .filter(|_| rng.percent(30));
         let min_in_sync = rng.range(1, 3) as u32 + u32::from(layout.is_some());

@@ -3,6 +3,7 @@
 //! calls [`Plan::from_seed`].
 
 mod erasure;
+mod recovery;
 mod scenario;
 mod shared;
 mod snapshots;
@@ -11,6 +12,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
 pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
+pub use recovery::FIRST_RECOVERY_SEED;
 use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
 pub use shared::{FIRST_SHARED_SEED, SharedPlan};
@@ -79,6 +81,8 @@ pub struct Plan {
     pub snapshots: Option<SnapshotPlan>,
     /// Set if the operator shares the volumes.
     pub shared: Option<SharedPlan>,
+    /// Whether the operator reviews each cluster recovery, instead of finishing it at once.
+    pub reviews_recoveries: bool,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -119,6 +123,9 @@ impl Plan {
         }
         if (FIRST_SHARED_SEED..SHARED_SEEDS_END).contains(&seed) {
             return Self::with_shared_volumes(seed);
+        }
+        if (FIRST_RECOVERY_SEED..FIRST_RECOVERY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_reviewed_recoveries(seed);
         }
         Self::without_snapshots(seed)
     }
@@ -240,6 +247,7 @@ impl Plan {
             scenario: Scenario::default(),
             snapshots: None,
             shared: None,
+            reviews_recoveries: false,
             layout: None,
             second_policy: None,
         }

@@ -16,6 +16,7 @@ use shoal_types::{BLOCK_BYTES, Body, Presence, buffer};
 use super::api::{ClientError, ClientOp, HeadCommand};
 use super::context::{Context, Env};
 use super::layers::Scope;
+use super::lost;
 use super::read;
 use super::sub_request::{Owner, Patch, SubRequest, SubRequests, Work};
 use crate::common::{Key, Slab};
@@ -150,7 +151,7 @@ impl Admission {
         let mut part = 0;
         let mut holes = Vec::new();
         while at < end {
-            let hole_end = if is_listed { cx.extents.hole_end(scope, at, end) } else { at };
+            let hole_end = if is_listed { lost::hole_end(scope, at, end, cx) } else { at };
             if hole_end > at {
                 let len = (hole_end - at) as usize;
                 holes.push((part, segments::status(Presence::Absent, scope, len)));

@@ -1,8 +1,10 @@
 //! What the cluster state orders a head to do with the layers of its volume, and what the head
 //! reports back. Rule numbers refer to `docs/internals/snapshots.md`.
 
+use std::collections::BTreeMap;
+
 use shoal_types::{
-    ChainEpoch, LayerId, LayerSet, Layout, LineageId, PolicyId, SnapshotId, VolumeId,
+    BLOCK_BYTES, ChainEpoch, LayerId, LayerSet, Layout, LineageId, PolicyId, SnapshotId, VolumeId,
 };
 
 /// The layers that a head serves, as of one cluster state.
@@ -16,6 +18,8 @@ pub struct Chain {
     /// All layers of the volume in ascending order, including those of other branches. The first
     /// is the root.
     pub live: Vec<LayerId>,
+    /// Where the layers have lost blocks.
+    pub lost: LostPgs,
     /// The snapshots of other volumes that supply the blocks which this one lacks, nearest first.
     pub ancestors: Vec<Ancestor>,
     /// The snapshots that [`ClientOp::Changes`](crate::head::ClientOp::Changes) can compare with,
@@ -40,6 +44,7 @@ impl Chain {
             epoch: ChainEpoch::ZERO,
             readable: LayerSet::single(layer),
             live: vec![layer],
+            lost: LostPgs::default(),
             ancestors: Vec::new(),
             bases: Vec::new(),
             cut: None,
@@ -47,6 +52,34 @@ impl Chain {
             is_draining: false,
             placement: None,
         }
+    }
+}
+
+/// The PGs that restarted empty after a volume had written to them (`docs/internals/protocol.md`, rule
+/// 41). It is collected from the index of each PG and the size in bytes that the volume had.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LostPgs(BTreeMap<u32, u64>);
+
+impl LostPgs {
+    /// Returns whether the volume has lost nothing.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the block below which an absent block of the PG with this index is lost; 0 if none is.
+    pub fn end_in(&self, index: u32) -> u64 {
+        self.0.get(&index).copied().unwrap_or(0)
+    }
+}
+
+impl FromIterator<(u32, u64)> for LostPgs {
+    fn from_iter<I: IntoIterator<Item = (u32, u64)>>(losses: I) -> Self {
+        let mut ends = BTreeMap::new();
+        for (index, size_bytes) in losses {
+            let end: &mut u64 = ends.entry(index).or_default();
+            *end = (size_bytes / BLOCK_BYTES as u64).max(*end);
+        }
+        Self(ends)
     }
 }
 
@@ -59,6 +92,8 @@ pub struct Ancestor {
     pub epoch: ChainEpoch,
     /// The layers of the snapshot.
     pub layers: LayerSet,
+    /// Where those layers have lost blocks.
+    pub lost: LostPgs,
     /// Where that volume's extents are stored.
     pub placement: Placement,
 }

@@ -13,7 +13,9 @@ mod sweep;
 
 use shoal_types::{LayerId, LayerSet, SnapshotId, mutant};
 
-pub use api::{Ancestor, Chain, ChainReport, CutOrder, CutPhase, Placement, Stall, SweepTask};
+pub use api::{
+    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LostPgs, Placement, Stall, SweepTask,
+};
 pub(super) use cut::Cutter;
 pub(super) use drain::Drain;
 pub(super) use sweep::{SweepPart, Sweeper};
@@ -101,7 +103,8 @@ impl Layers {
     /// S3).
     pub(super) fn is_bottom(&self, layer: LayerId) -> bool {
         mutant!(ClearOverBase => return true);
-        self.chain.ancestors.is_empty() && self.chain.live.first() == Some(&layer)
+        let has_losses = !self.chain.lost.is_empty();
+        !has_losses && self.chain.ancestors.is_empty() && self.chain.live.first() == Some(&layer)
     }
 
     /// Returns whether the snapshot or layer that `scope` refers to still exists.

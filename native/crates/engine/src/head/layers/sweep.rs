@@ -16,6 +16,7 @@ use crate::common::Key;
 use crate::cover::cover;
 use crate::head::api::ClientError;
 use crate::head::context::{Context, Env};
+use crate::head::lost;
 use crate::head::read;
 use crate::head::sub_request::{Next, Owner, Stage, SubRequest, SubRequests, Work};
 use crate::head::write::Writer;
@@ -343,7 +344,7 @@ impl Sweep {
             return (self.steps.is_empty() && cx.env.now_us >= self.retry_at_us).then_some(unit);
         }
         let at = self.cursor * BLOCK;
-        let block = cx.extents.hole_end(self.listed_scope(), at, cx.size_bytes.max(at)) / BLOCK;
+        let block = lost::hole_end(self.listed_scope(), at, cx.size_bytes.max(at), cx) / BLOCK;
         if block < cx.size_bytes / BLOCK {
             self.cursor = cx.pgs.unit_end(block);
             // The cursor is within a unit if it stopped at the end of a volume that has grown since.

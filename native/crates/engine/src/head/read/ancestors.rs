@@ -10,6 +10,7 @@ use crate::common::Key;
 use crate::cover::cover;
 use crate::head::context::Context;
 use crate::head::layers::{Chain, Scope};
+use crate::head::lost;
 use crate::head::sub_request::{Fetch, Next, SubRequest, SubRequests, Work};
 
 /// The result of the levels that a sub-request has already read, with one element per block.
@@ -21,7 +22,7 @@ pub(in crate::head) struct Above {
 
 impl Above {
     /// Returns whether a higher level has supplied the block with this index.
-    pub(super) fn covers(&self, index: usize) -> bool {
+    pub(in crate::head) fn covers(&self, index: usize) -> bool {
         self.blocks.get(index).is_some_and(|state| *state != BlockState::Absent)
     }
 
@@ -39,8 +40,11 @@ impl Above {
 }
 
 /// Returns the step that continues a completed fetch in the next ancestor, if it has absent blocks.
-/// Otherwise the fetch holds the combined result of all levels.
+/// Otherwise the fetch holds the combined result of all levels, or fails on a lost block.
 pub(in crate::head) fn descend(sub: &mut SubRequest, cx: &Context) -> Option<Next> {
+    if let Err(error) = lost::apply(sub, cx) {
+        return Some(Next::Finish(Err(error)));
+    }
     if let Some(above) = sub.above.take() {
         above.cover(&mut sub.fetch);
     }

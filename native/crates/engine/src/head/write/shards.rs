@@ -44,6 +44,13 @@ pub(in crate::head) enum Content {
 }
 
 impl RowWrite {
+    /// Sends every member its shard, including those that were thought to hold it.
+    pub(in crate::head) fn send_all_shards(&mut self) {
+        if let Content::Shards { unchanged, .. } = &mut self.content {
+            *unchanged = 0;
+        }
+    }
+
     pub(in crate::head) fn work(rows: Range<u64>, content: Content) -> Work {
         Work::Shards(Box::new(Self { rows, content }))
     }

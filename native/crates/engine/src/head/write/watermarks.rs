@@ -27,7 +27,7 @@ pub(in crate::head) struct Watermarks {
 #[derive(Clone, Debug, Default)]
 pub(in crate::head) struct SettleState {
     /// The watermark that was last sent in a `Settle` message.
-    sent: Version,
+    pub(in crate::head) sent: Version,
     /// Whether the PG is in `Watermarks::unsent`.
     is_queued: bool,
     written_at_us: u64,

@@ -241,14 +241,14 @@ impl Replica {
 
     /// Drops the data of a PG to which this disk no longer belongs. If the disk becomes a member
     /// again, it gets a full rebuild. The epoch is kept, so that no head with an older view can
-    /// write here.
-    pub fn drop_data(&mut self, epoch: PgEpoch, outbox: &mut Outbox) {
+    /// write here. `job` ends when the data is gone.
+    pub fn drop_data(&mut self, epoch: PgEpoch, job: Job, outbox: &mut Outbox) {
         self.raise_epoch(epoch);
         let raise = Raise { pgs: vec![(self.pg, self.epoch)], ..Raise::default() };
         outbox.submit(Job::Background, StoreOp::Raise(raise));
         self.history = History::default();
         self.clear();
-        outbox.submit(Job::Background, StoreOp::DropPg { pg: self.pg });
+        outbox.submit(job, StoreOp::DropPg { pg: self.pg });
     }
 }
 

@@ -26,7 +26,13 @@ impl<S: LogStore> MetaService<S> {
         if !self.is_leader() || now_ms < self.recovery.close_proposed_ms + self.config.retry_ms {
             return Ok(());
         }
-        let leases = (now_ms - self.sessions.led_since_ms()) / self.config.lease_ms;
+        // Nothing has been served yet, so the operator can still adopt the newer state without a loss.
+        if state.review().is_some_and(|review| !review.newer.is_empty()) {
+            self.recovery.awaited_newer_ms = now_ms;
+            return Ok(());
+        }
+        let since_ms = self.sessions.led_since_ms().max(self.recovery.awaited_newer_ms);
+        let leases = (now_ms - since_ms) / self.config.lease_ms;
         let may_report = |disk: &DiskId| {
             let owner = state.disks().get(disk).map(|disk| disk.peer);
             let is_up = owner.is_some_and(|peer| !self.sessions.is_expired(peer, now_ms));

@@ -2,6 +2,7 @@
 //! independent recoveries that conflict (`docs/internals/formats/meta.md`, "Incarnations").
 
 mod inventory;
+mod newer_state;
 
 use shoal_types::PeerId;
 
@@ -19,6 +20,13 @@ pub struct Recovery {
     rival: Option<RivalRecovery>,
     /// When the leader last proposed to close the inventory.
     close_proposed_ms: u64,
+    /// When the leader last kept the inventory open for a peer with a newer state.
+    awaited_newer_ms: u64,
+    /// The highest incarnation that this peer has declined to follow.
+    declined: u32,
+    /// The state with all log entries at the time when this peer stepped down and closed its log. After
+    /// a restart, it may not know that the last ones were committed.
+    last_logged: Option<ClusterState>,
 }
 
 impl Recovery {
@@ -47,13 +55,18 @@ impl<S: LogStore> MetaService<S> {
         // A state that other peers committed takes precedence over a longer log that they never
         // accepted.
         let from_raft = self.node.as_ref().and_then(|node| node.state_with_log(followed));
-        let newest =
-            from_raft.into_iter().chain(followed.cloned()).max_by_key(ClusterState::index)?;
+        let is_same = |logged: &&ClusterState| {
+            followed.is_some_and(|own| own.incarnation() == logged.incarnation())
+        };
+        let logged = self.recovery.last_logged.as_ref().filter(is_same).cloned();
+        let states = from_raft.into_iter().chain(logged).chain(followed.cloned());
+        let mut newest = states.max_by_key(ClusterState::index)?;
+        newest.abandon_until(self.recovery.declined);
         Some((newest, term))
     }
 
     /// Processes a message from a peer that connected with an earlier incarnation. Such a peer may
-    /// only request the state; any other message is answered with `Superseded`.
+    /// only request the state or report a newer one; any other message is answered with `Superseded`.
     pub fn receive_from_old_incarnation(
         &mut self,
         from: PeerId,
@@ -63,6 +76,9 @@ impl<S: LogStore> MetaService<S> {
         self.set_time(now);
         match (ServiceMessage::decode(bytes), self.state().map(ClusterState::incarnation)) {
             (Ok(ServiceMessage::Follow { request }), Some(_)) => self.on_follow(from, request),
+            (Ok(ServiceMessage::NewerState { newer }), Some(_)) => {
+                self.on_newer_state(from, newer)?
+            }
             // The sender has caught up since it connected. Two such peers would otherwise exchange
             // `Superseded` forever.
             (Ok(ServiceMessage::Superseded { incarnation }), Some(own)) if incarnation >= own => {
@@ -111,6 +127,9 @@ impl<S: LogStore> MetaService<S> {
     /// Stops voting and gives up the lease, so that nothing is served under the old incarnation.
     fn step_down(&mut self, to_incarnation: u32) {
         self.recovery.supersede(to_incarnation);
+        if let Some(node) = &self.node {
+            self.recovery.last_logged = node.state_with_log(self.follower.state());
+        }
         self.close_log();
         self.lease.invalidate();
     }

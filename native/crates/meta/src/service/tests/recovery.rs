@@ -82,6 +82,46 @@ fn a_peer_that_never_voted_can_recover_the_cluster() {
     cluster.compare();
 }
 
+/// Recovers from peer 3, which has missed a new volume, and then starts peer 2, which has not.
+fn recovered_from_a_stale_survivor(seed: u64) -> TestCluster {
+    let mut cluster = TestCluster::new(seed, 3);
+    cluster.add_voter(2);
+    cluster.add_voter(3);
+    cluster.run_ms(6_000);
+    cluster.stop(3);
+    let (name, policy, labels) = ("missed".to_owned(), PolicyId(1), [].into());
+    cluster
+        .ok(2, Command::CreateVolume { name, size_bytes: 4096, block_size: 512, policy, labels });
+    cluster.stop(1);
+    cluster.stop(2);
+    cluster.start(3);
+    recover(&mut cluster, 3);
+    cluster.start(2);
+    cluster.run_until("the newer state is reported", |c| {
+        c.state(3).review().is_some_and(|review| review.newer.len() == 1)
+    });
+    cluster.run_ms(60_000);
+    assert_eq!(cluster.services[&2].declined_incarnation(), Some(2));
+    assert!(cluster.state(3).inventory().is_open, "nothing is served until the operator decides");
+    cluster
+}
+
+#[test]
+fn a_newer_state_is_reported_and_can_be_adopted() {
+    let mut cluster = recovered_from_a_stale_survivor(21);
+    recover(&mut cluster, 2);
+    cluster.run_until("the first survivor follows", |c| c.state(3).incarnation() == 3);
+    assert!(cluster.state(3).volume_by_name("missed").is_some());
+}
+
+#[test]
+fn a_peer_with_a_newer_state_follows_once_the_recovery_is_finished() {
+    let mut cluster = recovered_from_a_stale_survivor(22);
+    cluster.ok(3, Command::FinishRecovery { findings: 1 });
+    cluster.run_until("it follows", all_recovered);
+    assert!(cluster.state(2).volume_by_name("missed").is_none());
+}
+
 /// Otherwise it would commit different entries at used indexes, and its follower would not notice.
 #[test]
 fn the_only_voter_with_a_rolled_back_log_waits_for_the_operator() {

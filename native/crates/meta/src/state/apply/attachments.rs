@@ -36,6 +36,7 @@ impl ClusterState {
         let volume = self.active(id)?;
         check_not_recycled(volume)?;
         self.peer(peer)?;
+        self.check_not_held(volume)?;
         if volume.attachments.len() >= ATTACHMENTS_MAX && volume.attachment_of(peer).is_none() {
             return Err(Rejection::Limit { what: Kind::Attachment, max: ATTACHMENTS_MAX as u64 });
         }

@@ -162,6 +162,7 @@ impl ClusterState {
         self.integrity.forget_disk(id);
         self.tasks.forget_disk(id);
         self.history.inventory.forget_disk(id);
+        self.losses.restarts.retain(|_, (disk, _)| *disk != id);
         for gone in self.forget_lost_peers() {
             self.touch(Touched::Peer(gone));
         }

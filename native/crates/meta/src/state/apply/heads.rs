@@ -20,6 +20,7 @@ impl ClusterState {
         };
         self.check_inventory_closed()?;
         let volume = self.with_data(*id)?;
+        self.check_not_held(volume)?;
         let held = volume.generation_of(*peer) == Some(*generation);
         mutant!(GenerationUnchecked => let held = true);
         if !held {

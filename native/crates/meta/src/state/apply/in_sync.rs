@@ -106,7 +106,9 @@ impl ClusterState {
     ) -> Outcome {
         let name = self.disk(disk)?.path.clone();
         let gone = self.unavailable_disks(RemovalReason::SessionLapsed);
+        let is_abandoned = self.losses.restarts.contains_key(&pg);
         let promote = |record: &mut PgRecord| match record.layout {
+            _ if is_abandoned => Err(InsyncError::BadSource),
             Some(_) => record.salvage(disk, |one| gone.contains(&one), expected),
             None => record.promote(disk, expected),
         };
@@ -183,7 +185,7 @@ impl ClusterState {
     }
 
     /// Applies `change` to each item independently, and returns the results in the same order.
-    fn each_pg<T>(
+    pub(super) fn each_pg<T>(
         &mut self,
         items: impl Iterator<Item = (PgId, T)>,
         mut change: impl FnMut(&mut PgRecord, T) -> Result<(), InsyncError>,

@@ -90,10 +90,14 @@ impl ClusterState {
 
     pub(in crate::state) fn delete_policy(&mut self, id: PolicyId) -> Outcome {
         self.policy(id)?;
-        if let Some(volume) = self.volumes.values().find(|v| v.uses_policy(id)) {
+        if let Some(volume) = self.volumes.values().find(|v| v.uses_policy(id) && !v.is_tombstone())
+        {
             let (by, by_id) = (Kind::Volume, volume.id.0);
             return Err(Rejection::InUse { what: Kind::Policy, id: u64::from(id.0), by, by_id });
         }
+        // No resync can bring their blocks back any more, and a store drops what the state lacks.
+        self.volumes.remove_where(|volume| volume.uses_policy(id));
+        self.losses.restarts.retain(|pg, _| pg.policy != id);
         self.policies.remove(&id);
         self.tables.remove(&id);
         self.placement.rules.remove(&id);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{CompareOutcome, ReplicaState};
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, mutant};
 
 use super::disks::SAME_LOG_CELLS;
 use crate::hex::StoreUuid;
@@ -34,6 +34,12 @@ impl ClusterState {
         }
         let lost_writes = lost_writes || position < disk.log_position;
         let is_reset = lost_writes || position - disk.log_position >= SAME_LOG_CELLS;
+        if self.review().is_some_and(|review| review.withheld.contains(&id)) {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Held });
+        }
+        if !is_reset && self.withhold_if_newer(id, replicas, layers) {
+            return Ok(Applied::Done);
+        }
         let inventory = &mut self.history.inventory;
         if !inventory.unreported.remove(&id) {
             return Ok(Applied::Done);
@@ -44,7 +50,11 @@ impl ClusterState {
             let waiting = inventory.waiting.clone();
             self.compare_replicas(waiting);
         }
+        self.record_held_volumes(id, layers);
         self.adopt_layers(layers);
+        if !self.inventory().is_open {
+            self.mark_vanished_volumes();
+        }
         self.history.inventory.end_adoption();
         Ok(Applied::Done)
     }
@@ -54,9 +64,10 @@ impl ClusterState {
         if !std::mem::take(&mut self.history.inventory.is_open) {
             return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::State });
         }
-        self.history.inventory.end_adoption();
         let records = self.tables.values().flat_map(|table| table.records());
         self.compare_replicas(records.map(|record| record.pg).collect());
+        self.mark_vanished_volumes();
+        self.history.inventory.end_adoption();
         Ok(Applied::Done)
     }
 
@@ -88,7 +99,12 @@ impl ClusterState {
                 .copied()
                 .filter(|disk| record.has_valid_data(*disk))
                 .collect();
-            let state = |disk| inventory.replica_state(disk, pg);
+            let diverged = inventory.diverged_members(record);
+            mutant!(AbandonedReplicaWins => let diverged = Vec::new());
+            let state = |disk| match diverged.contains(&disk) {
+                true => ReplicaState::Invalid,
+                false => inventory.replica_state(disk, pg),
+            };
             let may_hold = |disk| {
                 !matches!(
                     state(disk),
@@ -157,9 +173,11 @@ impl ClusterState {
         check_text(Kind::Disk, path)?;
         let mut changed = self.record_installed_epochs(id, epochs);
         self.restored.missing.remove(&id);
+        self.record_held_volumes(id, layers);
         self.adopt_layers(layers);
         self.move_disk(id, peer, path);
         changed.extend(self.evict_stale_members());
+        self.mark_vanished_volumes();
         self.touch_pgs(changed.into_iter());
         for gone in self.forget_lost_peers() {
             self.touch(Touched::Peer(gone));

@@ -11,6 +11,7 @@ pub mod faults;
 pub mod integrity;
 pub(super) mod layers;
 pub mod leases;
+pub mod losses;
 pub mod maintenance;
 pub mod peer;
 pub mod pg;

@@ -6,8 +6,8 @@ use shoal_types::PeerId;
 
 use crate::codec::{Codec, DecodeError, Reader, codec_struct};
 use crate::hex::PublicKey;
-use crate::state::RecoveryInventory;
 use crate::state::limits::REMOVED_MAX;
+use crate::state::{RecoveryInventory, RecoveryReview};
 
 /// The state that recoveries and the removal of peers leave behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +18,10 @@ pub struct RecoveryHistory {
     /// identifies it, so that it can be notified.
     pub removed: BTreeMap<PeerId, PublicKey>,
     pub inventory: RecoveryInventory,
+    pub review: Option<RecoveryReview>,
+    /// The number of later incarnations that a recovery from this state abandons. It is set only in
+    /// the base of that recovery.
+    pub abandons: u32,
 }
 
 impl RecoveryHistory {
@@ -45,7 +49,7 @@ impl Codec for Branch {
     }
 }
 
-codec_struct!(RecoveryHistory { branch, removed, inventory });
+codec_struct!(RecoveryHistory { branch, removed, inventory, review, abandons });
 
 /// Identifies the recovery that the cluster descends from; 0 if it was never recovered.
 ///

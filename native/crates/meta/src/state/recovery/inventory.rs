@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::insync::ReplicaState;
+use shoal_engine::insync::{PgRecord, RECOVERY_JUMP, ReplicaState};
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
 
@@ -34,6 +34,14 @@ pub struct RecoveryInventory {
     /// The volumes that have had a head since the recovery. A disk that reports late must not take
     /// a layer from them (rule S16).
     pub resumed: BTreeSet<VolumeId>,
+    /// The volumes that have had a head, and of which no disk has reported a known layer (rule 39).
+    pub unseen: BTreeSet<VolumeId>,
+    /// The layers that were adopted from reports. They do not count as known.
+    pub adopted: BTreeSet<LayerId>,
+    /// The disks that have purged the root of each volume, until the replicas have been chosen.
+    pub purged: BTreeMap<VolumeId, BTreeSet<DiskId>>,
+    /// The number of incarnations that the recovery has abandoned for a newer state (rule 38).
+    pub abandoned: u32,
 }
 
 /// The report of one disk.
@@ -80,11 +88,31 @@ impl RecoveryInventory {
         self.reports.get(&disk).map_or(ReplicaState::Invalid, |report| report.replica_state(pg))
     }
 
+    /// Returns the members of a PG that have served in an abandoned incarnation, provided that the
+    /// other in-sync members suffice. Their epochs are the highest, but they may lack older writes.
+    pub fn diverged_members(&self, record: &PgRecord) -> Vec<DiskId> {
+        if self.abandoned == 0 {
+            return Vec::new();
+        }
+        // The adopted state is one jump further back than the first abandoned incarnation.
+        let adopted =
+            record.epoch.0.saturating_sub(self.abandoned * RECOVERY_JUMP + RECOVERY_JUMP / 2);
+        let has_diverged = |disk| match self.replica_state(disk, record.pg) {
+            ReplicaState::Valid { until, .. } => Some(until.0 > adopted),
+            _ => None,
+        };
+        let is_replaceable = record.is_served_by(|disk| has_diverged(disk) == Some(false));
+        let members = record.members.iter().map(|member| member.disk);
+        members.filter(|disk| is_replaceable && has_diverged(*disk) == Some(true)).collect()
+    }
+
     /// Forgets the survivor's newest layer if no disk is left that could report a newer one.
     pub fn end_adoption(&mut self) {
         if !self.is_open && self.unreported.is_empty() {
             self.newest_layer = LayerId::default();
             self.resumed.clear();
+            self.unseen.clear();
+            self.adopted.clear();
         }
     }
 
@@ -134,5 +162,9 @@ codec_struct!(RecoveryInventory {
     waiting,
     blocked,
     newest_layer,
-    resumed
+    resumed,
+    unseen,
+    adopted,
+    purged,
+    abandoned
 });

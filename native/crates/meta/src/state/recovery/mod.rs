@@ -8,13 +8,14 @@
 pub(super) mod history;
 pub(super) mod inventory;
 pub(super) mod restore;
+pub(super) mod review;
 
 use shoal_engine::insync::RECOVERY_JUMP;
 use shoal_types::{HeadEpoch, LayerId, MapEpoch, PeerId, mutant};
 
 use crate::hex::PublicKey;
 use crate::state::{
-    Branch, ChangeLog, ClusterState, Maintenance, RecoveryInventory, Severity, Voters,
+    Branch, ChangeLog, ClusterState, Maintenance, RecoveryInventory, Severity, Volume, Voters,
 };
 
 /// An upper bound on how far the lost voters may have advanced the log index, IDs and the map
@@ -38,21 +39,21 @@ impl ClusterState {
         time_ms: u64,
     ) -> Self {
         assert!(self.peers.contains_key(&survivor), "the survivor is a member");
-        self.incarnation = self.incarnation.checked_add(1).expect("incarnations exhausted");
+        self.begin_review();
+        let skipped = std::mem::take(&mut self.history.abandons);
+        let incarnation = self.incarnation.checked_add(skipped + 1);
+        self.incarnation = incarnation.expect("incarnations exhausted");
         self.authority_key = authority_key;
         // The certificates depend on the old authority, and the lost voters may have revoked tokens.
         self.api = Default::default();
-        self.index += JUMP;
+        let jump = JUMP * u64::from(skipped + 1);
+        self.index += jump;
         self.history.branch = Branch::new(self.time_ms.max(time_ms), survivor);
         self.unblock_shards();
-        let newest_layer = self.newest_known_layer();
-        // A restore from disks needs no inventory, because each disk reports its epochs when it
-        // returns.
-        self.history.inventory = match self.restored.missing.is_empty() {
-            true => RecoveryInventory::begin(self.disks.keys().copied(), newest_layer),
-            false => RecoveryInventory { newest_layer, ..Default::default() },
-        };
-        self.map_epoch = MapEpoch(self.map_epoch.0 + JUMP);
+        // The inventory may find replicas of these PGs.
+        self.losses.restarts.clear();
+        self.begin_inventory(skipped);
+        self.map_epoch = MapEpoch(self.map_epoch.0 + jump);
         self.topology_epoch = self.map_epoch;
         self.voters = Voters { voters: [survivor].into(), learners: Default::default() };
         let Maintenance { voted, never_vote, .. } = &mut self.maintenance;
@@ -63,13 +64,13 @@ impl ClusterState {
         let skip_ids = true;
         mutant!(IdsNotSkipped => let skip_ids = false);
         if skip_ids {
-            self.jump_ids();
+            (0..=skipped).for_each(|_| self.jump_ids());
         }
         for group in self.snapshot_groups.keys().copied().collect::<Vec<_>>() {
             self.abort_group(group);
         }
         self.update_jobs();
-        self.jump_epochs();
+        (0..=skipped).for_each(|_| self.jump_epochs());
         let name = &self.peers[&survivor].name;
         let message = format!(
             "the cluster was recovered from the state of {name}, as incarnation {}",
@@ -79,6 +80,30 @@ impl ClusterState {
         self.derived.touched.clear();
         self.derived.changes = ChangeLog::starting_at(self.map_epoch);
         self
+    }
+
+    /// Prepares a recovery that replaces all incarnations up to `newest`, which descend from an older
+    /// state than this one (rule 38).
+    pub(crate) fn abandon_until(&mut self, newest: u32) {
+        self.history.abandons = newest.saturating_sub(self.incarnation);
+    }
+
+    fn begin_inventory(&mut self, skipped: u32) {
+        let (old, newest_layer) = (self.inventory(), self.newest_known_layer());
+        // The diverged replicas of an inventory that never closed are still there.
+        let unresolved = if old.is_open && old.abandoned > 0 { old.abandoned + 1 } else { 0 };
+        // A restore from disks needs no inventory, because each disk reports its epochs when it
+        // returns.
+        let inventory = match self.restored.missing.is_empty() {
+            true => RecoveryInventory::begin(self.disks.keys().copied(), newest_layer),
+            false => RecoveryInventory { newest_layer, ..Default::default() },
+        };
+        let was_served = |v: &&Volume| {
+            v.reader.is_none() && !v.is_tombstone() && !v.head.epoch.0.is_multiple_of(EPOCH_JUMP)
+        };
+        let unseen = self.volumes.values().filter(was_served).map(|volume| volume.id).collect();
+        self.history.inventory =
+            RecoveryInventory { unseen, abandoned: unresolved + skipped, ..inventory };
     }
 
     /// Returns the highest layer ID up to which this state is complete. An unfinished recovery has

@@ -172,6 +172,7 @@ fn recovered_before_a_merge() -> (Cluster, HeldLayers) {
     let mut after = Cluster::empty();
     let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
     after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
+    after.ok(Command::FinishRecovery { findings: 0 });
     after.ok(report(1, 100, 5));
     after.ok(report(2, 100, 5));
     let tree = &record(&after, volume).tree;
@@ -208,8 +209,9 @@ fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
     assert_eq!(record(&cluster, volume).tree.top, layer);
     assert_eq!(layers_to_reset(&cluster.state, &held), [layer]);
 
+    let root = held.live[0].1;
     let misassigned = HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live };
-    assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer], "but never a root");
+    assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer, root], "and a purged root");
 }
 
 #[test]

@@ -19,7 +19,7 @@ use std::sync::mpsc::{SyncSender, channel};
 
 use shoal_meta::hex::StoreUuid;
 use shoal_meta::local;
-use shoal_meta::state::{ClusterState, Command, HeldLayers, Rejection, Severity};
+use shoal_meta::state::{ClusterState, Command, Fault, HeldLayers, Rejection, Severity};
 use shoal_store::MapOrder;
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 use shoal_wire::hello::Purpose;
@@ -86,6 +86,8 @@ pub enum RegistrationError {
     LostWrites(SourceError),
     #[error("the peers that have its data are just coming back")]
     SourcesReturning,
+    #[error("it has newer data than the recovered cluster, and is left unchanged: shoal status")]
+    Withheld,
 }
 
 impl RegistrationError {
@@ -225,6 +227,9 @@ pub(super) fn handle(
         }
         E::InventoryReported { reply, result } => match result {
             Ok(Ok(_)) => answer(&reply, Ok(())),
+            Ok(Err(Rejection::Invalid { fault: Fault::Held, .. })) => {
+                answer(&reply, Err(RegistrationError::Withheld));
+            }
             other => answer(&reply, Err(RegistrationError::proposal("report its replicas", other))),
         },
         E::Announce(store) => {

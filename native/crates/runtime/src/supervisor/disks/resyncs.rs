@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_meta::local::{self, ResyncBackoff};
-use shoal_meta::state::{Command, InSyncItem, Severity};
+use shoal_meta::state::{Command, InSyncItem, JoinItem, Severity};
 use shoal_types::{DiskId, PgEpoch, PgId};
 use tracing::{info, warn};
 
@@ -28,6 +28,7 @@ pub enum ResyncEvent {
     Completion { item: InSyncItem, result: ProposalResult },
     Cancellation { resync: Resync, reason: JoinFailure, result: ProposalResult },
     Restart(Resync),
+    Emptied(JoinItem),
 }
 
 /// Proposes the outcomes of resyncs.
@@ -53,6 +54,7 @@ impl Resyncs {
                 _ => self.cancel(resync, reason),
             },
             ResyncEvent::Restart(resync) => self.restart(resync),
+            ResyncEvent::Emptied(item) => self.restart_abandoned(item),
         }
     }
 
@@ -89,6 +91,14 @@ impl Resyncs {
     pub fn complete(&self, item: InSyncItem) {
         let command = Command::PgInSync { items: vec![item] };
         self.context.propose(command, move |result| ResyncEvent::Completion { item, result });
+    }
+
+    /// Restarts an abandoned PG on the disk that was emptied for it (docs/internals/protocol.md, rule 40).
+    pub fn restart_abandoned(&self, item: JoinItem) {
+        if let Some(Some(command)) = self.context.meta.read(|state| local::restart_pg(state, item))
+        {
+            self.context.propose(command, move |_| ResyncEvent::Emptied(item));
+        }
     }
 
     /// Handles a store's report that a resync has failed.

@@ -340,9 +340,12 @@ impl Stores {
         let Some(sender) = entry.sender().cloned() else { return };
         let now_ms = clock::now_ms();
         let update = self.context.meta.read(|state| entry.diff_views(state, disk, views, now_ms));
-        let Some(StoreUpdate { blocked, views, admitted }) = update else { return };
+        let Some(StoreUpdate { blocked, emptied, views, admitted }) = update else { return };
         if !blocked.is_empty() {
             sender.send(StoreMessage::NeedsReformat(blocked));
+        }
+        for (pg, epoch) in emptied {
+            sender.send(StoreMessage::EmptyPg { pg, epoch });
         }
         if !views.is_empty() {
             sender.send(StoreMessage::Views(views));
@@ -363,8 +366,12 @@ impl Stores {
         self.resync_limits = limits;
     }
 
-    /// Frees the space of the PGs that have moved away from a store.
+    /// Frees the space of the PGs that have moved away from a store. The state of an unfinished recovery
+    /// may merely have missed that they moved here.
     pub(super) fn drop_departed_pgs(&mut self) {
+        if self.context.meta.read(|state| state.review().is_none()) != Some(true) {
+            return;
+        }
         let now_ms = clock::now_ms();
         for entry in self.entries.values_mut() {
             let Some(sender) = entry.sender().cloned() else { continue };

@@ -172,6 +172,11 @@ impl MetaShared {
         self.with(Service::rival).flatten()
     }
 
+    /// Returns whether this peer keeps a newer state instead of following a recovery of the cluster.
+    pub fn has_newer_state(&self) -> bool {
+        self.with(Service::declined_incarnation).flatten().is_some()
+    }
+
     /// Returns the deltas that this peer has to publish as the leader.
     pub fn take_deltas(&self) -> Vec<LogDelta> {
         self.update(|slot| std::iter::from_fn(|| slot.as_deref_mut()?.take_delta()).collect())

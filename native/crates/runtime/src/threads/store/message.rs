@@ -54,6 +54,8 @@ pub enum StoreMessage {
     Chains(Arc<VolumeChains>),
     /// The PG has moved off this disk as of `epoch`.
     PgMovedAway { pg: PgId, epoch: PgEpoch },
+    /// Drops the replica of a PG that was abandoned by `epoch`. [`StoreNotice::PgEmptied`] follows.
+    EmptyPg { pg: PgId, epoch: PgEpoch },
     /// Drops what the member still records about a deleted layer.
     ForgetLayer(LayerId),
     /// Empties a layer that a recovered cluster uses differently, so that it can be opened again.
@@ -126,6 +128,8 @@ pub enum StoreNotice {
     Failing { read_errors: u64, bad_blocks: u64 },
     /// A [`StoreMessage::DeleteLayer`] has finished.
     LayerDeleted { layer: LayerId },
+    /// The store durably holds nothing of an abandoned PG.
+    PgEmptied { pg: PgId, epoch: PgEpoch },
     /// The disk has not completed any command for too long.
     Stalled,
     /// A stalled disk has completed a command.

@@ -323,6 +323,9 @@ impl StoreThread {
             StoreMessage::DeleteLayer(volume, layer) => {
                 self.member_events.push(MemberEvent::DeleteLayer { volume, layer });
             }
+            StoreMessage::EmptyPg { pg, epoch } => {
+                self.member_events.push(MemberEvent::EmptyPg { pg, epoch })
+            }
             StoreMessage::PgMovedAway { pg, epoch } => {
                 self.member_events.push(MemberEvent::RemovedFromPg { pg, epoch });
             }
@@ -495,6 +498,9 @@ impl StoreThread {
             }
             MemberOutput::LayerDeleted { layer } => {
                 self.notify(StoreNotice::LayerDeleted { layer })
+            }
+            MemberOutput::PgEmptied { pg, epoch } => {
+                self.notify(StoreNotice::PgEmptied { pg, epoch })
             }
             MemberOutput::StoreLost { error } => self.notify(StoreNotice::Lost { error }),
         }

@@ -180,6 +180,9 @@ impl SimCluster {
         self.limit_fenced_writes();
         let histories = std::mem::take(&mut self.clients.histories);
         for (((volume, _), sector), register) in &histories {
+            if self.is_forfeited(*volume) {
+                continue;
+            }
             // A fenced head's write to an evicted replica may become visible after a recovery that
             // counts this replica as in sync and does not know of the newer head.
             let forgotten = |head| self.predates_risky_recovery(*volume, *sector, head);

@@ -5,6 +5,7 @@
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::Recovered;
+use shoal_meta::state::ClusterState;
 use shoal_types::placement_hash::pg_index;
 use shoal_types::{BlockState, DiskId, LayerId, LineageId, PgId, PolicyId, VolumeId, mutant};
 
@@ -129,6 +130,9 @@ impl SimCluster {
 
     /// Reverts injected corruption if the PG has no healthy in-sync member left.
     pub fn keep_a_good_replica(&mut self, pg: PgId) {
+        if self.is_checking_liveness() {
+            return;
+        }
         self.review_rollback();
         let record = &self.committed.records[&pg];
         let (in_sync, needed) = (record.in_sync.clone(), record.needed());
@@ -185,7 +189,9 @@ impl SimCluster {
             let holders = record.count_in_sync(|disk| !self.disks[&disk].store.is_block_lost(&key));
             self.last_replica_block == Some(key) || holders < record.needed()
         };
+        let has_losses = |state: &ClusterState| !state.losses().records.is_empty();
         self.eio_allowed_until_us > self.now_us
+            || self.newest(has_losses) == Some(true)
             || match self.plan.snapshots {
                 None => is_lost((volume, self.plan.layer_of(volume))),
                 // A clone also reads the layers of other volumes.

@@ -91,6 +91,9 @@ impl SimCluster {
         let Some(state) = state.filter(|state| state.index() > index) else { return };
         let summary = StateSummary::of(state, known_epoch);
         let services = self.services();
+        if let Some(state) = services.sim_peers[peer as usize].state() {
+            services.recovery.review.observe(state, summary.index - index > INDEX_STEP_MAX);
+        }
         (services.index, services.map_epoch) = (summary.index, Some(summary.map_epoch));
         services.recovery.volume_max = services.recovery.volume_max.max(summary.volume_max);
         // A recovery skips more log indexes than any run commits.

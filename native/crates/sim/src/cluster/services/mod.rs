@@ -12,6 +12,7 @@ mod control_plane;
 mod data_process;
 mod event;
 mod faults;
+mod liveness;
 mod operator;
 mod recovery;
 mod shared;
@@ -83,6 +84,7 @@ pub struct Services {
     snapshots: snapshots::Snapshots,
     shared: shared::Shared,
     time_origin: time::TimeOrigin,
+    liveness: liveness::Liveness,
 }
 
 /// The ID of every simulated cluster.
@@ -133,6 +135,7 @@ impl Services {
             snapshots: snapshots::Snapshots::default(),
             shared: shared::Shared::default(),
             time_origin: time::TimeOrigin::default(),
+            liveness: Default::default(),
         }
     }
 

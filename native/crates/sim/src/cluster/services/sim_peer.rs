@@ -8,7 +8,7 @@ use shoal_meta::hex::{Hex, ProcessNonce, ProposalId};
 use shoal_meta::local::{DeletedVolumes, ProcessGate, Purpose, ResyncBackoff, VolumeInput};
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::service::{MetaService, Unavailable};
-use shoal_meta::state::{ClusterState, InSyncItem, Outcome, Voters};
+use shoal_meta::state::{ClusterState, InSyncItem, JoinItem, Outcome, Voters};
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, MapEpoch, PgEpoch, PgId, VolumeId};
 
@@ -80,6 +80,7 @@ pub enum Continuation {
     Admitted,
     Volume(VolumeId, Purpose),
     Joined(InSyncItem),
+    Emptied(JoinItem),
     ReplicasReported { disk: DiskId, boot_id: u64 },
     PositionQueried { disk: DiskId, boot_id: u64 },
     Announced { disk: DiskId, boot_id: u64 },

@@ -42,6 +42,7 @@ impl ClusterState {
             .is_ok_and(|volume| volume.stored_layers().all(|known| known != layer))
         {
             self.volume_mut(id).tree.adopt(layer);
+            self.history.inventory.adopted.insert(layer);
             self.on_tree_corrected(id);
         }
     }
@@ -112,6 +113,7 @@ impl ClusterState {
     }
 
     fn report_missed_snapshots(&mut self, id: VolumeId) {
+        self.record_missed_change(id);
         let (subject, name) = (format!("volume {}", id.0), &self.volumes[&id].name);
         let code = "snapshots_missed";
         if !self.events.back().is_some_and(|event| event.code == code && event.subject == subject) {

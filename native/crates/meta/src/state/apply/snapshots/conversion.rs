@@ -84,6 +84,9 @@ impl ClusterState {
     /// Ends a conversion in either phase, and drops the old layer if there is one.
     pub(super) fn drop_conversion(&mut self, id: VolumeId) {
         let Some(conversion) = self.volume_mut(id).conversion.take() else { return };
+        if let Conversion::Copying { lineage, .. } = conversion {
+            self.losses.forget(lineage);
+        }
         let purge = self.disks_of_policy(conversion.policy());
         let old_layer = conversion.old_layer().filter(|_| !purge.is_empty());
         let volume = self.volume_mut(id);

@@ -115,6 +115,7 @@ impl ClusterState {
         self.growth.volume_pg_counts.remove(&id);
         self.integrity.forget_volume(id);
         self.clear_read_mode(id);
+        self.losses.forget(self.volumes[&id].lineage);
         let parent = self.volume_mut(id).parent.take();
         if purge.is_empty() {
             self.volumes.remove(&id);

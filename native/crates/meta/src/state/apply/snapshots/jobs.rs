@@ -37,7 +37,7 @@ impl ClusterState {
             && volume.attachments.is_empty()
             && (must_cut()
                 || matches!(volume.conversion, Some(Conversion::Draining { .. }))
-                || volume.next_sweep().is_some()
+                || self.permitted_sweep(volume).is_some()
                 || !volume.fencing.is_empty())
     }
 

@@ -173,7 +173,9 @@ fn cancels(state: &ClusterState, present: &BTreeSet<DiskId>) -> Vec<Command> {
 fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
     let records = state.tables().values().flat_map(|table| table.records());
     let items = records.filter_map(|record: &PgRecord| {
-        let has_source = record.is_served_by(|disk| present.contains(&disk));
+        let is_usable = |disk: &DiskId| present.contains(disk) && record.has_valid_data(*disk);
+        let is_salvaged = record.is_salvaged() && record.in_sync.iter().all(is_usable);
+        let has_source = is_salvaged || record.is_served_by(|disk| present.contains(&disk));
         let may = record.joining.is_none() && has_source;
         let out = |m: &&shoal_engine::insync::MemberRecord| {
             !record.is_in_sync(m.disk) && present.contains(&m.disk)

@@ -210,6 +210,9 @@ impl SimCluster {
     /// last member of a PG has lost its data. Availability is not guaranteed then, but the run
     /// continues briefly to check that no stale data is read.
     fn end_run_early(&mut self, disk: DiskId) {
+        if self.is_checking_liveness() {
+            return;
+        }
         if self.disks[&disk].is_dead {
             return self.fail(format!("{disk} is dead, but is a PG's last in-sync member"));
         }

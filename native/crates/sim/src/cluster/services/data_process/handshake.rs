@@ -138,6 +138,7 @@ impl SimCluster {
     /// Returns whether all peers have adopted the last recovery and all disks serve again.
     pub fn is_recovered(&self) -> bool {
         let is_open = self.disks.values().all(|disk| disk.member.is_some());
-        !self.plan.scenario.recovers || is_open && self.has_one_incarnation()
+        let is_finished = || self.newest(|state| state.review().is_none()) == Some(true);
+        !self.plan.scenario.recovers || is_open && self.has_one_incarnation() && is_finished()
     }
 }

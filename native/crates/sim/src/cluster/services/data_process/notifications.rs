@@ -4,7 +4,7 @@
 use shoal_engine::head::HeadEvent;
 use shoal_meta::local::{self, Input, VolumeInput};
 use shoal_meta::service::Unavailable;
-use shoal_meta::state::{ClusterState, Command, InSyncItem, Outcome};
+use shoal_meta::state::{ClusterState, Command, InSyncItem, JoinItem, Outcome};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, mutant};
 
 use crate::cluster::SimCluster;
@@ -75,6 +75,7 @@ impl SimCluster {
             Continuation::Cancelled { disk, pg, join_at } => {
                 self.cancel_join(peer, disk, pg, join_at)
             }
+            Continuation::Emptied(item) => self.restart_abandoned(item),
             Continuation::Left => self.on_left(peer),
             Continuation::DiskRemoved { disk } => self.on_disk_removed(disk, result),
             // The next tick checks the state, and repeats the command if it did not commit.
@@ -119,6 +120,14 @@ impl SimCluster {
         let again = self.read(peer, |state| local::restart_join(state, disk, pg, join_at));
         if let Some(Some(command)) = again {
             self.propose(peer, command, Continuation::Restarted { disk, pg, join_at });
+        }
+    }
+
+    /// Reports that a disk was emptied for an abandoned PG, until the state shows it (rule 40).
+    pub fn restart_abandoned(&mut self, item: JoinItem) {
+        let peer = self.plan.peer_of(item.disk);
+        if let Some(Some(command)) = self.read(peer, |state| local::restart_pg(state, item)) {
+            self.propose(peer, command, Continuation::Emptied(item));
         }
     }
 

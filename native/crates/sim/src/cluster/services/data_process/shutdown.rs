@@ -127,6 +127,9 @@ impl SimCluster {
     }
 
     pub fn drop_left_pgs(&mut self, peer: u64) {
+        if self.read(peer, |state| state.review().is_some()) == Some(true) {
+            return;
+        }
         let now_ms = self.now_of(peer).boot_ms;
         for disk in self.plan.disks_of(peer) {
             for (pg, epoch) in self.disk(disk).view_tracker.take_left(now_ms, RETENTION_MS) {

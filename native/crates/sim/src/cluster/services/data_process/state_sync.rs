@@ -66,10 +66,13 @@ impl SimCluster {
         let services = self.meta.services().expect("the run has metadata services");
         let Some(state) = services.sim_peers[peer as usize].state() else { return };
         let view_tracker = &mut self.disks.get_mut(&disk).expect("checked above").view_tracker;
-        let StoreUpdate { blocked, views, admitted } =
+        let StoreUpdate { blocked, emptied, views, admitted } =
             view_tracker.update(state, disk, views, now_ms);
         for pg in blocked {
             self.member_event(disk, MemberEvent::MarkUnfit { pg });
+        }
+        for (pg, epoch) in emptied {
+            self.member_event(disk, MemberEvent::EmptyPg { pg, epoch });
         }
         views.iter().for_each(|view| self.member_view(disk, view));
         for (pg, epoch) in admitted {
@@ -127,6 +130,7 @@ impl SimCluster {
         // Sort for a deterministic order.
         layers.sort_unstable();
         volumes.sort_unstable();
+        layers.iter().for_each(|layer| self.check_may_forget(peer, *layer));
         layers.into_iter().for_each(|layer| self.forget_layer(peer, layer));
         for disk in self.plan.disks_of(peer) {
             for volume in &volumes {

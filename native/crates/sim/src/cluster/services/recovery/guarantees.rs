@@ -146,12 +146,14 @@ impl SimCluster {
         }
     }
 
-    /// Returns whether the sector's PG may have continued from a stale replica.
+    /// Returns whether the sector's PG may have continued from a stale replica, or its volume is forfeited.
     pub fn may_be_stale(&self, volume: VolumeId, sector: u64) -> bool {
         let pg = self.pg_of(volume, sector / SECTORS);
-        self.meta
-            .services()
-            .is_some_and(|services| services.guarantees.possibly_stale.contains(&pg))
+        self.is_forfeited(volume)
+            || self
+                .meta
+                .services()
+                .is_some_and(|services| services.guarantees.possibly_stale.contains(&pg))
     }
 
     /// Returns whether the head predates the last recovery and the sector's PG has been at risk, so

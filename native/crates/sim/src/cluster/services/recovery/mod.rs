@@ -3,14 +3,16 @@
 //! supervisor. The other peers must adopt the new incarnation by themselves.
 
 pub mod guarantees;
+mod review;
 
 use std::collections::BTreeSet;
 
+use shoal_meta::hex::Hex;
 use shoal_meta::local::Input;
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::service::MetaService;
-use shoal_meta::state::{ClusterState, Command, RemovalReason, Target};
+use shoal_meta::state::{ClusterState, Command, Proposal, RemovalReason, Target};
 
 use super::bootstrap::key;
 use super::data_process::handshake::Handshake;
@@ -43,6 +45,9 @@ pub struct Recovery {
     incarnation: u32,
     /// The highest ID that any volume has had.
     pub volume_max: u64,
+    /// A lost voter that keeps its log, and is off until the cluster has been recovered.
+    returning: Option<u64>,
+    pub review: review::Review,
 }
 
 impl Recovery {
@@ -108,6 +113,8 @@ impl SimCluster {
             return;
         }
         self.note(|| format!("peers {lost:?} lose their logs; peer {spared} is spared"));
+        let returns = self.plan.reviews_recoveries && self.rng.percent(70);
+        self.services().recovery.returning = lost.first().copied().filter(|_| returns);
         lost.into_iter().for_each(|peer| self.lose_metadata(peer));
         let after = self.rng.range(100_000, 8_000_000);
         self.services().recovery.attempt_at_us = self.now_us + after;
@@ -142,7 +149,19 @@ impl SimCluster {
         incarnation == Some(self.services().recovery.incarnation)
     }
 
+    /// Returns whether the peer must not start yet, because it would restore the quorum.
+    pub fn is_kept_off(&self, peer: u64) -> bool {
+        self.meta.services().is_some_and(|services| services.recovery.returning == Some(peer))
+    }
+
     fn lose_metadata(&mut self, peer: u64) {
+        if self.is_kept_off(peer) {
+            if self.peers[peer as usize].alive {
+                self.crash_peer(peer);
+            }
+            self.services().recovery.lost.insert(peer);
+            return;
+        }
         if self.peers[peer as usize].alive {
             self.crash_peer(peer);
             let down = self.rng.range(1_000, 10_000_000);
@@ -157,6 +176,7 @@ impl SimCluster {
 
     /// Runs in each reconciliation pass: triggers a loss that is due, and attempts the recovery.
     pub fn advance_recovery(&mut self) {
+        self.review_recovery();
         let (now_us, healing) = (self.now_us, self.healing);
         let recovery = &mut self.services().recovery;
         recovery.due.take_if(|_| healing);
@@ -188,7 +208,7 @@ impl SimCluster {
     }
 
     pub fn recover(&mut self, peer: u64) {
-        if self.services().recovery.lost.is_empty() {
+        if self.services().recovery.lost.is_empty() && !self.is_adopted(peer) {
             return;
         }
         // Fence all local heads, because writes that they acknowledged from now on could be lost.
@@ -197,6 +217,8 @@ impl SimCluster {
         let Some((state, term)) = legacy else { return };
         let last = self.read(peer, ClusterState::encode);
         self.sim_peer(peer).cached_state = last;
+        let applied = self.read(peer, ClusterState::index).unwrap_or_default();
+        self.assess_missed_changes(&state, applied);
         self.crash_peer(peer);
         self.begin_incarnation(peer, state, term);
         let down = self.rng.range(1_000, RESTART_US_MAX);
@@ -230,7 +252,15 @@ impl SimCluster {
         let (survivor, time_ms) = (id_of(peer), self.now_of(peer).wall_ms);
         let records = state.tables().values().flat_map(|table| table.records());
         let known: Vec<_> = records.cloned().collect();
-        let state = state.recover_from(survivor, key(98), time_ms);
+        let mut state = state.recover_from(survivor, key(98), time_ms);
+        if !self.plan.reviews_recoveries {
+            let (id, command) = (
+                Hex::from_u128(u128::MAX - u128::from(state.index())),
+                Command::FinishRecovery { findings: 0 },
+            );
+            let finished = state.apply(state.index() + 1, &Proposal { id, time_ms, command });
+            finished.expect("no disk has reported yet");
+        }
         let incarnation = state.incarnation();
         self.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
         self.check_epochs_are_new(&state);
@@ -250,5 +280,9 @@ impl SimCluster {
         services.attached.clear();
         services.recovery.lost.clear();
         services.recovery.incarnation = incarnation;
+        if let Some(peer) = services.recovery.returning.take() {
+            let after = self.rng.below(8 * self.plan.lease_ms * 1000);
+            self.schedule(after, Event::Restart { peer });
+        }
     }
 }

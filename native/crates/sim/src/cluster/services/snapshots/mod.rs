@@ -137,6 +137,7 @@ impl SimCluster {
         rollbacks.retain(|(id, _)| state.cached_outcome(*id).is_none());
         for taken in done.iter().map(|(_, snapshot)| &taken[snapshot]) {
             let Some(volume) = state.volumes().get(&taken.timeline.0) else { continue };
+            services.recovery.review.note_rollback(state.index(), volume.id);
             self.clients.roll_back(volume.id, volume.head.epoch);
             self.clients.start_from(volume.id, &taken.content);
             *self.counts.faults.entry("volume rollback").or_default() += 1;

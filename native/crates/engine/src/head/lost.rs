@@ -1,0 +1,93 @@
+//! Keeps the blocks that were lost with an abandoned PG from reading as zeros, or as an ancestor's data
+//! (rule 41). In such a PG, a block is lost for as long as no layer of the volume holds it.
+
+use shoal_types::{BLOCK_BYTES, BlockState, Presence};
+
+use super::api::ClientError;
+use super::context::Context;
+use super::layers::{LostPgs, Scope};
+use super::pg::PgRef;
+use super::sub_request::{SubRequest, SubRequests, Work};
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+/// Returns the block below which an absent block of this PG is lost.
+fn lost_end(pg_ref: PgRef, cx: &Context) -> u64 {
+    let (pg, chain) = (&cx.pgs[pg_ref], cx.layers.chain());
+    let lost = match usize::from(pg.level).checked_sub(1) {
+        None => Some(&chain.lost),
+        Some(index) => chain.ancestors.get(index).map(|ancestor| &ancestor.lost),
+    };
+    lost.map_or(0, |lost| lost.end_in(pg.id.index))
+}
+
+/// Applies the losses of a PG to what a sub-request has just fetched from it.
+///
+/// # Errors
+/// [`ClientError::BadBlock`] if the sub-request needs the content of a lost block.
+pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientError> {
+    let count = lost_end(sub.pg, cx).saturating_sub(sub.block) as usize;
+    // A merge moves only what its layer holds, so a lost block stays absent.
+    if count == 0 || matches!(sub.work, Work::Sweep { is_flatten: false }) {
+        return Ok(());
+    }
+    let presence = sub.fetch.presence.iter_mut().take(count);
+    presence.filter(|state| **state == Presence::Absent).for_each(|state| *state = Presence::Data);
+    for (index, state) in sub.fetch.found.iter_mut().enumerate().take(count) {
+        let is_covered = sub.above.as_ref().is_some_and(|above| above.covers(index));
+        if is_covered || !matches!(state, BlockState::Absent | BlockState::Pass) {
+            continue;
+        }
+        *state = match sub.work {
+            // A flatten copies nothing to a block that the volume itself has lost.
+            Work::Sweep { .. } if cx.pgs[sub.pg].level == 0 => BlockState::Zero,
+            // The partial write of a row keeps its other blocks lost (rule E6).
+            Work::Merge(_) if sub.blocks > 1 => BlockState::Lost { crc: 0 },
+            _ => {
+                return Err(ClientError::BadBlock { offset: (sub.block + index as u64) * BLOCK });
+            }
+        };
+    }
+    Ok(())
+}
+
+/// Like [`Extents::hole_end`](super::extents::Extents::hole_end), but a lost extent is no hole.
+pub(super) fn hole_end(scope: Scope, at: u64, end: u64, cx: &Context) -> u64 {
+    let (end, chain) = (cx.extents.hole_end(scope, at, end), cx.layers.chain());
+    let is_intact = chain.lost.is_empty() && chain.ancestors.iter().all(|one| one.lost.is_empty());
+    if is_intact || matches!(scope, Scope::Layer(_)) {
+        return end;
+    }
+    let is_lost = |block: u64| {
+        let mut levels = cx.layers.first_level()..=cx.layers.last_level();
+        levels.any(|level| block < lost_end(cx.pgs.of_block(level, block), cx))
+    };
+    let mut starts =
+        std::iter::successors(Some(at), |start| Some(cx.pgs.unit_end(start / BLOCK) * BLOCK));
+    starts.find(|start| *start >= end || is_lost(start / BLOCK)).map_or(end, |start| start.min(end))
+}
+
+/// Makes the writes in flight independent of what the members held, because some PG restarts empty.
+pub(super) fn forget_stored_blocks(subs: &mut SubRequests) {
+    for key in subs.iter().map(|sub| sub.key).collect::<Vec<_>>() {
+        let sub = &mut subs[key];
+        (sub.is_bottom, sub.siblings) = (false, Default::default());
+        match &mut sub.work {
+            Work::Rows(_, siblings) => *siblings = Default::default(),
+            Work::Shards(write) => write.send_all_shards(),
+            _ => {}
+        }
+    }
+}
+
+/// Resets the watermarks of the PGs that were abandoned since `old`. A new member that lacks such a
+/// watermark while another one has received it would appear to have lost writes.
+pub(super) fn forget_watermarks(old: &LostPgs, cx: &mut Context) {
+    for pg_ref in cx.pgs.refs() {
+        let (pg, lost) = (&mut cx.pgs[pg_ref], &cx.layers.chain().lost);
+        if pg.level == 0 && lost.end_in(pg.id.index) > old.end_in(pg.id.index) {
+            pg.seqs.forget_complete();
+            (pg.uncommitted, pg.settle.sent) = Default::default();
+        }
+    }
+}

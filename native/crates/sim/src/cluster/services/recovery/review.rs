@@ -1,0 +1,175 @@
+//! The operator's review of a cluster recovery (rules 37 to 39): it adopts a newer state or finishes
+//! the recovery. This module also tracks which volumes have lost a change by that choice.
+//!
+//! Such a volume is *forfeited*: its content is undefined, as `cluster finish-recovery` warns. All
+//! checks still apply to the other volumes, and to one whose change was saved by a newer state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_meta::state::{ClusterState, Command, Volume};
+use shoal_types::{LayerId, LineageId, PeerId, VolumeId};
+
+use crate::cluster::SimCluster;
+use crate::cluster::services::sim_peer::Continuation;
+use crate::cluster::services::{ServiceEvent, number_of};
+
+/// The size, the lineage and the parent of a volume, and whether it is active.
+type Shape = (u64, LineageId, Option<VolumeId>, bool);
+
+#[derive(Debug, Default)]
+pub struct Review {
+    shapes: BTreeMap<VolumeId, Shape>,
+    /// The volumes whose shape changed or that were rolled back, each with a log index at or after that.
+    changes: Vec<(u64, VolumeId)>,
+    /// The parent that each clone has had.
+    parents: BTreeMap<VolumeId, VolumeId>,
+    /// The volumes of which the newest recovery has missed a change.
+    missed: BTreeSet<VolumeId>,
+    forfeited: BTreeSet<VolumeId>,
+    /// The newest incarnation whose review the operator has decided to finish.
+    finishing: u32,
+    /// Whether the operator has decided to adopt a newer state, and has not done so yet.
+    is_adopting: bool,
+    /// The layers of the last committed state that the newest recovery does not know.
+    unknown_layers: BTreeSet<LayerId>,
+}
+
+fn shape_of(volume: &Volume) -> (VolumeId, Shape) {
+    let parent = volume.parent.map(|parent| parent.volume);
+    (volume.id, (volume.size_bytes, volume.lineage, parent, volume.is_active()))
+}
+
+impl Review {
+    /// Records how the volumes of a newly committed state differ from those of the previous one.
+    pub fn observe(&mut self, state: &ClusterState, is_recovery: bool) {
+        let has_data = |volume: &&Volume| volume.reader.is_none() && !volume.is_tombstone();
+        let shapes: BTreeMap<_, _> =
+            state.volumes().values().filter(has_data).map(shape_of).collect();
+        self.parents.extend(shapes.iter().filter_map(|(id, shape)| Some((*id, shape.2?))));
+        let ids = shapes.keys().chain(self.shapes.keys());
+        let changed = ids.filter(|id| !is_recovery && shapes.get(id) != self.shapes.get(id));
+        self.changes.extend(changed.map(|id| (state.index(), *id)).collect::<Vec<_>>());
+        self.shapes = shapes;
+    }
+
+    pub fn note_rollback(&mut self, index: u64, volume: VolumeId) {
+        self.changes.push((index, volume));
+    }
+
+    fn is_forfeited(&self, volume: VolumeId) -> bool {
+        let mut sources = std::iter::successors(Some(volume), |id| self.parents.get(id).copied());
+        sources.any(|id| self.forfeited.contains(&id) || self.missed.contains(&id))
+    }
+}
+
+impl SimCluster {
+    fn review(&mut self) -> &mut Review {
+        &mut self.services().recovery.review
+    }
+
+    /// Returns whether the volume, or one that it descends from, has lost a change in a recovery.
+    pub fn is_forfeited(&self, volume: VolumeId) -> bool {
+        let services = self.meta.services().filter(|_| self.plan.reviews_recoveries);
+        services.is_some_and(|services| services.recovery.review.is_forfeited(volume))
+    }
+
+    /// Determines what a recovery from `base` misses. The survivor knew its entries up to `applied` to
+    /// be committed.
+    pub(super) fn assess_missed_changes(&mut self, base: &ClusterState, applied: u64) {
+        let is_adoption = base.incarnation() < self.services().recovery.incarnation;
+        let has_served = self.newest(|state| state.inventory().is_open) != Some(true);
+        let live = self.committed.layers.values().flatten().copied();
+        let is_known = |layer: &LayerId| base.volumes().values().any(|v| v.tree.stores(*layer));
+        let unknown_layers = live.filter(|layer| !is_known(layer)).collect();
+        let review = self.review();
+        let earlier = std::mem::take(&mut review.missed);
+        if !is_adoption {
+            review.forfeited.extend(earlier);
+        } else if has_served {
+            // The writes since the abandoned recovery may or may not remain.
+            review.forfeited.extend(review.shapes.keys().chain(base.volumes().keys()));
+        }
+        let later = review.changes.iter().filter(|(index, _)| *index > applied);
+        review.missed = later.map(|(_, volume)| *volume).collect();
+        (review.unknown_layers, review.is_adopting) = (unknown_layers, false);
+        let text = format!("missed {:?}, forfeited {:?}", review.missed, review.forfeited);
+        self.note(|| text);
+    }
+
+    /// Checks that a peer does not order its stores to drop a layer that the recovery merely missed.
+    pub fn check_may_forget(&mut self, peer: u64, layer: LayerId) {
+        let is_reviewing = self.read(peer, |state| state.review().is_some()) == Some(true);
+        if is_reviewing && self.review().unknown_layers.contains(&layer) {
+            self.fail(format!("peer {peer} drops {layer} before the recovery is finished"));
+        }
+    }
+
+    /// Runs in each reconciliation pass.
+    pub(super) fn review_recovery(&mut self) {
+        self.clear_vanished_volumes();
+        let of = |state: &ClusterState| Some((state.incarnation(), state.review()?.clone()));
+        let Some((incarnation, found)) = self.newest(of).flatten() else { return };
+        let recovery = &self.services().recovery;
+        if incarnation < recovery.incarnation || recovery.is_under_way() {
+            return;
+        }
+        let newest = found.newer.iter().max_by_key(|newer| newer.index).map(|newer| newer.peer);
+        let is_undecided = self.review().finishing < incarnation && !self.review().is_adopting;
+        if is_undecided && (self.healing || self.rng.percent(if newest.is_some() { 20 } else { 1 }))
+        {
+            match newest.is_some() && self.rng.percent(70) {
+                true => self.review().is_adopting = true,
+                false => self.review().finishing = incarnation,
+            }
+        }
+        if let Some(peer) = newest.filter(|_| self.review().is_adopting) {
+            self.adopt_state_of(peer);
+        } else if self.review().finishing == incarnation {
+            let (peer, findings) = (self.random_peer(), found.findings());
+            self.propose(peer, Command::FinishRecovery { findings }, Continuation::Nothing);
+        }
+    }
+
+    /// Deletes the forfeited volumes that have vanished (rule 39). Any other was never written, which
+    /// its history checks once it reads as zeros.
+    fn clear_vanished_volumes(&mut self) {
+        let vanished = |state: &ClusterState| {
+            let has_vanished = |volume: &&Volume| !state.losses().of(volume.lineage).is_empty();
+            state
+                .volumes()
+                .values()
+                .filter(has_vanished)
+                .map(|volume| volume.id)
+                .collect::<Vec<_>>()
+        };
+        let is_checked = self.plan.scenario.recovers && !self.is_checking_liveness();
+        for volume in self.newest(vanished).filter(|_| is_checked).unwrap_or_default() {
+            let peer = self.random_peer();
+            self.propose(peer, Command::ClearLoss { volume }, Continuation::Nothing);
+            if self.is_forfeited(volume) {
+                self.services().to_delete.insert(volume);
+            }
+        }
+    }
+
+    fn adopt_state_of(&mut self, peer: PeerId) {
+        let peer = number_of(peer);
+        if self.is_awake(peer) && self.has_declined(peer) {
+            self.schedule_service_event(peer, 0, ServiceEvent::Recover);
+        } else if self.rng.percent(2) {
+            // The peer may have lost that state in a crash.
+            self.review().is_adopting = false;
+        }
+    }
+
+    /// Returns whether the operator wants to recover from `peer`, which has a newer state.
+    pub(super) fn is_adopted(&mut self, peer: u64) -> bool {
+        self.review().is_adopting && self.has_declined(peer)
+    }
+
+    fn has_declined(&mut self, peer: u64) -> bool {
+        let newest = self.services().recovery.incarnation;
+        let service = self.process(peer).service.as_ref();
+        service.is_some_and(|service| service.declined_incarnation() == Some(newest))
+    }
+}

@@ -1,0 +1,37 @@
+//! The plans of the seeds in which the operator reviews each cluster recovery. The survivor may have
+//! missed any change of a volume, and a peer with a newer state may return.
+//! Some of them share their volumes, and one in eight does so on full disks instead.
+
+use shoal_types::rng::SeededRng;
+
+use super::{FIRST_SNAPSHOT_SEED, Plan};
+
+/// The 10^9 seeds from this one on review their cluster recoveries.
+pub const FIRST_RECOVERY_SEED: u64 = 6_000_000_000;
+
+impl Plan {
+    pub(super) fn with_reviewed_recoveries(seed: u64) -> Self {
+        let mut rng = SeededRng::new(seed ^ 0x7265_7669);
+        let mut plans =
+            std::iter::repeat_with(|| Self::from_seed(FIRST_SNAPSHOT_SEED + rng.below(1 << 29)));
+        if seed % 8 == 7 {
+            // No recovery: shared volumes on full disks.
+            let is_suitable = |plan: &Self| plan.can_run_full() && plan.peers > 1;
+            let mut plan = plans.find(is_suitable).expect("the iterator is endless");
+            let blocks = plan.blocks;
+            plan.share_volumes(&mut rng);
+            return Self { blocks, ..plan };
+        }
+        let is_suitable = |plan: &Self| plan.scenario.recovers && plan.peers >= 3;
+        let mut plan = plans.find(is_suitable).expect("the iterator is endless");
+        plan.reviews_recoveries = true;
+        plan.scenario.weights.resize = rng.below(4);
+        plan.snapshots.iter_mut().for_each(|snapshots| snapshots.has_branches = true);
+        match rng.below(4) {
+            0 => plan.add_second_policy(&mut rng),
+            1 => plan.share_volumes(&mut rng),
+            _ => {}
+        }
+        plan
+    }
+}
