@@ -1,6 +1,8 @@
 //! Parses the options that a client sends during negotiation. `Connection` has already bounded
 //! their length, and the parsers allocate only in proportion to it.
 
+use bytes::{Buf, TryGetError};
+
 use crate::constants::IHAVEOPT;
 use crate::error::Violation;
 use crate::limits::{INFO_REQUESTS_MAX, META_QUERIES_MAX, NAME_BYTES_MAX};
@@ -22,11 +24,10 @@ impl OptionHeader {
     pub const BYTES: usize = 16;
 
     pub fn parse(raw: &[u8; Self::BYTES]) -> Result<Self, Violation> {
-        let mut fields = Fields(raw);
-        let fixed = "fixed layout";
-        let magic = fields.u64().expect(fixed);
-        let option = fields.u32().expect(fixed);
-        let length = fields.u32().expect(fixed);
+        let mut fields = &raw[..];
+        let magic = fields.get_u64();
+        let option = fields.get_u32();
+        let length = fields.get_u32();
         if magic != IHAVEOPT {
             return Err(Violation::BadOptionMagic(magic));
         }
@@ -58,15 +59,16 @@ pub struct InfoRequest<'a> {
 
 impl<'a> InfoRequest<'a> {
     pub fn parse(data: &'a [u8]) -> Result<Self, BadOption> {
-        let mut fields = Fields(data);
-        let name = fields.name()?;
-        let count = fields.u16()?;
+        let mut fields = data;
+        let name = take_name(&mut fields)?;
+        let count = fields.try_get_u16()?;
         if count > INFO_REQUESTS_MAX {
             return Err(BadOption::TooBig);
         }
-        let wanted = fields.bytes(usize::from(count) * 2)?;
-        fields.end()?;
-        Ok(Self { name, wanted })
+        if fields.len() != usize::from(count) * 2 {
+            return Err(BadOption::Invalid);
+        }
+        Ok(Self { name, wanted: fields })
     }
 
     pub fn wants(&self, info: u16) -> bool {
@@ -90,14 +92,16 @@ pub struct MetaRequest<'a> {
 
 impl<'a> MetaRequest<'a> {
     pub fn parse(data: &'a [u8]) -> Result<Self, BadOption> {
-        let mut fields = Fields(data);
-        let name = fields.name()?;
-        let count = fields.u32()?;
+        let mut fields = data;
+        let name = take_name(&mut fields)?;
+        let count = fields.try_get_u32()?;
         if count > META_QUERIES_MAX {
             return Err(BadOption::TooBig);
         }
-        let queries = (0..count).map(|_| fields.name()).collect::<Result<_, _>>()?;
-        fields.end()?;
+        let queries = (0..count).map(|_| take_name(&mut fields)).collect::<Result<_, _>>()?;
+        if !fields.is_empty() {
+            return Err(BadOption::Invalid);
+        }
         Ok(Self { name, queries })
     }
 }
@@ -110,42 +114,14 @@ pub fn parse_name(data: &[u8]) -> Result<&str, BadOption> {
     str::from_utf8(data).map_err(|_| BadOption::Invalid)
 }
 
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn bytes(&mut self, count: usize) -> Result<&'a [u8], BadOption> {
-        let (bytes, rest) = self.0.split_at_checked(count).ok_or(BadOption::Invalid)?;
-        self.0 = rest;
-        Ok(bytes)
+impl From<TryGetError> for BadOption {
+    fn from(_: TryGetError) -> Self {
+        Self::Invalid
     }
+}
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], BadOption> {
-        let bytes = self.bytes(N)?;
-        Ok(bytes.try_into().expect("N bytes"))
-    }
-
-    fn u16(&mut self) -> Result<u16, BadOption> {
-        self.array().map(u16::from_be_bytes)
-    }
-
-    fn u32(&mut self) -> Result<u32, BadOption> {
-        self.array().map(u32::from_be_bytes)
-    }
-
-    fn u64(&mut self) -> Result<u64, BadOption> {
-        self.array().map(u64::from_be_bytes)
-    }
-
-    fn name(&mut self) -> Result<&'a str, BadOption> {
-        let length = self.u32()?;
-        let room = u32::try_from(self.0.len()).unwrap_or(u32::MAX);
-        if length > room {
-            return Err(BadOption::Invalid);
-        }
-        parse_name(self.bytes(length as usize)?)
-    }
-
-    fn end(&self) -> Result<(), BadOption> {
-        if self.0.is_empty() { Ok(()) } else { Err(BadOption::Invalid) }
-    }
+/// Consumes a name that is prefixed with its length.
+fn take_name<'a>(data: &mut &'a [u8]) -> Result<&'a str, BadOption> {
+    let length = data.try_get_u32()?;
+    parse_name(data.split_off(..length as usize).ok_or(BadOption::Invalid)?)
 }

@@ -1,7 +1,7 @@
 //! The requests of the transmission phase: their header on the wire, and the validated form that
 //! `Connection` passes to its owner.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::Export;
 use crate::constants::{REQUEST_MAGIC, cmd, cmd_flag};
@@ -94,19 +94,14 @@ impl Header {
     pub const BYTES: usize = 28;
 
     pub fn parse(raw: &[u8; Self::BYTES]) -> Result<Self, Violation> {
-        let (magic, rest) = take::<4>(raw);
-        let (flags, rest) = take::<2>(rest);
-        let (command, rest) = take::<2>(rest);
-        let (cookie, rest) = take::<8>(rest);
-        let (offset, rest) = take::<8>(rest);
-        let (length, _) = take::<4>(rest);
-        match u32::from_be_bytes(magic) {
+        let mut fields = &raw[..];
+        match fields.get_u32() {
             REQUEST_MAGIC => Ok(Self {
-                flags: u16::from_be_bytes(flags),
-                command: u16::from_be_bytes(command),
-                cookie: u64::from_be_bytes(cookie),
-                offset: u64::from_be_bytes(offset),
-                length: u32::from_be_bytes(length),
+                flags: fields.get_u16(),
+                command: fields.get_u16(),
+                cookie: fields.get_u64(),
+                offset: fields.get_u64(),
+                length: fields.get_u32(),
             }),
             other => Err(Violation::BadRequestMagic(other)),
         }
@@ -143,10 +138,4 @@ impl Header {
     fn has(&self, flag: u16) -> bool {
         self.flags & flag != 0
     }
-}
-
-/// Splits off `N` bytes. The slice must be long enough.
-fn take<const N: usize>(bytes: &[u8]) -> ([u8; N], &[u8]) {
-    let (head, rest) = bytes.split_first_chunk::<N>().expect("fixed layout");
-    (*head, rest)
 }

@@ -93,12 +93,12 @@ fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<SlotHeader> {
         return None;
     }
     let mut r = Reader::new(&cell[CRC_AT + 4..]);
-    let (version, _zero) = (r.u16()?, r.u16()?);
+    let (version, _zero) = (r.u16().ok()?, r.u16().ok()?);
     if version != MAP_VERSION {
         return Some(SlotHeader::Newer { version });
     }
-    let order = MapOrder { incarnation: r.u64()?, index: r.u64()? };
-    let (body_bytes, body_crc) = (r.u64()?, r.u32()?);
+    let order = MapOrder { incarnation: r.u64().ok()?, index: r.u64().ok()? };
+    let (body_bytes, body_crc) = (r.u64().ok()?, r.u32().ok()?);
     (body_bytes <= room).then_some(SlotHeader::Valid(MapHeader { order, body_bytes, body_crc }))
 }
 

@@ -19,6 +19,7 @@ pub mod mutants;
 pub mod pg;
 pub mod placement_hash;
 pub mod placement_shards;
+pub mod reader;
 pub mod rng;
 pub mod store_op;
 

@@ -1,6 +1,8 @@
 //! Bounds-checked reading and writing of little-endian fields. The crate's message, hello and
 //! identity codecs are built on it.
 
+use shoal_types::reader::LengthError;
+
 /// Untrusted input does not follow its format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
@@ -28,49 +30,36 @@ pub enum Malformed {
     },
 }
 
-/// Reads fields from the front of a slice.
-pub(crate) struct Reader<'a> {
-    rest: &'a [u8],
+impl From<LengthError> for Malformed {
+    fn from(error: LengthError) -> Self {
+        match error {
+            LengthError::Short { .. } => Self::Truncated,
+            LengthError::Trailing { .. } => Self::Trailing,
+        }
+    }
 }
 
-impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
-    }
+pub(crate) type Reader<'a> = shoal_types::reader::Reader<'a, Malformed>;
 
-    pub fn remaining(&self) -> usize {
-        self.rest.len()
-    }
+/// Reads the flags and lists of the wire formats.
+pub(crate) trait Get {
+    fn flag(&mut self, field: &'static str) -> Result<bool, Malformed>;
 
-    pub fn bytes(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (head, rest) = self.rest.split_at_checked(count).ok_or(Malformed::Truncated)?;
-        self.rest = rest;
-        Ok(head)
-    }
+    /// Reads a u32 count of entries that take at least `entry_bytes` each, and checks that they fit
+    /// the remaining input. Every count must pass this check before it sizes an allocation.
+    fn count(&mut self, field: &'static str, entry_bytes: usize) -> Result<usize, Malformed>;
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (head, rest) = self.rest.split_first_chunk().ok_or(Malformed::Truncated)?;
-        self.rest = rest;
-        Ok(*head)
-    }
+    /// Reads a list that is prefixed with its count.
+    fn list<T>(
+        &mut self,
+        field: &'static str,
+        entry_bytes: usize,
+        entry: impl FnMut(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed>;
+}
 
-    pub fn u8(&mut self) -> Result<u8, Malformed> {
-        self.array().map(u8::from_le_bytes)
-    }
-
-    pub fn u16(&mut self) -> Result<u16, Malformed> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    pub fn u32(&mut self) -> Result<u32, Malformed> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    pub fn u64(&mut self) -> Result<u64, Malformed> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    pub fn flag(&mut self, field: &'static str) -> Result<bool, Malformed> {
+impl Get for Reader<'_> {
+    fn flag(&mut self, field: &'static str) -> Result<bool, Malformed> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -78,9 +67,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a u32 count of entries that take at least `entry_bytes` each, and checks that they fit
-    /// the remaining input. Every count must pass this check before it sizes an allocation.
-    pub fn count(&mut self, field: &'static str, entry_bytes: usize) -> Result<usize, Malformed> {
+    fn count(&mut self, field: &'static str, entry_bytes: usize) -> Result<usize, Malformed> {
         let count = self.u32()?;
         let fits = self.remaining() / entry_bytes;
         if count as usize > fits {
@@ -89,8 +76,7 @@ impl<'a> Reader<'a> {
         Ok(count as usize)
     }
 
-    /// Reads a list that is prefixed with its count.
-    pub fn list<T>(
+    fn list<T>(
         &mut self,
         field: &'static str,
         entry_bytes: usize,
@@ -102,10 +88,6 @@ impl<'a> Reader<'a> {
             list.push(entry(self)?);
         }
         Ok(list)
-    }
-
-    pub fn finish(self) -> Result<(), Malformed> {
-        if self.rest.is_empty() { Ok(()) } else { Err(Malformed::Trailing) }
     }
 }
 

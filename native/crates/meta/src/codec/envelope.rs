@@ -61,7 +61,7 @@ pub fn seal(kind: Envelope, body: &[u8]) -> Vec<u8> {
 /// an unknown feature; [`DecodeError::Checksum`] or a length error if the bytes are corrupt.
 pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError> {
     let mut reader = Reader::new(bytes);
-    let header = reader.take(HEADER_BYTES)?;
+    let header = reader.bytes(HEADER_BYTES)?;
     let word = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|i| header[at + i]));
     if header[..4] != kind.magic {
         return Err(DecodeError::Magic { found: word(0) });
@@ -70,7 +70,7 @@ pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError>
     if length > kind.body_max {
         return Err(DecodeError::TooLong { what: "body", value: length, max: kind.body_max });
     }
-    let body = reader.take(length as usize)?;
+    let body = reader.bytes(length as usize)?;
     reader.finish()?;
     let computed = crc32c_seeded(crc32c(&header[..28]), body);
     if computed != word(28) {

@@ -11,7 +11,7 @@ mod reader;
 
 pub use envelope::{Envelope, Masks, open, seal};
 pub(crate) use macros::{codec_enum, codec_struct};
-pub use reader::{DecodeError, Reader};
+pub use reader::{DecodeError, Reader, read_count};
 
 /// A value with exactly one binary encoding.
 pub trait Codec: Sized {

@@ -8,7 +8,7 @@ use shoal_types::{
     SnapshotId, VolumeId,
 };
 
-use super::{Codec, DecodeError, Reader};
+use super::{Codec, DecodeError, Reader, read_count};
 use crate::hex::Hex;
 
 macro_rules! integer {
@@ -87,8 +87,8 @@ impl Codec for Bytes {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let len = reader.count()?;
-        Ok(Bytes::copy_from_slice(reader.take(len)?))
+        let len = read_count(reader)?;
+        Ok(Bytes::copy_from_slice(reader.bytes(len)?))
     }
 }
 
@@ -100,8 +100,8 @@ impl Codec for String {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let len = reader.count()?;
-        let text = std::str::from_utf8(reader.take(len)?);
+        let len = read_count(reader)?;
+        let text = std::str::from_utf8(reader.bytes(len)?);
         text.map(str::to_owned).map_err(|_| DecodeError::Malformed { what: "text" })
     }
 }
@@ -147,7 +147,7 @@ impl<T: Codec> Codec for Vec<T> {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let count = reader.count()?;
+        let count = read_count(reader)?;
         (0..count).map(|_| T::get(reader)).collect()
     }
 }
@@ -174,7 +174,7 @@ impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let count = reader.count()?;
+        let count = read_count(reader)?;
         let mut map = Self::new();
         for _ in 0..count {
             let key = K::get(reader)?;
@@ -194,7 +194,7 @@ impl<K: Codec + Ord> Codec for BTreeSet<K> {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let count = reader.count()?;
+        let count = read_count(reader)?;
         let mut set = Self::new();
         for _ in 0..count {
             let key = K::get(reader)?;

@@ -1,4 +1,6 @@
-//! A bounds-checked cursor over untrusted bytes, and the errors of decoding.
+//! The errors of decoding, and the cursor that reports them.
+
+use shoal_types::reader::LengthError;
 
 /// The reason why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,70 +74,26 @@ impl DecodeError {
     }
 }
 
-/// A cursor over borrowed bytes.
-#[derive(Debug)]
-pub struct Reader<'a> {
-    bytes: &'a [u8],
+impl From<LengthError> for DecodeError {
+    fn from(error: LengthError) -> Self {
+        match error {
+            LengthError::Short { wanted, left } => Self::Short { wanted, left },
+            LengthError::Trailing { left } => Self::Trailing { left },
+        }
+    }
 }
 
-impl<'a> Reader<'a> {
-    /// Creates a cursor at the start of `bytes`.
-    pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes }
-    }
+/// A cursor over borrowed bytes.
+pub type Reader<'a> = shoal_types::reader::Reader<'a, DecodeError>;
 
-    /// Returns the number of unread bytes.
-    pub fn left(&self) -> usize {
-        self.bytes.len()
+/// Reads the `u32` length of a collection whose elements occupy at least one byte each.
+///
+/// # Errors
+/// [`DecodeError::Short`] if the remaining input cannot hold that many elements.
+pub fn read_count(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
+    let count = reader.u32()? as usize;
+    if count > reader.remaining() {
+        return Err(DecodeError::Short { wanted: count, left: reader.remaining() });
     }
-
-    /// Consumes the next `len` bytes.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`] if fewer remain.
-    pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        let Some((head, tail)) = self.bytes.split_at_checked(len) else {
-            return Err(DecodeError::Short { wanted: len, left: self.bytes.len() });
-        };
-        self.bytes = tail;
-        Ok(head)
-    }
-
-    /// Consumes the next `N` bytes as an array.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`] if fewer remain.
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let mut array = [0u8; N];
-        array.copy_from_slice(self.take(N)?);
-        Ok(array)
-    }
-
-    /// Reads the `u32` length of a collection whose elements occupy at least one byte each.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`] if the remaining input cannot hold that many elements.
-    pub fn count(&mut self) -> Result<usize, DecodeError> {
-        let count = u32::from_le_bytes(self.array()?) as usize;
-        if count > self.bytes.len() {
-            return Err(DecodeError::Short { wanted: count, left: self.bytes.len() });
-        }
-        Ok(count)
-    }
-
-    /// Consumes all remaining bytes.
-    pub fn rest(&mut self) -> &'a [u8] {
-        std::mem::take(&mut self.bytes)
-    }
-
-    /// Checks that the whole input was consumed.
-    ///
-    /// # Errors
-    /// [`DecodeError::Trailing`] otherwise.
-    pub fn finish(self) -> Result<(), DecodeError> {
-        match self.bytes.len() {
-            0 => Ok(()),
-            left => Err(DecodeError::Trailing { left }),
-        }
-    }
+    Ok(count)
 }

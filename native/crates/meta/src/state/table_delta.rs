@@ -5,7 +5,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_types::DiskId;
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader};
+use crate::codec::{Codec, DecodeError, Reader, read_count};
 
 /// The changed rows of a PG table, in ascending order of PG index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -63,7 +63,7 @@ impl Codec for TableDelta {
         if disks.len() > crate::state::limits::DISKS_MAX || !disks.is_sorted_by(|a, b| a < b) {
             return Err(DecodeError::Malformed { what: "disk list of a table change" });
         }
-        let rows = reader.count()?;
+        let rows = read_count(reader)?;
         let mut delta = Vec::new();
         for _ in 0..rows {
             let index = u32::get(reader)?;

@@ -8,7 +8,7 @@
 use bytes::BufMut;
 use shoal_types::{PgEpoch, Version};
 
-use crate::ondisk::codec::{PutLe, Reader};
+use crate::ondisk::codec::{GetLe, PutLe, Reader};
 
 /// Blocks per chunk.
 pub const BLOCKS: usize = crate::ondisk::superblock::CHUNK_BLOCKS as usize;
@@ -155,27 +155,27 @@ impl Entry {
 
     /// Returns `None` if the bytes are not a valid entry.
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        let mut entry = Self::new(ChunkKey { layer: r.u32()?, chunk: r.u32()? });
-        entry.base = Stamp { version: r.version()?, epoch: r.pg_epoch()? };
-        let flags = r.u8()?;
+        let mut entry = Self::new(ChunkKey { layer: r.u32().ok()?, chunk: r.u32().ok()? });
+        entry.base = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
+        let flags = r.u8().ok()?;
         entry.exact = flags == FLAG_EXACT;
-        let (pieces, groups) = (r.u8()?, r.u8()?);
+        let (pieces, groups) = (r.u8().ok()?, r.u8().ok()?);
         if flags > FLAG_EXACT || usize::from(pieces) > BLOCKS + 1 || usize::from(groups) > BLOCKS {
             return None;
         }
         let mut present = 0;
         for _ in 0..pieces {
-            let mask = r.u32()?;
+            let mask = r.u32().ok()?;
             if mask == 0 || mask & present != 0 {
                 return None;
             }
             present |= mask;
-            entry.add_piece(mask, r.u40()?, r.u8()?)?;
+            entry.add_piece(mask, r.u40().ok()?, r.u8().ok()?)?;
         }
         let mut grouped = 0;
         for _ in 0..groups {
-            let mask = r.u32()?;
-            let stamp = Stamp { version: r.version()?, epoch: r.pg_epoch()? };
+            let mask = r.u32().ok()?;
+            let stamp = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
             if mask == 0 || mask & grouped != 0 || mask & !present != 0 {
                 return None;
             }

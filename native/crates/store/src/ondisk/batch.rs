@@ -107,19 +107,19 @@ pub fn parse_fixed(cell: &[u8], store_uuid: &[u8; 16]) -> Option<BatchHeader> {
         return None;
     }
     let mut r = Reader::new(cell.get(12..)?);
-    let kind = match r.u16()? {
+    let kind = match r.u16().ok()? {
         1 => LogKind::Data,
         2 => LogKind::Meta,
         _ => return None,
     };
-    let header_cells = u32::from(r.u16()?);
-    let at = LogPoint { lsn: r.u64()?, chain: r.u32()? };
-    let cells = r.u32()?;
-    let (start_id, other_head) = (r.u64()?, r.u64()?);
-    if r.array16()? != *store_uuid {
+    let header_cells = u32::from(r.u16().ok()?);
+    let at = LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? };
+    let cells = r.u32().ok()?;
+    let (start_id, other_head) = (r.u64().ok()?, r.u64().ok()?);
+    if r.array().ok()? != *store_uuid {
         return None;
     }
-    let (records, record_bytes) = (r.u32()?, r.u32()?);
+    let (records, record_bytes) = (r.u32().ok()?, r.u32().ok()?);
     let fits = header_cells as usize == self::header_cells(record_bytes as usize)
         && header_cells <= cells
         && at.lsn < u64::MAX / 2;

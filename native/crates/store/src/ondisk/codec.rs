@@ -1,66 +1,31 @@
-//! Encoding helpers shared by all on-disk formats: a bounds-checked little-endian reader, writers
-//! for 40- and 48-bit integers, and the seeded metadata checksum.
+//! Encoding helpers shared by all on-disk formats: readers and writers for
+//! 40- and 48-bit integers, and the seeded metadata checksum.
 
+use shoal_types::reader::LengthError;
 use shoal_types::{HeadEpoch, PgEpoch, Seq, Version};
 
-/// A cursor over untrusted bytes. Every method returns `None` if too few bytes are left.
-pub struct Reader<'a> {
-    rest: &'a [u8],
+pub type Reader<'a> = shoal_types::reader::Reader<'a, LengthError>;
+
+/// Readers for the fields that are peculiar to the store.
+pub trait GetLe {
+    fn u40(&mut self) -> Result<u64, LengthError>;
+    /// Reads a version: `head_epoch u32, seq u48`.
+    fn version(&mut self) -> Result<Version, LengthError>;
+    fn pg_epoch(&mut self) -> Result<PgEpoch, LengthError>;
 }
 
-impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.rest.is_empty()
-    }
-
-    pub fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (front, rest) = self.rest.split_at_checked(len)?;
-        self.rest = rest;
-        Some(front)
-    }
-
-    fn uint(&mut self, len: usize) -> Option<u64> {
-        let mut wide = [0u8; 8];
-        wide[..len].copy_from_slice(self.bytes(len)?);
-        Some(u64::from_le_bytes(wide))
-    }
-
-    pub fn array16(&mut self) -> Option<[u8; 16]> {
-        self.bytes(16)?.try_into().ok()
-    }
-
-    pub fn u8(&mut self) -> Option<u8> {
-        self.uint(1).map(|v| v as u8)
-    }
-
-    pub fn u16(&mut self) -> Option<u16> {
-        self.uint(2).map(|v| v as u16)
-    }
-
-    pub fn u32(&mut self) -> Option<u32> {
-        self.uint(4).map(|v| v as u32)
-    }
-
-    pub fn u40(&mut self) -> Option<u64> {
+impl GetLe for Reader<'_> {
+    fn u40(&mut self) -> Result<u64, LengthError> {
         self.uint(5)
     }
 
-    pub fn u64(&mut self) -> Option<u64> {
-        self.uint(8)
-    }
-
-    /// Reads a version: `head_epoch u32, seq u48`.
-    pub fn version(&mut self) -> Option<Version> {
+    fn version(&mut self) -> Result<Version, LengthError> {
         let head_epoch = HeadEpoch(self.u32()?);
         let seq = Seq(self.uint(6)?);
-        Some(Version { head_epoch, seq })
+        Ok(Version { head_epoch, seq })
     }
 
-    pub fn pg_epoch(&mut self) -> Option<PgEpoch> {
+    fn pg_epoch(&mut self) -> Result<PgEpoch, LengthError> {
         self.u32().map(PgEpoch)
     }
 }

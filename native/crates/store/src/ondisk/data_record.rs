@@ -7,7 +7,7 @@ use bytes::BufMut;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
 
 use crate::index::Stamp;
-use crate::ondisk::codec::{PutLe, Reader};
+use crate::ondisk::codec::{GetLe, PutLe, Reader};
 
 /// Maximum number of blocks in one run.
 pub const RUN_BLOCKS_MAX: u16 = 256;
@@ -147,30 +147,34 @@ impl DataRecord {
     }
 
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        Some(match r.u8()? {
+        Some(match r.u8().ok()? {
             kind @ (tag::INLINE..=tag::ABSENT | tag::PASS) => Self::Run(Run::decode(kind, r)?),
-            tag::VOLUME => Self::Volume { volume: VolumeId(r.u64()?), epoch: HeadEpoch(r.u32()?) },
+            tag::VOLUME => {
+                Self::Volume { volume: VolumeId(r.u64().ok()?), epoch: HeadEpoch(r.u32().ok()?) }
+            }
             tag::PG => Self::Pg {
-                local: r.u32()?,
-                pg: PgId { policy: PolicyId(r.u32()?), index: r.u32()? },
-                epoch: r.pg_epoch()?,
+                local: r.u32().ok()?,
+                pg: PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? },
+                epoch: r.pg_epoch().ok()?,
             },
             tag::WATERMARK => Self::Watermark {
-                volume: VolumeId(r.u64()?),
-                pg: r.u32()?,
-                watermark: r.version()?,
+                volume: VolumeId(r.u64().ok()?),
+                pg: r.u32().ok()?,
+                watermark: r.version().ok()?,
             },
-            tag::NEWEST => {
-                Self::Newest { volume: VolumeId(r.u64()?), pg: r.u32()?, newest: r.version()? }
-            }
+            tag::NEWEST => Self::Newest {
+                volume: VolumeId(r.u64().ok()?),
+                pg: r.u32().ok()?,
+                newest: r.version().ok()?,
+            },
             tag::NEW_LAYER => Self::NewLayer {
-                local: r.u32()?,
-                layer: LayerId(r.u64()?),
-                volume: VolumeId(r.u64()?),
+                local: r.u32().ok()?,
+                layer: LayerId(r.u64().ok()?),
+                volume: VolumeId(r.u64().ok()?),
             },
-            tag::DELETE_LAYER => Self::DeleteLayer { local: r.u32()? },
-            tag::FORGET_LAYER => Self::ForgetLayer { local: r.u32()? },
-            tag::OPEN => Self::Open { start_id: r.u64()? },
+            tag::DELETE_LAYER => Self::DeleteLayer { local: r.u32().ok()? },
+            tag::FORGET_LAYER => Self::ForgetLayer { local: r.u32().ok()? },
+            tag::OPEN => Self::Open { start_id: r.u64().ok()? },
             _ => return None,
         })
     }
@@ -203,16 +207,16 @@ impl Run {
     }
 
     fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
-        let (layer, pg, block) = (LayerId(r.u64()?), r.u32()?, r.u64()?);
-        let count = r.u16()?;
-        let stamp = Stamp { version: r.version()?, epoch: r.pg_epoch()? };
+        let (layer, pg, block) = (LayerId(r.u64().ok()?), r.u32().ok()?, r.u64().ok()?);
+        let count = r.u16().ok()?;
+        let stamp = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
         let end = block.checked_add(u64::from(count))?;
         if count == 0 || count > RUN_BLOCKS_MAX || end > 1 << 37 {
             return None;
         }
         let body = match kind {
             tag::INLINE => RunBody::Inline { crcs: decode_crcs(r, count)? },
-            tag::DIRECT => RunBody::Direct { cell: r.u40()?, crcs: decode_crcs(r, count)? },
+            tag::DIRECT => RunBody::Direct { cell: r.u40().ok()?, crcs: decode_crcs(r, count)? },
             tag::ZERO => RunBody::Zero,
             tag::PASS => RunBody::Pass,
             _ => RunBody::Absent,
@@ -222,10 +226,10 @@ impl Run {
 }
 
 fn decode_crcs(r: &mut Reader<'_>, count: u16) -> Option<Vec<u32>> {
-    if r.bytes(4)? != [0, 0, 0, 16] {
+    if r.bytes(4).ok()? != [0, 0, 0, 16] {
         return None;
     }
-    (0..count).map(|_| r.u32()).collect()
+    (0..count).map(|_| r.u32().ok()).collect()
 }
 
 /// Exclusive upper bound of block numbers, since the index stores a chunk number in 32 bits.

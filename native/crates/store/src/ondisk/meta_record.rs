@@ -11,7 +11,7 @@ use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId
 
 use crate::index::{ChunkKey, Entry};
 use crate::ondisk::batch::LogPoint;
-use crate::ondisk::codec::{PutLe, Reader};
+use crate::ondisk::codec::{GetLe, PutLe, Reader};
 
 // Records are decoded one at a time and never collected, so boxing would only add an allocation.
 #[allow(clippy::large_enum_variant)]
@@ -134,17 +134,20 @@ impl MetaRecord {
     }
 
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        Some(match r.u8()? {
+        Some(match r.u8().ok()? {
             tag::SET => {
-                let (pg, entry) = (r.u32()?, Entry::decode(r)?);
-                let crcs = r.u8()?;
-                let crcs = (0..crcs).map(|_| Some((r.u40()?, r.u32()?))).collect::<Option<_>>()?;
+                let (pg, entry) = (r.u32().ok()?, Entry::decode(r)?);
+                let crcs = r.u8().ok()?;
+                let crcs = (0..crcs)
+                    .map(|_| Some((r.u40().ok()?, r.u32().ok()?)))
+                    .collect::<Option<_>>()?;
                 Self::Set { pg, entry, crcs }
             }
-            tag::DELETE => {
-                Self::Delete { pg: r.u32()?, key: ChunkKey { layer: r.u32()?, chunk: r.u32()? } }
-            }
-            tag::TAIL => Self::Tail(LogPoint { lsn: r.u64()?, chain: r.u32()? }),
+            tag::DELETE => Self::Delete {
+                pg: r.u32().ok()?,
+                key: ChunkKey { layer: r.u32().ok()?, chunk: r.u32().ok()? },
+            },
+            tag::TAIL => Self::Tail(LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? }),
             other => Self::Table(TableItem::decode(other, r)?),
         })
     }
@@ -205,29 +208,32 @@ impl TableItem {
 
     fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
         Some(match kind {
-            tag::VOLUME => Self::Volume { volume: VolumeId(r.u64()?), epoch: HeadEpoch(r.u32()?) },
+            tag::VOLUME => {
+                Self::Volume { volume: VolumeId(r.u64().ok()?), epoch: HeadEpoch(r.u32().ok()?) }
+            }
             tag::PG => Self::Pg {
-                local: r.u32()?,
-                pg: PgId { policy: PolicyId(r.u32()?), index: r.u32()? },
-                epoch: r.pg_epoch()?,
+                local: r.u32().ok()?,
+                pg: PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? },
+                epoch: r.pg_epoch().ok()?,
             },
-            tag::PG_GONE => Self::PgGone { local: r.u32()? },
+            tag::PG_GONE => Self::PgGone { local: r.u32().ok()? },
             tag::LAYER => {
-                let (local, layer, volume) = (r.u32()?, LayerId(r.u64()?), VolumeId(r.u64()?));
-                let flags = r.u8()?;
+                let (local, layer, volume) =
+                    (r.u32().ok()?, LayerId(r.u64().ok()?), VolumeId(r.u64().ok()?));
+                let flags = r.u8().ok()?;
                 let (deleted, forget) = (flags & 1 != 0, flags & 2 != 0);
                 Self::Layer { local, layer, volume, deleted, forget }
             }
-            tag::LAYER_GONE => Self::LayerGone { local: r.u32()? },
-            tag::VOLUME_GONE => Self::VolumeGone { volume: VolumeId(r.u64()?) },
-            tag::WATERMARKS_GONE => Self::WatermarksGone { volume: VolumeId(r.u64()?) },
+            tag::LAYER_GONE => Self::LayerGone { local: r.u32().ok()? },
+            tag::VOLUME_GONE => Self::VolumeGone { volume: VolumeId(r.u64().ok()?) },
+            tag::WATERMARKS_GONE => Self::WatermarksGone { volume: VolumeId(r.u64().ok()?) },
             tag::WATERMARK => Self::Watermark {
-                volume: VolumeId(r.u64()?),
-                pg: r.u32()?,
-                watermark: r.version()?,
-                newest: r.version()?,
+                volume: VolumeId(r.u64().ok()?),
+                pg: r.u32().ok()?,
+                watermark: r.version().ok()?,
+                newest: r.version().ok()?,
             },
-            tag::NEXT => Self::Next { layer: r.u32()?, pg: r.u32()? },
+            tag::NEXT => Self::Next { layer: r.u32().ok()?, pg: r.u32().ok()? },
             _ => return None,
         })
     }

@@ -8,7 +8,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::ondisk::batch::LogPoint;
-use crate::ondisk::codec::{PutLe, Reader, Seal};
+use crate::ondisk::codec::{GetLe, PutLe, Reader, Seal};
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::meta_record::{MetaRecord, TableItem};
 
@@ -106,12 +106,12 @@ impl Root {
             ..Self::default()
         };
         for _ in 0..header.index {
-            let (pg, start, depth) = (r.u32()?, r.u64()?, r.u8()?);
-            root.index.push(IndexRef { pg, start, depth, cell: r.u40()?, crc: r.u32()? });
+            let (pg, start, depth) = (r.u32().ok()?, r.u64().ok()?, r.u8().ok()?);
+            root.index.push(IndexRef { pg, start, depth, cell: r.u40().ok()?, crc: r.u32().ok()? });
         }
         for _ in 0..header.crcs {
-            let number = u64::from(r.u32()?);
-            root.crcs.push(CrcRef { number, cell: r.u40()?, crc: r.u32()? });
+            let number = u64::from(r.u32().ok()?);
+            root.crcs.push(CrcRef { number, cell: r.u40().ok()?, crc: r.u32().ok()? });
         }
         while !r.is_empty() {
             let MetaRecord::Table(item) = MetaRecord::decode(&mut r)? else { return None };
@@ -152,16 +152,16 @@ impl RootHeader {
             return None;
         }
         let mut r = Reader::new(&cell[CRC_AT + 4..]);
-        let pieces = r.u32()? as usize;
-        let generation = r.u64()?;
-        let meta = LogPoint { lsn: r.u64()?, chain: r.u32()? };
-        let data = LogPoint { lsn: r.u64()?, chain: r.u32()? };
-        let body_bytes = r.u64()?;
-        let (index, crcs) = (r.u32()? as usize, r.u32()? as usize);
+        let pieces = r.u32().ok()? as usize;
+        let generation = r.u64().ok()?;
+        let meta = LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? };
+        let data = LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? };
+        let body_bytes = r.u64().ok()?;
+        let (index, crcs) = (r.u32().ok()? as usize, r.u32().ok()? as usize);
         let body_bytes = usize::try_from(body_bytes).ok().filter(|b| *b as u64 <= room)?;
         let refs = index as u64 * INDEX_REF_BYTES + crcs as u64 * CRC_REF_BYTES;
         let fits = pieces == body_bytes.div_ceil(PIECE_BYTES) && refs <= body_bytes as u64;
-        let piece_crcs = (0..pieces).map(|_| r.u32()).collect::<Option<Vec<u32>>>()?;
+        let piece_crcs = (0..pieces).map(|_| r.u32().ok()).collect::<Option<Vec<u32>>>()?;
         fits.then_some(Self { generation, meta, data, body_bytes, index, crcs, piece_crcs })
     }
 }

@@ -167,29 +167,29 @@ fn put_protective_mbr(out: &mut Vec<u8>) {
 
 fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
     let mut r = Reader::new(bytes);
-    let (major, minor) = (r.u16()?, r.u16()?);
-    let incompat = r.u64()?;
+    let (major, minor) = (r.u16().ok()?, r.u16().ok()?);
+    let incompat = r.u64().ok()?;
     if major != FORMAT_MAJOR || incompat & !INCOMPAT_KNOWN != 0 {
         return Some(Parsed::Newer { major, incompat: incompat & !INCOMPAT_KNOWN });
     }
     if minor < FORMAT_MINOR_MIN {
         return Some(Parsed::Obsolete { major, minor });
     }
-    let (read_only, compat_features) = (r.u64()?, r.u64()?);
+    let (read_only, compat_features) = (r.u64().ok()?, r.u64().ok()?);
     if read_only & !READ_ONLY_KNOWN != 0 {
         // A store cannot be opened read-only.
         return Some(Parsed::Newer { major, incompat: read_only });
     }
-    let (cluster_id, store_uuid) = (r.array16()?, r.array16()?);
-    let (disk, incarnation, generation) = (DiskId(r.u64()?), r.u64()?, r.u64()?);
-    let device_cells = r.u64()?;
-    let supported = r.u32()? == CELL_BYTES as u32
-        && r.u32()? == CHUNK_BLOCKS
-        && r.u16()? == CHECKSUM_AUTOSAR
-        && r.u16()? == 4;
+    let (cluster_id, store_uuid) = (r.array().ok()?, r.array().ok()?);
+    let (disk, incarnation, generation) = (DiskId(r.u64().ok()?), r.u64().ok()?, r.u64().ok()?);
+    let device_cells = r.u64().ok()?;
+    let supported = r.u32().ok()? == CELL_BYTES as u32
+        && r.u32().ok()? == CHUNK_BLOCKS
+        && r.u16().ok()? == CHECKSUM_AUTOSAR
+        && r.u16().ok()? == 4;
     let (roots, data_log) = (region(&mut r)?, region(&mut r)?);
     let (meta_log, cells) = (region(&mut r)?, region(&mut r)?);
-    let log_device_is_this = r.array16()? == [0; 16];
+    let log_device_is_this = r.array().ok()? == [0; 16];
     let map = match compat_features & COMPAT_MAP {
         0 => Region { first: 0, cells: 0 },
         _ => region(&mut r)?,
@@ -203,5 +203,5 @@ fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
 }
 
 fn region(r: &mut Reader<'_>) -> Option<Region> {
-    Some(Region { first: r.u64()?, cells: r.u64()? })
+    Some(Region { first: r.u64().ok()?, cells: r.u64().ok()? })
 }

@@ -5,8 +5,8 @@ use shoal_types::chain::{Access, ChainQuery, ChainRequest, LAYER_RANGES_MAX};
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::{ChainEpoch, HeadEpoch, LayerSet, Presence};
 
-use super::fields::{ABSENT, DATA, PutFields, ZERO};
-use crate::cursor::{Malformed, Put, Reader};
+use super::fields::{ABSENT, DATA, GetFields, PutFields, ZERO};
+use crate::cursor::{Get, Malformed, Put, Reader};
 
 const READ: u8 = 1;
 const ALLOCATION: u8 = 2;

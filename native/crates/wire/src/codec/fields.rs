@@ -8,7 +8,7 @@ use shoal_types::{
 };
 
 use super::{Blocks, CodecError};
-use crate::cursor::{Malformed, Put, Reader};
+use crate::cursor::{Get, Malformed, Put, Reader};
 use crate::frame::REPLY_META_BYTES_MAX;
 
 pub const PG_BYTES: usize = 8;
@@ -124,12 +124,34 @@ pub trait PutFields: Put {
 
 impl PutFields for Vec<u8> {}
 
-impl Reader<'_> {
-    pub fn pg(&mut self) -> Result<PgId, Malformed> {
+/// Reads the fields that several messages share.
+pub(super) trait GetFields {
+    fn pg(&mut self) -> Result<PgId, Malformed>;
+    fn version(&mut self) -> Result<Version, Malformed>;
+    fn head_epoch(&mut self) -> Result<HeadEpoch, Malformed>;
+    fn pg_epoch(&mut self) -> Result<PgEpoch, Malformed>;
+    fn volume(&mut self) -> Result<VolumeId, Malformed>;
+    fn layer(&mut self) -> Result<LayerId, Malformed>;
+    fn disk(&mut self) -> Result<DiskId, Malformed>;
+    fn role(&mut self) -> Result<Role, Malformed>;
+    fn origin(&mut self) -> Result<WriteOrigin, Malformed>;
+    fn cursor(&mut self) -> Result<Option<(LayerId, u64)>, Malformed>;
+    /// Reads a block range as `(first block, count)`. The count must be in `1..=max`, and the end
+    /// must not overflow.
+    fn run(&mut self, max: u32) -> Result<(u64, u32), Malformed>;
+    /// Reads an encoding and rejects all but [`Encoding::PLAIN`]; the others are reserved.
+    fn plain_encoding(&mut self) -> Result<Encoding, CodecError>;
+    fn entry(&mut self) -> Result<EntryInfo, Malformed>;
+    fn copy_entry(&mut self) -> Result<CopyEntry, Malformed>;
+    fn state(&mut self, blocks: &mut Blocks<'_>) -> Result<BlockState, CodecError>;
+}
+
+impl GetFields for Reader<'_> {
+    fn pg(&mut self) -> Result<PgId, Malformed> {
         Ok(PgId::new(self.u32()?, self.u32()?))
     }
 
-    pub fn version(&mut self) -> Result<Version, Malformed> {
+    fn version(&mut self) -> Result<Version, Malformed> {
         let (head_epoch, seq) = (self.u32()?, self.u64()?);
         if seq > Seq::MAX.0 {
             return Err(Malformed::Value { field: "seq", value: seq });
@@ -137,27 +159,27 @@ impl Reader<'_> {
         Ok(Version::new(head_epoch, seq))
     }
 
-    pub fn head_epoch(&mut self) -> Result<HeadEpoch, Malformed> {
+    fn head_epoch(&mut self) -> Result<HeadEpoch, Malformed> {
         self.u32().map(HeadEpoch)
     }
 
-    pub fn pg_epoch(&mut self) -> Result<PgEpoch, Malformed> {
+    fn pg_epoch(&mut self) -> Result<PgEpoch, Malformed> {
         self.u32().map(PgEpoch)
     }
 
-    pub fn volume(&mut self) -> Result<VolumeId, Malformed> {
+    fn volume(&mut self) -> Result<VolumeId, Malformed> {
         self.u64().map(VolumeId)
     }
 
-    pub fn layer(&mut self) -> Result<LayerId, Malformed> {
+    fn layer(&mut self) -> Result<LayerId, Malformed> {
         self.u64().map(LayerId)
     }
 
-    pub fn disk(&mut self) -> Result<DiskId, Malformed> {
+    fn disk(&mut self) -> Result<DiskId, Malformed> {
         self.u64().map(DiskId)
     }
 
-    pub fn role(&mut self) -> Result<Role, Malformed> {
+    fn role(&mut self) -> Result<Role, Malformed> {
         let joining = self.flag("role")?;
         match (joining, self.pg_epoch()?) {
             (true, join_at) => Ok(Role::Joining { join_at }),
@@ -166,7 +188,7 @@ impl Reader<'_> {
         }
     }
 
-    pub fn origin(&mut self) -> Result<WriteOrigin, Malformed> {
+    fn origin(&mut self) -> Result<WriteOrigin, Malformed> {
         match self.u8()? {
             0 => Ok(WriteOrigin::Client),
             1 => Ok(WriteOrigin::Merge),
@@ -175,7 +197,7 @@ impl Reader<'_> {
         }
     }
 
-    pub fn cursor(&mut self) -> Result<Option<(LayerId, u64)>, Malformed> {
+    fn cursor(&mut self) -> Result<Option<(LayerId, u64)>, Malformed> {
         let present = self.flag("cursor")?;
         match (present, self.layer()?, self.u64()?) {
             (true, layer, block) => Ok(Some((layer, block))),
@@ -184,9 +206,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads a block range as `(first block, count)`. The count must be in `1..=max`, and the end
-    /// must not overflow.
-    pub fn run(&mut self, max: u32) -> Result<(u64, u32), Malformed> {
+    fn run(&mut self, max: u32) -> Result<(u64, u32), Malformed> {
         let (block, blocks) = (self.u64()?, self.u32()?);
         if blocks == 0 || blocks > max {
             return Err(Malformed::Value { field: "blocks", value: blocks.into() });
@@ -197,13 +217,12 @@ impl Reader<'_> {
         Ok((block, blocks))
     }
 
-    /// Reads an encoding and rejects all but [`Encoding::PLAIN`]; the others are reserved.
-    pub fn plain_encoding(&mut self) -> Result<Encoding, CodecError> {
+    fn plain_encoding(&mut self) -> Result<Encoding, CodecError> {
         let encoding = Encoding { codec: self.u8()?, cipher: self.u8()?, stored_len: self.u16()? };
         if encoding == Encoding::PLAIN { Ok(encoding) } else { Err(CodecError::Encoding) }
     }
 
-    pub fn entry(&mut self) -> Result<EntryInfo, Malformed> {
+    fn entry(&mut self) -> Result<EntryInfo, Malformed> {
         Ok(EntryInfo {
             layer: self.layer()?,
             block: self.u64()?,
@@ -219,7 +238,7 @@ impl Reader<'_> {
         })
     }
 
-    pub fn copy_entry(&mut self) -> Result<CopyEntry, Malformed> {
+    fn copy_entry(&mut self) -> Result<CopyEntry, Malformed> {
         Ok(CopyEntry {
             volume: self.volume()?,
             layer: self.layer()?,
@@ -229,7 +248,7 @@ impl Reader<'_> {
         })
     }
 
-    pub fn state(&mut self, blocks: &mut Blocks<'_>) -> Result<BlockState, CodecError> {
+    fn state(&mut self, blocks: &mut Blocks<'_>) -> Result<BlockState, CodecError> {
         match self.u8()? {
             ABSENT => Ok(BlockState::Absent),
             ZERO => Ok(BlockState::Zero),

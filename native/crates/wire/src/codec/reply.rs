@@ -6,9 +6,9 @@ use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{ChunkDigest, CopyBlock};
 use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
 
-use super::fields::{COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
+use super::fields::{GetFields, COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
 use super::{Blocks, CodecError, chain, shards};
-use crate::cursor::{Malformed, Put, Reader};
+use crate::cursor::{Get, Malformed, Put, Reader};
 use crate::frame::Kind;
 
 /// Message types. The numbers are part of the wire format and are never reused.

@@ -7,9 +7,9 @@ use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{ChunkDigest, WriteRequest};
 use shoal_types::{BLOCK_BYTES, Body, ChainEpoch, DiskId, Request};
 
-use super::fields::{CLEAR, DATA, LOST, PASS, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
+use super::fields::{GetFields, CLEAR, DATA, LOST, PASS, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
 use super::{Blocks, CodecError, chain, shards};
-use crate::cursor::{Malformed, Put, Reader};
+use crate::cursor::{Get, Malformed, Put, Reader};
 use crate::frame::Kind;
 
 /// Message types. The numbers are part of the wire format and are never reused.

@@ -4,10 +4,10 @@ use shoal_types::erasure::{MESSAGE_ROWS_MAX, PendingShard, ShardRow, ShardWrite}
 use shoal_types::message::CopyBlock;
 use shoal_types::{BlockState, ChainEpoch};
 
-use super::fields::{PutFields, VERSION_BYTES};
+use super::fields::{GetFields, PutFields, VERSION_BYTES};
 use super::request::{decode_body, encode_body};
 use super::{Blocks, CodecError};
-use crate::cursor::{Malformed, Put, Reader};
+use crate::cursor::{Get, Malformed, Put, Reader};
 
 /// The size of a row that has an absent shard and no pending write.
 const ROW_BYTES_MIN: usize = VERSION_BYTES + 4 + 1 + 1;

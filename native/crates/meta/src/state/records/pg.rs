@@ -5,7 +5,7 @@ use shoal_engine::insync::{JoiningRecord, MemberRecord, PgRecord};
 use shoal_types::{DiskId, Layout, PgEpoch, PgId, PolicyId};
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader};
+use crate::codec::{Codec, DecodeError, Reader, read_count};
 use crate::state::Redundancy;
 use crate::state::limits::{PG_COUNT_MAX, SHARDS_MAX};
 
@@ -83,7 +83,7 @@ impl Codec for PgTable {
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let policy = PolicyId::get(reader)?;
-        let count = reader.count()? as u32;
+        let count = read_count(reader)? as u32;
         if count > PG_COUNT_MAX {
             let (value, max) = (u64::from(count), u64::from(PG_COUNT_MAX));
             return Err(DecodeError::TooLong { what: "pg_count", value, max });
