@@ -9,9 +9,7 @@ use bytes::Bytes;
 
 use crate::chain::{ChainQuery, ChainRequest};
 use crate::erasure::{ShardRow, ShardWrite};
-use crate::{
-    ChainEpoch, DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, Presence, Version, VolumeId,
-};
+use crate::{ChainEpoch, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Presence, Version, VolumeId};
 
 /// The receiver's role in the PG, according to the sender's view (rules 4 and 5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -425,8 +423,6 @@ pub enum Request {
         /// The sender's head epoch.
         head_epoch: HeadEpoch,
     },
-    /// A liveness probe, answered by the member's own thread.
-    Ping,
 }
 
 impl Request {
@@ -582,11 +578,6 @@ pub enum Reply {
     Digest(ChunkDigest),
     /// Answers [`Request::OpenLayer`].
     LayerOpened,
-    /// Answers [`Request::Ping`].
-    Pong {
-        /// The newest topology map epoch that the member has seen.
-        map_epoch: MapEpoch,
-    },
     /// The member rejected the request.
     Refused(Refusal),
 }

@@ -136,7 +136,6 @@ fn requests() -> Vec<(&'static str, Request)> {
         ),
         ("copy-read", Request::CopyRead { pg, join_at, layer, block: 5, blocks: 6 }),
         ("open-layer", Request::OpenLayer { volume, layer, head_epoch }),
-        ("ping", Request::Ping),
         (
             "extents",
             Request::Extents {
@@ -220,7 +219,6 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ),
         ("digest", Reply::Digest(DIGEST)),
         ("layer-opened", Reply::LayerOpened),
-        ("pong", Reply::Pong { map_epoch: MapEpoch(12) }),
         ("extents", Reply::Extents { extents: vec![5, 9], after: Some((LayerId(4), 9216)) }),
         (
             "allocation",

@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 
 use shoal_types::message::WriteRequest;
 use shoal_types::{
-    DiskId, LayerId, MapEpoch, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError, StoreOp,
+    DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError, StoreOp,
     StoreReply, VolumeId,
 };
 
@@ -74,7 +74,6 @@ pub struct Member {
     repairs: Repairs,
     audits: Audits,
     outbox: Outbox,
-    map_epoch: MapEpoch,
 }
 
 impl Member {
@@ -90,7 +89,6 @@ impl Member {
             repairs: Repairs::default(),
             audits: Audits::default(),
             outbox: Outbox::default(),
-            map_epoch: MapEpoch::ZERO,
         }
     }
 
@@ -140,11 +138,6 @@ impl Member {
     /// Sets whether the store is too full for new replicas, whose joins then fail with `NoSpace`.
     pub fn set_nearly_full(&mut self, is_nearly_full: bool) {
         self.resyncs.set_nearly_full(is_nearly_full);
-    }
-
-    /// Sets the topology map epoch that the member returns in reply to a ping.
-    pub fn set_map_epoch(&mut self, map_epoch: MapEpoch) {
-        self.map_epoch = map_epoch;
     }
 
     /// Returns what the store has to read for a head's request, if this member would answer it with
@@ -247,7 +240,6 @@ impl Member {
             Request::OpenLayer { volume, layer, head_epoch } => {
                 volumes.open_layer(to, volume, layer, head_epoch, replicas, outbox)?;
             }
-            Request::Ping => outbox.reply(to, Reply::Pong { map_epoch: self.map_epoch }),
             Request::JoinOpen { .. }
             | Request::CopyList { .. }
             | Request::CopyRecent { .. }

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{ChunkDigest, CopyBlock};
-use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
+use shoal_types::{BlockState, HeadEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
 
-use super::fields::{GetFields, COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
+use super::fields::{COPY_ENTRY_BYTES, ENTRY_BYTES, GetFields, PutFields, VERSION_BYTES};
 use super::{Blocks, CodecError, chain, shards};
 use crate::cursor::{Get, Malformed, Put, Reader};
 use crate::frame::Kind;
@@ -23,7 +23,6 @@ mod number {
     pub const COPY_LIST: u8 = 8;
     pub const COPY_BLOCKS: u8 = 9;
     pub const LAYER_OPENED: u8 = 10;
-    pub const PONG: u8 = 11;
     pub const REFUSED: u8 = 12;
     pub const EXTENTS: u8 = 13;
     pub const CHAIN_BLOCKS: u8 = 17;
@@ -104,10 +103,6 @@ pub fn encode(out: &mut Vec<u8>, reply: &Reply) {
         Reply::Confirmed => out.put_u8(number::CONFIRMED),
         Reply::Settled => out.put_u8(number::SETTLED),
         Reply::LayerOpened => out.put_u8(number::LAYER_OPENED),
-        Reply::Pong { map_epoch } => {
-            out.put_u8(number::PONG);
-            out.put_u64(map_epoch.0);
-        }
         Reply::Refused(refusal) => {
             out.put_u8(number::REFUSED);
             encode_refusal(out, refusal);
@@ -305,7 +300,6 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Reply, CodecError> {
             }
         }
         number::LAYER_OPENED => Reply::LayerOpened,
-        number::PONG => Reply::Pong { map_epoch: MapEpoch(r.u64()?) },
         number::REFUSED => Reply::Refused(decode_refusal(r)?),
         number => return Err(CodecError::UnknownMessage { kind: Kind::Reply, number }),
     })

@@ -7,7 +7,7 @@ use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{ChunkDigest, WriteRequest};
 use shoal_types::{BLOCK_BYTES, Body, ChainEpoch, DiskId, Request};
 
-use super::fields::{GetFields, CLEAR, DATA, LOST, PASS, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
+use super::fields::{CLEAR, DATA, GetFields, LOST, PASS, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
 use super::{Blocks, CodecError, chain, shards};
 use crate::cursor::{Get, Malformed, Put, Reader};
 use crate::frame::Kind;
@@ -24,7 +24,6 @@ mod number {
     pub const COPY_LIST: u8 = 8;
     pub const COPY_READ: u8 = 9;
     pub const OPEN_LAYER: u8 = 10;
-    pub const PING: u8 = 11;
     pub const COPY_RECENT: u8 = 12;
     pub const EXTENTS: u8 = 13;
     pub const CHAIN: u8 = 14;
@@ -101,7 +100,6 @@ pub fn encode(out: &mut Vec<u8>, request: &Request) {
             out.put_u8(number::CHAIN);
             chain::encode_request(out, request);
         }
-        Request::Ping => out.put_u8(number::PING),
         _ => encode_resync(out, request),
     }
 }
@@ -329,7 +327,6 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Request, CodecError> {
             layer: r.layer()?,
             head_epoch: r.head_epoch()?,
         },
-        number::PING => Request::Ping,
         other => decode_resync(other, r)?,
     })
 }

@@ -149,7 +149,7 @@ fn shard_row(rng: &mut SeededRng) -> ShardRow {
     ShardRow { committed, pending: rng.one_in(2).then_some(pending) }
 }
 
-pub(crate) const REQUESTS: u64 = 18;
+pub(crate) const REQUESTS: u64 = 17;
 
 /// Returns a request of type `which` (below `REQUESTS`) with random fields.
 pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
@@ -211,8 +211,7 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             digest: ChunkDigest { newest: version(rng), content: rng.wide() },
         },
         15 => Request::WriteShard(shard_write(rng)),
-        16 => Request::ReadShards { pg, join_at, layer, row: block, rows: blocks.div_ceil(2) },
-        _ => Request::Ping,
+        _ => Request::ReadShards { pg, join_at, layer, row: block, rows: blocks.div_ceil(2) },
     }
 }
 
@@ -244,7 +243,7 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     }
 }
 
-pub(crate) const REPLIES: u64 = 29;
+pub(crate) const REPLIES: u64 = 28;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -276,7 +275,7 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
             Reply::CopyBlocks { blocks: list(rng, block) }
         }
         9 => Reply::LayerOpened,
-        10 => Reply::Pong { map_epoch: MapEpoch(rng.wide()) },
+        10 => Reply::Shards { watermark: version(rng), rows: list(rng, shard_row) },
         11 => Reply::Extents { extents: list(rng, SeededRng::wide), after: cursor(rng) },
         12 => {
             let kinds = [Presence::Absent, Presence::Zero, Presence::Data];
@@ -290,8 +289,7 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
         },
         14 => Reply::Digest(ChunkDigest { newest: version(rng), content: rng.wide() }),
         15 => Reply::ChainBlocks { blocks: list(rng, |rng| (LayerId(rng.wide()), state(rng))) },
-        16 => Reply::Shards { watermark: version(rng), rows: list(rng, shard_row) },
-        _ => Reply::Refused(refusal(which - 17, rng)),
+        _ => Reply::Refused(refusal(which - 16, rng)),
     }
 }
 
