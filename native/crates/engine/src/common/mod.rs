@@ -1,4 +1,4 @@
-//! Deterministic containers that the head and the member use for their many short-lived entries.
+//! Deterministic containers for the many short-lived entries of heads, members and shared volumes.
 
 mod range_locks;
 mod slab;

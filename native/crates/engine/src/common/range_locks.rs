@@ -1,46 +1,65 @@
-//! Reader-writer locks on block ranges, with which the head orders overlapping requests (rule 9).
-//! Writes lock their blocks exclusively and reads share them. Locks are granted in arrival order,
-//! so no request starves.
+//! Reader-writer locks on ranges. The head orders overlapping requests with them by block (rule 9),
+//! and the admission of a shared volume by byte (rule B4). Writes lock their range exclusively and
+//! reads share it. Locks are granted in arrival order, so no request starves.
 //!
-//! Blocks form groups of 32, and each group lists its held and waiting locks in arrival order. A
-//! lock counts the earlier locks that conflict with it across all of its groups, and is granted
-//! when that count reaches zero. All groups see the same arrival order, so there is no deadlock.
+//! Addresses form groups, and the groups map to a fixed number of buckets. Each bucket lists its held
+//! and waiting locks in arrival order. A lock counts the earlier locks that conflict with it across
+//! all of its buckets, and is granted when that count reaches zero. All buckets see the same arrival
+//! order, so there is no deadlock. A short range is compared with few others, and even the lock of a
+//! whole volume is in no more than all buckets.
 
-use super::{FastMap, Key};
+use std::hash::Hash;
+use std::ops::Range;
 
-const GROUP_BLOCKS: u64 = 32;
+use super::FastMap;
 
-/// Identifies a lock by the key of the sub-request that owns it.
-pub(crate) type LockId = Key;
-
-#[derive(Clone, Debug)]
-struct Entry {
-    id: LockId,
-    mask: u32,
-    exclusive: bool,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RangeLocks {
-    groups: FastMap<u64, Vec<Entry>>,
-    /// Empty lists, kept to avoid allocations.
-    spare: Vec<Vec<Entry>>,
-    /// For each waiting lock, the number of earlier locks that still conflict with it.
-    blocked: FastMap<LockId, u32>,
-}
-
+const BUCKETS: u64 = 1024;
 /// The maximum number of empty lists to keep.
 const SPARE_MAX: usize = 1024;
 
-impl RangeLocks {
-    /// Queues a lock on `blocks` blocks starting at `block`. Returns whether it is granted at once.
-    pub(crate) fn acquire(&mut self, id: LockId, block: u64, blocks: u32, exclusive: bool) -> bool {
+#[derive(Clone, Debug)]
+struct Lock<Id> {
+    id: Id,
+    range: Range<u64>,
+    is_exclusive: bool,
+}
+
+impl<Id> Lock<Id> {
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.range.start < other.range.end
+            && other.range.start < self.range.end
+            && (self.is_exclusive || other.is_exclusive)
+    }
+}
+
+/// A table of locks. `GROUP` is the number of addresses in a group, and should exceed the length of
+/// most ranges. A lock is named by its `Id` together with its range.
+#[derive(Clone, Debug)]
+pub(crate) struct RangeLocks<Id, const GROUP: u64> {
+    buckets: FastMap<u64, Vec<Lock<Id>>>,
+    /// Empty lists, kept to avoid allocations.
+    spare: Vec<Vec<Lock<Id>>>,
+    /// For each waiting lock, the number of earlier locks that still conflict with it.
+    blocked: FastMap<Id, usize>,
+}
+
+impl<Id, const GROUP: u64> Default for RangeLocks<Id, GROUP> {
+    fn default() -> Self {
+        Self { buckets: FastMap::default(), spare: Vec::new(), blocked: FastMap::default() }
+    }
+}
+
+impl<Id: Copy + Eq + Hash, const GROUP: u64> RangeLocks<Id, GROUP> {
+    /// Queues a lock. Returns whether it is granted at once.
+    pub(crate) fn acquire(&mut self, id: Id, range: Range<u64>, is_exclusive: bool) -> bool {
+        let lock = Lock { id, range, is_exclusive };
         let mut conflicts = 0;
-        for (group, mask) in groups_of(block, blocks) {
+        for bucket in Self::buckets_of(&lock.range) {
             let spare = &mut self.spare;
-            let list = self.groups.entry(group).or_insert_with(|| spare.pop().unwrap_or_default());
-            conflicts += list.iter().filter(|e| conflict(e, mask, exclusive)).count() as u32;
-            list.push(Entry { id, mask, exclusive });
+            let list =
+                self.buckets.entry(bucket).or_insert_with(|| spare.pop().unwrap_or_default());
+            conflicts += list.iter().filter(|earlier| earlier.conflicts_with(&lock)).count();
+            list.push(lock.clone());
         }
         if conflicts > 0 {
             self.blocked.insert(id, conflicts);
@@ -48,26 +67,27 @@ impl RangeLocks {
         conflicts == 0
     }
 
-    /// Releases or cancels a lock, and appends the locks that this grants to `freed`.
-    pub(crate) fn release(&mut self, id: LockId, block: u64, blocks: u32, freed: &mut Vec<LockId>) {
+    /// Releases or cancels a lock, and appends the locks that this grants to `granted`.
+    ///
+    /// # Panics
+    /// If the range is not empty, and the lock is not queued.
+    pub(crate) fn release(&mut self, id: Id, range: Range<u64>, granted: &mut Vec<Id>) {
         self.blocked.remove(&id);
-        for (group, _) in groups_of(block, blocks) {
-            let list = self.groups.get_mut(&group).expect("a lock's groups exist");
-            let at = list.iter().position(|e| e.id == id).expect("a lock is in its groups");
+        for bucket in Self::buckets_of(&range) {
+            let list = self.buckets.get_mut(&bucket).expect("a lock's buckets exist");
+            let at = list.iter().position(|lock| lock.id == id).expect("a lock is in its buckets");
             let released = list.remove(at);
-            for later in
-                list[at..].iter().filter(|e| conflict(e, released.mask, released.exclusive))
-            {
+            for later in list[at..].iter().filter(|later| later.conflicts_with(&released)) {
                 let count =
                     self.blocked.get_mut(&later.id).expect("a waiting lock has a conflict count");
                 *count -= 1;
                 if *count == 0 {
                     self.blocked.remove(&later.id);
-                    freed.push(later.id);
+                    granted.push(later.id);
                 }
             }
             if list.is_empty() {
-                let empty = self.groups.remove(&group).expect("checked above");
+                let empty = self.buckets.remove(&bucket).expect("checked above");
                 if self.spare.len() < SPARE_MAX {
                     self.spare.push(empty);
                 }
@@ -75,76 +95,119 @@ impl RangeLocks {
         }
     }
 
+    /// Returns whether a lock is held or waiting.
+    pub(crate) fn contains(&self, id: Id, range: Range<u64>) -> bool {
+        let first = Self::buckets_of(&range).next().and_then(|bucket| self.buckets.get(&bucket));
+        first.is_some_and(|list| list.iter().any(|lock| lock.id == id))
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
+    /// Returns whether another lock waits for this one.
+    pub(crate) fn is_awaited(&self, id: Id, range: Range<u64>) -> bool {
+        let has_waiter = |list: &Vec<Lock<Id>>| {
+            let mut locks = list.iter();
+            let own = locks.find(|lock| lock.id == id);
+            own.is_some_and(|own| locks.any(|later| later.conflicts_with(own)))
+        };
+        self.has_waiters()
+            && Self::buckets_of(&range)
+                .filter_map(|bucket| self.buckets.get(&bucket))
+                .any(has_waiter)
+    }
+
     pub(crate) fn clear(&mut self) {
-        self.groups.clear();
+        self.buckets.clear();
         self.blocked.clear();
     }
-}
 
-fn conflict(entry: &Entry, mask: u32, exclusive: bool) -> bool {
-    entry.mask & mask != 0 && (entry.exclusive || exclusive)
-}
-
-/// Returns the groups that a block range touches, each with the mask of the blocks in the range.
-fn groups_of(block: u64, blocks: u32) -> impl Iterator<Item = (u64, u32)> {
-    let end = block + u64::from(blocks);
-    (block / GROUP_BLOCKS..end.div_ceil(GROUP_BLOCKS)).map(move |group| {
-        let start = group * GROUP_BLOCKS;
-        let from = block.saturating_sub(start);
-        let to = (end - start).min(GROUP_BLOCKS);
-        (group, (((1u64 << to) - 1) & !((1u64 << from) - 1)) as u32)
-    })
+    /// Returns the buckets of a range, each once. An empty range has none, and locks nothing.
+    fn buckets_of(range: &Range<u64>) -> impl Iterator<Item = u64> + use<Id, GROUP> {
+        let first = range.start / GROUP;
+        let groups = if range.is_empty() { 0 } else { range.end.div_ceil(GROUP) - first };
+        (first..first + groups.min(BUCKETS)).map(|group| group % BUCKETS)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn release(locks: &mut RangeLocks, id: u64, block: u64, blocks: u32) -> Vec<u64> {
-        let mut freed = Vec::new();
-        locks.release(Key(id), block, blocks, &mut freed);
-        freed.into_iter().map(|k| k.0).collect()
+    type Locks = RangeLocks<u64, 32>;
+
+    fn release(locks: &mut Locks, id: u64, range: Range<u64>) -> Vec<u64> {
+        let mut granted = Vec::new();
+        locks.release(id, range, &mut granted);
+        granted
     }
 
     #[test]
     fn readers_share_and_writers_are_exclusive() {
-        let mut locks = RangeLocks::default();
-        assert!(locks.acquire(Key(1), 0, 8, false));
-        assert!(locks.acquire(Key(2), 4, 8, false));
-        assert!(!locks.acquire(Key(3), 7, 60, true));
-        assert!(!locks.acquire(Key(4), 7, 1, false), "waits for the earlier writer");
-        assert!(locks.acquire(Key(5), 100, 1, true));
-        assert!(release(&mut locks, 1, 0, 8).is_empty());
-        assert_eq!(release(&mut locks, 2, 4, 8), [3]);
-        assert_eq!(release(&mut locks, 3, 7, 60), [4]);
-        release(&mut locks, 4, 7, 1);
-        release(&mut locks, 5, 100, 1);
-        assert!(locks.groups.is_empty() && locks.blocked.is_empty());
+        let mut locks = Locks::default();
+        assert!(locks.acquire(1, 0..8, false));
+        assert!(locks.acquire(2, 4..12, false));
+        assert!(!locks.acquire(3, 7..67, true));
+        assert!(!locks.acquire(4, 7..8, false), "waits for the earlier writer");
+        assert!(locks.acquire(5, 100..101, true));
+        assert!(release(&mut locks, 1, 0..8).is_empty());
+        assert_eq!(release(&mut locks, 2, 4..12), [3]);
+        assert_eq!(release(&mut locks, 3, 7..67), [4]);
+        release(&mut locks, 4, 7..8);
+        release(&mut locks, 5, 100..101);
+        assert!(locks.buckets.is_empty() && !locks.has_waiters());
     }
 
     #[test]
     fn a_range_over_several_groups_waits_for_each() {
-        let mut locks = RangeLocks::default();
-        assert!(locks.acquire(Key(1), 31, 1, true));
-        assert!(locks.acquire(Key(2), 64, 1, true));
-        assert!(!locks.acquire(Key(3), 0, 96, true));
-        assert!(release(&mut locks, 2, 64, 1).is_empty());
-        assert_eq!(release(&mut locks, 1, 31, 1), [3]);
+        let mut locks = Locks::default();
+        assert!(locks.acquire(1, 31..32, true));
+        assert!(locks.acquire(2, 64..65, true));
+        assert!(!locks.acquire(3, 0..96, true));
+        assert!(locks.is_awaited(2, 64..65) && !locks.is_awaited(3, 0..96));
+        assert!(release(&mut locks, 2, 64..65).is_empty());
+        assert_eq!(release(&mut locks, 1, 31..32), [3]);
     }
 
     #[test]
     fn a_waiting_lock_can_be_cancelled() {
-        let mut locks = RangeLocks::default();
-        assert!(locks.acquire(Key(1), 0, 1, true));
-        assert!(!locks.acquire(Key(2), 0, 2, true));
-        assert!(!locks.acquire(Key(3), 1, 1, true));
-        assert_eq!(release(&mut locks, 2, 0, 2), [3]);
-        assert!(release(&mut locks, 1, 0, 1).is_empty());
+        let mut locks = Locks::default();
+        assert!(locks.acquire(1, 0..1, true));
+        assert!(!locks.acquire(2, 0..2, true));
+        assert!(!locks.acquire(3, 1..2, true));
+        assert_eq!(release(&mut locks, 2, 0..2), [3]);
+        assert!(!locks.contains(2, 0..2) && locks.contains(3, 1..2));
+        assert!(release(&mut locks, 1, 0..1).is_empty());
     }
 
     #[test]
-    fn masks_cover_whole_groups() {
-        let all: Vec<_> = groups_of(30, 40).collect();
-        assert_eq!(all, [(0, 0xC000_0000), (1, u32::MAX), (2, 0x3F)]);
+    fn an_empty_range_locks_nothing() {
+        let mut locks = Locks::default();
+        assert!(locks.acquire(1, 0..8, true));
+        assert!(locks.acquire(2, 4..4, true));
+        assert!(release(&mut locks, 2, 4..4).is_empty());
+        assert!(release(&mut locks, 3, 0..0).is_empty(), "it need not have been acquired");
+    }
+
+    #[test]
+    fn ranges_that_only_share_a_bucket_do_not_conflict() {
+        let mut locks = Locks::default();
+        assert!(locks.acquire(1, 0..1, true));
+        assert!(locks.acquire(2, 32 * BUCKETS..32 * BUCKETS + 1, true));
+        assert_eq!(locks.buckets.len(), 1);
+    }
+
+    #[test]
+    fn the_lock_of_a_whole_volume_has_a_bounded_cost() {
+        let mut locks = Locks::default();
+        let far = 1 << 50..(1 << 50) + 1;
+        assert!(locks.acquire(1, far.clone(), true));
+        assert!(!locks.acquire(2, 5..u64::MAX, true));
+        assert_eq!(locks.buckets.len() as u64, BUCKETS);
+        assert!(locks.acquire(3, 0..5, true));
+        assert!(!locks.acquire(4, 7..u64::MAX, false));
+        assert_eq!(release(&mut locks, 1, far), [2]);
+        assert_eq!(release(&mut locks, 2, 5..u64::MAX), [4]);
     }
 }

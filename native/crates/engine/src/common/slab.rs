@@ -1,5 +1,5 @@
-//! A generational arena. Keys are never reused, so they can serve as request IDs: a late reply
-//! cannot match a later entry.
+//! A slab whose keys are never reused, so that they can serve as request IDs: a late reply cannot
+//! match a later entry. It adds a generation to each index of the `slab` crate.
 
 use std::fmt;
 
@@ -21,16 +21,13 @@ impl Key {
     }
 }
 
-#[derive(Clone, Debug)]
-struct Entry<T> {
-    generation: u32,
-    value: Option<T>,
-}
-
 #[derive(Clone)]
 pub(crate) struct Slab<T> {
-    entries: Vec<Entry<T>>,
-    free: Vec<u32>,
+    /// `None` occupies an index whose generations are exhausted, so that it is not used again.
+    entries: slab::Slab<Option<T>>,
+    /// The generation of the current or next entry at each index.
+    generations: Vec<u32>,
+    retired: usize,
 }
 
 /// Prints only the live entries. Removed entries affect nothing but the values of future keys.
@@ -42,60 +39,59 @@ impl<T: fmt::Debug> fmt::Debug for Slab<T> {
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { entries: Vec::new(), free: Vec::new() }
+        Self { entries: slab::Slab::new(), generations: Vec::new(), retired: 0 }
     }
 }
 
 impl<T> Slab<T> {
     pub(crate) fn insert(&mut self, value: T) -> Key {
-        if let Some(index) = self.free.pop() {
-            let entry = &mut self.entries[index as usize];
-            entry.value = Some(value);
-            return Key::new(index as usize, entry.generation);
+        let index = self.entries.insert(Some(value));
+        if index >= self.generations.len() {
+            self.generations.resize(index + 1, 1);
         }
-        self.entries.push(Entry { generation: 1, value: Some(value) });
-        Key::new(self.entries.len() - 1, 1)
+        Key::new(index, self.generations[index])
     }
 
     pub(crate) fn get(&self, key: Key) -> Option<&T> {
-        let entry = self.entries.get(key.index())?;
-        if entry.generation == key.generation() { entry.value.as_ref() } else { None }
+        self.entries.get(self.index_of(key)?)?.as_ref()
     }
 
     pub(crate) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let entry = self.entries.get_mut(key.index())?;
-        if entry.generation == key.generation() { entry.value.as_mut() } else { None }
+        self.entries.get_mut(self.index_of(key)?)?.as_mut()
     }
 
     pub(crate) fn remove(&mut self, key: Key) -> Option<T> {
-        let entry = self.entries.get_mut(key.index())?;
-        if entry.generation != key.generation() {
-            return None;
-        }
-        let value = entry.value.take()?;
-        // An entry whose generation counter is exhausted is retired permanently.
-        if let Some(next) = entry.generation.checked_add(1) {
-            entry.generation = next;
-            self.free.push(key.index() as u32);
+        let index = self.index_of(key)?;
+        let value = self.entries.get_mut(index)?.take()?;
+        if let Some(next) = key.generation().checked_add(1) {
+            self.generations[index] = next;
+            self.entries.remove(index);
+        } else {
+            self.retired += 1;
         }
         Some(value)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.entries.len() - self.free.len()
+        self.entries.len() - self.retired
     }
 
+    /// Iterates in the order of the indexes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.entries.iter().enumerate().filter_map(|(index, entry)| {
-            entry.value.as_ref().map(|value| (Key::new(index, entry.generation), value))
+        self.entries.iter().filter_map(|(index, value)| {
+            Some((Key::new(index, self.generations[index]), value.as_ref()?))
         })
     }
 
     pub(crate) fn clear(&mut self) {
-        for index in 0..self.entries.len() {
-            let generation = self.entries[index].generation;
-            self.remove(Key::new(index, generation));
+        for index in 0..self.generations.len() {
+            self.remove(Key::new(index, self.generations[index]));
         }
+    }
+
+    /// Returns the index of a key, unless that has moved on to another generation.
+    fn index_of(&self, key: Key) -> Option<usize> {
+        (self.generations.get(key.index()) == Some(&key.generation())).then_some(key.index())
     }
 }
 
@@ -116,5 +112,19 @@ mod tests {
         slab.clear();
         assert_eq!(slab.get(second), None);
         assert_eq!(slab.len(), 0);
+    }
+
+    #[test]
+    fn an_index_is_retired_after_its_last_generation() {
+        let mut slab = Slab::default();
+        let first = slab.insert('a');
+        slab.remove(first);
+        slab.generations[0] = u32::MAX;
+        let last = slab.insert('b');
+        assert_eq!(slab.remove(last), Some('b'));
+        assert_eq!(slab.remove(last), None);
+        assert_eq!(slab.len(), 0);
+        assert_eq!(slab.insert('c').index(), 1);
+        assert_eq!(slab.iter().count(), 1);
     }
 }

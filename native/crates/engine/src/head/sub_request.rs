@@ -451,11 +451,14 @@ impl SubRequest {
     }
 }
 
+/// The number of blocks in a group of the lock table.
+const LOCK_GROUP_BLOCKS: u64 = 32;
+
 /// The sub-requests of a head, and the range locks that order them (rule 9).
 #[derive(Clone, Debug, Default)]
 pub(super) struct SubRequests {
     slab: Slab<SubRequest>,
-    locks: RangeLocks,
+    locks: RangeLocks<Key, LOCK_GROUP_BLOCKS>,
     /// A scratch buffer for `RangeLocks::release`.
     freed: Vec<Key>,
 }
@@ -472,7 +475,8 @@ impl SubRequests {
     pub(super) fn lock(&mut self, key: Key, cx: &mut Context) {
         let sub = self.slab.get(key).expect("the sub-request exists");
         let is_exclusive = !sub.is_read();
-        let is_granted = self.locks.acquire(key, sub.block, sub.blocks, is_exclusive);
+        let blocks = sub.block..sub.block + u64::from(sub.blocks);
+        let is_granted = self.locks.acquire(key, blocks, is_exclusive);
         mutant!(ReadPassesWrite => let is_granted = is_granted || !is_exclusive);
         if is_granted {
             cx.ready.push_back(key);
@@ -481,7 +485,8 @@ impl SubRequests {
 
     /// Releases the lock of a removed sub-request, which makes those behind it ready.
     pub(super) fn unlock(&mut self, sub: &SubRequest, cx: &mut Context) {
-        self.locks.release(sub.key, sub.block, sub.blocks, &mut self.freed);
+        let blocks = sub.block..sub.block + u64::from(sub.blocks);
+        self.locks.release(sub.key, blocks, &mut self.freed);
         cx.ready.extend(self.freed.drain(..));
     }
 
