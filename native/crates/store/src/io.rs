@@ -6,6 +6,8 @@
 use bytes::Bytes;
 use shoal_types::{StoreError, StoreReply};
 
+use crate::ondisk::layout::CELL_BYTES;
+
 /// Identifies one disk command. A store never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct IoId(pub u64);
@@ -52,6 +54,22 @@ pub enum IoKind {
         /// Length in bytes.
         len: u64,
     },
+}
+
+impl IoKind {
+    /// Returns whether the offset and all lengths are multiples of the cell size.
+    pub(crate) fn is_aligned(&self) -> bool {
+        let is_aligned = |bytes: u64| bytes.is_multiple_of(CELL_BYTES);
+        match self {
+            Self::Read { offset, len } | Self::Discard { offset, len } => {
+                is_aligned(*offset) && is_aligned(*len)
+            }
+            Self::Write { offset, bufs, .. } => {
+                is_aligned(*offset) && bufs.iter().all(|buf| is_aligned(buf.len() as u64))
+            }
+            Self::Sync => true,
+        }
+    }
 }
 
 /// A disk command failed. The store never retries a write or a sync.

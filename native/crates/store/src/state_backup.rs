@@ -215,6 +215,7 @@ impl Store {
         if self.map.writing.is_some() {
             return;
         }
+        // No newer state may have arrived during the last write.
         let Some((order, body)) = self.map.next.take() else { return };
         let slot = self.map.newest.map_or(self.map.damaged, |(newest, _)| 1 - newest);
         let at = self.layout.map_slot(slot).offset();

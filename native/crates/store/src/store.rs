@@ -420,6 +420,8 @@ impl Store {
     }
 
     pub(crate) fn issue(&mut self, usage: IoUse, kind: IoKind) {
+        assert!(!self.fenced, "a fenced store does not access its disk");
+        debug_assert!(kind.is_aligned(), "the command for {usage:?} covers whole cells");
         let id = self.next_io;
         self.next_io += 1;
         self.ios.insert(id, usage);

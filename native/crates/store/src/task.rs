@@ -141,6 +141,7 @@ impl<T> DiskTask<T> {
     }
 
     fn advance(&mut self) {
+        // The task has finished.
         let Some(future) = &mut self.future else { return };
         let mut context = Context::from_waker(Waker::noop());
         if let Poll::Ready(result) = future.as_mut().poll(&mut context) {

@@ -94,6 +94,7 @@ impl PgRecord {
     /// Gives distinct positions to the first `staying` members of a new list. A member keeps its own
     /// unless another one has a better claim, and then needs a full rebuild at its new position.
     pub(super) fn assign_positions(&mut self, listed: &mut [MemberRecord], staying: usize) {
+        // The members of a replicated PG have no positions.
         let Some(layout) = self.layout else { return };
         let (staying, leaving) = listed.split_at_mut(staying);
         let mut by_claim: Vec<&mut MemberRecord> = staying.iter_mut().collect();

@@ -92,7 +92,7 @@ impl Store {
             }
             Phase::Freeing => {
                 if self.free_images(&mut job) {
-                    self.meta_log.tail = job.meta;
+                    self.meta_log.advance_tail(job.meta);
                     self.counters.checkpoints += 1;
                     self.end_job();
                     return true;
@@ -192,6 +192,8 @@ impl Store {
     /// Writes both copies of the new root. Returns false if it does not fit in its region, which
     /// admission control is meant to prevent.
     fn write_root(&mut self, job: &mut Checkpoint) -> bool {
+        assert_eq!(self.meta_log.head.lsn, job.meta.lsn, "nothing is logged during a checkpoint");
+        assert!(job.pages.is_empty() && job.crc_pages.is_empty(), "a root follows all its pages");
         let root = self.build_root(job);
         let bytes = root.encode(self.seal);
         job.root_len = bytes.len() as u64;

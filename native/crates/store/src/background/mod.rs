@@ -265,13 +265,15 @@ impl Store {
     }
 
     pub(crate) fn on_job_io(&mut self) {
+        assert!(self.background.in_flight > 0, "each command of a job was counted");
         self.background.in_flight -= 1;
     }
 
     pub(crate) fn on_meta_io(&mut self) {
+        assert!(self.meta_is_in_flight(), "each write of a batch was counted");
         self.background.meta_left -= 1;
         if self.background.meta_left == 0 {
-            self.meta_log.head = self.background.meta_next;
+            self.meta_log.advance_head(self.background.meta_next);
         }
     }
 
@@ -304,6 +306,7 @@ impl Store {
     }
 
     pub(crate) fn issue_sync(&mut self) {
+        assert!(self.background.is_drained(), "a sync covers only the writes that have completed");
         self.background.in_flight += 1;
         self.issue(IoUse::Job, IoKind::Sync);
     }
@@ -320,7 +323,8 @@ impl Store {
 
     /// Appends one batch to the metadata log. It is durable when `meta_is_in_flight` becomes false.
     pub(crate) fn append_meta(&mut self, records: &[u8], count: u32) {
-        assert!(!self.meta_is_in_flight() && self.meta_has_room());
+        assert!(!self.meta_is_in_flight(), "one metadata batch is in flight at a time");
+        assert!(self.meta_has_room(), "a job checkpoints before it appends to a full log");
         let at = self.meta_log.head;
         let batch = BatchDraft {
             kind: LogKind::Meta,
@@ -333,6 +337,7 @@ impl Store {
             records,
         };
         let (header, next) = batch.encode(self.seal);
+        self.meta_log.assert_fits(next);
         let writes = self.meta_log.split(at.lsn, vec![header]);
         self.background.meta_next = next;
         self.background.meta_left = writes.len() as u32;

@@ -106,6 +106,7 @@ impl Index {
 
     pub fn remove(&mut self, pg: u32, key: ChunkKey) {
         let hash = self.hash(key);
+        // A PG has no page until its first entry is set.
         let Some(id) = self.page_id(pg, hash) else { return };
         if self.page_mut(id).remove(key, fingerprint(hash, key)) {
             self.mark_dirty(id);

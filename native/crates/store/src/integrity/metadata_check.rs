@@ -138,7 +138,7 @@ impl Store {
         part: MetadataPart,
         result: Result<Option<Bytes>, IoError>,
     ) {
-        let Some(check) = &mut self.check else { return };
+        let check = self.check.as_mut().expect("a check outlives its commands");
         check.in_flight -= 1;
         let image = match (part, result) {
             // A failed write fences the store (docs/internals/store.md, rule 7).

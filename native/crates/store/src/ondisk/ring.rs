@@ -45,6 +45,25 @@ impl Ring {
         self.region.cells - self.used()
     }
 
+    /// Asserts that a batch from the head to `next` overwrites no live record.
+    pub fn assert_fits(&self, next: LogPoint) {
+        assert!(next.lsn > self.head.lsn, "a batch is not empty");
+        assert!(next.lsn - self.head.lsn <= self.room(), "a batch overwrites no live record");
+    }
+
+    /// Moves the head past a batch that is durable.
+    pub fn advance_head(&mut self, next: LogPoint) {
+        self.assert_fits(next);
+        self.head = next;
+    }
+
+    /// Frees the records before `tail`, whose effects are durable elsewhere.
+    pub fn advance_tail(&mut self, tail: LogPoint) {
+        assert!(tail.lsn >= self.tail.lsn, "the tail only advances");
+        assert!(tail.lsn <= self.head.lsn, "the tail does not pass the durable end");
+        self.tail = tail;
+    }
+
     pub fn batch_cells_max(&self) -> u64 {
         batch_cells_max(self.region.cells)
     }

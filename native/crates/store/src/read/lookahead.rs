@@ -145,6 +145,7 @@ impl Lookaheads {
     /// Makes a changed index entry a candidate of every list that has yet to reach it. A lookahead
     /// that outgrows its capacity is dropped, and its list scans again.
     pub fn note_change(&mut self, pg: u32, key: ListKey) {
+        // Most PGs are not being listed.
         let Some(lists) = self.pgs.get_mut(&pg) else { return };
         lists.retain_mut(|list| {
             if list.covers(key) {

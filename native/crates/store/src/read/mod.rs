@@ -167,7 +167,7 @@ impl Store {
     }
 
     pub(crate) fn on_data(&mut self, number: u64, part: usize, data: Option<Bytes>) {
-        let Some(read) = self.reads.running.get_mut(&number) else { return };
+        let read = self.reads.running.get_mut(&number).expect("a read outlives its commands");
         let Part { first, blocks, .. } = read.parts[part];
         if data.is_none() && blocks > 1 {
             self.read_one_by_one(number, first, blocks);
@@ -186,7 +186,7 @@ impl Store {
     }
 
     pub(crate) fn on_crc_page(&mut self, page: u64, image: Option<Bytes>) {
-        let Some((requested, readers)) = self.reads.pages.remove(&page) else { return };
+        let (requested, readers) = self.reads.pages.remove(&page).expect("the page is being read");
         if self.state.crcs.page(page) != Some(requested) {
             // A checkpoint moved the page during the read.
             return self.fetch_crc_page(page, readers);
@@ -325,7 +325,7 @@ impl Store {
 
     /// Fills in a read's missing checksums from a page; `image` is `None` if the page is corrupt.
     fn take_crcs(&mut self, number: u64, page: u64, image: Option<&[u8]>) {
-        let Some(read) = self.reads.running.get_mut(&number) else { return };
+        let read = self.reads.running.get_mut(&number).expect("a read outlives its commands");
         read.left -= 1;
         for (i, fetch) in read.blocks.iter_mut().enumerate() {
             let Fetch::Cell { cell, crc: crc @ None } = fetch else { continue };

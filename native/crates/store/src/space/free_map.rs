@@ -56,6 +56,7 @@ impl FreeMap {
 
     /// Extends the region from `old` to `new`, which starts at the same cell. The new cells are free.
     pub fn grow(&mut self, old: Region, new: Region) {
+        assert!(new.first == old.first && new.cells >= old.cells, "a region grows at its end");
         let slots = new.cells.div_ceil(SLOT_CELLS) as usize;
         // Cells beyond the end of a region count as used.
         self.used.resize(slots, u32::MAX);
@@ -122,6 +123,7 @@ impl FreeMap {
         let found =
             self.continue_last_run(want).or_else(|| self.search(self.empty_slot_bits(), want));
         let (slot, bit, len) = found.or_else(|| self.search(&self.any_free, want))?;
+        assert!((1..=want).contains(&len), "a run has 1 to {want} cells, not {len}");
         let first = (self.first_slot + slot as u64) * SLOT_CELLS + u64::from(bit);
         for cell in first..first + len {
             assert!(self.take(cell), "the search found free cells");

@@ -41,6 +41,7 @@ impl PinnedCells {
     /// Pins cells for the record at `lsn`. If an earlier record names one of them too, as that of a
     /// pending shard does, its whole range stays pinned for as long as the new record.
     pub fn add(&mut self, lsn: u64, cell: u64, count: u64) {
+        assert!(self.order.back().is_none_or(|(last, _)| *last <= lsn), "pins are in log order");
         let (mut first, end) = (cell, cell + count);
         while first < end {
             let earlier = self.ranges.range_mut(..=first).next_back();

@@ -111,11 +111,13 @@ pub struct Dirty {
 impl Dirty {
     /// Returns the replaced block. The caller must release its cell.
     pub fn insert(&mut self, key: DirtyKey, bit: usize, block: DirtyBlock) -> Option<DirtyBlock> {
+        let lsn = block.lsn;
         self.count(&block, true);
         let chunk = self.pgs.get_or_insert(key.pg, BTreeMap::new()).entry(key.chunk).or_default();
         self.chunk_count += u64::from(chunk.mask == 0);
         let old = chunk.insert(bit, block);
         if let Some(old) = &old {
+            assert!(old.lsn <= lsn, "a block is replaced in log order");
             self.count(old, false);
         }
         old
@@ -228,7 +230,7 @@ impl Dirty {
     fn count(&mut self, block: &DirtyBlock, add: bool) {
         let data = matches!(block.content, Content::Inline { .. });
         let bytes = OVERHEAD_BYTES + if data { BLOCK_BYTES as u64 } else { 0 };
-        let sign = |total: u64, part: u64| if add { total + part } else { total - part };
+        let sign = |total: u64, part: u64| if add { total + part } else { total.strict_sub(part) };
         self.blocks = sign(self.blocks, 1);
         self.bytes = sign(self.bytes, bytes);
         self.reserved = sign(self.reserved, u64::from(block.reserves));

@@ -286,6 +286,7 @@ impl Store {
     }
 
     fn apply_delete_layer(&mut self, lsn: u64, layer: LayerId, draft: &mut Draft) {
+        // The layer is unknown, or the deletion is repeated.
         let Some(local) = self.state.tables.live_layer(layer) else { return };
         self.state.tables.delete_layer(local, false);
         draft.push(&DataRecord::DeleteLayer { local });
@@ -293,6 +294,7 @@ impl Store {
     }
 
     fn apply_forget_layer(&mut self, lsn: u64, layer: LayerId, draft: &mut Draft) {
+        // The store never had the layer, or has already purged it.
         let Some(local) = self.state.tables.layer_number(layer) else { return };
         if self.state.tables.live_layer(layer).is_some() {
             draft.push(&DataRecord::DeleteLayer { local });
@@ -305,6 +307,7 @@ impl Store {
     /// Drops a PG by giving it a new local number. The data under the old number is unreachable
     /// immediately and is purged later.
     fn apply_drop_pg(&mut self, lsn: u64, pg: PgId, draft: &mut Draft) {
+        // A full join drops a PG even if the store has never had it.
         let Some(old) = self.state.tables.pg_number(pg) else { return };
         if !self.state.has_pg_data(old) {
             return;

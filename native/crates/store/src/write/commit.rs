@@ -152,7 +152,8 @@ impl Commits {
     /// Records that one range of the direct data of op `number` is durable.
     pub fn on_direct_range(&mut self, number: u64) {
         let at = self.queue.binary_search_by_key(&number, |op| op.number);
-        self.queue[at.expect("an op stays queued until its data is written")].direct_left -= 1;
+        let op = &mut self.queue[at.expect("an op stays queued until its data is written")];
+        op.direct_left = op.direct_left.checked_sub(1).expect("each range was counted");
     }
 
     pub fn queued(&self) -> usize {
@@ -212,6 +213,14 @@ impl Commits {
     /// Returns the LSN after the last batch that was formed, whether durable or in flight.
     pub fn formed_end(&self, head: LogPoint) -> u64 {
         self.in_flight.as_ref().map_or(head.lsn, |f| f.next.lsn)
+    }
+
+    /// Asserts that the ops which have left the queue returned all that was counted for them.
+    fn assert_nothing_reserved(&self) {
+        assert_eq!(self.admitted, 0, "an empty queue has no admitted op");
+        assert_eq!(self.queued_need, 0, "an empty queue reserves no cell");
+        assert_eq!(self.queued_rows, 0, "an empty queue reserves no table row");
+        assert_eq!(self.queued_releasers, 0, "an empty queue releases no cell");
     }
 
     fn record_epochs(&mut self, change: &Change) {
@@ -280,6 +289,7 @@ impl Store {
         }
         let formed = self.form_batch();
         if self.commits.queue.is_empty() {
+            self.commits.assert_nothing_reserved();
             self.commits.heads.clear();
             self.commits.pgs.clear();
         }
@@ -294,7 +304,7 @@ impl Store {
         }
         let in_flight = self.commits.in_flight.take().expect("a batch is in flight");
         self.pace_fold(in_flight.next.lsn - self.data_log.head.lsn);
-        self.data_log.head = in_flight.next;
+        self.data_log.advance_head(in_flight.next);
         self.commits.in_flight_changes.clear();
         for op in in_flight.ops {
             self.done(op.token, op.result);
@@ -379,6 +389,12 @@ impl Store {
     }
 
     fn send_batch(&mut self, draft: Draft, ops: Vec<DoneOp>, last_op: u64) {
+        assert!(self.commits.in_flight.is_none(), "one batch is in flight at a time");
+        debug_assert_eq!(
+            draft.data.iter().map(|data| data.len() as u64).sum::<u64>(),
+            draft.data_cells * 4096,
+            "the header counts the batch's data"
+        );
         let at = self.data_log.head;
         let batch = BatchDraft {
             kind: LogKind::Data,
@@ -391,6 +407,7 @@ impl Store {
             records: &draft.records,
         };
         let (header, next) = batch.encode(self.seal);
+        self.data_log.assert_fits(next);
         self.counters.commits += 1;
         self.counters.committed_bytes += (next.lsn - at.lsn) * 4096;
         let mut bufs = draft.data;

@@ -94,7 +94,8 @@ impl Store {
         let durable = true;
         mutant!(DirectNotDurable => let durable = false);
         while let Some(Extent { cell, bufs, ops, .. }) = self.direct.pop(is_urgent) {
-            self.direct.in_flight.insert(cell, ops);
+            let earlier = self.direct.in_flight.insert(cell, ops);
+            assert!(earlier.is_none(), "cell {cell} has one write in flight");
             self.issue(
                 IoUse::Direct(cell),
                 IoKind::Write { offset: cell * CELL_BYTES, bufs, durable },

@@ -119,7 +119,9 @@ impl Store {
 
     fn plan_slice(&mut self, fold: &mut Fold) -> bool {
         let mut blocks = 0;
-        while let Some(key) = fold.keys.get(fold.planned).filter(|_| blocks < PLAN_SLICE_BLOCKS) {
+        while blocks < PLAN_SLICE_BLOCKS
+            && let Some(key) = fold.keys.get(fold.planned)
+        {
             blocks += fold.plans.add(&mut self.state, *key, fold.cut.lsn).max(1);
             fold.planned += 1;
         }
@@ -138,6 +140,7 @@ impl Store {
         writes.sort_unstable_by_key(|(cell, _)| *cell);
         let mut next = None;
         for (cell, data) in writes {
+            assert!(next.is_none_or(|next| cell >= next), "a fold writes cell {cell} once");
             self.counters.fold_bytes += data.len() as u64;
             let last = self.background.writes.back_mut();
             match last.filter(|(_, bufs)| next == Some(cell) && bufs.len() < WRITE_CELLS_MAX) {
@@ -183,6 +186,7 @@ impl Store {
             self.background.job = Some(Job::Fold(fold));
             return false;
         }
+        assert!(self.background.is_drained(), "the data is written before an entry refers to it");
         self.apply_durable(&mut fold);
         // This check must precede any checkpoint. A root stores the in-memory tail and truncates
         // the metadata log, which would discard the record of the new tail.
@@ -243,7 +247,9 @@ impl Store {
     }
 
     fn end_fold(&mut self, fold: &Fold) {
-        self.data_log.tail = fold.cut;
+        assert_eq!(fold.applied, fold.plans.len(), "the index has every block before the tail");
+        assert!(fold.records.is_empty() && !self.meta_is_in_flight(), "the new tail is durable");
+        self.data_log.advance_tail(fold.cut);
         self.counters.folds += 1;
         // An op that still lacks space requests another fold.
         self.background.fold_ended();
