@@ -69,7 +69,8 @@ impl Store {
             return;
         }
         self.state.space.grow(self.layout.cells, growth.layout.cells);
-        (self.layout, self.superblock) = (growth.layout, growth.superblock);
+        self.layout = growth.layout;
+        self.superblock = growth.superblock;
     }
 
     fn write_superblock(&mut self, offset: u64, image: Bytes) {

@@ -284,10 +284,7 @@ impl PgRecord {
         let until =
             |disk: DiskId| self.member(disk).map_or(self.epoch, |m| m.trusted_until(self.epoch));
         let mut others = self.in_sync.iter().filter(|other| **other != source);
-        match others.any(|other| until(*other) != self.epoch) {
-            true => until(source),
-            false => self.epoch,
-        }
+        if others.any(|other| until(*other) != self.epoch) { until(source) } else { self.epoch }
     }
 
     /// Cancels the join of a member that failed or must start over. Its `out_at` does not change,
@@ -346,9 +343,10 @@ impl PgRecord {
         }
         let is_in_sync = self.is_in_sync(disk);
         let member = self.member_mut(disk).ok_or(InsyncError::NotMember)?;
-        match is_in_sync {
-            true => member.full = true,
-            false => member.out_at = PgEpoch::ZERO,
+        if is_in_sync {
+            member.full = true;
+        } else {
+            member.out_at = PgEpoch::ZERO;
         }
         self.advance();
         Ok(())

@@ -65,7 +65,8 @@ impl PgRecord {
         if self.is_served_by(|one| !is_gone(one)) {
             return Err(InsyncError::AlreadyInSync);
         }
-        let (epoch, before) = (self.epoch, self.in_sync.clone());
+        let epoch = self.epoch;
+        let before = self.in_sync.clone();
         let mut kept: Vec<DiskId> = before
             .iter()
             .copied()
@@ -77,7 +78,8 @@ impl PgRecord {
             if kept.contains(&member.disk) {
                 member.full = false;
             } else if before.contains(&member.disk) {
-                (member.full, member.out_at) = (true, epoch);
+                member.full = true;
+                member.out_at = epoch;
             } else if is_alone {
                 // It is unknown which of its rows still match those of `disk`.
                 member.full = true;

@@ -106,7 +106,8 @@ impl Background {
     }
 
     pub fn forget_after_fold(&mut self) {
-        (self.want_fold, self.purge_after_fold) = (true, true);
+        self.want_fold = true;
+        self.purge_after_fold = true;
     }
 
     pub fn fold_ended(&mut self) {
@@ -357,7 +358,8 @@ impl Store {
 
     fn start_job(&mut self) -> bool {
         let root_bytes = self.root_bytes() + CELL_BYTES;
-        let (fold_is_due, is_abandoning_jobs) = (self.fold_is_due(), self.is_abandoning_jobs());
+        let fold_is_due = self.fold_is_due();
+        let is_abandoning_jobs = self.is_abandoning_jobs();
         let background = &mut self.background;
         background.want_fold = fold_is_due;
         let overlay = self.state.crcs.overlay_bytes();
@@ -422,7 +424,8 @@ impl RecordQueue {
 
     /// Removes as many records as fit in `max` bytes. Returns their bytes and their number.
     pub fn take(&mut self, max: usize) -> (Vec<u8>, u32) {
-        let (mut bytes, mut count) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut count = 0;
         while let Some(record) = self.records.front() {
             if bytes.len() + record.len() > max {
                 break;

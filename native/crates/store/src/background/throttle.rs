@@ -76,11 +76,12 @@ impl Store {
 
     /// Returns whether the running job may issue another write.
     pub(super) fn may_issue_write(&self) -> bool {
-        let (in_flight, max_depth) =
-            (self.background.in_flight, self.budget.background_depth.max(1));
-        match self.fold_is_writing() && self.is_paced() {
-            true => self.background.quota > 0 && in_flight < max_depth * PACED_DEPTH_FACTOR,
-            false => in_flight < self.background_depth(),
+        let in_flight = self.background.in_flight;
+        let max_depth = self.budget.background_depth.max(1);
+        if self.fold_is_writing() && self.is_paced() {
+            self.background.quota > 0 && in_flight < max_depth * PACED_DEPTH_FACTOR
+        } else {
+            in_flight < self.background_depth()
         }
     }
 

@@ -196,7 +196,8 @@ impl Index {
 
     /// Adds a page that was read from disk.
     pub fn load(&mut self, page: Page, cell: u64, crc: u32) {
-        let (pg, start) = (page.pg(), page.start());
+        let pg = page.pg();
+        let start = page.start();
         let id = self.add(PageRef { page, stored: Some((cell, crc)), dirty: false });
         self.pgs.get_or_insert(pg, BTreeMap::new()).insert(start, id);
     }

@@ -205,7 +205,8 @@ impl Page {
     }
 
     fn is_valid(&self) -> bool {
-        let (count, heap) = (self.len(), self.get(at::HEAP, 2) as usize);
+        let count = self.len();
+        let heap = self.get(at::HEAP, 2) as usize;
         if count > ENTRIES_MAX || heap > PAGE_BYTES || heap < SLOTS + count * SLOT {
             return false;
         }

@@ -13,7 +13,9 @@ impl Index {
     /// Splits a page's hash range in half. The lower half keeps the page ID.
     pub(super) fn split(&mut self, id: u32) {
         let old = &self.page_ref(id).page;
-        let (pg, start, depth) = (old.pg(), old.start(), old.depth() + 1);
+        let pg = old.pg();
+        let start = old.start();
+        let depth = old.depth() + 1;
         assert!(depth <= 64, "neighbours fit into one page");
         let middle = start | 1 << (64 - depth);
         let mut halves = [Page::new(pg, start, depth), Page::new(pg, middle, depth)];

@@ -208,7 +208,8 @@ impl Scrub {
         };
         if let Some(cursor) = self.cursor {
             let index = &store.state.index;
-            let (passed, all) = (index.pages_until(cursor), index.page_count().max(1));
+            let passed = index.pages_until(cursor);
+            let all = index.page_count().max(1);
             self.stats.blocks_passed = self.stats.blocks_total * passed / all;
         }
         if self.layers.is_some() || self.cursor.is_some() {

@@ -92,9 +92,10 @@ impl Layout {
         let meta_cells = (device_cells / 64).clamp(64, (256 << 20) / CELL_BYTES);
         let meta_log = Region { first: data_log.end(), cells: meta_cells };
         let slot_cells = (device_cells / 4096).clamp(MAP_SLOT_CELLS_MIN, MAP_SLOT_CELLS_MAX);
-        let map = match device_bytes < MAP_DEVICE_BYTES_MIN {
-            true => Region { first: 0, cells: 0 },
-            false => Region { first: meta_log.end(), cells: slot_cells * MAP_SLOTS },
+        let map = if device_bytes < MAP_DEVICE_BYTES_MIN {
+            Region { first: 0, cells: 0 }
+        } else {
+            Region { first: meta_log.end(), cells: slot_cells * MAP_SLOTS }
         };
         let first = meta_log.end().max(map.end()).next_multiple_of(SLOT_CELLS);
         let cells = Region { first, cells: device_cells - 1 - first };

@@ -82,7 +82,9 @@ impl Ring {
         if total <= before_wrap {
             return vec![(offset, bufs)];
         }
-        let (mut first, mut second, mut left) = (Vec::new(), Vec::new(), before_wrap);
+        let mut first = Vec::new();
+        let mut second = Vec::new();
+        let mut left = before_wrap;
         for mut buf in bufs {
             let front = buf.split_to(left.min(buf.len()));
             left -= front.len();

@@ -115,9 +115,10 @@ pub fn probe(first: &[u8], last: &[u8]) -> Probe {
     if first.starts_with(&FORMATTING) {
         return Probe::Unfinished;
     }
-    match [first, last].iter().all(|end| end.iter().all(|byte| *byte == 0)) {
-        true => Probe::Empty,
-        false => Probe::Foreign { what: UNKNOWN },
+    if [first, last].iter().all(|end| end.iter().all(|byte| *byte == 0)) {
+        Probe::Empty
+    } else {
+        Probe::Foreign { what: UNKNOWN }
     }
 }
 
@@ -155,7 +156,9 @@ fn is_ext(first: &[u8]) -> bool {
         first.get(at..at + 4).map_or(0, |b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]))
     };
     let magic = first.get(1024 + 0x38..1024 + 0x3a) == Some(b"\x53\xef");
-    let (inodes, blocks, log_size) = (word(1024), word(1024 + 4), word(1024 + 0x18));
+    let inodes = word(1024);
+    let blocks = word(1024 + 4);
+    let log_size = word(1024 + 0x18);
     magic && inodes > 0 && blocks > 0 && log_size <= 6
 }
 

@@ -65,7 +65,8 @@ impl Lookahead {
         capacity: usize,
         scan: impl FnOnce(&Filter, &mut dyn FnMut(ListKey)),
     ) -> Self {
-        let (mut lowest, mut until) = (Vec::new(), None);
+        let mut lowest = Vec::new();
+        let mut until = None;
         scan(&filter, &mut |key| {
             if until.is_none_or(|until| key < until) {
                 lowest.push(key);

@@ -260,10 +260,12 @@ impl Store {
     /// Passes the stamp and the location of `count` consecutive blocks to `found`, in order.
     fn look_up_run(&mut self, first: BlockAt, count: u64, mut found: impl FnMut(Stamp, Fetch)) {
         let State { dirty, index, crcs, .. } = &mut self.state;
-        let (mut chunk, mut entry) = (None, None);
+        let mut chunk = None;
+        let mut entry = None;
         for at in (first.block..first.block + count).map(|block| BlockAt { block, ..first }) {
             if at == first || at.bit() == 0 {
-                (chunk, entry) = (dirty.chunk(at.key()), index.encoded(at.pg, at.key().chunk));
+                chunk = dirty.chunk(at.key());
+                entry = index.encoded(at.pg, at.key().chunk);
             }
             let indexed = || {
                 entry
@@ -287,9 +289,9 @@ impl Store {
                 next_cell = None;
                 continue;
             };
-            match read.parts.last_mut().filter(|_| next_cell == Some(cell)) {
-                Some(part) => part.blocks += 1,
-                None => read.parts.push(Part { first: i, blocks: 1, data: None }),
+            match read.parts.last_mut() {
+                Some(part) if next_cell == Some(cell) => part.blocks += 1,
+                _ => read.parts.push(Part { first: i, blocks: 1, data: None }),
             }
             next_cell = Some(cell + 1);
             let page = CrcTable::page_number(cell);

@@ -77,7 +77,9 @@ impl Store {
         }
         let tables = &self.state.tables;
         let (pg, number) = tables.pg_number(pg).zip(tables.live_layer(layer))?;
-        let (mut states, mut crcs, mut first) = (Vec::new(), Vec::new(), None);
+        let mut states = Vec::new();
+        let mut crcs = Vec::new();
+        let mut first = None;
         let mut is_plain = true;
         self.look_up_run(BlockAt { pg, layer: number, block }, count, |_, fetch| match fetch {
             Fetch::State(BlockState::Pass) => states.push(BlockState::Absent),

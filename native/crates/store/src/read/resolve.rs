@@ -18,7 +18,8 @@ impl State {
     ) -> Vec<(LayerId, Presence)> {
         let absent = (LayerId::default(), Presence::Absent);
         let Some(pg) = self.tables.pg_number(pg) else { return blocks.map(|_| absent).collect() };
-        let (first, mut candidates) = (blocks.start, Vec::new());
+        let first = blocks.start;
+        let mut candidates = Vec::new();
         let resolve = |block: u64| {
             if block == first || block.is_multiple_of(CHUNK) {
                 let numbers = self.overlays.layers(volume, pg, (block / CHUNK) as u32);

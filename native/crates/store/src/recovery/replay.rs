@@ -128,10 +128,10 @@ impl Replay {
             _ => Bytes::new(),
         };
         // If newer tables have dropped the layer or PG, the record only pins its cells.
-        let layer = self.state.tables.layer_number(run.layer);
-        let Some(layer) = layer.filter(|_| self.state.tables.has_pg(run.pg)) else {
+        if !self.state.tables.has_pg(run.pg) {
             return Ok(());
-        };
+        }
+        let Some(layer) = self.state.tables.layer_number(run.layer) else { return Ok(()) };
         let volume = self.state.tables.layer(layer).expect("numbered layers have rows").volume;
         for i in 0..count {
             let at = BlockAt { pg: run.pg, layer, block: run.block + i };

@@ -175,7 +175,8 @@ impl FreeMap {
     /// Returns (bit, length) of the longest run that starts in the slot, capped at `want`.
     fn longest_run(&self, slot: usize, want: u64) -> (u32, u64) {
         let free = !self.used[slot];
-        let (mut best, mut bit) = ((0, 0), 0);
+        let mut best = (0, 0);
+        let mut bit = 0;
         while bit < 32 {
             let gap = (free >> bit).trailing_zeros();
             if gap == 32 {
@@ -200,7 +201,8 @@ impl FreeMap {
             && len < want
             && is_set(&self.all_free, next)
         {
-            (len, next) = (len + SLOT_CELLS, next + 1);
+            len += SLOT_CELLS;
+            next += 1;
         }
         len.min(want)
     }
@@ -208,7 +210,8 @@ impl FreeMap {
     fn summarize(&mut self, slot: usize) {
         self.empty_slots += usize::from(self.used[slot] == 0);
         self.empty_slots -= usize::from(is_set(&self.all_free, slot));
-        let (word, bit) = (slot / 64, 1 << (slot % 64));
+        let word = slot / 64;
+        let bit = 1 << (slot % 64);
         let put = |bits: &mut u64, is_set: bool| if is_set { *bits |= bit } else { *bits &= !bit };
         put(&mut self.any_free[word], self.used[slot] != u32::MAX);
         put(&mut self.all_free[word], self.used[slot] == 0);
@@ -232,7 +235,8 @@ fn next_set(bits: &[u64], from: usize) -> Option<usize> {
         if found != 0 {
             return Some(word * 64 + found.trailing_zeros() as usize);
         }
-        (word, mask) = (word + 1, u64::MAX);
+        word += 1;
+        mask = u64::MAX;
     }
     None
 }

@@ -42,7 +42,8 @@ impl PinnedCells {
     /// pending shard does, its whole range stays pinned for as long as the new record.
     pub fn add(&mut self, lsn: u64, cell: u64, count: u64) {
         assert!(self.order.back().is_none_or(|(last, _)| *last <= lsn), "pins are in log order");
-        let (mut first, end) = (cell, cell + count);
+        let mut first = cell;
+        let end = cell + count;
         while first < end {
             let earlier = self.ranges.range_mut(..=first).next_back();
             if let Some((start, range)) =
@@ -93,7 +94,8 @@ impl PinnedCells {
         let Some(range) = self.ranges.get(&first).filter(|range| range.lsn == lsn) else {
             return Some((first, 0));
         };
-        let (cells, released) = (range.cells, range.released);
+        let cells = range.cells;
+        let released = range.released;
         self.ranges.remove(&first);
         self.cells -= u64::from(cells);
         self.released -= u64::from(released.count_ones());

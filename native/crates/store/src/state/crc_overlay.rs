@@ -90,7 +90,8 @@ impl CrcOverlay {
     /// Returns (cell, checksum) for a non-empty range of cells that lies within one page.
     pub fn range(&self, cells: Range<u64>) -> impl Iterator<Item = (u64, u32)> + '_ {
         let number = cells.start / CRC_PAGE_CELLS;
-        let (from, to) = (within(cells.start), within(cells.end - 1) + 1);
+        let from = within(cells.start);
+        let to = within(cells.end - 1) + 1;
         let found = self.pages.get(&number).into_iter().flat_map(move |page| page.range(from..to));
         found.map(move |(at, crc)| (number * CRC_PAGE_CELLS + u64::from(at), crc))
     }

@@ -248,7 +248,8 @@ mod tests {
         }
 
         fn write(&mut self, table: &mut CrcTable, rng: &mut SeededRng) {
-            let (cell, crc) = (rng.below(CELLS), rng.next_u64() as u32);
+            let cell = rng.below(CELLS);
+            let crc = rng.next_u64() as u32;
             table.set(cell, crc);
             self.newest.insert(cell, crc);
         }

@@ -75,10 +75,7 @@ fn change(
     removals: u64,
     rng: &mut SeededRng,
 ) {
-    let entry = match rng.below(10) < removals {
-        true => Entry::new(key),
-        false => random_entry(key, rng),
-    };
+    let entry = if rng.below(10) < removals { Entry::new(key) } else { random_entry(key, rng) };
     index.set(pg, &entry);
     if entry.is_empty() {
         map.remove(&(pg, key));

@@ -90,7 +90,8 @@ impl Store {
         let direct = data_blocks >= DIRECT_BLOCKS_MIN || bypasses_log;
         if direct && data_blocks <= free && moved_run(assign).is_some() {
             // `take_pending_cells` decides whether the data has to be written at all.
-            (op.need, op.may_move) = (data_blocks, true);
+            op.need = data_blocks;
+            op.may_move = true;
             self.commits.queued_need += data_blocks;
             return Admission::Admitted;
         }

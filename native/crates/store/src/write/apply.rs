@@ -65,7 +65,8 @@ impl Store {
                 return Ok(());
             }
         }
-        let (volume, layer) = (assign.volume, assign.layer);
+        let volume = assign.volume;
+        let layer = assign.layer;
         let target = Target { lsn, volume, layer, layer_number, pg };
         for run in assign.runs {
             match run.body {
@@ -82,16 +83,18 @@ impl Store {
     /// Writes tombstones over existing blocks. Absent blocks get an `Absent` record, which leaves
     /// no index entry but still makes the volume's newest version durable.
     fn apply_clear(&mut self, target: Target, run: &PendingRun, forced: bool, draft: &mut Draft) {
-        let (mut block, end) = (run.block, run.block + run.blocks());
+        let mut block = run.block;
+        let end = run.block + run.blocks();
         let place = |block| BlockAt { pg: target.pg, layer: target.layer_number, block };
         while block < end {
             let is_absent = self.state.is_absent(place(block));
             let differs = |at: &u64| self.state.is_absent(place(*at)) != is_absent;
             let until = (block + 1..end).find(differs).unwrap_or(end);
             let blocks = (until - block) as u32;
-            let body = match is_absent {
-                true => PendingBody::Absent { blocks },
-                false => PendingBody::Zero { blocks },
+            let body = if is_absent {
+                PendingBody::Absent { blocks }
+            } else {
+                PendingBody::Zero { blocks }
             };
             let part = PendingRun { block, stamp: run.stamp, is_lost: false, body };
             self.apply_run(target, part, forced, draft);
@@ -230,7 +233,9 @@ impl Store {
             self.raise_watermark(*volume, pg, *watermark, draft);
         }
         for (volume, pg, newest) in &raise.newest {
-            let (volume, pg, newest) = (*volume, self.pg_number(*pg, draft), *newest);
+            let volume = *volume;
+            let pg = self.pg_number(*pg, draft);
+            let newest = *newest;
             if self.state.tables.raise_newest(volume, pg, newest) {
                 draft.push(&DataRecord::Newest { volume, pg, newest });
             }

@@ -140,7 +140,8 @@ impl PendingRun {
 impl Assign {
     /// Creates an assignment that replaces the stored content and raises no epochs.
     pub fn copied(volume: VolumeId, pg: PgId, layer: LayerId, runs: Vec<PendingRun>) -> Self {
-        let (forced, room) = (true, Room::Resync);
+        let forced = true;
+        let room = Room::Resync;
         Self { volume, pg, layer, raise: None, forced, room, expected_cell: None, runs }
     }
 
@@ -316,7 +317,9 @@ fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
 pub static LOST_MARKER: [u8; BLOCK_BYTES] = lost_marker();
 
 const fn lost_marker() -> [u8; BLOCK_BYTES] {
-    let (text, mut bytes, mut at) = (b"SHOAL LOST BLOCK", [0; BLOCK_BYTES], 0);
+    let text = b"SHOAL LOST BLOCK";
+    let mut bytes = [0; BLOCK_BYTES];
+    let mut at = 0;
     while at < BLOCK_BYTES {
         bytes[at] = text[at % text.len()];
         at += 1;

@@ -129,8 +129,8 @@ pub(crate) struct Draft {
 impl Draft {
     /// Creates a draft with room for `count` writes of one block.
     fn for_ops(count: usize) -> Self {
-        let (records, data) =
-            (Vec::with_capacity(count * OP_RECORD_BYTES), Vec::with_capacity(count + 1));
+        let records = Vec::with_capacity(count * OP_RECORD_BYTES);
+        let data = Vec::with_capacity(count + 1);
         Self { records, data, ..Self::default() }
     }
 
@@ -353,7 +353,8 @@ impl Store {
         }
         let lsn = self.data_log.head.lsn;
         let expected = self.commits.admitted.min(EXPECTED_OPS_MAX);
-        let (mut draft, mut ops) = (Draft::for_ops(expected), Vec::with_capacity(expected));
+        let mut draft = Draft::for_ops(expected);
+        let mut ops = Vec::with_capacity(expected);
         let mut last_op = 0;
         while let Some(mut op) = self.commits.queue.pop_front() {
             let is_ready = op.admitted && op.direct_left == 0 && self.fits(&draft, &op);

@@ -109,7 +109,8 @@ impl Store {
 fn place_runs(runs: Vec<PendingRun>, ranges: &[(u64, u64)]) -> (Vec<PendingRun>, Vec<Vec<Bytes>>) {
     let mut placed: Vec<PendingRun> = Vec::new();
     let mut writes = vec![Vec::new(); ranges.len()];
-    let (mut range, mut used) = (0, 0);
+    let mut range = 0;
+    let mut used = 0;
     for run in runs {
         let PendingBody::Data { mut data, mut crcs } = run.body else {
             placed.push(run);
@@ -118,7 +119,8 @@ fn place_runs(runs: Vec<PendingRun>, ranges: &[(u64, u64)]) -> (Vec<PendingRun>,
         let mut block = run.block;
         while !crcs.is_empty() {
             if used == ranges[range].1 {
-                (range, used) = (range + 1, 0);
+                range += 1;
+                used = 0;
             }
             let take = (crcs.len() as u64).min(ranges[range].1 - used);
             let rest = crcs.split_off(take as usize);
@@ -128,7 +130,9 @@ fn place_runs(runs: Vec<PendingRun>, ranges: &[(u64, u64)]) -> (Vec<PendingRun>,
                 &mut placed,
                 PendingRun { block, stamp: run.stamp, is_lost: run.is_lost, body },
             );
-            (crcs, used, block) = (rest, used + take, block + take);
+            crcs = rest;
+            used += take;
+            block += take;
         }
     }
     (placed, writes)

@@ -53,8 +53,8 @@ impl Store {
     fn movable_blocks(&self, assign: &Assign) -> Option<Vec<(BlockAt, u64, u32)>> {
         let run = moved_run(assign)?;
         let PendingBody::Data { crcs, .. } = &run.body else { return None };
-        let (pg, layer) =
-            (self.state.tables.pg_number(assign.pg)?, self.state.tables.live_layer(assign.layer)?);
+        let pg = self.state.tables.pg_number(assign.pg)?;
+        let layer = self.state.tables.live_layer(assign.layer)?;
         let movable = |(row, expected): (u64, &u32)| {
             let at = BlockAt { pg, layer, block: Area::Pending.address(row) };
             let dirty = self.state.dirty.get(at.key(), at.bit())?;

@@ -73,7 +73,8 @@ impl Store {
                 let grows =
                     || pg.is_none_or(|pg| self.state.is_absent(BlockAt { pg, layer, block }));
                 if last != Some(chunk) && grows() {
-                    (last, chunks) = (Some(chunk), chunks + 1);
+                    last = Some(chunk);
+                    chunks += 1;
                 }
             }
         }

@@ -71,7 +71,8 @@ impl Recovered {
             .map(|(_, pg, watermark, newest)| (*pg, History::from_marks(*watermark, *newest)))
             .collect();
         let replica = |(pg, history): (PgId, History)| {
-            let (until, is_partial) = (history.in_sync_at, history.is_partial());
+            let until = history.in_sync_at;
+            let is_partial = history.is_partial();
             HeldReplica { pg, until, newest: newest(pg), is_partial }
         };
         histories.into_iter().map(replica).collect()

@@ -50,7 +50,8 @@ impl Plans {
     /// Creates an empty set with room for the usual plans of all dirty blocks, so that a time slice does
     /// not have to move megabytes to a larger vector.
     pub fn for_dirty(dirty: &Dirty) -> Self {
-        let (chunks, blocks) = (dirty.chunk_count() as usize, dirty.blocks() as usize);
+        let chunks = dirty.chunk_count() as usize;
+        let blocks = dirty.blocks() as usize;
         Self {
             chunks: Vec::with_capacity(chunks),
             records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
@@ -70,17 +71,19 @@ impl Plans {
         let Some(chunk) = state.dirty.chunk(key) else { return 0 };
         let due = chunk.iter().filter(|(_, block)| block.lsn < cut);
         let folded = due.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
-        // Blocks of a layer that no longer exists are left to the purge.
-        let Some(row) = state.tables.layer(key.chunk.layer).filter(|_| folded != 0) else {
+        if folded == 0 {
             return 0;
-        };
+        }
+        // Blocks of a layer that no longer exists are left to the purge.
+        let Some(row) = state.tables.layer(key.chunk.layer) else { return 0 };
         let watermark = state.tables.watermark_row(row.volume, key.pg).watermark;
         mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
         let before = state.index.entry(key.pg, key.chunk);
         let before = before.unwrap_or_else(|| Entry::new(key.chunk));
         let mut entry = before.clone();
-        let (first_crc, first_freed, start) =
-            (self.crcs.len(), self.freed.len(), self.records.len());
+        let first_crc = self.crcs.len();
+        let first_freed = self.freed.len();
+        let start = self.records.len();
         self.place_blocks(&mut state.space, &mut entry, chunk, folded);
         let added_cells = self.free_replaced_cells(&mut entry, &before, folded);
         restamp(&mut entry, &before, chunk, folded, watermark);
@@ -92,7 +95,8 @@ impl Plans {
             let encoded = MetaRecord::encode_set(key.pg, &entry, crcs, &mut self.records);
             Some((encoded, EntrySummary::of(&entry)))
         };
-        let (record, crcs) = (start..self.records.len(), first_crc..self.crcs.len());
+        let record = start..self.records.len();
+        let crcs = first_crc..self.crcs.len();
         let freed = first_freed..self.freed.len();
         self.chunks.push(ChunkPlan { key, folded, added_cells, record, entry, crcs, freed });
         folded.count_ones()
@@ -201,7 +205,8 @@ fn next_cell(space: &mut Space) -> u64 {
 /// the newest PG epoch and one for the rest. A member that missed only the newest epoch then
 /// resyncs only those blocks, and the entry's size stays bounded.
 fn restamp(entry: &mut Entry, before: &Entry, chunk: &DirtyChunk, folded: u32, watermark: Version) {
-    let (present, unchanged) = (entry.present_mask(), before.present_mask() & !folded);
+    let present = entry.present_mask();
+    let unchanged = before.present_mask() & !folded;
     let grouped = before.groups.iter().fold(0, |mask, group| mask | group.mask);
     let base = (Group { mask: unchanged & !grouped, stamp: before.base }, before.exact);
     let old =
@@ -236,7 +241,8 @@ fn merge_settled_stamps(
     present: u32,
 ) -> (Stamp, Option<Group>) {
     let epoch = settled.clone().map(|group| group.stamp.epoch).max().unwrap_or_default();
-    let (mut base, mut newest) = (Stamp::default(), Group { mask: 0, stamp: Stamp::default() });
+    let mut base = Stamp::default();
+    let mut newest = Group { mask: 0, stamp: Stamp::default() };
     for Group { mask, stamp } in settled {
         let joining = if stamp.epoch == epoch { mask & present } else { 0 };
         if joining != 0 {

@@ -162,16 +162,18 @@ impl Model {
         }
         let far = self.far;
         self.apply(&StoreOp::Copy { volume, pg, layer, items });
-        (self.far, self.has_pending) = (far, true);
+        self.far = far;
+        self.has_pending = true;
         self.raise_head(volume, assignment.head_epoch);
         self.raise_pg(pg, stamp);
         assignment.watermark.into_iter().for_each(|mark| self.raise_watermark(volume, pg, mark));
     }
 
     fn track_lost(&mut self, key: (LayerId, u64), has_data: bool) {
-        match has_data {
-            true => self.lost_blocks.remove(&key),
-            false => self.lost_blocks.insert(key),
+        if has_data {
+            self.lost_blocks.remove(&key)
+        } else {
+            self.lost_blocks.insert(key)
         };
     }
 

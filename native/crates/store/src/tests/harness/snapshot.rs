@@ -45,9 +45,8 @@ impl Snapshot {
         };
         let near = (0..BLOCKS).step_by(64).map(|block| (block, 64));
         let far = (0..if all.far { FAR_CHUNKS } else { 0 }).map(|chunk| (far_block(chunk), 1));
-        let pending = near.clone().filter(|_| all.has_pending);
-        let pending: Vec<_> =
-            pending.map(|(row, rows)| (Area::Pending.address(row), rows)).collect();
+        let pending = near.clone().map(|(row, rows)| (Area::Pending.address(row), rows));
+        let pending: Vec<_> = if all.has_pending { pending.collect() } else { Vec::new() };
         let runs: Vec<(u64, u32)> = near.chain(far).collect();
         for layer in all.layers.keys() {
             snapshot.read_layer(rig, *layer, &runs, rng)?;
@@ -399,9 +398,10 @@ impl Snapshot {
         let gone: Vec<LayerId> =
             model.layers.keys().copied().filter(|l| !self.live.contains(l)).collect();
         for layer in gone {
-            model.apply(&match all.forgotten.contains(&layer) {
-                true => StoreOp::ForgetLayer { layer },
-                false => StoreOp::DeleteLayer { layer },
+            model.apply(&if all.forgotten.contains(&layer) {
+                StoreOp::ForgetLayer { layer }
+            } else {
+                StoreOp::DeleteLayer { layer }
             });
         }
         model.blocks.retain(|key, _| self.blocks.contains_key(key));

@@ -253,9 +253,10 @@ impl Workload {
                 _ => {
                     let bytes = fill(self.seeds(1)[0]);
                     let crc = block_crc(layer, block, &bytes);
-                    match self.with_lost_blocks && crc.is_multiple_of(4) {
-                        true => BlockState::Lost { crc },
-                        false => BlockState::Data { data: Bytes::from(bytes), crc },
+                    if self.with_lost_blocks && crc.is_multiple_of(4) {
+                        BlockState::Lost { crc }
+                    } else {
+                        BlockState::Data { data: Bytes::from(bytes), crc }
                     }
                 }
             };

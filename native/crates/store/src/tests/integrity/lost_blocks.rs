@@ -121,9 +121,10 @@ fn corrupt_cell_counts_once() {
         fixture.copy(BlockState::Data { data: Bytes::from(fill(4)), crc: crc_of(4) });
         fixture.fold();
         let cell = fixture.cell();
-        match rots {
-            true => fixture.rig.disk.rot(cell * 4096 + 77, 1),
-            false => fixture.rig.disk.unreadable = (cell, u32::MAX),
+        if rots {
+            fixture.rig.disk.rot(cell * 4096 + 77, 1)
+        } else {
+            fixture.rig.disk.unreadable = (cell, u32::MAX);
         }
         (0..10).for_each(|_| assert_eq!(fixture.read(), BAD));
         assert_eq!(fixture.rig.store.read_failures(), failures);
