@@ -47,9 +47,11 @@ impl Changes {
     }
 
     fn query(&mut self) -> Result<(), ClientError> {
-        let (start, length) = (self.offset, self.window.min(self.client.size() - self.offset));
+        let start = self.offset;
+        let length = self.window.min(self.client.size() - self.offset);
         for (length, difference) in self.client.differences(start, length as u32)? {
-            let (offset, is_zero) = (self.offset, difference == Difference::Zeros);
+            let offset = self.offset;
+            let is_zero = difference == Difference::Zeros;
             self.offset += length;
             match self.found.back_mut() {
                 _ if difference == Difference::None => {}

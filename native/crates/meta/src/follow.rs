@@ -136,7 +136,8 @@ impl Follower {
             if own.cluster_id() != state.cluster_id() {
                 return Err(NotFollowed::OtherCluster);
             }
-            let (applied, theirs) = (own.index(), state.index());
+            let applied = own.index();
+            let theirs = state.index();
             if applied > theirs {
                 return Err(NotFollowed::Behind { applied, theirs });
             }
@@ -154,8 +155,10 @@ impl Follower {
         };
         let consecutive = entries.iter().zip(first..).all(|(entry, index)| entry.index == index);
         let applied = self.state.as_ref().map_or(0, ClusterState::index);
-        let Some(state) = self.state.as_mut().filter(|_| consecutive && first <= applied + 1)
-        else {
+        if !consecutive || first > applied + 1 {
+            return Ok(Err(NotFollowed::Gap { applied, first }));
+        }
+        let Some(state) = self.state.as_mut() else {
             return Ok(Err(NotFollowed::Gap { applied, first }));
         };
         let mut followed = Followed::default();
@@ -193,7 +196,9 @@ mod tests {
     use crate::state::{Command, Severity};
 
     fn event(cluster: &mut TestCluster) {
-        let (code, message, subject) = ("x".into(), "y".into(), "z".into());
+        let code = "x".into();
+        let message = "y".into();
+        let subject = "z".into();
         let severity = Severity::Info;
         cluster.propose_on(1, Command::RecordEvent { severity, code, message, subject }).unwrap();
         cluster.run(1);
@@ -242,7 +247,8 @@ mod tests {
     #[test]
     fn late_and_foreign_replies_change_nothing() {
         let mut cluster = TestCluster::new(1, 1);
-        let (mut follower, mut behind) = (Follower::default(), Follower::default());
+        let mut follower = Follower::default();
+        let mut behind = Follower::default();
         catch_up(&cluster, &mut follower);
         catch_up(&cluster, &mut behind);
         let old = build_reply(cluster.node(1), FollowRequest { applied: 0 }).unwrap();

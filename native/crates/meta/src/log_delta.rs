@@ -67,16 +67,19 @@ impl LogDelta {
         state: &ClusterState,
         verify: impl FnOnce(PublicKey, &[u8], &Signature) -> bool,
     ) -> Result<Self, DeltaVerdict> {
-        let parts = bytes.split_last_chunk().filter(|_| bytes.len() <= DELTA_BYTES_MAX);
-        let (signed, signature) = parts.ok_or(DeltaVerdict::Reject)?;
+        if bytes.len() > DELTA_BYTES_MAX {
+            return Err(DeltaVerdict::Reject);
+        }
+        let (signed, signature) = bytes.split_last_chunk().ok_or(DeltaVerdict::Reject)?;
         let body = signed.strip_prefix(&[VERSION]).ok_or(DeltaVerdict::Ignore)?;
         let delta: Self = decode(body).map_err(|_| DeltaVerdict::Reject)?;
         let key = delta.voter_key(state).ok_or(DeltaVerdict::Ignore)?;
         let indexes = delta.entries.iter().rev().map(|entry| entry.index);
         let is_consecutive = indexes.eq((1..=delta.last).rev().take(delta.entries.len()));
-        match is_consecutive && verify(key, &[CONTEXT, signed].concat(), signature) {
-            true => Ok(delta),
-            false => Err(DeltaVerdict::Reject),
+        if is_consecutive && verify(key, &[CONTEXT, signed].concat(), signature) {
+            Ok(delta)
+        } else {
+            Err(DeltaVerdict::Reject)
         }
     }
 
@@ -85,6 +88,9 @@ impl LogDelta {
         let history = (state.cluster_id(), state.incarnation(), state.branch());
         let is_trusted = (self.cluster_id, self.incarnation, self.branch) == history
             && state.voters().voters.contains(&self.signer);
-        state.peers().get(&self.signer).filter(|_| is_trusted).map(|peer| peer.public_key)
+        if !is_trusted {
+            return None;
+        }
+        state.peers().get(&self.signer).map(|peer| peer.public_key)
     }
 }

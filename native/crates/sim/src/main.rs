@@ -65,7 +65,9 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
     let (send, receive) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..options.jobs {
-            let (send, next, stop) = (send.clone(), &next, &stop);
+            let send = send.clone();
+            let next = &next;
+            let stop = &stop;
             scope.spawn(move || {
                 options.enable_mutant();
                 while !stop.load(Ordering::Relaxed) {
@@ -134,10 +136,8 @@ fn run_search(start: u64, options: &Options) -> ExitCode {
     let mut failed = false;
     for lease in [true, false] {
         for configuration in small_configurations().iter().chain(&large_configurations()) {
-            let (name, result) = (
-                configuration.name,
-                explore(start as usize, lease, configuration, options.states_max),
-            );
+            let name = configuration.name;
+            let result = explore(start as usize, lease, configuration, options.states_max);
             let end = if result.complete { "complete" } else { "state limit reached" };
             print_line(&format!(
                 "start {start}, lease {lease}, {name}: {} states, {end}",

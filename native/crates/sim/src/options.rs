@@ -140,7 +140,8 @@ fn parse_number(text: &str) -> Result<u64, UsageError> {
 
 fn parse_range(text: &str) -> Result<Task, UsageError> {
     let (from, to) = text.split_once("..").ok_or_else(|| UsageError::Range(text.to_owned()))?;
-    let (from, to) = (parse_number(from)?, parse_number(to)?);
+    let from = parse_number(from)?;
+    let to = parse_number(to)?;
     if from >= to {
         return Err(UsageError::EmptyRange(text.to_owned()));
     }

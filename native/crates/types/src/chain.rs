@@ -34,10 +34,11 @@ impl LayerSet {
     /// Returns the fewest ranges that hold the selected layers and none of the others. `layers` has
     /// every layer of the volume that a store may hold, in ascending order.
     pub fn select(layers: impl IntoIterator<Item = (LayerId, bool)>) -> Self {
-        let (mut ranges, mut is_open) = (Vec::<(LayerId, LayerId)>::new(), false);
+        let mut ranges = Vec::<(LayerId, LayerId)>::new();
+        let mut is_open = false;
         for (layer, is_selected) in layers {
-            match ranges.last_mut().filter(|_| is_open) {
-                Some((_, high)) if is_selected => *high = layer,
+            match ranges.last_mut() {
+                Some((_, high)) if is_open && is_selected => *high = layer,
                 _ => ranges.extend(is_selected.then_some((layer, layer))),
             }
             is_open = is_selected;

@@ -133,7 +133,9 @@ impl Link {
         credential: Vec<u8>,
     ) -> Self {
         let deadline_ns = stream.deadline_ns();
-        let (greeting, goaway, error) = (None, None, None);
+        let greeting = None;
+        let goaway = None;
+        let error = None;
         let receiver = Receiver { decoder, greeter, role, greeting, credential, goaway, error };
         Self { stream, receiver, deadline_ns, pending: Outgoing::new() }
     }
@@ -211,7 +213,8 @@ impl Link {
         handler: &mut impl LinkHandler,
     ) -> Result<LinkStatus, LinkError> {
         let before = self.stream.status();
-        let (receiver, pending) = (&mut self.receiver, &mut self.pending);
+        let receiver = &mut self.receiver;
+        let pending = &mut self.pending;
         let sink = |peer: &Peer, plain: &[u8]| receiver.on_plaintext(peer, plain, pending, handler);
         let advanced = self.stream.advance(out, sink);
         if before == Status::Handshaking

@@ -118,7 +118,8 @@ impl Reassembler {
     /// [`BadParts`] if the frame belongs to another message than the incomplete one, is empty but
     /// not the last, or makes the message too long.
     pub fn push(&mut self, header: &Header, part: &[u8]) -> Result<Option<Bytes>, BadParts> {
-        let (kind, id) = (header.kind, header.request_id);
+        let kind = header.kind;
+        let id = header.request_id;
         let more = header.flags & flags::MORE != 0;
         let mut bytes = match self.open.take() {
             None if !more && part.len() <= self.bytes_max => {
@@ -154,7 +155,8 @@ mod tests {
     ) -> Vec<Result<Option<Bytes>, BadParts>> {
         let bytes = out.to_vec();
         let mut decoder = FrameDecoder::new(Gate::RAFT, BufferPool::new(0));
-        let (mut input, mut results) = (&bytes[..], Vec::new());
+        let mut input = &bytes[..];
+        let mut results = Vec::new();
         while let Some(frame) = decoder.next(&mut input).expect("valid") {
             results.push(reassembler.push(&frame.header, frame.meta));
         }

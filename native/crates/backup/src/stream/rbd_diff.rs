@@ -91,7 +91,9 @@ impl<R: Read> Reader<R> {
         if reader.array()? != *BANNER {
             return Err(StreamError::Banner);
         }
-        let (mut from, mut to, mut size) = (None, None, None);
+        let mut from = None;
+        let mut to = None;
+        let mut size = None;
         loop {
             let at = reader.position;
             let is_repeated = match reader.array()? {
@@ -193,7 +195,8 @@ mod tests {
 
     fn decode(input: impl Read) -> Result<(Header, Vec<Record>, Vec<u8>)> {
         let mut reader = Reader::new(input)?;
-        let (mut records, mut data) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut data = Vec::new();
         while let Some(record) = reader.next_record()? {
             let mut bytes = vec![0; if record.is_zero { 0 } else { record.length as usize }];
             reader.fill(&mut bytes)?;

@@ -46,8 +46,10 @@ fn a_single_volume_keeps_writing_while_it_cuts() {
     harness.write(2, 1, 8);
     assert_eq!(written_layers(&harness), [LAYER, TOP]);
     assert_eq!(reports(&harness), []);
-    harness
-        .answer_all(|r| written(r).filter(|_| matches!(r, Request::Write(w) if w.layer == LAYER)));
+    harness.answer_all(|r| match r {
+        Request::Write(write) if write.layer == LAYER => written(r),
+        _ => None,
+    });
     assert_eq!(reports(&harness), [ChainReport::Cut(GROUP)]);
 }
 

@@ -308,9 +308,8 @@ fn an_undo_resumes_the_write_if_the_holder_accepted_a_duplicate() {
     let mut harness = Harness::active(ReadMode::Lease);
     harness.write(1, 0, 9);
     let refused = |disk| disk == B;
-    harness.answer_by_disk(|disk, r| match refused(disk) {
-        true => Some(Reply::Refused(Refusal::NoSpace)),
-        false => written(r),
+    harness.answer_by_disk(|disk, r| {
+        if refused(disk) { Some(Reply::Refused(Refusal::NoSpace)) } else { written(r) }
     });
     // A duplicate of the request found space between the refusal and this read.
     harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 9)] }));

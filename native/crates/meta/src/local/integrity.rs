@@ -31,7 +31,8 @@ pub fn unreported_losses(
     lost: &BTreeSet<u64>,
 ) -> Vec<BlockRange> {
     let integrity = state.integrity();
-    let (damage, scrub) = (integrity.damage.get(&volume), integrity.newest_scrub(volume));
+    let damage = integrity.damage.get(&volume);
+    let scrub = integrity.newest_scrub(volume);
     let is_reported =
         |block: u64| damage.and_then(|damage| damage.find(block)).is_some_and(|r| r.scrub >= scrub);
     BlockRange::coalesce(lost.iter().copied().filter(|block| !is_reported(*block)))
@@ -66,8 +67,8 @@ pub fn lost_blocks_on(state: &ClusterState, disk: DiskId) -> BTreeSet<(PgId, Lay
         };
         let blocks = damage.ranges.iter().flat_map(|range| range.first..range.end());
         for block in blocks {
-            let (pg, address) =
-                (pg_of(block), policy.layout().map_or(block, |layout| layout.row_of(block)));
+            let pg = pg_of(block);
+            let address = policy.layout().map_or(block, |layout| layout.row_of(block));
             if has_valid_replica(state, pg, disk)
                 && volume_block(state, disk, pg, address) == Some(block)
             {

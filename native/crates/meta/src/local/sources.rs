@@ -34,7 +34,8 @@ impl Sources {
 
     /// Returns whether the disks that satisfy `serves` are enough.
     pub fn suffice(&self, serves: impl Fn(DiskId) -> bool) -> bool {
-        let (mut replicas, mut positions) = (0, 0u32);
+        let mut replicas = 0;
+        let mut positions = 0u32;
         for (_, position) in self.members.iter().filter(|(disk, _)| serves(*disk)) {
             match position {
                 Some(position) => positions |= 1 << position,

@@ -175,7 +175,8 @@ fn random_states_after_long_workloads_are_the_old_log_or_the_new_one() {
             run.dir.fail_after(random.below(40));
             while run.step().is_ok() {}
             let names = random.below(run.dir.pending_names() as u64 + 1) as usize;
-            let (mask, share) = (random.next_u64(), random.below(5));
+            let mask = random.next_u64();
+            let share = random.below(5);
             run.dir.crash_as(names, |bytes, synced| {
                 let added = bytes.len() - synced;
                 let length = synced + added * share as usize / 4;

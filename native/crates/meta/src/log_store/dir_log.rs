@@ -115,7 +115,8 @@ impl<D: Dir> DirLog<D> {
         at: Position,
         entries: &[LogEntry],
     ) -> Result<(), LogError> {
-        let (cluster_id, peer) = (self.cluster_id, self.peer);
+        let cluster_id = self.cluster_id;
+        let peer = self.peer;
         let start = Body::Start { version: LOG_VERSION, incompat: 0, cluster_id, peer, at };
         let append = Body::Append { hard_state, entries: entries.to_vec() };
         let mut bytes = Vec::new();
@@ -150,7 +151,8 @@ impl<D: Dir> DirLog<D> {
     /// Replays the records up to any torn append. Returns `false` if there is no log file.
     fn read_log(&mut self, recovered: &mut Recovered) -> Result<bool, LogError> {
         let Some(bytes) = self.dir.read(LOG)? else { return Ok(false) };
-        let (mut offset, mut sequence) = (0, 0u64);
+        let mut offset = 0;
+        let mut sequence = 0u64;
         while offset < bytes.len() {
             let rest = &bytes[offset..];
             let Some((_, body)) = record::get(rest).filter(|(found, _)| *found == sequence) else {

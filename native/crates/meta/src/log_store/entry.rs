@@ -103,7 +103,8 @@ impl Codec for ProposalBytes {
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let bytes = Bytes::get(reader)?;
         if bytes.is_empty() || bytes.len() > PROPOSAL_BYTES_MAX {
-            let (value, max) = (bytes.len() as u64, PROPOSAL_BYTES_MAX as u64);
+            let value = bytes.len() as u64;
+            let max = PROPOSAL_BYTES_MAX as u64;
             return Err(DecodeError::TooLong { what: "proposal", value, max });
         }
         Ok(Self(bytes))

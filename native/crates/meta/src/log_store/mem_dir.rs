@@ -81,9 +81,10 @@ impl MemDir {
         disk.fail_after = None;
         for file in &mut disk.files {
             let synced = file.durable.len();
-            match file.bytes.len() > synced && file.bytes.starts_with(&file.durable) {
-                true => tear(&mut file.bytes, synced),
-                false => file.bytes = file.durable.clone(),
+            if file.bytes.len() > synced && file.bytes.starts_with(&file.durable) {
+                tear(&mut file.bytes, synced)
+            } else {
+                file.bytes = file.durable.clone();
             }
             file.durable = file.bytes.clone();
         }

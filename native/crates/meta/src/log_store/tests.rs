@@ -162,7 +162,8 @@ impl Run {
         let mut next = model.clone();
         if far || index == 0 {
             let at = Position { index: model.last() + 5, term: model.hard_state.term + 1 };
-            (next.start, next.entries) = (at, vec![]);
+            next.start = at;
+            next.entries = vec![];
             next.hard_state.term = at.term;
             next.snapshot = Some(snapshot(at.index, at.term));
         } else {
@@ -175,7 +176,8 @@ impl Run {
         }
         let mut between = next.clone();
         if !(far || index == 0) {
-            (between.start, between.entries) = (model.start, model.entries.clone());
+            between.start = model.start;
+            between.entries = model.entries.clone();
         }
         between.hard_state = model.hard_state;
         self.possible = vec![between, next.clone()];

@@ -170,9 +170,10 @@ fn check_snapshot(
         return Err(Refused::Contradiction("the leader lacks committed entries"));
     }
     let taken = ClusterState::decode(&snapshot.state).map_err(|error| {
-        match error.is_unsupported_version() {
-            true => Refused::Newer(error),
-            false => Refused::Malformed(error),
+        if error.is_unsupported_version() {
+            Refused::Newer(error)
+        } else {
+            Refused::Malformed(error)
         }
     })?;
     if taken.index() != snapshot.at.index || *taken.voters() != snapshot.voters {

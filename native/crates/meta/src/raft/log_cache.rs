@@ -78,7 +78,9 @@ impl LogCache {
 
     /// Discards all entries, so that the log continues after `at`.
     pub fn reset(&mut self, at: Position, voters: Voters) {
-        (self.start, self.bytes, self.voters) = (at, 0, voters);
+        self.start = at;
+        self.bytes = 0;
+        self.voters = voters;
         self.entries.clear();
         self.snapshot = None;
     }
@@ -142,7 +144,8 @@ impl Storage for LogCache {
         assert!(high <= self.last() + 1, "entries beyond the log");
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         let first = (low - self.start.index - 1) as usize;
-        let (mut bytes, mut out) = (0u64, Vec::new());
+        let mut bytes = 0u64;
+        let mut out = Vec::new();
         for entry in self.entries.range(first..first + (high - low) as usize) {
             bytes += entry.data.len() as u64;
             if bytes > bytes_max && !out.is_empty() {

@@ -89,7 +89,8 @@ impl RaftMessage {
     /// If the bytes are malformed, exceed [`MESSAGE_BYTES_MAX`] or have another version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > MESSAGE_BYTES_MAX {
-            let (value, max) = (bytes.len() as u64, MESSAGE_BYTES_MAX as u64);
+            let value = bytes.len() as u64;
+            let max = MESSAGE_BYTES_MAX as u64;
             return Err(DecodeError::TooLong { what: "message", value, max });
         }
         let mut reader = Reader::new(bytes);
@@ -148,8 +149,7 @@ impl RaftMessage {
 }
 
 pub(super) fn entry_to_library(entry: &LogEntry) -> Entry {
-    let mut out = Entry::default();
-    (out.index, out.term) = (entry.index, entry.term);
+    let mut out = Entry { index: entry.index, term: entry.term, ..Entry::default() };
     match &entry.payload {
         Payload::Empty => {}
         Payload::Proposal { bytes } => out.data = bytes.0.clone(),
@@ -180,7 +180,8 @@ pub(super) fn entry_from_library(entry: &Entry) -> LogEntry {
 pub(super) fn snapshot_to_library(snapshot: &Snapshot) -> eraftpb::Snapshot {
     let mut out = eraftpb::Snapshot { data: snapshot.state.clone(), ..Default::default() };
     let metadata = out.mut_metadata();
-    (metadata.index, metadata.term) = (snapshot.at.index, snapshot.at.term);
+    metadata.index = snapshot.at.index;
+    metadata.term = snapshot.at.term;
     metadata.set_conf_state(conf_state(&snapshot.voters));
     out
 }

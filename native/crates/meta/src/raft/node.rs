@@ -316,7 +316,10 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns the number of entries that `peer` is behind, or `None` unless this node is the
     /// leader and `peer` is a member.
     pub fn lag_of(&self, peer: PeerId) -> Option<u64> {
-        let progress = self.raw.raft.prs().get(peer.0).filter(|_| self.is_leader())?;
+        if !self.is_leader() {
+            return None;
+        }
+        let progress = self.raw.raft.prs().get(peer.0)?;
         Some(self.raw.raft.raft_log.last_index().saturating_sub(progress.matched))
     }
 
@@ -335,9 +338,10 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns the number of ticks, at least 1, until the next heartbeat or election timeout.
     pub fn ticks_until_due(&self) -> u64 {
         let raft = &self.raw.raft;
-        let (elapsed, after) = match self.is_leader() {
-            true => (raft.heartbeat_elapsed(), raft.heartbeat_timeout()),
-            false => (raft.election_elapsed, raft.randomized_election_timeout()),
+        let (elapsed, after) = if self.is_leader() {
+            (raft.heartbeat_elapsed(), raft.heartbeat_timeout())
+        } else {
+            (raft.election_elapsed, raft.randomized_election_timeout())
         };
         if self.ticks == 0 { 1 } else { after.saturating_sub(elapsed).max(1) as u64 }
     }
@@ -500,16 +504,18 @@ impl<S: LogStore> RaftNode<S> {
     }
 
     fn check_leader(&self) -> Result<(), NotProposed> {
-        match self.is_leader() && self.state.is_some() {
-            true => Ok(()),
-            false => Err(NotProposed::NotLeader { leader: self.leader() }),
+        if self.is_leader() && self.state.is_some() {
+            Ok(())
+        } else {
+            Err(NotProposed::NotLeader { leader: self.leader() })
         }
     }
 
     /// Overrides the random timeout that the library draws on every change of role.
     pub(super) fn set_election_timeout(&mut self) {
         let RaftConfig { seed, peer, election_ticks, .. } = self.config;
-        let (none, raft) = (BTreeSet::new(), &mut self.raw.raft);
+        let none = BTreeSet::new();
+        let raft = &mut self.raw.raft;
         let voters = self.state.as_ref().map_or(&none, |state| &state.voters().voters);
         let elector = Elector { seed, peer, voters };
         let ticks = elector.timeout_ticks(raft.term, raft.state, election_ticks);

@@ -15,7 +15,8 @@ impl<S: LogStore> MetaService<S> {
         if let Command::SetClusterLevel { level } = command {
             return self.check_upgrade(state, *level);
         }
-        let (needed, level) = (command.level(), state.level());
+        let needed = command.level();
+        let level = state.level();
         (needed > level).then_some(Rejection::Level { needed, level })
     }
 

@@ -84,7 +84,8 @@ impl<S: LogStore> MetaService<S> {
     /// followers and has applied entries since the previous call.
     pub fn take_delta(&mut self) -> Option<LogDelta> {
         let node = self.node.as_ref().filter(|node| node.is_established_leader())?;
-        let (state, published) = (node.state()?, self.gossip.published);
+        let state = node.state()?;
+        let published = self.gossip.published;
         let followers = state.peers().len() - state.voters().voters.len();
         if followers < FOLLOWERS_MIN || published == state.index() {
             return None;
@@ -97,8 +98,10 @@ impl<S: LogStore> MetaService<S> {
         if entries.len() == 1 && encode(&entries).len() > ENTRY_BYTES_MAX {
             entries.clear();
         }
-        let (cluster_id, incarnation) = (state.cluster_id(), state.incarnation());
-        let (branch, signer) = (state.branch(), self.config.peer);
+        let cluster_id = state.cluster_id();
+        let incarnation = state.incarnation();
+        let branch = state.branch();
+        let signer = self.config.peer;
         self.gossip.published = last;
         self.gossip.traffic.deltas_published += 1;
         Some(LogDelta { cluster_id, incarnation, branch, signer, last, entries })
@@ -112,14 +115,18 @@ impl<S: LogStore> MetaService<S> {
         now: Now,
     ) -> Result<DeltaVerdict, Fatal> {
         self.set_time(now);
-        let Some(state) = self.state().filter(|_| !self.is_superseded()) else {
+        if self.is_superseded() {
+            return Ok(DeltaVerdict::Ignore);
+        }
+        let Some(state) = self.state() else {
             return Ok(DeltaVerdict::Ignore);
         };
         let delta = match LogDelta::open(bytes, state, verify) {
             Ok(delta) => delta,
             Err(verdict) => return Ok(verdict),
         };
-        let (last, is_follower) = (delta.last, self.node.is_none());
+        let last = delta.last;
+        let is_follower = self.node.is_none();
         let is_needed = is_follower && last > state.index();
         let is_waiting = self.gossip.early.contains_key(&last);
         if last <= self.gossip.seen && (!is_needed || is_waiting) {
@@ -196,7 +203,8 @@ impl<S: LogStore> MetaService<S> {
     /// Returns whether gossip replaces polling for now, and ends a subscription that has failed.
     /// A peer that waits for its own proposal or barrier polls, because that is faster.
     pub(super) fn relies_on_gossip(&mut self) -> bool {
-        let (applied, now_ms) = (self.applied_index(), self.now.boot_ms);
+        let applied = self.applied_index();
+        let now_ms = self.now.boot_ms;
         self.gossip.overdue_at.retain(|index, _| *index > applied);
         // Without a lease, nothing would reveal that gossip has stopped.
         let has_lease = self.lease.valid_until_ms() > now_ms;

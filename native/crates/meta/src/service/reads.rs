@@ -132,7 +132,10 @@ impl<S: LogStore> MetaService<S> {
 
     pub(super) fn begin_round(&mut self, purpose: Purpose) -> Result<(), Fatal> {
         let can_start = self.is_leader() && self.reads.rounds.len() < ROUNDS_MAX;
-        let Some(node) = self.node.as_mut().filter(|_| can_start) else { return Ok(()) };
+        if !can_start {
+            return Ok(());
+        }
+        let Some(node) = self.node.as_mut() else { return Ok(()) };
         self.reads.next_round += 1;
         let round = self.reads.next_round;
         if node.read_index(round)?.is_ok() {

@@ -58,16 +58,18 @@ impl<S: LogStore> MetaService<S> {
         let due = due.into_iter().filter(|at_ms| *at_ms > self.ticks.service_ms);
         // While a disk is reported, any message may decide its eviction, so each one warrants a
         // tick.
-        let awake_ms = match self.eviction.has_reports() {
-            true => 0,
-            false => self.ticks.service_ms + AWAKE_TICKS * tick_ms,
+        let awake_ms = if self.eviction.has_reports() {
+            0
+        } else {
+            self.ticks.service_ms + AWAKE_TICKS * tick_ms
         };
         TickSchedule { at_ms: due.fold(regular, u64::min), awake_ms }
     }
 
     /// Ticks the Raft node once for each interval that has elapsed.
     pub(super) fn tick_consensus(&mut self) -> Result<(), Fatal> {
-        let (now_ms, tick_ms) = (self.now.boot_ms, self.config.raft_tick_ms);
+        let now_ms = self.now.boot_ms;
+        let tick_ms = self.config.raft_tick_ms;
         while now_ms.saturating_sub(self.ticks.raft_ms) >= tick_ms {
             self.ticks.raft_ms += tick_ms;
             // Do not catch up after a long pause, because the other peers have held elections

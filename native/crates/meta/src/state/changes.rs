@@ -68,7 +68,7 @@ impl ClusterState {
     /// Returns the volumes that may have been added, changed or removed since `cursor`, or `None`
     /// if that is not known.
     pub fn volumes_changed_since(&self, cursor: &StateCursor) -> Option<BTreeSet<VolumeId>> {
-        self.volumes.changed_after(cursor.index).filter(|_| self.continues(cursor))
+        if self.continues(cursor) { self.volumes.changed_after(cursor.index) } else { None }
     }
 
     /// Returns whether every log entry since `cursor` created an empty volume or extended the

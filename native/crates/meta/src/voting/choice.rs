@@ -101,7 +101,8 @@ fn choose<'a>(
     let mut chosen: Vec<&Candidate<'_>> = Vec::new();
     let mut left: Vec<&Candidate<'_>> = candidates.iter().collect();
     while chosen.len() < count {
-        let (zones, racks) = (zones_of(&chosen), racks_of(&chosen));
+        let zones = zones_of(&chosen);
+        let racks = racks_of(&chosen);
         let rank = |c: &&Candidate<'_>| {
             let zone = zones.get(&zone(c.peer)).copied().unwrap_or(0);
             let rack = racks.get(&rack(c.peer)).copied().unwrap_or(0);

@@ -82,7 +82,8 @@ fn fill(bench: &mut Bench) {
 }
 
 fn measure(bench: &mut Bench, shape: &Shape, name: &str, time: Duration) {
-    let (started, cpu) = (Instant::now(), cpu_us());
+    let started = Instant::now();
+    let cpu = cpu_us();
     let mut sent: Vec<Instant> = vec![started; shape.depth];
     let mut latencies_us: Vec<u32> = Vec::new();
     for (slot, at) in sent.iter_mut().enumerate() {

@@ -43,13 +43,15 @@ fn settle(bench: &mut Bench) {
 
 /// Writes the first block of `count` chunks, which `pick_chunk` selects.
 fn write(bench: &mut Bench, count: u64, mut pick_chunk: impl FnMut(&mut Bench) -> u64) {
-    let (mut sent, mut out) = (0, 0);
+    let mut sent = 0;
+    let mut out = 0;
     while sent < count || out > 0 {
         while sent < count && out < DEPTH {
             let chunk = pick_chunk(bench) % CHUNKS;
             let op = bench.write(chunk * CHUNK_BLOCKS, 1);
             bench.store.submit(0, op);
-            (sent, out) = (sent + 1, out + 1);
+            sent += 1;
+            out += 1;
         }
         out -= bench.run_once().len();
     }

@@ -62,8 +62,11 @@ impl NbdDevice {
         if owner != ours.tag {
             return None;
         }
-        let (volume, incarnation, generation) = (VolumeId(number()?), number()?, number()?);
-        let (name, is_force_detached) = (parts.next()?.to_owned(), false);
+        let volume = VolumeId(number()?);
+        let incarnation = number()?;
+        let generation = number()?;
+        let name = parts.next()?.to_owned();
+        let is_force_detached = false;
         Some(Self { index, owner, is_force_detached, volume, incarnation, generation, name })
     }
 }
@@ -181,7 +184,9 @@ pub fn reconnect(device: &NbdDevice, socket: &OwnedFd) -> Result<(), DeviceError
 /// # Errors
 /// The driver's error.
 pub fn grow(device: &NbdDevice, size_bytes: u64) -> Result<(), DeviceError> {
-    let (index, backend, size) = (device.index, device.backend(), Some(size_bytes));
+    let index = device.index;
+    let backend = device.backend();
+    let size = Some(size_bytes);
     Ok(control()?.reconfigure(&Reconfigure { index, socket: None, backend, size })?)
 }
 

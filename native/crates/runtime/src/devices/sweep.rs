@@ -117,7 +117,8 @@ mod tests {
 
     fn info(owner: u32) -> Result<DeviceInfo, ControlError> {
         let DeviceRecord { device, queues, depth, max_io_bytes, .. } = record();
-        let (state, features) = (DeviceState::Quiesced, Features::REQUIRED);
+        let state = DeviceState::Quiesced;
+        let features = Features::REQUIRED;
         let owner = Some(OwnerTag(owner));
         Ok(DeviceInfo { device, queues, depth, state, max_io_bytes, server: None, features, owner })
     }

@@ -45,7 +45,8 @@ pub fn prepare(
     pool: &BufferPool,
     io: DiskIo,
 ) -> Result<(squeue::Entry, DiskOp), DiskDone> {
-    let (id, fd) = (io.id, disk.fd());
+    let id = io.id;
+    let fd = disk.fd();
     let (entry, op) = match io.kind {
         IoKind::Read { offset, len } => read(fd, pool, id, offset, len as usize),
         IoKind::Write { offset, bufs, durable } => {

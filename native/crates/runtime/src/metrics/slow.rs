@@ -33,7 +33,7 @@ impl SlowLog {
         if entries.len() == ENTRIES_MAX {
             let is_old = entries[0].at_ms.abs_diff(op.at_ms) > RETENTION_MS;
             let fastest = (0..entries.len()).min_by_key(|at| entries[*at].total_us);
-            entries.remove(fastest.filter(|_| !is_old).unwrap_or(0));
+            entries.remove(if is_old { 0 } else { fastest.unwrap_or(0) });
         }
         entries.push_back(op);
     }

@@ -244,7 +244,8 @@ impl LinkHandler for FrameDecoder<'_> {
 
 impl FrameDecoder<'_> {
     fn take(&mut self, frame: &Frame<'_>) -> Result<(), CodecError> {
-        let (conn, wire_id) = (self.conn, frame.header.request_id);
+        let conn = self.conn;
+        let wire_id = frame.header.request_id;
         let event = match frame.header.kind {
             Kind::Request => {
                 let request = codec::decode_request(frame)?;
@@ -268,7 +269,8 @@ impl FrameDecoder<'_> {
                 return Ok(());
             }
             kind => {
-                let (flags, bytes) = (frame.header.flags, frame.meta.to_vec());
+                let flags = frame.header.flags;
+                let bytes = frame.meta.to_vec();
                 ConnEvent::Service { conn, kind, wire_id, flags, bytes }
             }
         };

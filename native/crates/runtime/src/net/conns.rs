@@ -197,8 +197,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let dialling = std::thread::spawn(move || {
             let (trust, own) = member(2);
-            let (socket, dial) =
-                (TcpStream::connect(address).unwrap(), Dial::Member(key(1).public()));
+            let socket = TcpStream::connect(address).unwrap();
+            let dial = Dial::Member(key(1).public());
             Handshake::dial(socket, &trust, dial, &own, Purpose::Raft).unwrap().finish().unwrap()
         });
         let (trust, own) = member(1);
@@ -211,10 +211,12 @@ mod tests {
     fn an_invalid_early_frame_closes_the_connection() {
         let (_, inbox) = mailbox::<()>().unwrap();
         let mut reactor = Reactor::new(64, inbox.wake_fd()).unwrap();
-        let (mut conns, mut events) = (PeerConns::new(), Vec::new());
+        let mut conns = PeerConns::new();
+        let mut events = Vec::new();
         let (mut accepted, _other_end) = established();
         // A reply without a request.
-        let (meta, payload) = (Vec::new(), bytes::Bytes::new());
+        let meta = Vec::new();
+        let payload = bytes::Bytes::new();
         accepted.early.push(EarlyFrame { kind: Kind::Reply, wire_id: 9, flags: 0, meta, payload });
         let key = conns.adopt(accepted, &mut reactor, &mut events);
         conns.flush(&mut reactor, &mut events);

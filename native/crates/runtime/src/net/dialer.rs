@@ -171,7 +171,10 @@ fn try_addresses<T>(
     let membership =
         trust.membership().ok_or_else(|| DialError::other("this peer is not in a cluster"))?;
     let mut last = "the peer has no address".to_owned();
-    let (mut refusals, mut branch, mut is_removal, mut is_timeout) = (0, None, false, false);
+    let mut refusals = 0;
+    let mut branch = None;
+    let mut is_removal = false;
+    let mut is_timeout = false;
     let mut duplicate = None;
     let own = &target.address.addresses;
     let others = fallbacks.iter().filter(|address| !own.contains(address));

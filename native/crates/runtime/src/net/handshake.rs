@@ -130,7 +130,8 @@ impl Handshake {
         mut admit: impl FnMut(&Greeting) -> Result<(), HelloRefusal>,
     ) -> Result<Self, HandshakeError> {
         let pool = trust.pool.clone();
-        let (greeter, credential) = (membership.greeter, membership.credential.clone());
+        let greeter = membership.greeter;
+        let credential = membership.credential.clone();
         let link = Link::accept(&trust.endpoint, greeter, credential, pool, now_ns());
         Self::new(socket, link)?.open(&mut admit)
     }

@@ -55,7 +55,8 @@ impl HandshakeSlots {
             abort_one(&mut entries);
             entries = self.released.wait(entries).unwrap_or_else(PoisonError::into_inner);
         }
-        let (network, phase) = (network_of(from), Phase::Greeting);
+        let network = network_of(from);
+        let phase = Phase::Greeting;
         entries.push(Entry { socket: socket.clone(), network, phase });
         Ok(HandshakeSlot { slots: self.clone(), socket })
     }

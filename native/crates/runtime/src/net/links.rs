@@ -404,7 +404,8 @@ mod tests {
     }
 
     fn links(book: Arc<AddressBook>) -> Links {
-        let (pool, keys) = (BufferPool::new(1 << 20), MemberKeys::new([]));
+        let pool = BufferPool::new(1 << 20);
+        let keys = MemberKeys::new([]);
         let identity = SecretKey::generate().unwrap();
         let endpoint = Endpoint::new(&identity, keys.clone(), StreamLimits::default());
         let dialer = Arc::new(Dialer::new(Arc::new(TrustRoot::new(endpoint, keys, pool))));
@@ -420,9 +421,12 @@ mod tests {
     #[test]
     fn a_removed_disk_is_not_redialled() {
         let book = Arc::new(AddressBook::default());
-        let (mut links, (_wakes, mut reactor)) = (links(book.clone()), reactor());
-        let (mut conns, mut events) = (PeerConns::new(), Vec::new());
-        let (removed, stays) = (DISK, DiskId(2));
+        let mut links = links(book.clone());
+        let (_wakes, mut reactor) = reactor();
+        let mut conns = PeerConns::new();
+        let mut events = Vec::new();
+        let removed = DISK;
+        let stays = DiskId(2);
         for disk in [removed, stays] {
             let state = State::Down { since_us: 1, retry_at_us: 2 };
             links.links.insert(disk, Link { state, backoff_us: BACKOFF_MAX_US, last_reply_us: 0 });
@@ -435,8 +439,10 @@ mod tests {
 
     #[test]
     fn a_late_dial_failure_does_not_disconnect_a_local_store() {
-        let (mut links, (_wakes, mut reactor)) = (links(Arc::default()), reactor());
-        let (mut conns, mut events) = (PeerConns::new(), Vec::new());
+        let mut links = links(Arc::default());
+        let (_wakes, mut reactor) = reactor();
+        let mut conns = PeerConns::new();
+        let mut events = Vec::new();
         let (store, mut inbox) = mailbox::<Request>().unwrap();
 
         links.open(DISK);
@@ -447,8 +453,11 @@ mod tests {
             links.on_message(1, message, &mut conns, &mut reactor, &mut events);
         }
         assert!(matches!(events.last(), Some(LinkEvent::Connected { .. })));
-        let (volume, pg, layer) = (VolumeId(1), PgId::new(1, 0), LayerId(1));
-        let (head_epoch, pg_epoch) = (HeadEpoch(1), PgEpoch(1));
+        let volume = VolumeId(1);
+        let pg = PgId::new(1, 0);
+        let layer = LayerId(1);
+        let head_epoch = HeadEpoch(1);
+        let pg_epoch = PgEpoch(1);
         let read = Request::Read { volume, pg, layer, block: 0, blocks: 1, head_epoch, pg_epoch };
         links.send(DISK, 1, 1, read, &mut conns, &mut events);
         links.flush();

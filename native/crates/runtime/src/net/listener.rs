@@ -79,7 +79,8 @@ fn accept_all(listener: &TcpListener, trust: &Arc<TrustRoot>, handler: &Arc<dyn 
         };
         // Without a descriptor or a thread the connection is dropped, and the peer redials.
         let Ok(slot) = slots.acquire(&socket, from.ip()) else { continue };
-        let (trust, handler) = (trust.clone(), handler.clone());
+        let trust = trust.clone();
+        let handler = handler.clone();
         let _dropped = thread::Builder::new().name("handshake".into()).spawn(move || {
             if let Err(error) = serve(socket, from.ip(), &trust, &*handler, &slot) {
                 handler.refused(from, &error);
@@ -128,9 +129,10 @@ fn admit(
 ) -> Result<(), HandshakeError> {
     let request = JoinRequest::decode(&handshake.receive(Kind::Join)?)
         .map_err(|error| HandshakeError::Link(LinkError::Hello(error)))?;
-    let reply = match slot.begin_join() {
-        true => handler.join(&request, joiner),
-        false => JoinReply::Refused(JoinRefusal::Unavailable),
+    let reply = if slot.begin_join() {
+        handler.join(&request, joiner)
+    } else {
+        JoinReply::Refused(JoinRefusal::Unavailable)
     };
     let reply = reply.encode().map_err(|error| HandshakeError::Link(LinkError::Hello(error)))?;
     handshake.send(Kind::JoinReply, &reply)

@@ -38,7 +38,8 @@ impl Activity {
 
     /// Records that a wait ended with a completion.
     pub(super) fn record_completion(&mut self) {
-        (self.streak, self.silence) = (self.streak.saturating_add(1), Duration::ZERO);
+        self.streak = self.streak.saturating_add(1);
+        self.silence = Duration::ZERO;
     }
 }
 

@@ -108,7 +108,8 @@ impl BusyPoll {
             // A wait in which the thread sleeps is longer by the wakeups that polling would save.
             let is_short = now_us - self.since_us <= self.window_us + self.window_us / 4;
             *history = *history << 1 | u16::from(is_short);
-            (self.since_us, self.finished) = (now_us, 0);
+            self.since_us = now_us;
+            self.finished = 0;
         }
         self.awaited = awaited;
     }
@@ -158,7 +159,8 @@ mod tests {
 
     /// Returns the percentages of the waits for results and for requests in which the thread polls.
     fn run(busy: &mut BusyPoll, load: Load) -> [u32; 2] {
-        let (mut polls, mut now_us) = ([0; 2], busy.since_us + BACKOFF_US_MAX);
+        let mut polls = [0; 2];
+        let mut now_us = busy.since_us + BACKOFF_US_MAX;
         let events = [BusyPoll::on_started, BusyPoll::on_finished];
         for round in 1..=ROUNDS {
             for (kind, wait_us) in [load.latency_us, load.think_us].into_iter().enumerate() {

@@ -324,7 +324,8 @@ impl<T> Reactor<T> {
 
     /// Submits, and lets the kernel run deferred completion work, without sleeping.
     fn enter_nonblocking(&mut self) -> io::Result<()> {
-        let (count, flags) = (self.ring.submission().len() as u32, EnterFlags::GETEVENTS);
+        let count = self.ring.submission().len() as u32;
+        let flags = EnterFlags::GETEVENTS;
         // SAFETY: no argument pointer is passed, and the callers of `push` guarantee the entries.
         unsafe { self.ring.submitter().enter::<()>(count, 0, flags.bits(), None) }.map(drop)
     }
@@ -362,7 +363,9 @@ impl<T> Reactor<T> {
     /// Submits and sleeps. Only the first milliseconds of a busy thread's sleep count as I/O wait.
     /// A completion within that time costs one system call.
     fn sleep(&mut self, mut timeout: Option<Duration>) -> io::Result<()> {
-        if let Some(limit) = self.activity.busy_limit().filter(|_| self.serves_io) {
+        if self.serves_io
+            && let Some(limit) = self.activity.busy_limit()
+        {
             let limit = timeout.map_or(limit, |timeout| timeout.min(limit));
             self.enter_blocking(Some(limit), EnterFlags::empty())?;
             if self.must_return() {

@@ -131,10 +131,14 @@ impl Shutdown {
 
     /// Announces the departure, unless no leader is reachable.
     fn announce_leave(&mut self, disks: &Disks) {
-        let (context, now_ms) = (&self.context, clock::now_ms());
-        let Some(peer) = context.peer_id().filter(|_| context.meta.shared().is_reachable()) else {
-            self.phase = Phase::Leaving { until_ms: now_ms };
-            return;
+        let context = &self.context;
+        let now_ms = clock::now_ms();
+        let peer = match context.peer_id() {
+            Some(peer) if context.meta.shared().is_reachable() => peer,
+            _ => {
+                self.phase = Phase::Leaving { until_ms: now_ms };
+                return;
+            }
         };
         disks.stores().announce_log_positions();
         let command = Command::LeavePeer { peer, process: Hex(context.process) };

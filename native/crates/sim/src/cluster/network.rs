@@ -48,8 +48,10 @@ const RESEND_US: u64 = 25_000;
 
 impl Network {
     pub fn new(peers: u64) -> Self {
-        let (blocked, connections) = (BTreeSet::new(), BTreeMap::new());
-        let (clogged, first_links) = (BTreeMap::new(), BTreeMap::new());
+        let blocked = BTreeSet::new();
+        let connections = BTreeMap::new();
+        let clogged = BTreeMap::new();
+        let first_links = BTreeMap::new();
         Self {
             blocked,
             clogged,
@@ -208,7 +210,8 @@ impl SimCluster {
         self.counts.messages += 1;
         let deliveries = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
         for _ in 0..deliveries {
-            let (delay, reply) = (self.delay(), reply.clone());
+            let delay = self.delay();
+            let reply = reply.clone();
             self.schedule(
                 delay,
                 Event::ToRequester { requester, disk, link, request_id: id, reply },
@@ -295,8 +298,8 @@ impl SimCluster {
         if !self.net.connections.contains_key(&(requester, disk)) {
             return;
         }
-        let (reachable, handshake_ok) =
-            (self.can_connect(requester, disk), self.can_handshake(requester, disk));
+        let reachable = self.can_connect(requester, disk);
+        let handshake_ok = self.can_handshake(requester, disk);
         let boot_id = self.disks[&disk].boot_id;
         let link = self.net.next_link;
         let connection = self.net.connections.get_mut(&(requester, disk)).expect("checked above");
@@ -305,7 +308,9 @@ impl SimCluster {
         match (connection.up, reachable && is_same) {
             (true, false) => self.break_connection(requester, disk),
             (false, true) => {
-                (connection.up, connection.link, connection.boot_id) = (true, link, boot_id);
+                connection.up = true;
+                connection.link = link;
+                connection.boot_id = boot_id;
                 self.net.next_link += 1;
                 self.notify_connection(requester, disk, true);
             }
@@ -328,16 +333,18 @@ impl SimCluster {
     fn notify_connection(&mut self, requester: Requester, disk: DiskId, up: bool) {
         match requester {
             Requester::Head(head) => {
-                let event = match up {
-                    true => HeadEvent::Connected { disk },
-                    false => HeadEvent::Disconnected { disk },
+                let event = if up {
+                    HeadEvent::Connected { disk }
+                } else {
+                    HeadEvent::Disconnected { disk }
                 };
                 self.head_event_soon(head, event);
             }
             Requester::Member(joiner) => {
-                let event = match up {
-                    true => MemberEvent::Connected { disk },
-                    false => MemberEvent::Disconnected { disk },
+                let event = if up {
+                    MemberEvent::Connected { disk }
+                } else {
+                    MemberEvent::Disconnected { disk }
                 };
                 self.member_event_soon(joiner, event);
             }

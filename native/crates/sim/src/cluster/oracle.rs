@@ -67,10 +67,8 @@ impl CommittedState {
         };
         let volume = |v| (VolumeId(v), VolumeRecord::new(plan.blocks));
         // With metadata services the state starts empty, and is filled as commands commit.
-        let (pg_count, volumes) = match plan.scenario.services {
-            true => (0, 0),
-            false => (plan.pg_count, plan.volumes),
-        };
+        let (pg_count, volumes) =
+            if plan.scenario.services { (0, 0) } else { (plan.pg_count, plan.volumes) };
         Self {
             records: (0..pg_count).map(record).collect(),
             volumes: (1..=volumes).map(volume).collect(),
@@ -197,7 +195,8 @@ impl SimCluster {
     }
 
     fn on_report(&mut self, peer: u64, disk: DiskId, reason: ReportReason, head: u64) {
-        let (now_ms, owner) = (self.now_ms(), self.plan.peer_of(disk));
+        let now_ms = self.now_ms();
+        let owner = self.plan.peer_of(disk);
         match reason {
             ReportReason::Full { pg } => return self.cancel_join_of(disk, pg),
             ReportReason::Disconnected | ReportReason::Slow | ReportReason::Overdue => {
@@ -313,7 +312,8 @@ impl SimCluster {
     }
 
     fn start_random_join(&mut self, pg: PgId) {
-        let (now_ms, now_us) = (self.now_ms(), self.now_us);
+        let now_ms = self.now_ms();
+        let now_us = self.now_us;
         let record = &self.committed.records[&pg];
         if let Some(joining) = record.joining {
             let failed = self.disks[&joining.disk].failed;
@@ -334,7 +334,10 @@ impl SimCluster {
         };
         let out: Vec<DiskId> = record.members.iter().map(|m| m.disk).filter(may).collect();
         let postpone = !self.healing && self.rng.percent(70);
-        let Some(disk) = self.rng.pick(&out).copied().filter(|_| !postpone) else { return };
+        let Some(disk) = self.rng.pick(&out).copied() else { return };
+        if postpone {
+            return;
+        }
         let record = self.committed.records.get_mut(&pg).expect("checked above");
         record.join(disk, record.epoch).expect("the PG has no joiner");
         self.publish_view(pg);
@@ -382,7 +385,8 @@ impl SimCluster {
         record.head_epoch = epoch;
         record.owner = Some((peer, boot_id));
         record.granted_at_us = now_us;
-        let (head_epoch, used) = (record.head_epoch, record.used);
+        let head_epoch = record.head_epoch;
+        let used = record.used;
         self.counts.takeovers += 1;
         // The views are read after the commit (rule 12).
         let views = self.committed.views();

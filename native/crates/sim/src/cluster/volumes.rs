@@ -179,7 +179,8 @@ impl SimCluster {
         }
         for peer in 0..self.plan.peers {
             if self.rng.percent(20) {
-                let (volumes, forgotten) = (volumes.clone(), forgotten.clone());
+                let volumes = volumes.clone();
+                let forgotten = forgotten.clone();
                 self.send_to_peer(peer, ToPeer::Deleted { volumes, forgotten });
             }
         }

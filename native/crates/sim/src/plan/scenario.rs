@@ -177,7 +177,8 @@ impl Plan {
             ..ScenarioWeights::default()
         };
         let scenario = Scenario { disks_per_peer: rng.range(1, 4), weights, ..Scenario::default() };
-        let (volumes, blocks) = (rng.range(1, 5), rng.range(4, 16));
+        let volumes = rng.range(1, 5);
+        let blocks = rng.range(4, 16);
         Self {
             peers,
             replicas,
@@ -237,7 +238,8 @@ impl Plan {
             control_outage: weight(2),
             ..ScenarioWeights::default()
         };
-        let (disks_per_peer, blocks) = (rng.range(1, 3), rng.range(2, 9));
+        let disks_per_peer = rng.range(1, 3);
+        let blocks = rng.range(2, 9);
         let scenario = Scenario { disks_per_peer, services: true, weights, ..Scenario::default() };
         let mut plan = Self {
             peers,
@@ -332,7 +334,8 @@ impl Plan {
     }
 
     fn nearly_full(self, rng: &mut SeededRng) -> Self {
-        let (volumes, blocks) = (rng.range(2, 4), rng.range(6, 16));
+        let volumes = rng.range(2, 4);
+        let blocks = rng.range(6, 16);
         let scenario = ScenarioWeights { concurrent_takeover: 3, ..ScenarioWeights::default() };
         Self {
             peers: 3,
@@ -413,7 +416,8 @@ impl Plan {
     /// when it returns, and few peers receive new views.
     fn last_replica_down(self, rng: &mut SeededRng) -> Self {
         let weights = ScenarioWeights { last_replica_down: 10, ..ScenarioWeights::default() };
-        let (view_delivery_percent, view_resend_percent) = (rng.range(10, 60), rng.range(2, 20));
+        let view_delivery_percent = rng.range(10, 60);
+        let view_resend_percent = rng.range(2, 20);
         let scenario =
             Scenario { view_delivery_percent, view_resend_percent, weights, ..Scenario::default() };
         let faults = Weights {

@@ -135,7 +135,8 @@ fn append_renumbered(
 /// Splits `text` into request IDs and the text between them, and passes each part to `found`.
 fn split_request_ids(text: &str, mut found: impl FnMut(&str, Option<u64>)) {
     let bytes = text.as_bytes();
-    let (mut from, mut at) = (0, 0);
+    let mut from = 0;
+    let mut at = 0;
     while at < bytes.len() {
         if !bytes[at].is_ascii_digit() {
             at += 1;

@@ -161,7 +161,8 @@ impl SearchState {
 
     /// Records a write that was acknowledged before the search started.
     pub fn add_acknowledged_write(&mut self, block: u64, value: u64, version: Version) {
-        let (start, end) = (self.tick(), self.tick());
+        let start = self.tick();
+        let end = self.tick();
         self.histories[block as usize].add(start, Some(end), Effect::Write(value));
         self.acked.push((block, version));
     }
@@ -323,7 +324,8 @@ impl SearchState {
         if self.lease {
             self.head_event(id, HeadEvent::Lease { valid_until_us: u64::MAX });
         }
-        let (head_epoch, views) = (self.epoch, vec![self.record.view()]);
+        let head_epoch = self.epoch;
+        let views = vec![self.record.view()];
         let reads = if self.lease { ReadMode::Lease } else { ReadMode::Confirmed };
         self.head_event(id, HeadEvent::Granted { head_epoch, reads, views });
     }
@@ -340,7 +342,9 @@ impl SearchState {
     }
 
     fn submit(&mut self, head: usize, block: u64, value: Option<u64>) {
-        let (head, op, start) = (self.heads[head].id, self.next, self.tick());
+        let head = self.heads[head].id;
+        let op = self.next;
+        let start = self.tick();
         self.next += 1;
         self.pending.push(PendingOp { op, head, block, start, value });
         let offset = block * BLOCK;
@@ -354,7 +358,8 @@ impl SearchState {
 
     pub fn head_event(&mut self, id: u64, event: HeadEvent) {
         let Some(slot) = self.heads.iter_mut().find(|h| h.id == id) else { return };
-        let (now_us, mut commands) = (slot.now_us, Vec::new());
+        let now_us = slot.now_us;
+        let mut commands = Vec::new();
         slot.head.handle(now_us, event, &mut commands);
         for command in commands {
             match command {
@@ -401,7 +406,8 @@ impl SearchState {
 
     fn send_view_to_member(&mut self, i: usize) {
         self.members[i].view_epoch = self.record.epoch;
-        let (disk, view) = (self.members[i].disk, self.record.view());
+        let disk = self.members[i].disk;
+        let view = self.record.view();
         self.member_event(disk, MemberEvent::View(view));
     }
 
@@ -469,7 +475,8 @@ impl SearchState {
         };
         self.net.retain(|p| !is_affected(p));
         let old = &self.members[i];
-        let (mut store, fit) = (old.store.clone(), old.fit);
+        let mut store = old.store.clone();
+        let fit = old.fit;
         store.crash_after(0);
         self.members[i] = MemberSlot::open(disk, store, fit).into();
         self.send_view_to_member(i);
@@ -506,7 +513,9 @@ impl MemberSlot {
             copy_window_bytes: 4096,
         };
         let member = Member::new(config, recovered);
-        let (view_epoch, replies, next_reply) = (PgEpoch::ZERO, Vec::new(), 1);
+        let view_epoch = PgEpoch::ZERO;
+        let replies = Vec::new();
+        let next_reply = 1;
         Self { disk, member, store, fit, view_epoch, replies, next_reply }
     }
 }

@@ -37,9 +37,10 @@ impl Medium {
     /// Simulates a torn write: each sector is stored with a probability of one half.
     pub fn tear(&mut self, offset: u64, data: &[u8], rng: &mut SeededRng) {
         for (number, sector) in sectors(offset, data) {
-            match rng.percent(50) {
-                true => self.write(number * SECTOR_BYTES as u64, sector),
-                false => self.skip_sector(number, sector),
+            if rng.percent(50) {
+                self.write(number * SECTOR_BYTES as u64, sector)
+            } else {
+                self.skip_sector(number, sector)
             }
         }
     }
@@ -107,9 +108,10 @@ impl Medium {
     }
 
     fn skip_sector(&mut self, number: u64, sector: &[u8]) {
-        match self.get(number)[..] == *sector {
-            true => self.correct.remove(&number),
-            false => self.correct.insert(number, sector.try_into().expect("a sector")),
+        if self.get(number)[..] == *sector {
+            self.correct.remove(&number)
+        } else {
+            self.correct.insert(number, sector.try_into().expect("a sector"))
         };
     }
 
@@ -141,7 +143,8 @@ mod tests {
     fn every_fault_is_recorded_and_can_be_undone() {
         let mut rng = SeededRng::new(5);
         let mut medium = Medium::default();
-        let (old, new) = (vec![1; CELL_BYTES], vec![2; CELL_BYTES]);
+        let old = vec![1; CELL_BYTES];
+        let new = vec![2; CELL_BYTES];
         medium.write(0, &old);
         medium.write(CELL_BYTES as u64, &old);
         for fault in 0..4 {

@@ -68,11 +68,10 @@ impl Snapshot {
 
 impl SimStore {
     pub fn new(plan: &Plan, disk: DiskId) -> Self {
-        match plan.production_store {
-            true => {
-                Self::Production(Box::new(ProductionStore::new(disk, plan.scenario.device_bytes)))
-            }
-            false => Self::Model(Box::new(ModelStore::new(disk, plan.capacity))),
+        if plan.production_store {
+            Self::Production(Box::new(ProductionStore::new(disk, plan.scenario.device_bytes)))
+        } else {
+            Self::Model(Box::new(ModelStore::new(disk, plan.capacity)))
         }
     }
 

@@ -48,8 +48,11 @@ pub struct ModelStore {
 
 impl ModelStore {
     pub fn new(disk: DiskId, capacity: usize) -> Self {
-        let (durable, newest) = (Image::default(), Image::default());
-        let (pending, corrupt, armed) = (VecDeque::new(), BTreeSet::new(), Vec::new());
+        let durable = Image::default();
+        let newest = Image::default();
+        let pending = VecDeque::new();
+        let corrupt = BTreeSet::new();
+        let armed = Vec::new();
         Self { disk: Some(disk), durable, newest, pending, capacity, corrupt, armed, fenced: false }
     }
 
@@ -135,10 +138,13 @@ impl ModelStore {
                 let lost = keys().find(|key| self.newest.is_lost(key));
                 let corrupt = lost.or_else(|| keys().find(|key| self.corrupt.contains(key)));
                 mutant!(ChecksumIgnored => return None);
-                let failed = keys().find(|key| self.newest.holds_data(key)).filter(|_| {
-                    let at = self.armed.iter().position(|f| *f == DiskFault::ReadError);
-                    at.map(|at| self.armed.remove(at)).is_some()
-                });
+                let mut failed = None;
+                if let Some(key) = keys().find(|key| self.newest.holds_data(key))
+                    && let Some(at) = self.armed.iter().position(|f| *f == DiskFault::ReadError)
+                {
+                    self.armed.remove(at);
+                    failed = Some(key);
+                }
                 let block = corrupt.or(failed)?.2;
                 Some(StoreError::BadBlock { block })
             }
@@ -174,7 +180,9 @@ impl ModelStore {
         rng: &mut SeededRng,
     ) -> Vec<(u64, Result<StoreReply, StoreError>)> {
         let failing = self.armed.iter().position(|f| *f == DiskFault::WriteError);
-        if let Some(at) = failing.filter(|_| self.pending.iter().any(|p| p.changes)) {
+        if let Some(at) = failing
+            && self.pending.iter().any(|p| p.changes)
+        {
             self.armed.remove(at);
             mutant!(WriteErrorIgnored => return self.acknowledge_without_persisting());
             return self.fence(rng);

@@ -160,7 +160,8 @@ impl ProductionStore {
 
     pub fn close(&mut self) {
         self.last_position = self.last_position.max(self.position());
-        (self.found, self.store) = (None, None);
+        self.found = None;
+        self.store = None;
         self.done.clear();
     }
 
@@ -256,10 +257,8 @@ impl ProductionStore {
                 break;
             }
             let (io, covers) = self.issued.remove(rng.below(self.issued.len() as u64) as usize);
-            let result = match self.inject_error(&io) {
-                true => Err(EIO),
-                false => Ok(self.execute(&io, covers)),
-            };
+            let result =
+                if self.inject_error(&io) { Err(EIO) } else { Ok(self.execute(&io, covers)) };
             self.open_store().on_io(io.id, result);
             self.pump();
         }
@@ -439,7 +438,8 @@ impl ProductionStore {
                 return Some("the store does not become idle".to_owned());
             }
         }
-        let (id, kept) = (self.open_store().identity().disk, self.open_store().stats());
+        let id = self.open_store().identity().disk;
+        let kept = self.open_store().stats();
         self.close();
         if let Err(error) = self.open(id) {
             // Injected corruption can be in structures that only recovery reads.
@@ -511,11 +511,14 @@ impl ProductionStore {
 }
 
 fn recovered(store: &Store) -> Recovered {
-    let (heads, pgs, watermarks) = (store.volumes(), store.pgs(), store.watermarks());
+    let heads = store.volumes();
+    let pgs = store.pgs();
+    let watermarks = store.watermarks();
     let named = |wanted: LayerState| {
         let found = store.layers().into_iter().filter(|(.., state)| *state == wanted);
         found.map(|(layer, volume, _)| (volume, layer)).collect()
     };
-    let (layers, deleted_layers) = (named(LayerState::Live), named(LayerState::Deleted));
+    let layers = named(LayerState::Live);
+    let deleted_layers = named(LayerState::Deleted);
     Recovered { heads, pgs, watermarks, layers, deleted_layers, ..Recovered::default() }
 }

@@ -229,9 +229,11 @@ fn contiguous(places: &[Place; BLOCKS]) -> Pieces {
     for (bit, cell) in cells_of(places) {
         if cell != next || mask == 0 {
             pieces.extend((mask != 0).then_some((mask, first)));
-            (mask, first) = (0, cell);
+            mask = 0;
+            first = cell;
         }
-        (mask, next) = (mask | 1 << bit, cell + 1);
+        mask |= 1 << bit;
+        next = cell + 1;
     }
     pieces.extend((mask != 0).then_some((mask, first)));
     pieces
@@ -291,7 +293,8 @@ pub fn find_encoded(entry: &[u8], bit: usize) -> IndexedBlock {
     for g in 0..groups {
         let at = pieces_end + g * GROUP_BYTES;
         if le(entry, at, 4) >> bit & 1 == 1 {
-            (stamp_at, exact) = (at + 4, true);
+            stamp_at = at + 4;
+            exact = true;
         }
     }
     let place = find_place(&entry[HEAD_BYTES..pieces_end], bit);

@@ -46,9 +46,10 @@ impl Layout {
         let mut block = AlignedBuf::zeroed(BLOCK_BYTES);
         let decoded = self.coder().recover(&inputs, &[shard.into()], &mut [&mut block[..]]);
         decoded.expect("any k shards of a supported scheme are independent");
-        Some(match block[..] == ZEROS[..BLOCK_BYTES] {
-            true => BlockState::Zero,
-            false => BlockState::Data { data: block.freeze(), crc: 0 },
+        Some(if block[..] == ZEROS[..BLOCK_BYTES] {
+            BlockState::Zero
+        } else {
+            BlockState::Data { data: block.freeze(), crc: 0 }
         })
     }
 
@@ -65,7 +66,8 @@ impl Layout {
     }
 
     fn coder(self) -> &'static Coder {
-        let (data, parity) = (usize::from(self.data), usize::from(self.parity));
+        let data = usize::from(self.data);
+        let parity = usize::from(self.parity);
         CODERS[data - 2][parity - 1].get_or_init(|| {
             let matrix = Matrix::reed_solomon(data, parity).expect("the scheme is supported");
             rusty_erasure::coder(matrix).expect("the matrix has parity rows")
@@ -92,7 +94,8 @@ pub struct SelfTestError;
 /// # Errors
 /// [`SelfTestError`] if any result differs from the expected value.
 pub fn self_test() -> Result<(), SelfTestError> {
-    let (data, parity) = (*DATA_SHARDS.end(), *PARITY_SHARDS.end());
+    let data = *DATA_SHARDS.end();
+    let parity = *PARITY_SHARDS.end();
     let layout = Layout { data, parity, blocks_per_extent: 1024 };
     let row = sample_row(layout);
     let follows_definition = |at: usize| {
@@ -160,7 +163,9 @@ mod tests {
         assert!(layout.is_consistent(&shards));
         shards[1] = Some(&row[2]);
         assert!(!layout.is_consistent(&shards));
-        (shards[1], shards[4], shards[5]) = (None, None, Some(&BlockState::Lost { crc: 1 }));
+        shards[1] = None;
+        shards[4] = None;
+        shards[5] = Some(&BlockState::Lost { crc: 1 });
         assert_eq!(layout.decode(&shards, 1), None);
     }
 }

@@ -47,7 +47,8 @@ enum State {
 impl FrameDecoder {
     /// Creates a decoder that accepts the kinds in `gate` and allocates payloads from `pool`.
     pub fn new(gate: Gate, pool: BufferPool) -> Self {
-        let (state, header) = (State::Header, [0; HEADER_BYTES]);
+        let state = State::Header;
+        let header = [0; HEADER_BYTES];
         Self { gate, pool, state, header, header_bytes: 0, meta: Vec::new() }
     }
 

@@ -66,11 +66,13 @@ impl Gate {
         if !self.allows(header.kind) {
             return Err(FrameError::KindRefused(header.kind));
         }
-        let (bytes, max) = (header.meta_bytes, header.kind.meta_bytes_max());
+        let bytes = header.meta_bytes;
+        let max = header.kind.meta_bytes_max();
         if bytes > max {
             return Err(FrameError::MetaTooLong { bytes, max });
         }
-        let (bytes, max) = (header.payload_bytes, header.kind.payload_bytes_max());
+        let bytes = header.payload_bytes;
+        let max = header.kind.payload_bytes_max();
         if bytes > max {
             return Err(FrameError::PayloadTooLong { bytes, max });
         }

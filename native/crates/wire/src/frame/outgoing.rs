@@ -69,13 +69,15 @@ impl Outgoing {
         meta: impl FnOnce(&mut Vec<u8>),
         payload: impl FnOnce(&mut Payloads<'_>),
     ) -> Result<(), TooLong> {
-        let (start, payloads_before) = (self.headers.len(), self.payloads.len());
+        let start = self.headers.len();
+        let payloads_before = self.payloads.len();
         self.headers.extend_from_slice(&[0; HEADER_BYTES]);
         meta(&mut self.headers);
         let after = self.headers.len();
         let mut sink = Payloads { after, list: &mut self.payloads, bytes: 0 };
         payload(&mut sink);
-        let (meta_bytes, payload_bytes) = (after - start - HEADER_BYTES, sink.bytes);
+        let meta_bytes = after - start - HEADER_BYTES;
+        let payload_bytes = sink.bytes;
         let fits = meta_bytes <= header.kind.meta_bytes_max() as usize
             && payload_bytes <= header.kind.payload_bytes_max() as usize;
         if !fits {

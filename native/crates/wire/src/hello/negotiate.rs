@@ -88,7 +88,8 @@ impl Greeter {
     ) -> HelloReply {
         match *outcome {
             Ok(Greeting { protocol, features, .. }) => {
-                let (peer, nonce) = (self.peer, self.nonce);
+                let peer = self.peer;
+                let nonce = self.nonce;
                 HelloReply::Accepted { protocol, features, peer, nonce, credential }
             }
             Err(refusal) => HelloReply::Refused(refusal),
@@ -137,7 +138,8 @@ pub fn negotiate(
     if matches!(class, PeerClass::Removed(_)) {
         return Err(HelloRefusal::Removed);
     }
-    let (lowest, highest) = (own.protocol_lowest, own.protocol_highest);
+    let lowest = own.protocol_lowest;
+    let highest = own.protocol_highest;
     let protocol = highest.min(hello.protocol_highest);
     if protocol < lowest.max(hello.protocol_lowest) {
         return Err(HelloRefusal::NoCommonProtocol { lowest, highest });
@@ -151,7 +153,8 @@ pub fn negotiate(
     if missing != 0 {
         return Err(HelloRefusal::FeaturesRequired { bits: missing });
     }
-    let (features, purpose) = (own.features_known & offered, hello.purpose);
+    let features = own.features_known & offered;
+    let purpose = hello.purpose;
     let Hello { peer, nonce, incarnation, .. } = *hello;
     Ok(Greeting { protocol, features, peer, nonce, purpose, incarnation })
 }
@@ -173,7 +176,8 @@ pub fn check_reply(
             (*protocol, *features, *peer, *nonce)
         }
     };
-    let (lowest, highest) = (own.protocol_lowest, own.protocol_highest);
+    let lowest = own.protocol_lowest;
+    let highest = own.protocol_highest;
     if !(lowest..=highest).contains(&protocol) {
         return Err(HelloRefusal::NoCommonProtocol { lowest, highest });
     }

@@ -137,8 +137,11 @@ impl HelloReply {
         if reader.u8()? != 0 {
             return Err(Malformed::Value { field: "zero", value: 1 });
         }
-        let (lowest, highest) = (reader.u16()?, reader.u16()?);
-        let (features, peer, nonce) = (reader.u64()?, PeerId(reader.u64()?), reader.u64()?);
+        let lowest = reader.u16()?;
+        let highest = reader.u16()?;
+        let features = reader.u64()?;
+        let peer = PeerId(reader.u64()?);
+        let nonce = reader.u64()?;
         let credential = read_variable(&mut reader, "credential")?;
         // The remaining bytes are an extension of a later version.
         if reader.remaining() > VARIABLE_BYTES_MAX {

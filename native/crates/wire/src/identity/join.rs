@@ -109,7 +109,8 @@ impl JoinRequest {
     /// [`Malformed`] if the bytes are not exactly one request.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        let (token, proof) = (PublicKey(reader.array()?), reader.array()?);
+        let token = PublicKey(reader.array()?);
+        let proof = reader.array()?;
         let details = read_details(&mut reader)?;
         reader.finish()?;
         Ok(Self { token, proof, details })

@@ -92,7 +92,7 @@ fn a_certificate_yields_its_key_and_altered_ones_do_not() {
         let mut other = der.clone();
         other[at] ^= 1;
         let found = certificate::public_key(&other);
-        assert_ne!(found, Some(key(1).public()).filter(|_| at < der.len() - 64));
+        assert_ne!(found, (at < der.len() - 64).then(|| key(1).public()));
     }
     for cut in 0..der.len() {
         assert_eq!(certificate::public_key(&der[..cut]), None);

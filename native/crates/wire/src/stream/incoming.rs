@@ -23,7 +23,9 @@ impl Incoming {
     /// No other method may move bytes, because a receive into this space may be in flight.
     pub fn space(&mut self) -> &mut [u8] {
         if self.start == self.end {
-            (self.start, self.seen, self.end) = (0, 0, 0);
+            self.start = 0;
+            self.seen = 0;
+            self.end = 0;
         } else if self.memory.len() - self.end < self.memory.len() / 2 {
             self.memory.copy_within(self.start..self.end, 0);
             self.end -= self.start;
@@ -64,7 +66,8 @@ mod tests {
     fn compaction_preserves_order_and_the_seen_range() {
         let mut rng = SeededRng::new(1);
         let mut incoming = Incoming::new(0);
-        let (mut sent, mut used) = (0u64, 0u64);
+        let mut sent = 0u64;
+        let mut used = 0u64;
         let byte = |position: u64| (position * 31 % 251) as u8;
         for _ in 0..5000 {
             let space = incoming.space();

@@ -46,7 +46,8 @@ impl SendBuf {
         self.start += count;
         assert!(self.start <= self.end, "sent more bytes than were buffered");
         if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
         }
     }
 

@@ -210,9 +210,10 @@ impl HeadSequencer {
             return self.close(view, volume, self.timing.drain_us);
         }
         self.emit(volume, Action::Disconnect(key));
-        match record.is_some_and(|record| is_fenced(record, view.me, generation)) {
-            true => self.fence(view, volume),
-            false => self.close(view, volume, 0),
+        if record.is_some_and(|record| is_fenced(record, view.me, generation)) {
+            self.fence(view, volume)
+        } else {
+            self.close(view, volume, 0)
         }
     }
 
@@ -232,7 +233,8 @@ impl HeadSequencer {
 
     /// Creates the volume's entry. Returns `None` if the state lacks a record that the head needs.
     fn create(&mut self, view: PeerView<'_>, record: &Volume, generation: u64) -> Option<()> {
-        let (volume, state) = (record.id, view.state?);
+        let volume = record.id;
+        let state = view.state?;
         let config = head_config(state, record, Vec::new(), HeadTiming::default())?;
         self.last_key += 1;
         let entry = HeadEntry {
@@ -260,7 +262,8 @@ impl HeadSequencer {
     fn acquire(&mut self, view: PeerView<'_>, volume: VolumeId) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         entry.state = HeadState::Acquiring;
-        let (purpose, generation) = (Purpose::Take(entry.key), entry.generation);
+        let purpose = Purpose::Take(entry.key);
+        let generation = entry.generation;
         if let Some(expected) = view.volume(volume).map(|record| record.head.epoch) {
             self.emit(volume, Action::TakeHead { purpose, generation, expected });
         }
@@ -299,7 +302,7 @@ impl HeadSequencer {
             Ok(other) => format!("{other:?}"),
             Err(reason) => reason,
         };
-        if let Some(entry) = self.entries.get_mut(&volume).filter(|_| is_wanted) {
+        if is_wanted && let Some(entry) = self.entries.get_mut(&volume) {
             let retry_at_us = view.now_us + self.timing.retry_us;
             entry.state = HeadState::Refused { retry_at_us, reason };
         }
@@ -340,9 +343,10 @@ impl HeadSequencer {
             entry.state = HeadState::Fenced;
         }
         let generation = entry.generation;
-        match entry.is_shared() {
-            true => self.drive_shared(view, volume, SharedInput::Fence),
-            false => self.send(volume, HeadEvent::Revoked),
+        if entry.is_shared() {
+            self.drive_shared(view, volume, SharedInput::Fence)
+        } else {
+            self.send(volume, HeadEvent::Revoked)
         }
         self.report_state(volume);
         self.emit(volume, Action::FenceDevice(generation));

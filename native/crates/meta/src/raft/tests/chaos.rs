@@ -27,7 +27,9 @@ fn run(seed: u64) -> RunStats {
     let mut crashes = 0;
     for step in 0..500 {
         fault(&mut cluster, &mut crashes);
-        if let Some(leader) = cluster.leader().filter(|_| cluster.random.percent(60)) {
+        if let Some(leader) = cluster.leader()
+            && cluster.random.percent(60)
+        {
             let command = command(&mut cluster, step);
             cluster.propose_on(leader, command);
         }

@@ -34,7 +34,9 @@ fn run(seed: u64) -> RunStats {
     for step in 0..800 {
         inject_fault(&mut cluster);
         stats.changes += usize::from(cluster.random.percent(15) && change(&mut cluster));
-        if let Some(leader) = cluster.leader().filter(|_| cluster.random.percent(20)) {
+        if let Some(leader) = cluster.leader()
+            && cluster.random.percent(20)
+        {
             let disk = fixture::new_disk(1, step);
             cluster.propose_on(leader, Command::AddDisk { disk });
         }

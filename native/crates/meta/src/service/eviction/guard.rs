@@ -89,7 +89,8 @@ impl<S: LogStore> MetaService<S> {
         let losses = self.losses(|state| losses_with(state, target, needed_by_policy(state)));
         let Some(only) = self.safe_pgs(losses, since_ms) else { return Ok(Decision::Defer) };
         if !only.is_empty() {
-            let (reason, only) = (RemovalReason::Leaves, Some(only));
+            let reason = RemovalReason::Leaves;
+            let only = Some(only);
             self.propose_own(Command::PgRemove { target, reason, only })?;
         }
         Ok(Decision::Proceed)
@@ -157,12 +158,12 @@ impl<S: LogStore> MetaService<S> {
         });
         let Some(lost) = self.unsafe_pgs(losses, since_ms) else { return Decision::Defer };
         rows.retain(|row| !lost.contains(&PgId { policy, index: row.index }));
-        match lost.first().filter(|_| rows.is_empty()) {
-            Some(pg) => {
+        match lost.first() {
+            Some(pg) if rows.is_empty() => {
                 let fault = Fault::LosesInSync;
                 Decision::Reply(Err(Rejection::Placement { pg: *pg, fault }))
             }
-            None => Decision::Proceed,
+            _ => Decision::Proceed,
         }
     }
 
@@ -196,9 +197,10 @@ pub(super) fn losses_with(
         if !joins && leaving.peek().is_none() {
             return None;
         }
-        Some(match leaving.any(|disk| record.has_valid_data(*disk)) {
-            true => Loss::of(state, record, is_target, needed(record.pg.policy)),
-            false => Loss::harmless(record),
+        Some(if leaving.any(|disk| record.has_valid_data(*disk)) {
+            Loss::of(state, record, is_target, needed(record.pg.policy))
+        } else {
+            Loss::harmless(record)
         })
     };
     records.filter_map(loss).collect()

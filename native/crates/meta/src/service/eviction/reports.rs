@@ -160,10 +160,10 @@ impl FailureReports {
         if let Some(case) = self.cases.get_mut(&disk) {
             case.probe = Some((now_ms, probe));
             let fails = matches!(probe, Probe::Failed | Probe::Refused);
-            let first = |since: Option<u64>| since.or(Some(now_ms));
-            case.failing_since_ms = first(case.failing_since_ms).filter(|_| fails);
+
+            case.failing_since_ms = fails.then_some(case.failing_since_ms.unwrap_or(now_ms));
             let refused = probe == Probe::Refused;
-            case.refused_since_ms = first(case.refused_since_ms).filter(|_| refused);
+            case.refused_since_ms = refused.then_some(case.refused_since_ms.unwrap_or(now_ms));
         }
     }
 

@@ -15,7 +15,10 @@ impl<S: LogStore> MetaService<S> {
     /// these.
     pub(super) fn mark_expired_peers(&mut self) -> Result<(), Fatal> {
         let now_ms = self.now.boot_ms;
-        let Some(state) = self.state().filter(|_| self.is_leader()) else { return Ok(()) };
+        if !self.is_leader() {
+            return Ok(());
+        }
+        let Some(state) = self.state() else { return Ok(()) };
         let peers = state.peers().values().filter(|peer| peer.state == MemberState::In);
         let expired: Vec<(PeerId, String)> = peers
             .filter(|peer| self.sessions.is_expired(peer.id, now_ms))

@@ -94,14 +94,18 @@ impl<S: LogStore> MetaService<S> {
     }
 
     pub(in crate::service) fn drive_slow_disks(&mut self) -> Result<(), Fatal> {
-        let Some(state) = self.state().filter(|_| self.is_leader()) else { return Ok(()) };
+        if !self.is_leader() {
+            return Ok(());
+        }
+        let Some(state) = self.state() else { return Ok(()) };
         let in_use = state.disks().values().filter(|disk| disk.state == MemberState::In).count();
         let due = self.eviction.slow_disks.due(in_use, self.now.boot_ms);
         due.into_iter().try_for_each(|disk| self.evict_slow_disk(disk))
     }
 
     fn evict_slow_disk(&mut self, disk: DiskId) -> Result<(), Fatal> {
-        let (target, reason) = (Target::Disk(disk), RemovalReason::StoreOut);
+        let target = Target::Disk(disk);
+        let reason = RemovalReason::StoreOut;
         // A slow replica is better than too few replicas.
         let losses = self.losses(|state| losses_with(state, target, needed_by_policy(state)));
         match self.safe_pgs(losses, self.eviction.slow_disks.since_ms(disk)) {

@@ -102,7 +102,8 @@ impl<S: LogStore> MetaService<S> {
             return Some(safe.map(|loss| (loss.pg, loss.epoch)).collect());
         });
         losses.iter().for_each(|loss| self.probe_enough(loss, since_ms));
-        let (checks, now_ms) = (&self.eviction.store_checks, self.now.boot_ms);
+        let checks = &self.eviction.store_checks;
+        let now_ms = self.now.boot_ms;
         let answer = |disk| checks.serves(disk, since_ms, now_ms);
         let mut safe = Vec::new();
         for loss in &losses {
@@ -145,11 +146,13 @@ impl<S: LogStore> MetaService<S> {
 
     /// Probes only as many stores as must be serving, or all of them once one has failed.
     fn probe_enough(&mut self, loss: &Loss, since_ms: u64) {
-        let (checks, now_ms) = (&self.eviction.store_checks, self.now.boot_ms);
+        let checks = &self.eviction.store_checks;
+        let now_ms = self.now.boot_ms;
         let answer = |disk| checks.serves(disk, since_ms, now_ms);
-        let chosen = match loss.others.disks().any(|disk| answer(disk) == Some(false)) {
-            true => loss.others.disks().collect(),
-            false => loss.others.fewest(),
+        let chosen = if loss.others.disks().any(|disk| answer(disk) == Some(false)) {
+            loss.others.disks().collect()
+        } else {
+            loss.others.fewest()
         };
         chosen.into_iter().for_each(|disk| self.probe_store(disk, since_ms));
     }
@@ -171,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_probe_result_expires_and_a_timeout_counts_as_failure() {
-        let (mut checks, disk) = (StoreChecks::default(), DiskId(1));
+        let mut checks = StoreChecks::default();
+        let disk = DiskId(1);
         checks.record(disk, Probe::Reached);
         assert_eq!(checks.serves(disk, 0, 0), None, "no probe was started");
         checks.start(disk, 0);

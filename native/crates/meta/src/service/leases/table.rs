@@ -146,11 +146,14 @@ impl SessionTable {
     /// Returns the state of the peer's session and its expiry time, or `None` on a non-leader.
     pub(super) fn status(&self, peer: PeerId, now_ms: u64) -> Option<(SessionState, u64)> {
         let until_ms = self.granter.as_ref()?.1.expires_at_ms(peer);
-        let state = match until_ms > now_ms {
-            true if self.is_gone(peer) => SessionState::Gone,
-            true if self.is_held(peer, now_ms) => SessionState::Live,
-            true => SessionState::Unconfirmed,
-            false => SessionState::Lapsed,
+        let state = if until_ms <= now_ms {
+            SessionState::Lapsed
+        } else if self.is_gone(peer) {
+            SessionState::Gone
+        } else if self.is_held(peer, now_ms) {
+            SessionState::Live
+        } else {
+            SessionState::Unconfirmed
         };
         Some((state, until_ms))
     }
@@ -168,7 +171,7 @@ impl SessionTable {
     /// Ends the peer's session, unless the message is a late one from an earlier process.
     pub(super) fn release(&mut self, peer: PeerId, process: ProcessNonce) {
         let is_current = self.processes.get(&peer).is_none_or(|known| *known == process);
-        if let Some((_, granter)) = self.granter.as_mut().filter(|_| is_current) {
+        if is_current && let Some((_, granter)) = self.granter.as_mut() {
             granter.release(peer);
             self.renewals.retain(|(waiting, _)| *waiting != peer);
         }
@@ -196,7 +199,10 @@ impl SessionTable {
     /// Returns whether this very process has more than half of its lease left.
     fn can_wait(&self, peer: PeerId, process: ProcessNonce, now_ms: u64) -> bool {
         let is_known = self.processes.get(&peer) == Some(&process) && !self.gone.contains(&peer);
-        let Some((_, granter)) = self.granter.as_ref().filter(|_| is_known) else { return false };
+        if !is_known {
+            return false;
+        }
+        let Some((_, granter)) = self.granter.as_ref() else { return false };
         granter.granted_until_ms(peer) > now_ms + granter.duration_ms() / 2
     }
 
@@ -213,7 +219,10 @@ impl SessionTable {
     /// over.
     pub(super) fn grant(&mut self, peer: PeerId, duration_ms: u64, now_ms: u64) -> bool {
         let is_deposed = self.takeovers.values().any(|owner| *owner == peer);
-        let Some((_, granter)) = self.granter.as_mut().filter(|_| !is_deposed) else {
+        if is_deposed {
+            return false;
+        }
+        let Some((_, granter)) = self.granter.as_mut() else {
             return false;
         };
         granter.set_duration(duration_ms);

@@ -199,7 +199,8 @@ fn chaos_never_lets_two_heads_serve_reads() {
             chaos_step(&mut cluster);
             cluster.step();
         }
-        (cluster.loss, cluster.delay_ms) = (0, 0);
+        cluster.loss = 0;
+        cluster.delay_ms = 0;
         cluster.isolated.clear();
         for id in 1..=4 {
             if !cluster.services.contains_key(&id) {

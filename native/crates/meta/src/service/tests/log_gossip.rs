@@ -170,7 +170,8 @@ fn exercise(seed: u64, peers: u64) -> [u64; 3] {
     net.deaf = (peers / 2..=peers).collect();
     net.cluster.isolated = (peers - peers / 5..=peers).collect();
     net.commit_for(5_000);
-    (net.deaf, net.cluster.isolated) = ([].into(), vec![net.cluster.leader().unwrap()]);
+    net.deaf = [].into();
+    net.cluster.isolated = vec![net.cluster.leader().unwrap()];
     net.commit_for(8_000);
     net.cluster.isolated.clear();
     net.run_ms(8_000);

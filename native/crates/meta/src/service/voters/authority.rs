@@ -19,7 +19,8 @@ impl<S: LogStore> MetaService<S> {
     /// Requests the authority key from every other voter. Does nothing unless this peer is a voter.
     pub fn request_key(&mut self, now: Now) -> Result<(), Fatal> {
         self.set_time(now);
-        let (own, voters) = (self.config.peer, self.voters());
+        let own = self.config.peer;
+        let voters = self.voters();
         self.key_request.is_pending = voters.contains(&own);
         if self.key_request.is_pending {
             let others = voters.into_iter().filter(|peer| *peer != own);

@@ -25,7 +25,8 @@ impl ClusterState {
         if tokens.len() >= TOKENS_MAX {
             return Err(Rejection::Limit { what: Kind::Token, max: TOKENS_MAX as u64 });
         }
-        let (created_ms, expires_ms) = (self.time_ms, self.time_ms.saturating_add(ttl_ms));
+        let created_ms = self.time_ms;
+        let expires_ms = self.time_ms.saturating_add(ttl_ms);
         let token = ApiToken { name: name.to_owned(), hash, role, created_ms, expires_ms };
         tokens.insert(name.to_owned(), token);
         let message = format!("API token {name} was created with the role {}", role.name());

@@ -48,7 +48,8 @@ impl ClusterState {
     }
 
     pub(super) fn track_peer_state(&mut self, id: PeerId, state: MemberState) {
-        let (down, now_ms) = (&mut self.maintenance.peers_down, self.time_ms);
+        let down = &mut self.maintenance.peers_down;
+        let now_ms = self.time_ms;
         match state {
             MemberState::Down => drop(down.entry(id).or_insert(now_ms)),
             MemberState::In | MemberState::Draining | MemberState::Out => drop(down.remove(&id)),
@@ -59,7 +60,8 @@ impl ClusterState {
     /// give-up.
     pub(super) fn track_disk_state(&mut self, id: DiskId, state: MemberState) {
         self.maintenance.given_up.remove(&id);
-        let (down, now_ms) = (&mut self.maintenance.disks_down, self.time_ms);
+        let down = &mut self.maintenance.disks_down;
+        let now_ms = self.time_ms;
         match state {
             MemberState::Down => drop(down.entry(id).or_insert(now_ms)),
             MemberState::In | MemberState::Draining | MemberState::Out => drop(down.remove(&id)),

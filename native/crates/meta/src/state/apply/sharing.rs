@@ -90,11 +90,13 @@ impl ClusterState {
 /// Checks that `head_epoch` is the current head, and that its own attachment has not ended.
 fn check_head(volume: &Volume, head_epoch: HeadEpoch) -> Result<(), Rejection> {
     if volume.head.epoch != head_epoch {
-        let (expected, current) = (u64::from(head_epoch.0), u64::from(volume.head.epoch.0));
+        let expected = u64::from(head_epoch.0);
+        let current = u64::from(volume.head.epoch.0);
         return Err(Rejection::Stale { what: Kind::Head, expected, current });
     }
-    match volume.is_head_entitled() {
-        true => Ok(()),
-        false => Err(Rejection::Invalid { what: Kind::Head, fault: Fault::Basis }),
+    if volume.is_head_entitled() {
+        Ok(())
+    } else {
+        Err(Rejection::Invalid { what: Kind::Head, fault: Fault::Basis })
     }
 }

@@ -23,7 +23,8 @@ impl ClusterState {
         let policy = self.policy(id)?;
         let newest = self.topology_epoch.max(policy.table_epoch);
         if expected < newest || expected > self.map_epoch {
-            let (expected, current) = (expected.0, newest.0);
+            let expected = expected.0;
+            let current = newest.0;
             return Err(Rejection::Stale { what: Kind::Map, expected, current });
         }
         if algorithm_version < policy.algorithm_version {

@@ -148,9 +148,10 @@ impl Policy {
     /// copied as a whole, so it must not span two extents of that layer.
     pub(in crate::state) fn check_above(&self, below: &Self) -> Result<(), Rejection> {
         let unit = self.layout().map_or(1, Layout::unit_blocks);
-        match u64::from(below.blocks_per_extent).is_multiple_of(unit) {
-            true => Ok(()),
-            false => Err(Rejection::Invalid { what: Kind::Policy, fault: Fault::ExtentMismatch }),
+        if u64::from(below.blocks_per_extent).is_multiple_of(unit) {
+            Ok(())
+        } else {
+            Err(Rejection::Invalid { what: Kind::Policy, fault: Fault::ExtentMismatch })
         }
     }
 }

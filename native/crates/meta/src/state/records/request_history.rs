@@ -130,7 +130,8 @@ impl RequestHistory {
             let end = entries.all.partition_point(|entry| entry.id < before);
             entries.all.range(..end).rev().peekable()
         });
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         while page.is_empty() || bytes < bytes_max {
             let heads = sources.iter_mut().filter_map(|one| Some((one.peek()?.id, one)));
             let Some((_, newest)) = heads.max_by_key(|(id, _)| *id) else { break };

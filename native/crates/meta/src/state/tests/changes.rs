@@ -19,7 +19,8 @@ fn create(name: String) -> Command {
 /// Applies `changes` as the control process does.
 fn patch(old: &StateView, changes: StateChanges) -> StateView {
     let mut new = changes.outline.map_or_else(|| old.clone(), |outline| *outline);
-    (new.index, new.time_ms) = (changes.index, changes.time_ms);
+    new.index = changes.index;
+    new.time_ms = changes.time_ms;
     let all = old.volumes.iter().chain(&old.readers).chain(&changes.volumes);
     let mut volumes: BTreeMap<_, _> = all.map(|one| (one.volume.id, one.clone())).collect();
     volumes.retain(|id, _| !changes.removed_volumes.contains(id));

@@ -73,7 +73,8 @@ impl Devices {
         responder: Responder<reply::AttachedDevice>,
     ) {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
-        let (read_only, queues) = (request.read_only, request.queues.unwrap_or(0));
+        let read_only = request.read_only;
+        let queues = request.queues.unwrap_or(0);
         let takeover = generation_to_fence(&self.context, volume, request.takeover);
         let command = Command::Attach { volume, peer, via, read_only, queues, takeover };
         self.context.propose(command, move |result| match applied(result) {
@@ -150,13 +151,14 @@ impl Devices {
 
 /// Replies to the requests that wait for a device that is now up.
 pub(super) fn answer_attached(entry: &mut DeviceEntry) {
-    let reply = match entry.is_fenced {
-        true => Err(device_fenced(entry)),
-        false => Ok(reply::AttachedDevice {
+    let reply = if entry.is_fenced {
+        Err(device_fenced(entry))
+    } else {
+        Ok(reply::AttachedDevice {
             device: entry.path(),
             kind: entry.via,
             generation: entry.spec.generation,
-        }),
+        })
     };
     entry.answer_waiters(&reply);
 }
@@ -211,7 +213,8 @@ mod tests {
 
     #[test]
     fn an_attachment_matches_the_request_or_the_difference_is_described() {
-        let (peer, generation) = (PeerId(1), 1);
+        let peer = PeerId(1);
+        let generation = 1;
         let existing = Attachment { peer, generation, via: Via::Ublk, read_only: false, queues: 2 };
         let differs = |via, read_only, queues| {
             let volume = "db".to_owned();

@@ -93,7 +93,8 @@ impl Devices {
 
     pub(super) fn serve_ublk_queues(&self, volume: VolumeId, device: Arc<Device>, is_new: bool) {
         let Some(entry) = self.entries.get(&volume) else { return };
-        let (fenced, number) = (entry.is_fenced, device.info().device);
+        let fenced = entry.is_fenced;
+        let number = device.info().device;
         let events = self.context.events.clone();
         let done = Box::new(move |result: io::Result<()>| {
             events.post(match result {
@@ -133,7 +134,8 @@ impl Devices {
         let message = fronts::nbd::serve_kernel(PortKey(key), server_end.into(), server, token);
         self.send_to_io_thread(volume, IoMessage::Front(message));
 
-        let (dir, spec) = (self.context.config.device_dir.clone(), entry.spec.clone());
+        let dir = self.context.config.device_dir.clone();
+        let spec = entry.spec.clone();
         let existing = match &entry.kernel {
             Some(KernelDevice::Nbd { device, .. }) => Some(device.clone()),
             _ => None,

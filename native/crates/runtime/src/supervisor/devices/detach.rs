@@ -60,7 +60,8 @@ impl Devices {
         responder: Responder<Empty>,
         heads: &mut Heads,
     ) {
-        let (name, force) = (&request.volume, request.force);
+        let name = &request.volume;
+        let force = request.force;
         let named = self.context.find_volume(name);
         let devices = resolve_name(name, named.as_ref().ok().copied(), self.entries.iter());
         match (&devices[..], named) {
@@ -102,7 +103,8 @@ impl Devices {
         if !detach.force {
             return self.take_down(detach);
         }
-        let (dir, record) = (self.context.config.device_dir.clone(), entry.forced_detach_record());
+        let dir = self.context.config.device_dir.clone();
+        let record = entry.forced_detach_record();
         self.context.spawn(THREAD_NAME, move || {
             let result = record.map_or(Ok(()), |record| ublk::rewrite(&dir, &record));
             DeviceEvent::RecordFenced { detach, result }
@@ -111,14 +113,16 @@ impl Devices {
 
     /// Fails the device's outstanding requests, because STOP_DEV would wait for them.
     pub(super) fn fence_queues(&self, detach: Detach) {
-        let (volume, events) = (detach.volume, self.context.events.clone());
+        let volume = detach.volume;
+        let events = self.context.events.clone();
         let done = Box::new(move || events.post(DeviceEvent::QueuesFenced { detach }));
         self.send_to_io_thread(volume, IoMessage::FenceDevice { volume, done });
     }
 
     pub(super) fn take_down(&self, detach: Detach) {
         let Some(entry) = self.entries.get(&detach.volume) else { return };
-        let (dir, device) = (self.context.config.device_dir.clone(), entry.kernel.clone());
+        let dir = self.context.config.device_dir.clone();
+        let device = entry.kernel.clone();
         self.context.spawn(THREAD_NAME, move || {
             let result = device.map_or(Ok(()), |device| device.take_down(&dir, detach.force));
             DeviceEvent::TakenDown { detach, result }
@@ -132,10 +136,12 @@ impl Devices {
         heads: &mut Heads,
     ) {
         let Some(entry) = self.entries.get_mut(&detach.volume) else { return };
-        let (name, path) = (entry.spec.name.clone(), entry.path().unwrap_or_default());
+        let name = entry.spec.name.clone();
+        let path = entry.path().unwrap_or_default();
         let (error, is_stopping) = match result {
             Ok(()) => {
-                (entry.kernel, entry.was_started) = (None, false);
+                entry.kernel = None;
+                entry.was_started = false;
                 entry.growth = Growth::default();
                 let generation = entry.spec.generation;
                 return self.end_attachment(detach, Some(generation), heads);
@@ -254,7 +260,7 @@ fn resolve_name<'a>(
     volume: Option<VolumeId>,
     entries: impl Iterator<Item = (&'a VolumeId, &'a DeviceEntry)>,
 ) -> Vec<(VolumeId, PathBuf)> {
-    let path = |entry: &DeviceEntry| entry.path().filter(|_| !entry.has_lost_path());
+    let path = |entry: &DeviceEntry| if entry.has_lost_path() { None } else { entry.path() };
     let devices = entries.map(|(id, entry)| (id, entry, path(entry).unwrap_or_default()));
     let matches = devices.filter(|(id, entry, path)| {
         volume == Some(**id) || entry.spec.name == name || *path == Path::new(name)
@@ -291,9 +297,14 @@ mod tests {
     use crate::supervisor::devices::entry::KernelDevice;
 
     fn entry(volume: u64, name: &str) -> (VolumeId, DeviceEntry) {
-        let (volume, name) = (VolumeId(volume), name.to_owned());
-        let (incarnation, generation, size_bytes, logical_block_bytes) = (1, 1, 1 << 20, 4096);
-        let (read_only, queues) = (false, 1);
+        let volume = VolumeId(volume);
+        let name = name.to_owned();
+        let incarnation = 1;
+        let generation = 1;
+        let size_bytes = 1 << 20;
+        let logical_block_bytes = 4096;
+        let read_only = false;
+        let queues = 1;
         let spec = DeviceRequest {
             volume,
             name,

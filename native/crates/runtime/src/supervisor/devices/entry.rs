@@ -105,8 +105,11 @@ pub enum Phase {
 
 impl DeviceEntry {
     pub fn new(spec: DeviceRequest, via: Via) -> Self {
-        let (phase, growth, waiters) = (Phase::Waiting, Growth::default(), Vec::new());
-        let (was_started, is_fenced) = (false, false);
+        let phase = Phase::Waiting;
+        let growth = Growth::default();
+        let waiters = Vec::new();
+        let was_started = false;
+        let is_fenced = false;
         Self { spec, via, kernel: None, phase, was_started, is_fenced, growth, waiters }
     }
 
@@ -118,7 +121,8 @@ impl DeviceEntry {
                 (Via::Nbd, nbd_spec(device), device.is_force_detached)
             }
         };
-        let (kernel, phase) = (Some(kernel), Phase::Verifying);
+        let kernel = Some(kernel);
+        let phase = Phase::Verifying;
         Self { kernel, phase, was_started: true, is_fenced, ..Self::new(spec, via) }
     }
 
@@ -229,7 +233,8 @@ mod tests {
     use crate::devices::fixture::{self, record};
 
     fn spec() -> DeviceRequest {
-        let (volume, name) = (VolumeId(1), "db".to_owned());
+        let volume = VolumeId(1);
+        let name = "db".to_owned();
         DeviceRequest {
             volume,
             name,

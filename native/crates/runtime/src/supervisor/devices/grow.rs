@@ -88,9 +88,12 @@ impl Devices {
     ) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         let is_safe = !self.is_shutting_down && (is_responsive || entry.via != Via::Nbd);
-        let Some(device) = entry.kernel.clone().filter(|_| is_safe && !entry.is_fenced) else {
-            entry.growth.is_running = false;
-            return;
+        let device = match &entry.kernel {
+            Some(device) if is_safe && !entry.is_fenced => device.clone(),
+            _ => {
+                entry.growth.is_running = false;
+                return;
+            }
         };
         self.context.spawn(THREAD_NAME, move || {
             let result = device.grow(size_bytes);
@@ -105,11 +108,13 @@ impl Devices {
         result: Result<(), DeviceError>,
     ) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
-        let (name, growth) = (&entry.spec.name, &mut entry.growth);
+        let name = &entry.spec.name;
+        let growth = &mut entry.growth;
         growth.is_running = false;
         let Err(error) = result else {
             info!(volume = %name, size_bytes, "device has grown");
-            (growth.size_bytes, growth.failure) = (Some(size_bytes), None);
+            growth.size_bytes = Some(size_bytes);
+            growth.failure = None;
             return;
         };
         if growth.fail(size_bytes, &error, clock::now_ms()) {

@@ -125,7 +125,7 @@ impl Devices {
         let age = |entry: &DeviceEntry| (entry.spec.incarnation, entry.spec.generation);
         let adopted = self.entries.get(&entry.spec.volume);
         let is_older = adopted.is_some_and(|adopted| entry.is_fenced || age(adopted) > age(&entry));
-        if let Some(device) = entry.kernel.filter(|_| is_older) {
+        if is_older && let Some(device) = entry.kernel {
             self.discard(device, "its attachment has ended");
         }
     }
@@ -165,8 +165,8 @@ impl Devices {
     /// rebooted or they never came up. This waits until every device is identified and the head of
     /// the attachment has ended.
     pub(super) fn report_vanished(&mut self, heads: &Heads, startup: &mut StartupSync) {
-        let Some(me) = self.context.peer_id().filter(|_| startup.poll()) else { return };
-        if !self.scan.is_done || !self.scan.unidentified.is_empty() {
+        let Some(me) = self.context.peer_id() else { return };
+        if !startup.poll() || !self.scan.is_done || !self.scan.unidentified.is_empty() {
             return;
         }
         let is_present = |volume: VolumeId, generation: u64| {

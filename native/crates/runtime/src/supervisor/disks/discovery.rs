@@ -121,7 +121,8 @@ impl Duplicates {
     }
 
     fn newest(&self) -> Result<PathBuf, DiscoveryError> {
-        let (mut complete, mut unreadable) = (Vec::new(), Vec::new());
+        let mut complete = Vec::new();
+        let mut unreadable = Vec::new();
         for path in &self.paths {
             match log_end(path, &self.identity) {
                 Ok(end) if end >= self.min_position => complete.push(path),
@@ -298,7 +299,9 @@ mod tests {
 
     #[test]
     fn disks_are_found_by_their_superblocks() {
-        let (one, two, spare) = (blank("one"), blank("two"), blank("spare"));
+        let one = blank("one");
+        let two = blank("two");
+        let spare = blank("spare");
         format(&one, store(1), 0).unwrap();
         format(&two, store(2), 0).unwrap();
         let listed = [&one, &two, &spare];
@@ -324,7 +327,8 @@ mod tests {
 
     #[test]
     fn of_two_duplicates_the_one_whose_log_reaches_the_recorded_position_is_chosen() {
-        let (old, new) = (blank("replaced"), blank("replacement"));
+        let old = blank("replaced");
+        let new = blank("replacement");
         format(&old, store(1), 0).unwrap();
         let before = log_end(&old, &store(1)).unwrap();
         format(&new, store(1), before + 5_000).unwrap();

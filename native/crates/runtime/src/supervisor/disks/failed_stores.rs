@@ -68,9 +68,10 @@ impl LossTracker {
             Loss::SourcesMissing { retry_at_ms } => *retry_at_ms <= now_ms,
             Loss::Reported => is_up,
         };
-        let (next, step) = match self.is_replaceable {
-            true => (Loss::Reported, Step::Report),
-            false => (Loss::Probing, Step::Probe),
+        let (next, step) = if self.is_replaceable {
+            (Loss::Reported, Step::Report)
+        } else {
+            (Loss::Probing, Step::Probe)
         };
         is_due.then(|| {
             self.loss = Some(next);
@@ -82,9 +83,10 @@ impl LossTracker {
         self.is_replaceable |= all_have_sources;
         // The store may have opened during the probe.
         if matches!(self.loss, Some(Loss::Probing)) {
-            self.loss = Some(match all_have_sources {
-                true => Loss::Unreported,
-                false => Loss::SourcesMissing { retry_at_ms: now_ms + PROBE_INTERVAL_MS },
+            self.loss = Some(if all_have_sources {
+                Loss::Unreported
+            } else {
+                Loss::SourcesMissing { retry_at_ms: now_ms + PROBE_INTERVAL_MS }
             });
         }
     }

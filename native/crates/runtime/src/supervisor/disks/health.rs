@@ -154,7 +154,8 @@ impl HealthMonitor {
 /// Returns whether the disk is in sync in fewer than half of its PGs.
 fn is_mostly_evicted(state: &ClusterState, disk: DiskId) -> bool {
     let records = state.tables().values().flat_map(|table| table.records());
-    let (mut total, mut in_sync) = (0, 0);
+    let mut total = 0;
+    let mut in_sync = 0;
     for record in records.filter(|record| record.member(disk).is_some()) {
         total += 1;
         in_sync += usize::from(record.is_in_sync(disk));

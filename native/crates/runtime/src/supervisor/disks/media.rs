@@ -82,7 +82,8 @@ fn refuse_alias(
     if differs(disk, &running, &store.layout).map_err(cannot("read", path))? {
         return Ok(());
     }
-    let (path, id) = (path.display(), store.identity.disk.0);
+    let path = path.display();
+    let id = store.identity.disk.0;
     let message = format!(
         "{path} has the same contents as disk {id}, which is in service: it is another path to \
          that disk, or an exact copy of it"
@@ -181,7 +182,9 @@ pub(super) fn check_space(path: &Path, file: &File, size: u64) -> Result<(), Con
     if missing == 0 {
         return Ok(());
     }
-    let (path, size, missing) = (path.display(), size >> 20, missing.div_ceil(1 << 20));
+    let path = path.display();
+    let size = size >> 20;
+    let missing = missing.div_ceil(1 << 20);
     let message = format!(
         "{path} does not fit in its file system: allocating all of its {size}MiB needs \
          {missing}MiB more than is free"
@@ -310,12 +313,14 @@ mod tests {
 
     #[test]
     fn a_running_store_is_recognized_by_its_contents_and_an_older_copy_is_not() {
-        let (path, copy) = (blank("running"), blank("running-copy"));
+        let path = blank("running");
+        let copy = blank("running-copy");
         format(&path, store(1), 0).unwrap();
         std::fs::copy(&path, &copy).unwrap();
         // Without a lock, like a store that was opened through another device.
         let file = std::sync::Arc::new(DiskFile::open_read_only(&path).unwrap());
-        let (weak, sizes) = (std::sync::Arc::downgrade(&file), Default::default());
+        let weak = std::sync::Arc::downgrade(&file);
+        let sizes = Default::default();
         let running = [Medium { identity: store(1), file: weak, sizes }];
         let refusal = |path| inspect(path, &running).err().map(|error| error.code);
         assert_eq!(refusal(&copy), Some(ErrorCode::Refused), "it cannot be distinguished yet");

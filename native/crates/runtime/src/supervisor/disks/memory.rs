@@ -45,7 +45,8 @@ pub(super) fn default_budget(disk_bytes: u64, machine_bytes: Option<u64>) -> u64
 pub(super) fn divide(memory: u64, sizes: &BTreeMap<DiskId, u64>) -> BTreeMap<DiskId, Budget> {
     let disks = sizes.len().max(1) as u64;
     let share = memory / disks;
-    let (dirty_bytes, crc_cache_bytes) = (share / DIRTY_DIVISOR, share / CRC_CACHE_DIVISOR);
+    let dirty_bytes = share / DIRTY_DIVISOR;
+    let crc_cache_bytes = share / CRC_CACHE_DIVISOR;
     let share = share - dirty_bytes - crc_cache_bytes;
     let guaranteed =
         |size: u64| (INDEX_BASE_BYTES + needed_bytes(size)).min(share / GUARANTEED_DIVISOR);
@@ -95,7 +96,8 @@ mod tests {
     fn a_larger_disk_has_the_larger_index() {
         let disks = [(DiskId(1), 1 << 40), (DiskId(2), 3 << 40)].into();
         let budgets = divide(1 << 30, &disks);
-        let (small, large) = (budgets[&DiskId(1)], budgets[&DiskId(2)]);
+        let small = budgets[&DiskId(1)];
+        let large = budgets[&DiskId(2)];
         assert_eq!(small.dirty_bytes, large.dirty_bytes);
         assert!(small.index_bytes * 2 < large.index_bytes);
     }

@@ -176,7 +176,8 @@ impl Provisioner {
             return responder.answer(Err(error));
         }
         self.has_added = true;
-        let (events, in_service) = (self.context.events.clone(), stores.media());
+        let events = self.context.events.clone();
+        let in_service = stores.media();
         self.context.spawn(THREAD_NAME, move || {
             let result = media::prepare(&request, &in_service, &events);
             let addition = Addition { path: request.path, responder };
@@ -303,7 +304,10 @@ impl Provisioner {
         let listed = self.context.files.disks().unwrap_or_default();
         for AddingLine { store, path } in intents {
             let disk = self.context.meta.read(|state| disk_with_store(state, store)).flatten();
-            let Some(disk) = disk.filter(|_| !self.adding.contains(&path)) else { continue };
+            if self.adding.contains(&path) {
+                continue;
+            }
+            let Some(disk) = disk else { continue };
             if listed.iter().any(|line| line.disk_id == disk.0) {
                 continue;
             }
@@ -322,7 +326,8 @@ impl Provisioner {
         responder: Responder<reply::AddedDisk>,
         stores: &mut Stores,
     ) {
-        let (identity, me) = (found.identity, self.context.peer_id());
+        let identity = found.identity;
+        let me = self.context.peer_id();
         let disk = identity.disk;
         // A copy of a disk cannot replace the original while that serves.
         let is_absent = stores.get(disk).is_none_or(StoreEntry::has_failed);
@@ -333,9 +338,10 @@ impl Provisioner {
             let record = state.disks().get(&disk).filter(|r| r.store.0 == identity.store_uuid);
             let record = record.ok_or("the cluster does not know the store on it")?;
             let has_moved = Some(record.peer) == me && is_absent;
-            match has_moved || state.restored().missing.contains(&disk) {
-                true => Ok(record.size_bytes),
-                false => Err("the cluster is not missing this disk: its peer has it"),
+            if has_moved || state.restored().missing.contains(&disk) {
+                Ok(record.size_bytes)
+            } else {
+                Err("the cluster is not missing this disk: its peer has it")
             }
         });
         let size = match checked {
@@ -428,7 +434,10 @@ impl Provisioner {
 
     /// Closes and unlists the disks that the cluster has removed. The state must be current.
     pub fn unlist_removed(&self, stores: &mut Stores) {
-        let Some(me) = self.context.peer_id().filter(|_| !self.has_added) else { return };
+        if self.has_added {
+            return;
+        }
+        let Some(me) = self.context.peer_id() else { return };
         for line in self.context.files.disks().unwrap_or_default() {
             let disk = DiskId(line.disk_id);
             let is_removed = self.context.meta.read(|state| {

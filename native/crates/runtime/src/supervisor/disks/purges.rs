@@ -87,7 +87,8 @@ impl Purges {
     }
 
     fn drop_tombstones(&mut self, orders: &mut Vec<(DiskId, StoreMessage)>) {
-        let (mut contents, mut deleted) = (DeletedVolumes::default(), Vec::new());
+        let mut contents = DeletedVolumes::default();
+        let mut deleted = Vec::new();
         for store in self.by_store.values_mut() {
             contents.extend(std::mem::take(&mut store.unchecked));
             deleted.extend(store.layers());
@@ -240,7 +241,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_the_cluster_waits_for_again_gets_another_order() {
-        let (old, layer) = (LayerId(1), LayerId(2));
+        let old = LayerId(1);
+        let layer = LayerId(2);
         let mut store = StorePurges::new([old].into(), DeletedVolumes::default());
         assert!(store.begin_delete(layer) && !store.begin_delete(layer), "already ordered");
         store.on_recorded(layer);

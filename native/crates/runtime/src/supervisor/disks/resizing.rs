@@ -40,10 +40,12 @@ impl Resizes {
         context: &Context,
         stores: &Stores,
     ) {
-        let (disk, wanted) = (request.disk_id, request.size);
+        let disk = request.disk_id;
+        let wanted = request.size;
         let entry = stores.get(disk).filter(|entry| entry.is_open());
         let job = entry.and_then(|entry| {
-            let (medium, store) = (entry.medium()?.clone(), entry.sender()?.clone());
+            let medium = entry.medium()?.clone();
+            let store = entry.sender()?.clone();
             Some(Job { medium, store, path: entry.path().to_owned() })
         });
         let Some(job) = job else { return responder.answer(Err(not_serving(disk))) };
@@ -61,7 +63,8 @@ impl Resizes {
     /// Replies to the request. Returns the disk and the size of its store if it succeeded.
     pub fn finish(&mut self, resize: Resize, stores: &mut Stores) -> Option<(DiskId, u64)> {
         let Resize { medium, responder, result } = resize;
-        let (disk, previous_size) = (medium.identity.disk, medium.sizes.store);
+        let disk = medium.identity.disk;
+        let previous_size = medium.sizes.store;
         self.running.remove(&disk);
         let grown = result.as_ref().ok().map(|size| (disk, *size));
         responder.answer(result.map(|size| reply::ResizedDisk { previous_size, size }));
@@ -78,7 +81,9 @@ struct Job {
 
 impl Job {
     fn run(&self, wanted: Option<u64>, events: &EventSender) -> Result<u64, ControlError> {
-        let (disk, sizes, path) = (self.medium.identity.disk, self.medium.sizes, &self.path);
+        let disk = self.medium.identity.disk;
+        let sizes = self.medium.sizes;
+        let path = &self.path;
         let file = self.medium.file.upgrade().ok_or_else(|| not_serving(disk))?;
         let device = file.current_size().map_err(media::cannot("inspect", path))?;
         let size = new_size(path, &file, MediumSizes { device, ..sizes }, wanted)?;

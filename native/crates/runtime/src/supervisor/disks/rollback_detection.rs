@@ -158,7 +158,8 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("shoal-marks-{}", std::process::id()));
         let marks = LogMarks::new(&dir);
         assert!(!marks.shows_loss(DISK, &STORE, 0), "there is no mark yet");
-        let (mut writer, position) = (LogMarkWriter::default(), Arc::new(AtomicU64::new(500)));
+        let mut writer = LogMarkWriter::default();
+        let position = Arc::new(AtomicU64::new(500));
         writer.watch(&marks, DISK, STORE, position.clone()).unwrap();
         writer.tick(MARK_INTERVAL_MS);
         assert_eq!(marks.read(DISK, &STORE), Some(500));

@@ -153,7 +153,8 @@ impl StoreEntry {
 
     /// Returns the disk of a store that is running and not fenced.
     pub(super) fn medium(&self) -> Option<&Medium> {
-        self.medium.as_ref().filter(|_| self.sender.is_some() && !self.has_failed())
+        let is_running = self.sender.is_some() && !self.has_failed();
+        if is_running { self.medium.as_ref() } else { None }
     }
 
     pub(super) fn sizes_mut(&mut self) -> Option<&mut MediumSizes> {
@@ -221,7 +222,8 @@ impl StoreEntry {
 
     pub(super) fn begin_opening(&mut self, incarnation: u32) {
         self.state = StoreState::Opening;
-        (self.attempt_started_ms, self.incarnation) = (clock::now_ms(), incarnation);
+        self.attempt_started_ms = clock::now_ms();
+        self.incarnation = incarnation;
     }
 
     pub(super) fn set_serving(&mut self, serving: Serving) {

@@ -179,7 +179,8 @@ impl StoreStartup {
         let begun = store_thread::begin(&file, found, &mut reactor).map_err(|e| unwritable(&e));
         let store = begun.ok()?.map_err(|error| unwritable(&error)).ok()?;
 
-        let (uuid, position) = (Hex(store.identity().store_uuid), store.log_position());
+        let uuid = Hex(store.identity().store_uuid);
+        let position = store.log_position();
         let layers = HeldLayers::of(&member_state(&store, vec![]));
         let restrictions = self.call(|reply| {
             RegistrationEvent::Announce(Announcement {
@@ -197,7 +198,9 @@ impl StoreStartup {
     /// Asks the cluster whether the store can be trusted. After a cluster recovery, the store first
     /// reports its replicas, so that each PG continues from the best ones.
     fn fetch_verdict(&self, path: &Path, found: &RecoveredStore) -> Option<Verdict> {
-        let (disk, uuid, position) = (self.disk, found.identity().store_uuid, found.log_position());
+        let disk = self.disk;
+        let uuid = found.identity().store_uuid;
+        let position = found.log_position();
         let lost_writes = self.log_marks.shows_loss(disk, &uuid, position);
         let store = Hex(uuid);
         let held = member_state(found, vec![]);
@@ -213,8 +216,8 @@ impl StoreStartup {
             return Some(verdict);
         }
 
-        let (replicas, layers) =
-            (held.replicas(|pg| found.newest_stamp(pg)), HeldLayers::of(&held));
+        let replicas = held.replicas(|pg| found.newest_stamp(pg));
+        let layers = HeldLayers::of(&held);
         let command = Command::ReportReplicas {
             disk,
             store,
@@ -243,7 +246,8 @@ impl StoreStartup {
     ) {
         let RegisteredStore { file, store, figures, reactor, is_fit, restrictions } = registered;
         let Restrictions { unfit_pgs, layers_to_reset } = restrictions;
-        let (disk, state) = (self.disk, member_state(&store, unfit_pgs));
+        let disk = self.disk;
+        let state = member_state(&store, unfit_pgs);
         let mut deleted_layers: HashSet<_> =
             state.deleted_layers.iter().map(|(_, layer)| *layer).collect();
         for layer in layers_to_reset {
@@ -253,7 +257,8 @@ impl StoreStartup {
         let position = Arc::new(AtomicU64::new(store.log_position()));
         let pgs = state.pgs.iter().map(|(pg, _)| *pg).collect();
         let file = Arc::new(file);
-        let (size_bytes, store_max) = (store.device_bytes(), store.device_bytes_max());
+        let size_bytes = store.device_bytes();
+        let store_max = store.device_bytes_max();
         let sizes = MediumSizes { store: size_bytes, store_max, device: file.size };
         let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file), sizes };
         let direct_reads = DirectReads::default();
@@ -353,9 +358,10 @@ pub(super) fn recover(
             // The disk was wiped, or its formatting was interrupted. A disk with any other content
             // is never reformatted.
             RecoveryError::NoStore if is_blank(&file) => {
-                match clock::now_ms() < DISK_DETECTION_MS {
-                    true => OpenError::Failed { reason, retry: Retry::Soon },
-                    false => OpenError::Damaged { reason },
+                if clock::now_ms() < DISK_DETECTION_MS {
+                    OpenError::Failed { reason, retry: Retry::Soon }
+                } else {
+                    OpenError::Damaged { reason }
                 }
             }
             // An unresponsive disk may come back.

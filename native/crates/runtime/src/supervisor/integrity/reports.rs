@@ -99,9 +99,10 @@ impl Queue {
     }
 
     fn complete(&mut self, id: ProposalId, succeeded: bool) {
-        match succeeded {
-            true => self.0.retain(|report| report.id != id),
-            false => self.0.iter_mut().filter(|r| r.id == id).for_each(|r| r.is_in_flight = false),
+        if succeeded {
+            self.0.retain(|report| report.id != id)
+        } else {
+            self.0.iter_mut().filter(|r| r.id == id).for_each(|r| r.is_in_flight = false)
         }
     }
 }
@@ -112,13 +113,16 @@ mod tests {
     use super::*;
 
     fn event(code: &str) -> Command {
-        let (code, message, subject) = (code.to_owned(), String::new(), String::new());
+        let code = code.to_owned();
+        let message = String::new();
+        let subject = String::new();
         Command::RecordEvent { severity: Severity::Info, code, message, subject }
     }
 
     #[test]
     fn failed_reports_are_repeated_and_a_result_follows_its_findings() {
-        let (mut queue, disk) = (Queue::default(), DiskId(1));
+        let mut queue = Queue::default();
+        let disk = DiskId(1);
         queue.push(event("lost 1"), None);
         queue.push(event("lost 2"), None);
         queue.push(event("done"), Some((7, disk)));

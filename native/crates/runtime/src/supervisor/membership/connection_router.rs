@@ -100,7 +100,8 @@ impl AcceptHandler for ConnectionRouter {
 
     fn join(&self, request: &JoinRequest, joiner: &PublicKey) -> JoinReply {
         let (reply, outcome) = sync_channel(1);
-        let (request, joiner) = (request.clone(), *joiner);
+        let request = request.clone();
+        let joiner = *joiner;
         self.events.post(MembershipEvent::JoinRequested { request, joiner, reply });
         let timed_out = JoinReply::Refused(JoinRefusal::Unavailable);
         let outcome = outcome.recv_timeout(ADMISSION_TIMEOUT).unwrap_or(timed_out);

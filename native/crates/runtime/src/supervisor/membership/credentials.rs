@@ -102,19 +102,22 @@ pub fn update_incarnation(context: &Context) {
     let read = |state: &ClusterState| (u64::from(state.incarnation()), state.branch().0);
     let Some((incarnation, branch)) = context.meta.read(read) else { return };
     let Some(membership) = context.trust.membership() else { return };
-    let (mut greeter, credential) = (membership.greeter, membership.credential);
+    let mut greeter = membership.greeter;
+    let credential = membership.credential;
     let is_unchanged = greeter.incarnation == incarnation && greeter.branch == branch;
     if greeter.incarnation > incarnation || is_unchanged {
         return;
     }
-    (greeter.incarnation, greeter.branch) = (incarnation, branch);
+    greeter.incarnation = incarnation;
+    greeter.branch = branch;
     context.trust.set_membership(Some(net::Membership { greeter, credential }));
     context.meta.send(MetaMessage::Reconnect);
 }
 
 /// Returns the unsigned record of a member of the cluster in `state`.
 pub(super) fn record_of(state: &ClusterState, peer: PeerId, key: PublicKey) -> MembershipRecord {
-    let (cluster, incarnation) = (state.cluster_id().0, u64::from(state.incarnation()));
+    let cluster = state.cluster_id().0;
+    let incarnation = u64::from(state.incarnation());
     MembershipRecord { cluster, incarnation, peer, key }
 }
 

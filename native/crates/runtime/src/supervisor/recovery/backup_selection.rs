@@ -40,7 +40,8 @@ pub fn choose(found: &[DiskBackup]) -> Result<&ClusterState, SelectionError> {
     let mut clusters = BTreeMap::new();
     let mut disks: BTreeMap<DiskId, Vec<String>> = BTreeMap::new();
     for disk in found {
-        let (path, cluster) = (path_of(disk), disk.identity.cluster_id);
+        let path = path_of(disk);
+        let cluster = disk.identity.cluster_id;
         clusters.entry(cluster).or_insert_with(|| format!("{path} of {}", Hex(cluster)));
         disks.entry(disk.identity.disk).or_default().push(path);
     }

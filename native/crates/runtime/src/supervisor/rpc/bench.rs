@@ -29,7 +29,8 @@ pub(super) fn start(
         Ok(prepared) => prepared,
         Err(error) => return responder.answer(Err(error)),
     };
-    let (name, is_disconnected) = (request.volume.clone(), responder.disconnect_flag());
+    let name = request.volume.clone();
+    let is_disconnected = responder.disconnect_flag();
     let reply = move |result: Result<LoadReport, LoadError>| {
         responder.answer(result.map(bench_result).map_err(|error| load_error(&name, error)));
     };

@@ -19,7 +19,8 @@ pub(super) fn check(context: &Context, responder: Responder<Vec<reply::NarrowPat
         others.filter_map(|peer| context.book.peer(peer.id)).take(PEERS_MAX).collect()
     });
     let start = |address: crate::net::PeerAddress| {
-        let (dialer, peer) = (context.dialer.clone(), address.peer);
+        let dialer = context.dialer.clone();
+        let peer = address.peer;
         thread::spawn(move || {
             dialer.find_smaller_mtu(address).map(|mtu| reply::NarrowPath { peer, mtu })
         })

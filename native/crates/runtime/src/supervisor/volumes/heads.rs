@@ -232,7 +232,9 @@ impl Heads {
     /// Passes an input to the sequencer, and executes its actions after the state is unlocked. No
     /// input has more than one follow-up.
     fn run(&mut self, input: Input, observer: &mut impl HeadObserver) -> Followup {
-        let (me, now_us, mut input) = (self.context.peer_id(), clock::now_us(), Some(input));
+        let me = self.context.peer_id();
+        let now_us = clock::now_us();
+        let mut input = Some(input);
         let sequencer = &mut self.sequencer;
         let mut handle = |view: PeerView<'_>| Some(sequencer.handle(view, input.take()?));
         let actions = self

@@ -64,7 +64,8 @@ pub enum Incoming {
 
 impl MetaPeers {
     pub fn new(purpose: Purpose, inbox: Sender<MetaMessage>, start: &MetaStart) -> Self {
-        let (book, dialer) = (start.book.clone(), start.dialer.clone());
+        let book = start.book.clone();
+        let dialer = start.dialer.clone();
         let processes = start.processes.clone();
         Self {
             purpose,
@@ -159,7 +160,8 @@ impl MetaPeers {
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<ConnEvent>,
     ) {
-        let (incarnation, nonce) = (established.greeting.incarnation, established.greeting.nonce);
+        let incarnation = established.greeting.incarnation;
+        let nonce = established.greeting.nonce;
         let conn = conns.adopt(established, reactor, events);
         self.by_conn.insert(conn, ConnState { peer, nonce, partial: Vec::new(), incarnation });
         if let Some(LinkState::Dialling { waiting }) =
@@ -186,7 +188,8 @@ impl MetaPeers {
                     return None;
                 }
                 let bytes = std::mem::take(&mut conn_state.partial);
-                let (from, incarnation) = (conn_state.peer, conn_state.incarnation);
+                let from = conn_state.peer;
+                let incarnation = conn_state.incarnation;
                 if kind == Kind::Meta {
                     return Some(Incoming::Message { from, bytes, incarnation });
                 }

@@ -50,9 +50,10 @@ impl StateCache {
     /// Queues `state` for writing if it has changed and the minimum interval has passed. If it is
     /// also in the log (`is_logged`), only a change of voters counts.
     pub fn offer(&mut self, state: &ClusterState, is_logged: bool, now_ms: u64) {
-        let has_changed = match is_logged {
-            true => *state.voters() != self.saved_voters,
-            false => state.index() > self.saved_index,
+        let has_changed = if is_logged {
+            *state.voters() != self.saved_voters
+        } else {
+            state.index() > self.saved_index
         };
         if !has_changed || now_ms < self.next_ms {
             return;
@@ -128,7 +129,8 @@ mod tests {
 
     fn state() -> ClusterState {
         let peer = new_peer("p1", 1);
-        let (cluster_id, authority_key) = (Hex([7; 16]), Hex([2; 32]));
+        let cluster_id = Hex([7; 16]);
+        let authority_key = Hex([2; 32]);
         let name = "test".into();
         ClusterState::genesis(Genesis { cluster_id, name, authority_key, time_ms: 1, peer })
             .unwrap()

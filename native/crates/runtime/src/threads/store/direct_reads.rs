@@ -91,7 +91,8 @@ impl DirectReads {
 
     /// Records a request of another member's resync.
     pub(super) fn on_resync_read(&mut self, now_us: u64) {
-        (self.until_us, self.paused_until_us) = (0, now_us + RESYNC_PAUSE_US);
+        self.until_us = 0;
+        self.paused_until_us = now_us + RESYNC_PAUSE_US;
     }
 
     /// Runs `sleep`, and lends the state to other threads meanwhile if direct reads are permitted.
@@ -105,7 +106,9 @@ impl DirectReads {
         if now_us >= self.until_us || file.submit_blocks || !file.direct {
             return sleep();
         }
-        let (member, store, file) = (member.into(), store.into(), file.into());
+        let member = member.into();
+        let store = store.into();
+        let file = file.into();
         let _recall = Recall(&self.slot);
         lock(&self.slot).loan = Some(Loan { member, store, file, until_us: self.until_us });
         sleep()
@@ -174,7 +177,9 @@ mod tests {
 
     /// Returns a store with an empty layer, and its member under head epoch 2.
     fn open() -> (Member, Box<Store>, Arc<DiskFile>) {
-        let (disk, cluster_id, device_bytes) = (DiskId(1), [1; 16], 8 << 20);
+        let disk = DiskId(1);
+        let cluster_id = [1; 16];
+        let device_bytes = 8 << 20;
         let path = std::env::temp_dir().join(format!("shoal-direct-reads-{}", std::process::id()));
         prepare_file(&path, device_bytes, 0, |_, _| {}).unwrap();
         let mut file = DiskFile::open(&path).unwrap();
@@ -202,7 +207,8 @@ mod tests {
             verify_replicas: false,
             copy_window_bytes: 1,
         };
-        let (heads, layers) = (vec![(VOLUME, HeadEpoch(2))], vec![(VOLUME, LAYER)]);
+        let heads = vec![(VOLUME, HeadEpoch(2))];
+        let layers = vec![(VOLUME, LAYER)];
         // The temporary folder may be on a file system without `O_DIRECT`.
         file.direct = true;
         (
@@ -219,14 +225,18 @@ mod tests {
         let mut reads = DirectReads::default();
         let port = reads.port(sender.clone());
         let is_direct = |head_epoch, now_us| {
-            let (volume, pg, layer, pg_epoch) = (VOLUME, PG, LAYER, PgEpoch(1));
+            let volume = VOLUME;
+            let pg = PG;
+            let layer = LAYER;
+            let pg_epoch = PgEpoch(1);
             let read =
                 Request::Read { volume, pg, layer, block: 0, blocks: 1, head_epoch, pg_epoch };
             let planned =
                 std::thread::scope(|scope| scope.spawn(|| port.plan_read(&read, now_us)).join());
             matches!(planned.unwrap(), Some(DirectRead::Done(Reply::Blocks { blocks })) if blocks == [BlockState::Absent])
         };
-        let (current, start) = (HeadEpoch(2), 1_000_000);
+        let current = HeadEpoch(2);
+        let start = 1_000_000;
         let mut asleep = |reads: &DirectReads, head_epoch, now_us| {
             reads.lend((&member, &mut store, &file), start, || is_direct(head_epoch, now_us))
         };

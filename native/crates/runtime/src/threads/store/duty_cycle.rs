@@ -71,7 +71,9 @@ impl DutyCycle {
     /// Accounts for `bytes`. Returns whether they belong to a burst, which requires active clients.
     pub fn take(&mut self, now_us: u64, bytes: u64) -> bool {
         self.burst.get_or_insert(Burst { begun_us: now_us, bytes: 0 }).bytes += bytes;
-        self.burst.take_if(|_| now_us >= self.clients_until_us);
+        if now_us >= self.clients_until_us {
+            self.burst = None;
+        }
         self.burst.is_some()
     }
 

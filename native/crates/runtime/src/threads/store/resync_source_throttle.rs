@@ -74,9 +74,10 @@ impl SourceThrottle {
             self.split(to, &mut request);
             bytes = BURST_BYTES;
         }
-        match self.duty_cycle.take(now_us, bytes) {
-            true => self.served.push(to),
-            false => self.served.clear(),
+        if self.duty_cycle.take(now_us, bytes) {
+            self.served.push(to)
+        } else {
+            self.served.clear()
         }
         Some((to, request))
     }
@@ -134,7 +135,9 @@ mod tests {
     use super::*;
 
     fn with_requests(count: u64) -> SourceThrottle {
-        let (pg, join_at, layer) = (PgId::new(1, 0), PgEpoch(2), LayerId(1));
+        let pg = PgId::new(1, 0);
+        let join_at = PgEpoch(2);
+        let layer = LayerId(1);
         let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: 32 };
         let mut source_throttle = SourceThrottle::default();
         (0..count).for_each(|to| source_throttle.push(ReplyTo(to), request.clone()));
@@ -162,7 +165,8 @@ mod tests {
     /// Replies like a store in which each block's version is its block number.
     fn read(request: &Request) -> Reply {
         let Request::CopyRead { block, blocks, .. } = *request else { panic!("{request:?}") };
-        let (stamp, state) = (PgEpoch(1), BlockState::Zero);
+        let stamp = PgEpoch(1);
+        let state = BlockState::Zero;
         let of = |at| CopyBlock { version: Version::new(1, at), stamp, state: state.clone() };
         Reply::CopyBlocks { blocks: (block..block + u64::from(blocks)).map(of).collect() }
     }
@@ -172,7 +176,8 @@ mod tests {
         for (reads, fragments) in [(9, vec![8, 8, 8, 8]), (1, vec![8, 24])] {
             let mut source_throttle = with_requests(1);
             let whole = read(&source_throttle.queued[0].1);
-            let (mut sizes, mut replies) = (Vec::new(), Vec::new());
+            let mut sizes = Vec::new();
+            let mut replies = Vec::new();
             for burst in 0..9 {
                 let now_us = 1_000 + burst * 2 * CLIENT_IDLE_US;
                 if burst < reads {
@@ -219,7 +224,9 @@ mod tests {
 
     #[test]
     fn an_oversized_request_is_not_fragmented() {
-        let (pg, join_at, layer) = (PgId::new(1, 0), PgEpoch(2), LayerId(1));
+        let pg = PgId::new(1, 0);
+        let join_at = PgEpoch(2);
+        let layer = LayerId(1);
         let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: u32::MAX };
         let mut source_throttle = SourceThrottle::default();
         source_throttle.note_reader(1_000);

@@ -110,7 +110,8 @@ impl PeerThrottle {
 impl Bucket {
     fn set(&mut self, rate: u64) {
         if self.rate != rate {
-            (self.rate, self.free_at_us) = (rate, 0);
+            self.rate = rate;
+            self.free_at_us = 0;
         }
     }
 
@@ -156,9 +157,10 @@ impl ResyncThrottle {
         for view in views {
             let width = self.widths.get(&view.pg.policy).copied().unwrap_or(PolicyWidth::UNKNOWN);
             let is_urgent = width.is_urgent(view);
-            match is_urgent && view.joining.is_some() && view.members.contains(&self.own) {
-                true => self.urgent.insert(view.pg),
-                false => self.urgent.remove(&view.pg),
+            if is_urgent && view.joining.is_some() && view.members.contains(&self.own) {
+                self.urgent.insert(view.pg)
+            } else {
+                self.urgent.remove(&view.pg)
             };
             let joins = view.joining.is_some_and(|joining| joining.disk == self.own);
             if joins && view.count_in_sync(|_| true) >= usize::from(width.replicas) {
@@ -287,7 +289,8 @@ mod tests {
     }
 
     fn view(index: u32, in_sync: u64) -> PgView {
-        let (join_at, out_at) = (PgEpoch(2), PgEpoch::ZERO);
+        let join_at = PgEpoch(2);
+        let out_at = PgEpoch::ZERO;
         let joining = Some(Joining { disk: OWN, join_at, out_at, full: false });
         let in_sync: Vec<DiskId> = (1..=in_sync).map(DiskId).collect();
         PgView {
@@ -301,7 +304,9 @@ mod tests {
     }
 
     fn pending(index: u32, blocks: u32) -> PendingRequest {
-        let (pg, join_at, layer) = (pg(index), PgEpoch(2), LayerId(1));
+        let pg = pg(index);
+        let join_at = PgEpoch(2);
+        let layer = LayerId(1);
         let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks };
         PendingRequest { disk: DiskId(1), request_id: u64::from(index), request }
     }
@@ -338,10 +343,12 @@ mod tests {
     fn all_stores_of_a_peer_share_its_rate() {
         let peer = PeerThrottle::default();
         peer.set(2 << 20);
-        let (mut one, mut other) = (throttle(0, &peer), throttle(0, &peer));
+        let mut one = throttle(0, &peer);
+        let mut other = throttle(0, &peer);
         (0..80).for_each(|_| one.push(pending(1, 32)));
         (0..80).for_each(|_| other.push(pending(1, 32)));
-        let (mut now_us, mut sent) = (1_000_000, 0u64);
+        let mut now_us = 1_000_000;
+        let mut sent = 0u64;
         while now_us < 3_000_000 {
             sent += u64::from(one.pop(now_us, 0).is_some());
             sent += u64::from(other.pop(now_us, 0).is_some());
@@ -376,7 +383,9 @@ mod tests {
                 .count()
         };
         assert_eq!(open(&mut throttle, 0), 8);
-        let (pg, join_at, after) = (pg(3), PgEpoch(2), None);
+        let pg = pg(3);
+        let join_at = PgEpoch(2);
+        let after = None;
         let request = Request::JoinOpen { pg, join_at, joiner: OWN, after };
         throttle.push(PendingRequest { disk: DiskId(1), request_id: 99, request });
         assert_eq!(throttle.pop(0, 20 * ask_bytes).unwrap().request_id, 99, "it copies no blocks");
@@ -435,7 +444,9 @@ mod tests {
     fn a_repair_does_not_queue_behind_a_resync() {
         let mut throttle = throttle(0, &PeerThrottle::default());
         (0..20).for_each(|_| throttle.push(pending(2, 32)));
-        let (pg, join_at, layer) = (pg(2), PgEpoch::ZERO, LayerId(1));
+        let pg = pg(2);
+        let join_at = PgEpoch::ZERO;
+        let layer = LayerId(1);
         let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: 1 };
         throttle.push(PendingRequest { disk: DiskId(1), request_id: 99, request });
         assert_eq!(throttle.pop(0, 0).unwrap().request_id, 99);

@@ -41,7 +41,8 @@ impl ResyncWindow {
             self.measured = (self.stored_bytes * DELAY_US / lasted_us, now_us);
         }
         if before == 0 || lasted_us >= DELAY_US {
-            (self.interval_began_us, self.stored_bytes) = (now_us, 0);
+            self.interval_began_us = now_us;
+            self.stored_bytes = 0;
         }
         let (bytes, measured_us) = self.measured;
         let is_valid = now_us >= self.used_until_us && now_us < measured_us + PAUSE_US_MAX;
@@ -70,7 +71,8 @@ mod tests {
 
     #[test]
     fn follows_the_rate_unless_clients_use_the_store_or_copying_has_paused() {
-        let (mut window, mut now_us) = (ResyncWindow::default(), 0);
+        let mut window = ResyncWindow::default();
+        let mut now_us = 0;
         assert_eq!(copy(&mut window, &mut now_us, 100_000), 5_000_000);
         assert_eq!(copy(&mut window, &mut now_us, 500_000), BYTES_MAX);
         assert_eq!(copy(&mut window, &mut now_us, 12_000), BYTES_MIN, "a seeking disk");

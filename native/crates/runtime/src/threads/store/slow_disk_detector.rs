@@ -104,9 +104,12 @@ impl SlowDiskDetector {
             (_, true) => Some(true),
             (count, false) => Some(self.slow * 2 > count),
         };
-        let verdict = match self.learned < BASELINE_WINDOWS && self.count > 0 {
-            true => Some(false),
-            false => verdict.filter(|_| self.learned >= BASELINE_WINDOWS),
+        let verdict = if self.learned < BASELINE_WINDOWS && self.count > 0 {
+            Some(false)
+        } else if self.learned >= BASELINE_WINDOWS {
+            verdict
+        } else {
+            None
         };
         match verdict {
             Some(true) => self.streak = (self.streak + 1).min(STREAK_MAX),
@@ -121,7 +124,10 @@ impl SlowDiskDetector {
             0 => stalled_us > self.limit_us() * SEVERE_FACTOR,
             count => self.severe * 2 > count,
         };
-        (self.count, self.slow, self.severe, self.sum_us) = (0, 0, 0, 0);
+        self.count = 0;
+        self.slow = 0;
+        self.severe = 0;
+        self.sum_us = 0;
         self.window_began_us = now_us;
         verdict == Some(true) && self.streak >= STREAK
     }

@@ -78,7 +78,9 @@ impl SlowSsdDetector {
             DiskOp::Sync { .. } => (SYNC_BYTES, None),
         };
         let took_us = now_us.saturating_sub(issued_us);
-        if let Some(kind) = kind.filter(|_| bytes <= BYTES_MAX) {
+        if let Some(kind) = kind
+            && bytes <= BYTES_MAX
+        {
             kind.add(took_us);
         }
         self.weighted_us += took_us * (1 + bytes / UNIT_BYTES) as u64;
@@ -107,7 +109,8 @@ impl ClassStats {
 
     fn evaluate(&mut self, load: f64) -> Option<u64> {
         let Window { count, slow, sum_of_logs } = std::mem::take(&mut self.window);
-        let (is_known, exceeded_us) = (self.learned >= BASELINE_WINDOWS, self.limit_us as u64);
+        let is_known = self.learned >= BASELINE_WINDOWS;
+        let exceeded_us = self.limit_us as u64;
         let is_slow = is_known && load >= LOAD_MIN && slow * 4 > count * 3;
         self.streak = if is_slow { self.streak + 1 } else { 0 };
         if count == 0 {
@@ -165,7 +168,8 @@ mod tests {
         /// Runs batches of `depth` commands; `times_us` is the latency and the pause after each
         /// batch. Returns whether the disk was reported.
         fn work(&mut self, op: &DiskOp, depth: u32, times_us: (u64, u64), for_us: u64) -> bool {
-            let (end_us, (each_us, pause_us)) = (self.now_us + for_us, times_us);
+            let end_us = self.now_us + for_us;
+            let (each_us, pause_us) = times_us;
             let mut is_reported = false;
             while self.now_us < end_us {
                 for _ in 0..depth {

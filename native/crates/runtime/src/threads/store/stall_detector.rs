@@ -36,7 +36,8 @@ impl StallDetector {
     }
 
     fn reset(&mut self, now_us: u64) {
-        (self.stalled_us, self.checked_us) = (0, now_us);
+        self.stalled_us = 0;
+        self.checked_us = now_us;
     }
 
     /// Returns true once at the start of each stall.

@@ -38,7 +38,8 @@ impl SimCluster {
             if !store.is_idle() {
                 continue;
             }
-            let (version, stamp) = (Version::ZERO, PgEpoch::ZERO);
+            let version = Version::ZERO;
+            let stamp = PgEpoch::ZERO;
             let absent = |block| CopyItem { block, version, stamp, state: BlockState::Absent };
             let items = (0..u64::from(AUDIT_BLOCKS)).map(absent).collect();
             store.submit(u64::MAX, StoreOp::Copy { volume, pg, layer, items });

@@ -22,17 +22,22 @@ impl SimCluster {
         value: u64,
     ) {
         let rows = layout.rows_of(sectors.start / SECTORS..sectors.end.div_ceil(SECTORS));
-        let (pg, layer) = (self.pg_of(volume, sectors.start / SECTORS), self.plan.layer_of(volume));
+        let pg = self.pg_of(volume, sectors.start / SECTORS);
+        let layer = self.plan.layer_of(volume);
         if rows.end - rows.start > 1
             || self.predates_risky_recovery(volume, sectors.start, head_epoch)
         {
             return;
         }
-        let (record, mut held) = (&self.committed.records[&pg], Vec::new());
+        let record = &self.committed.records[&pg];
+        let mut held = Vec::new();
         for disk in record.in_sync.iter().copied().filter(|disk| record.has_valid_data(*disk)) {
             let state = &self.disks[&disk];
             let is_replaced = state.is_content_replaced() || self.rollback.is_stale(disk);
-            let Some(image) = state.store.durable().filter(|_| !is_replaced) else { continue };
+            if is_replaced {
+                continue;
+            }
+            let Some(image) = state.store.durable() else { continue };
             if image.heads.get(&volume) > Some(&head_epoch) {
                 return;
             }
@@ -62,7 +67,8 @@ impl SimCluster {
 
     /// Checks one row of the idle cluster. Above the bottom layer, it must be whole or absent (rule E2).
     pub fn check_row(&mut self, layout: Layout, volume: VolumeId, key: BlockKey) {
-        let ((pg, layer, row), mut held) = (key, Vec::new());
+        let (pg, layer, row) = key;
+        let mut held = Vec::new();
         let is_bottom = self.is_bottom(volume, layer);
         // A merge may have been interrupted by a deletion, or may retry forever on a full disk. The upper
         // layer hides its writes.
@@ -102,8 +108,8 @@ impl SimCluster {
         (pg, layer, row): BlockKey,
         held: &'a [(DiskId, BlockState)],
     ) -> Option<Vec<Option<&'a BlockState>>> {
-        let (record, mut shards) =
-            (&self.committed.records[&pg], vec![None; layout.width().into()]);
+        let record = &self.committed.records[&pg];
+        let mut shards = vec![None; layout.width().into()];
         let mut is_consistent = true;
         // A shard that is moving has two holders, and each of them must fit the others.
         for order in [held.iter().collect::<Vec<_>>(), held.iter().rev().collect()] {

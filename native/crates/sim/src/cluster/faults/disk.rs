@@ -103,7 +103,9 @@ impl SimCluster {
         if let Some(id) = self.rng.pick(&dead).copied() {
             self.note(|| format!("{id} is dead"));
             let disk = self.disk(id);
-            (disk.is_dead, disk.original, disk.old_image) = (true, None, None);
+            disk.is_dead = true;
+            disk.original = None;
+            disk.old_image = None;
             disk.store.wipe();
             return true;
         }
@@ -124,7 +126,8 @@ impl SimCluster {
     }
 
     pub fn fault_swapped_disks(&mut self) -> bool {
-        let (a, b) = (self.random_disk(), self.random_disk());
+        let a = self.random_disk();
+        let b = self.random_disk();
         let is_up = |d: DiskId| {
             self.peers[self.plan.peer_of(d) as usize].alive && self.disks[&d].member.is_some()
         };
@@ -169,19 +172,22 @@ impl SimCluster {
         let mut first = self.disks.remove(&a).expect("every peer has its disks");
         let second = self.disk(b);
         std::mem::swap(&mut first.store, &mut second.store);
-        (first.swapped, second.swapped) = (!first.swapped, !second.swapped);
+        first.swapped = !first.swapped;
+        second.swapped = !second.swapped;
         self.disks.insert(a, first);
     }
 
     pub fn fault_clock_jump(&mut self) -> bool {
-        let (now_us, by_us) = (self.now_us, self.rng.range(1_000, 5_000_000));
+        let now_us = self.now_us;
+        let by_us = self.rng.range(1_000, 5_000_000);
         let peer = self.random_peer();
         self.peers[peer as usize].clock.jump(now_us, by_us);
         true
     }
 
     pub fn fault_clock_stop(&mut self) -> bool {
-        let (now_us, for_us) = (self.now_us, self.rng.range(50_000, 5_000_000));
+        let now_us = self.now_us;
+        let for_us = self.rng.range(50_000, 5_000_000);
         let peer = self.random_peer();
         self.peers[peer as usize].clock.stop(now_us, for_us);
         true

@@ -7,7 +7,8 @@ use crate::cluster::event::Event;
 impl SimCluster {
     pub fn fault_clogged_link(&mut self) -> bool {
         let sides = self.plan.peers + 1;
-        let (from, to) = (self.rng.below(sides), self.rng.below(sides));
+        let from = self.rng.below(sides);
+        let to = self.rng.below(sides);
         let until = self.now_us + self.rng.range(500_000, 4_000_000);
         let extra = self.rng.range(100_000, 2_000_000);
         self.net.clog(from, to, until, extra);

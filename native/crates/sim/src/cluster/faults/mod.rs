@@ -22,7 +22,8 @@ pub use peer_rollback::PeerRollback;
 type Apply = fn(&mut SimCluster) -> bool;
 
 fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 47] {
-    let (w, extra) = (&plan.weights, &plan.scenario.weights);
+    let w = &plan.weights;
+    let extra = &plan.scenario.weights;
     [
         (w.crash, "crash", SimCluster::fault_crash),
         (w.head_crash, "head crash", SimCluster::fault_head_crash),
@@ -148,7 +149,8 @@ impl SimCluster {
 
     fn fault_partition(&mut self) -> bool {
         let sides = self.plan.peers + 1;
-        let (a, b) = (self.rng.below(sides), self.rng.below(sides));
+        let a = self.rng.below(sides);
+        let b = self.rng.below(sides);
         let pairs: Vec<(u64, u64)> = match self.rng.below(4) {
             // Cut one link, in one direction or in both.
             0 => vec![(a, b)],

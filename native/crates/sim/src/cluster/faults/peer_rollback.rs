@@ -119,7 +119,8 @@ impl SimCluster {
         let has_evidence = |other: &DiskId| {
             let theirs = self.disks[other].store.durable();
             let is_newer = image.zip(theirs).is_some_and(|(own, theirs)| {
-                let (own, theirs) = (self.versions(own, pg), self.versions(theirs, pg));
+                let own = self.versions(own, pg);
+                let theirs = self.versions(theirs, pg);
                 own != theirs && own.iter().all(|(volume, own)| theirs.get(volume) >= Some(own))
             });
             !self.rollback.is_stale(*other)

@@ -33,9 +33,10 @@ impl SimCluster {
         bootstrap(&mut DirLog::open(dir, CLUSTER, 1), &state).expect("an empty directory");
         let founders = self.plan.founders();
         for peer in 0..self.plan.peers {
-            match peer < founders {
-                true => self.start_service(peer),
-                false => self.peers[peer as usize].alive = false,
+            if peer < founders {
+                self.start_service(peer)
+            } else {
+                self.peers[peer as usize].alive = false
             }
         }
         self.wait_for("a leader", |cluster| cluster.leader().is_some());

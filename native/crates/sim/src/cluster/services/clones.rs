@@ -50,7 +50,8 @@ impl SimCluster {
     /// Sometimes starts a clone of a random running peer.
     pub fn maybe_clone_peer(&mut self) {
         let Clones { rng, running } = &mut self.clones;
-        let (peer, seed) = (rng.below(self.plan.peers), rng.next_u64());
+        let peer = rng.below(self.plan.peers);
+        let seed = rng.next_u64();
         let is_due = running.is_none() && rng.percent(CLONE_PERCENT);
         if !is_due || self.read(peer, |_| ()).is_none() {
             return;
@@ -90,7 +91,8 @@ impl SimCluster {
         if !self.peers[to as usize].alive || self.remaining_pause_us(to).is_some() {
             return Admission::Deferred;
         }
-        let (answer, now_ms) = (self.identify(to, peer), self.now_of(to).boot_ms);
+        let answer = self.identify(to, peer);
+        let now_ms = self.now_of(to).boot_ms;
         let mut gate = self.process(to).gate.clone();
         let admission = gate.admit(id_of(peer), clone.nonce, answer, now_ms, self.plan.lease_ms);
         self.counts.refused_clones += u64::from(admission == Admission::Duplicate);
@@ -102,7 +104,8 @@ impl SimCluster {
 
     /// Returns whether `peer` may serve reads under a lease that `leader` has granted.
     fn has_lease_from(&mut self, peer: u64, leader: u64) -> bool {
-        let (own_ms, leader_ms) = (self.now_of(peer).boot_ms, self.now_of(leader).boot_ms);
+        let own_ms = self.now_of(peer).boot_ms;
+        let leader_ms = self.now_of(leader).boot_ms;
         let sessions = self.process(leader).service.as_ref().map(|s| s.sessions(leader_ms));
         let session = sessions.and_then(|sessions| sessions.get(&id_of(peer)).copied());
         let relies_on_it = |service: &Service| {
@@ -131,11 +134,13 @@ impl SimCluster {
         if !self.peers[sender as usize].alive {
             return true;
         }
-        let (nonce, now_ms) = (hello_nonce(self.process(sender).nonce), self.now_of(peer).boot_ms);
+        let nonce = hello_nonce(self.process(sender).nonce);
+        let now_ms = self.now_of(peer).boot_ms;
         if self.process(peer).gate.record_contact(id_of(sender), nonce, now_ms) {
             return true;
         }
-        let (answer, lease_ms) = (self.identify(peer, sender), self.plan.lease_ms);
+        let answer = self.identify(peer, sender);
+        let lease_ms = self.plan.lease_ms;
         let admission =
             self.process(peer).gate.admit(id_of(sender), nonce, answer, now_ms, lease_ms);
         if admission == Admission::Duplicate {

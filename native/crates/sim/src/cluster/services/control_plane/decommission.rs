@@ -32,7 +32,8 @@ impl Decommissions {
 
 impl SimCluster {
     pub fn fault_decommission(&mut self) -> bool {
-        let (peer, replicas) = (self.random_peer(), self.plan.replicas);
+        let peer = self.random_peer();
+        let replicas = self.plan.replicas;
         let disks = self.plan.disks_of(peer);
         let is_complete =
             |state: &ClusterState| disks.iter().all(|disk| state.disks().contains_key(disk));

@@ -46,9 +46,10 @@ impl Placement {
         let Some(pg) = rng.pick(&pgs).copied() else { return false };
         let row = self.wanted.get_mut(&pg).expect("the PG was picked from this map");
         let at = rng.below(row.len().max(1) as u64) as usize;
-        let Some(disk) = pick_free_disk(state, row, rng).filter(|_| at < row.len()) else {
+        let Some(disk) = pick_free_disk(state, row, rng) else { return false };
+        if at >= row.len() {
             return false;
-        };
+        }
         row[at] = disk;
         true
     }
@@ -110,7 +111,8 @@ fn next_row(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Opti
     // A leaving member that is wanted again may share its position with its successor.
     let is_same = now.eq(wanted.iter().chain(&leaving))
         && record.count(wanted.iter().copied()) == wanted.len();
-    let (index, members) = (record.pg.index, wanted.to_vec());
+    let index = record.pg.index;
+    let members = wanted.to_vec();
     (!is_same).then_some(PgMembers { index, members, leaving })
 }
 
@@ -123,7 +125,8 @@ fn is_available(input: &PlanInput<'_>, disk: DiskId) -> bool {
 /// each new member that is in sync and available. Out-of-sync members stay if they have no
 /// successor, and disks that were given up stay until two members are in sync.
 fn leaving_of(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Vec<DiskId> {
-    let (state, replicas) = (input.state, input.replicas);
+    let state = input.state;
+    let replicas = input.replicas;
     let may_stay = |disk: &DiskId| effective_state(state, *disk) != MemberState::Out;
     let serves = |disk: &&DiskId| record.is_in_sync(**disk) && is_available(input, **disk);
     let settled = wanted.iter().filter(serves).count();
@@ -179,7 +182,8 @@ pub fn worth_giving_up(state: &ClusterState, gone: &[DiskId], replicas: usize) -
     let is_place = |disk: &DiskId| !away(*disk) && effective_state(state, *disk) == MemberState::In;
     let peers = state.disks().keys().filter(|d| is_place(d)).map(|d| state.disks()[d].peer);
     let eligible_peers = peers.collect::<BTreeSet<_>>().len().min(replicas);
-    let (mut movable, mut stuck) = (BTreeSet::new(), BTreeSet::new());
+    let mut movable = BTreeSet::new();
+    let mut stuck = BTreeSet::new();
     for record in records(state) {
         let stays = |disk: &DiskId| !away(*disk) && state.disks()[disk].state != MemberState::Out;
         let left = record.members.iter().filter(|m| stays(&m.disk)).count();

@@ -75,12 +75,16 @@ impl SimCluster {
     }
 
     pub fn store_status(&self, disk: DiskId) -> StoreStatus {
-        let (peer, found) = (&self.peers[self.plan.peer_of(disk) as usize], &self.disks[&disk]);
-        match peer.alive {
-            false => StoreStatus::Unknown,
-            true if found.failed => StoreStatus::Fenced,
-            true if found.member.is_none() => StoreStatus::Opening,
-            true => StoreStatus::Open,
+        let peer = &self.peers[self.plan.peer_of(disk) as usize];
+        let found = &self.disks[&disk];
+        if !peer.alive {
+            StoreStatus::Unknown
+        } else if found.failed {
+            StoreStatus::Fenced
+        } else if found.member.is_none() {
+            StoreStatus::Opening
+        } else {
+            StoreStatus::Open
         }
     }
 }

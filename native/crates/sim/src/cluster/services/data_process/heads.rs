@@ -148,10 +148,11 @@ impl SimCluster {
             self.local_heads(peer).running.remove(&key);
         }
         let input = VolumeInput::Head(key, command);
-        match self.entry(peer, volume).is_some_and(HeadEntry::is_shared) {
+        if self.entry(peer, volume).is_some_and(HeadEntry::is_shared) {
             // It must not overtake the notices of the forwarder.
-            true => self.sequence_later(peer, volume, input),
-            false => self.sequence(peer, Input::Volume(volume, input)),
+            self.sequence_later(peer, volume, input)
+        } else {
+            self.sequence(peer, Input::Volume(volume, input))
         }
     }
 
@@ -283,8 +284,10 @@ impl SimCluster {
     pub fn on_head_active(&mut self, volume: VolumeId, generation: u64, head_epoch: HeadEpoch) {
         self.note_replicas_compared(volume, head_epoch);
         // The attachments of a shared volume take turns.
-        let services = self.meta.services_mut().filter(|_| self.plan.shared.is_none());
-        let Some(services) = services else { return };
+        if self.plan.shared.is_some() {
+            return;
+        }
+        let Some(services) = self.meta.services_mut() else { return };
         let newest = services.served.entry(volume).or_insert((head_epoch, generation));
         if newest.0 >= head_epoch {
             // This head was deposed while the last replies of its takeover were in flight.

@@ -53,7 +53,8 @@ impl SimCluster {
         }
         for peer in self.plan.founders()..self.services().late_peers.wanted {
             if let Some(command) = self.next_step_of(peer) {
-                let (by, now_us) = (self.random_peer(), self.now_us);
+                let by = self.random_peer();
+                let now_us = self.now_us;
                 self.services().late_peers.proposed_us = now_us;
                 return self.propose(by, command, Continuation::Admitted);
             }

@@ -67,8 +67,11 @@ impl SimCluster {
                 forced_takeover.side.contains(&self.plan.peer_of(**disk))
             };
             let disk = record.in_sync.iter().find(cut).copied();
-            if let Some(disk) = disk.filter(|_| record.in_sync.len() > 1) {
-                let (target, reason) = (Target::Disk(disk), RemovalReason::Ordered);
+            if let Some(disk) = disk
+                && record.in_sync.len() > 1
+            {
+                let target = Target::Disk(disk);
+                let reason = RemovalReason::Ordered;
                 let command = Command::PgRemove { target, reason, only: Some(vec![(pg, epoch)]) };
                 self.propose(by, command, Continuation::Nothing);
             }

@@ -101,7 +101,9 @@ impl SimCluster {
     /// force.
     pub fn attach(&mut self, volume: VolumeId, peer: u64, takeover: Option<u64>) {
         let via = if self.rng.percent(70) { Via::Ublk } else { Via::Export };
-        let (read_only, queues, to) = (false, 1, id_of(peer));
+        let read_only = false;
+        let queues = 1;
+        let to = id_of(peer);
         let command = Command::Attach { volume, peer: to, via, read_only, queues, takeover };
         let by = if self.rng.percent(80) { peer } else { self.random_peer() };
         self.propose(by, command, Continuation::Nothing);
@@ -171,7 +173,8 @@ impl SimCluster {
         self.services().names += 1;
         let name = format!("{prefix}{}", self.services().names);
         let size_bytes = self.plan.blocks_spanned(self.plan.blocks) * 4096;
-        let (block_size, policy) = (512, PolicyId(1));
+        let block_size = 512;
+        let policy = PolicyId(1);
         let command =
             Command::CreateVolume { name, size_bytes, block_size, policy, labels: [].into() };
         self.propose(peer, command, Continuation::Nothing);
@@ -183,9 +186,11 @@ impl SimCluster {
         let pgs = self.pgs();
         let Some(pg) = self.rng.pick(&pgs).copied() else { return false };
         let record = &self.committed.records[&pg];
-        let (in_sync, epoch) = (record.in_sync.clone(), record.epoch);
+        let in_sync = record.in_sync.clone();
+        let epoch = record.epoch;
         let Some(disk) = self.rng.pick(&in_sync).copied() else { return false };
-        let (target, reason) = (Target::Disk(disk), RemovalReason::Ordered);
+        let target = Target::Disk(disk);
+        let reason = RemovalReason::Ordered;
         let command = Command::PgRemove { target, reason, only: Some(vec![(pg, epoch)]) };
         let peer = self.random_peer();
         self.propose(peer, command, Continuation::Nothing);

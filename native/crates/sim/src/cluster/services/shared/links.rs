@@ -47,7 +47,10 @@ impl SimCluster {
             && self.remaining_pause_us(to).is_none()
             && self.handshake_succeeds(peer, to);
         let target = self.endpoints_where(|one| (one.peer, one.volume) == (to, volume));
-        let Some(&target) = target.first().filter(|_| is_reachable) else {
+        if !is_reachable {
+            return self.shared_event(id, SharedEvent::Disconnected { attempt });
+        }
+        let Some(&target) = target.first() else {
             return self.shared_event(id, SharedEvent::Disconnected { attempt });
         };
         // The dials of one forwarder may finish in any order.
@@ -71,7 +74,8 @@ impl SimCluster {
 
     pub(super) fn send_to_head(&mut self, id: u64, message: ToHead) {
         let Some(endpoint) = self.endpoint(id) else { return };
-        let (peer, link) = (id_of(endpoint.peer), endpoint.outbound.expect("it has connected"));
+        let peer = id_of(endpoint.peer);
+        let link = endpoint.outbound.expect("it has connected");
         if self.shared().links.get(&link).is_some_and(|one| !one.is_broken) {
             self.transmit(link, true, SharedEvent::ToHead { link, peer, message });
         }
@@ -85,7 +89,8 @@ impl SimCluster {
     }
 
     fn transmit(&mut self, link: u64, to_head: bool, event: SharedEvent) {
-        let (now_us, delay) = (self.now_us, self.delay());
+        let now_us = self.now_us;
+        let delay = self.delay();
         let pipe = self.shared().links.get_mut(&link).expect("the link exists").pipe(to_head);
         pipe.queue.push_back((now_us, event));
         let peer = pipe.peer;
@@ -95,7 +100,8 @@ impl SimCluster {
     pub(super) fn deliver(&mut self, id: u64, to_head: bool) {
         let now_us = self.now_us;
         let Some(link) = self.shared().links.get_mut(&id) else { return };
-        let (from, is_broken) = (link.pipe(!to_head).peer, link.is_broken);
+        let from = link.pipe(!to_head).peer;
+        let is_broken = link.is_broken;
         let Pipe { endpoint, peer, stalled_until_us, ref queue } = *link.pipe(to_head);
         let Some(&(sent_us, _)) = queue.front() else { return };
         let is_blocked = !is_broken && !self.net.carries(from, peer);
@@ -153,11 +159,12 @@ impl SimCluster {
     /// Holds back the head's messages on a link for `for_us`, and often the forwarder's resent
     /// requests too.
     pub(super) fn stall_answers(&mut self, link: u64, for_us: u64) {
-        let (until_us, delays_resending) = (self.now_us + for_us, self.rng.percent(60));
+        let until_us = self.now_us + for_us;
+        let delays_resending = self.rng.percent(60);
         let pipe = self.shared().links.get_mut(&link).expect("the link is open").pipe(false);
         pipe.stalled_until_us = until_us;
         let forwarder = pipe.endpoint;
-        if let Some(endpoint) = self.endpoint_mut(forwarder).filter(|_| delays_resending) {
+        if delays_resending && let Some(endpoint) = self.endpoint_mut(forwarder) {
             endpoint.stalled_until_us = until_us;
         }
     }

@@ -65,7 +65,8 @@ impl SimCluster {
     /// Delays a forwarder's answers while its head keeps working, and then usually ends that head.
     fn fault_lost_answers(&mut self) -> Option<()> {
         let (link, endpoint) = self.random_link()?;
-        let (peer, stall_us) = (self.endpoint(endpoint)?.peer, self.rng.range(50_000, 800_000));
+        let peer = self.endpoint(endpoint)?.peer;
+        let stall_us = self.rng.range(50_000, 800_000);
         self.stall_answers(link, stall_us);
         if self.rng.percent(80) {
             let after_us = self.rng.below(stall_us);
@@ -97,7 +98,9 @@ impl SimCluster {
         let volume = self.random_volume()?;
         let attachments = self.record_of(volume)?.attachments;
         let generation = self.rng.pick(&attachments)?.generation;
-        let (reason, head_epoch, by) = (FenceReason::Ordered, None, self.random_peer());
+        let reason = FenceReason::Ordered;
+        let head_epoch = None;
+        let by = self.random_peer();
         let fence = Command::FenceAttachment { volume, generation, reason, head_epoch };
         self.propose(by, fence, Continuation::Nothing);
         Some(())
@@ -106,17 +109,21 @@ impl SimCluster {
     /// Detaches in an orderly way, as the attachment's own peer does.
     fn fault_detach(&mut self) -> Option<()> {
         let running = self.endpoints_where(|one| self.remaining_pause_us(one.peer).is_none());
-        let (id, drain_us) = (*self.rng.pick(&running)?, self.rng.below(1_000_000));
+        let id = *self.rng.pick(&running)?;
+        let drain_us = self.rng.below(1_000_000);
         let endpoint = self.endpoint_mut(id)?;
-        (endpoint.detaches, endpoint.is_stopping) = (true, true);
-        let (peer, volume) = (endpoint.peer, endpoint.volume);
+        endpoint.detaches = true;
+        endpoint.is_stopping = true;
+        let peer = endpoint.peer;
+        let volume = endpoint.volume;
         self.sequence(peer, Input::Volume(volume, VolumeInput::Close { drain_us }));
         Some(())
     }
 
     /// Leaves one attachment, and makes the volume exclusive again.
     fn fault_unshare(&mut self) -> Option<()> {
-        let (volume, by) = (self.random_volume()?, self.random_peer());
+        let volume = self.random_volume()?;
+        let by = self.random_peer();
         for held in self.record_of(volume)?.attachments.into_iter().skip(1) {
             let detach = Command::Detach { volume, peer: held.peer, generation: held.generation };
             self.propose(by, detach, Continuation::Nothing);

@@ -49,21 +49,20 @@ impl SimCluster {
     fn choose_queries(&mut self, snapshot: SnapshotId) -> Vec<Query> {
         let all = &self.meta.services().expect("the run has metadata services").snapshots.taken;
         let taken = &all[&snapshot];
-        if !taken.unread.is_empty() || self.healing || !taken.is_trusted {
-            return taken
-                .unread
-                .iter()
-                .filter(|_| taken.is_trusted)
-                .copied()
-                .map(Query::Block)
-                .collect();
+        if !taken.is_trusted {
+            return Vec::new();
+        }
+        if !taken.unread.is_empty() || self.healing {
+            return taken.unread.iter().copied().map(Query::Block).collect();
         }
         let earlier = all.range(..snapshot).filter(|(_, other)| {
             other.exists && other.is_known() && other.timeline.0 == taken.timeline.0
         });
         let earlier: Vec<SnapshotId> = earlier.map(|(id, _)| *id).collect();
-        let since = self.rng.pick(&earlier).copied().filter(|_| self.rng.percent(30));
-        vec![since.map_or_else(|| Query::Block(self.rng.below(taken.used)), Query::Changes)]
+        match self.rng.pick(&earlier).copied() {
+            Some(since) if self.rng.percent(30) => vec![Query::Changes(since)],
+            _ => vec![Query::Block(self.rng.below(taken.used))],
+        }
     }
 
     fn submit_read(&mut self, read: PendingRead) {
@@ -105,7 +104,8 @@ impl SimCluster {
     pub fn on_snapshot_read(&mut self, op_id: u64, result: Result<ClientReply, ClientError>) {
         let Some(read) = self.snapshots().reads.remove(&op_id) else { return };
         let taken = &self.snapshots().taken[&read.snapshot];
-        let (volume, is_trusted) = (taken.timeline.0, taken.is_trusted);
+        let volume = taken.timeline.0;
+        let is_trusted = taken.is_trusted;
         let problem = match (read.query, result) {
             _ if !is_trusted => None,
             (Query::Block(at), Ok(ClientReply::Read(segments))) => {
@@ -159,7 +159,9 @@ impl SimCluster {
         segments: &[Segment],
     ) -> Option<String> {
         let all = &self.meta.services()?.snapshots.taken;
-        let (old, new, mut from) = (&all[&since], &all[&snapshot], 0);
+        let old = &all[&since];
+        let new = &all[&snapshot];
+        let mut from = 0;
         for segment in segments {
             let to = from + (segment.len() / SECTOR_BYTES) as u64;
             for (sector, value) in new.content.range(from..to) {
