@@ -252,7 +252,10 @@ export const clusterRoutes = {
       }),
       reply: ReviewSchema,
     },
-    ({ services, body }) => services.membership.finishRecovery(body.accept),
+    ({ services, caller, body }) => {
+      if (body.accept !== null) requireLocalCaller({ caller, services }, 'finishing a recovery')
+      return services.membership.finishRecovery(body.accept)
+    },
   ),
   'cluster.recover_from_disks': define(
     {

@@ -3,6 +3,7 @@
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
+import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { PolicyCapacitySchema } from './capacity.ts'
 import { Default, DomainLimits, Flag, Labels, Name, Nullable, OrNull, PgCount } from './schemas.ts'
@@ -123,7 +124,11 @@ export const policyRoutes = {
       }),
       reply: RecoverySchema,
     },
-    ({ services, params, body }) => services.volumes.recoverPolicy(params.name, body.accept),
+    ({ services, caller, params, body }) => {
+      if (body.accept !== null)
+        requireLocalCaller({ caller, services }, 'accepting the loss of data')
+      return services.volumes.recoverPolicy(params.name, body.accept)
+    },
   ),
   'policy.delete': define(
     { endpoint: 'DELETE /v1/policies/:name', summary: 'Delete an unused policy', params: ByName },
