@@ -233,7 +233,8 @@ impl Head {
             if self.cutter.hold_write(key) {
                 return Next::Wait;
             }
-            // The write keeps this layer for its checksums, resends and undo (rule S4).
+            // This is the written layer, unless a merge has already emptied it here. The write keeps
+            // it for its checksums, resends and undo (rule S4).
             sub.layer = self.sweeper.layer_for_write(sub.block, cx);
         }
         self.writer.start(sub, cx)

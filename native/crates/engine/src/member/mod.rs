@@ -19,7 +19,8 @@
 //! belongs to. They build on these:
 //!
 //! - `state` holds the epochs, marks and layers of the store, and checks requests against them.
-//! - `shards` holds what an erasure-coded replica has in addition: its pending writes.
+//! - `shards` holds what an erasure-coded replica has in addition: its pending writes. It
+//!   shares the types of a row's copy with `resync`.
 //! - `outbox` collects the outputs, and keeps a `job` for each one that has a result.
 
 mod api;

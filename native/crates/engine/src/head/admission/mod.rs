@@ -266,6 +266,7 @@ fn add_sub_request(
         cx.extents.record_write(blocks.start, !matches!(work, Work::Write(_)));
     }
     let pg = cx.pgs.of_block(cx.layers.first_level(), blocks.start);
+    // A write chooses its final layer only when it starts (`Head::start`).
     let mut sub = SubRequest::new(owner, pg, cx.layers.written(), blocks, work);
     sub.scope = effect.scope();
     let key = subs.insert(sub);

@@ -396,6 +396,7 @@ impl WriteScheme for Replicated {
         let old = sub.fetch.found.pop().expect("a merge fetches one block");
         let data = patched(&old, patch);
         match cx.layers.flat() {
+            // A volume with one layer has no cut and no merge, so there is no layer to choose.
             Some(layer) if cx.pgs[sub.pg].level == 0 => {
                 sub.layer = layer;
                 sub.is_bottom = true;
