@@ -1011,7 +1011,7 @@ export type Command =
     }
   | {
       /**
-       * Applies `delete_volume` to a volume in the recycle bin. Rejected until the cluster time has
+       * Applies `delete_volume` to a volume in the recycle bin. Rejected until the expiry time has
        * reached the volume's expiry.
        */
       type: 'expire_volume'
