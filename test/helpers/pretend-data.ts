@@ -239,7 +239,7 @@ export class PretendData {
       return { scrub: this.state!.scrubs.at(-1)!.id }
     },
     'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
-    'policy.usage': () => ({ disks: {} }),
+    'policy.usage': () => ({ disks: { 1: { 1: 8192 } } }),
     'store.usage': () => ({ disks: {} }),
     'device.list': () =>
       (this.state ? attachedOn(this.state, this.selfId) : []).map(volume => ({

@@ -81,12 +81,6 @@ export interface ServicesInit {
 export function buildServices(init: ServicesInit): Services {
   const { cluster, config, paths, self, peer, clock } = init
   const selfId = () => peer.peerId
-  const devices = new Devices({
-    cluster,
-    links: new DeviceLinks(config['device.link_dir'], config['device.no_probe']),
-    selfId,
-    loadDriver,
-  })
   const version = programVersion()
   const spaces = () => readSpaces(cluster, peer)
   const usage: MeasureVolumes = (state, volumes) => measureVolumes(cluster, clock, state, volumes)
@@ -114,11 +108,7 @@ export function buildServices(init: ServicesInit): Services {
     diskHealth,
     policies: new Policies(cluster, presenceOf),
     capacity: new Capacity(cluster, { spaces, seen, usage }),
-    stats: new Stats(cluster, {
-      clock,
-      selfId,
-      measureRemote: (id, windowMs) => init.gossip.measureIo(id, windowMs),
-    }),
+    stats: statsService(init),
     volumes,
     recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
@@ -128,7 +118,7 @@ export function buildServices(init: ServicesInit): Services {
     transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
-    devices,
+    devices: deviceService(init),
     exports: new Exports(cluster, exportsInit),
     status,
     doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
@@ -154,6 +144,19 @@ export function buildServices(init: ServicesInit): Services {
     isReady: () => peer.isConnected,
     onChange: call => peer.onChange(call),
   }
+}
+
+function deviceService({ cluster, config, peer }: ServicesInit): Devices {
+  const links = new DeviceLinks(config['device.link_dir'], config['device.no_probe'])
+  return new Devices({ cluster, links, selfId: () => peer.peerId, loadDriver })
+}
+
+function statsService({ cluster, clock, peer, gossip }: ServicesInit): Stats {
+  return new Stats(cluster, {
+    clock,
+    selfId: () => peer.peerId,
+    measureRemote: (id, windowMs) => gossip.measureIo(id, windowMs),
+  })
 }
 
 function healthMonitor({ cluster, config, clock }: ServicesInit, placement: PlacementService) {

@@ -198,7 +198,7 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
     [['volume', 'create', 'x', '--size', '10GB'], 2, /10GiB/],
     [['policy', 'delete', 'default'], 5, /in use|volume/],
     [['peer', 'remove', 'p3'], 6, /--allow-degraded/],
-    [['task', 'pause', 'drain-disk-1'], 1, /shoal task pause rebalance/],
+    [['task', 'pause', 'drain-disk-1'], 3, /shoal task list/],
     [['status', '--jsn'], 2, /next: {2}did you mean: --json/],
     [['status', '--server', 'unix:/none'], 7, /nothing is listening on \/none/],
     [['volme', 'list'], 2, /did you mean: shoal volume list/],

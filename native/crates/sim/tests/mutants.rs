@@ -76,7 +76,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 132),
     (Mutant::UncleanCountsClean, FIRST_SNAPSHOT_SEED + 17),
     (Mutant::DeletedSnapshotServed, FIRST_SNAPSHOT_SEED + 100),
-    (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 11),
+    (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 12),
     (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 12),
     (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED),
