@@ -26,14 +26,10 @@ impl ClusterState {
         let volumes = &[&view.volumes[..], &view.readers].concat();
         let auto_grow = policies.iter().filter(|one| one.follows_disks);
         let deferred = |one: &PolicyView| Some((one.policy.id, one.deferred_min_in_sync?));
-        let inventory = RecoveryInventory {
-            is_open: view.unreported.is_some(),
-            unreported: view.unreported.clone().unwrap_or_default(),
-            ..RecoveryInventory::default()
-        };
         Self {
             counters: counters(&view),
             maintenance: maintenance(&view),
+            history: recovery_history(&view),
             disks: index(disks, |one| (one.disk.id, one.disk.clone())),
             policies: index(policies, |one| (one.policy.id, one.policy.clone())),
             tables: index(policies, |one| (one.policy.id, table(one))),
@@ -74,11 +70,6 @@ impl ClusterState {
             events: view.events.into(),
             faults: view.faults,
             restored: RestoreProgress { missing: view.missing, ..RestoreProgress::default() },
-            history: RecoveryHistory {
-                inventory,
-                review: view.recovery,
-                ..RecoveryHistory::default()
-            },
             losses: Losses { records: view.losses, ..Losses::default() },
             integrity: Integrity {
                 damage: index(&view.damage, |damage| (damage.volume, damage.clone())),
@@ -99,6 +90,15 @@ impl ClusterState {
 
 fn index<T, K: Ord, V>(items: &[T], entry: impl Fn(&T) -> (K, V)) -> BTreeMap<K, V> {
     items.iter().map(entry).collect()
+}
+
+fn recovery_history(view: &StateView) -> RecoveryHistory {
+    let inventory = RecoveryInventory {
+        is_open: view.unreported.is_some(),
+        unreported: view.unreported.clone().unwrap_or_default(),
+        ..RecoveryInventory::default()
+    };
+    RecoveryHistory { inventory, review: view.recovery.clone(), ..RecoveryHistory::default() }
 }
 
 fn counters(view: &StateView) -> Counters {

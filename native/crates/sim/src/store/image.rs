@@ -81,17 +81,13 @@ impl Image {
                 self.layers.insert(*layer, *volume);
                 Ok(StoreReply::Done)
             }
-            // `ModelStore` tracks corrupt blocks, so only lost blocks need a change here.
             StoreOp::Repair { pg, layer, block, data, crc, .. } => {
-                let key = (*pg, *layer, *block);
-                if let Some(entry) = self.blocks.get_mut(&key).filter(|e| is_lost(&e.state)) {
-                    entry.state = BlockState::Data { data: data.clone(), crc: *crc };
-                }
+                let state = BlockState::Data { data: data.clone(), crc: *crc };
+                self.repair(&(*pg, *layer, *block), state);
                 Ok(StoreReply::Done)
             }
             StoreOp::DropPg { pg } => {
-                let removed: Vec<_> = self.blocks.keys().filter(|k| k.0 == *pg).copied().collect();
-                removed.into_iter().for_each(|key| self.put(key, None));
+                self.remove_blocks(|key| key.0 == *pg);
                 self.marks.retain(|(of, _), _| of != pg);
                 Ok(StoreReply::Done)
             }
@@ -99,15 +95,11 @@ impl Image {
                 if let Some(volume) = self.layers.remove(layer) {
                     self.deleted.insert(*layer, volume);
                 }
-                let removed: Vec<_> =
-                    self.blocks.keys().filter(|k| k.1 == *layer).copied().collect();
-                removed.into_iter().for_each(|key| self.put(key, None));
+                self.remove_blocks(|key| key.1 == *layer);
                 Ok(StoreReply::Done)
             }
             StoreOp::ForgetLayer { layer } => {
-                let removed: Vec<_> =
-                    self.blocks.keys().filter(|k| k.1 == *layer).copied().collect();
-                removed.into_iter().for_each(|key| self.put(key, None));
+                self.remove_blocks(|key| key.1 == *layer);
                 let live = self.layers.remove(layer);
                 if let Some(volume) = self.deleted.remove(layer).or(live) {
                     self.forget_volume(volume);
@@ -115,6 +107,20 @@ impl Image {
                 Ok(StoreReply::Done)
             }
             reading => self.read(reading),
+        }
+    }
+
+    /// `ModelStore` tracks corrupt blocks, so only lost blocks need a change here.
+    fn repair(&mut self, key: &BlockKey, state: BlockState) {
+        if let Some(entry) = self.blocks.get_mut(key).filter(|entry| is_lost(&entry.state)) {
+            entry.state = state;
+        }
+    }
+
+    fn remove_blocks(&mut self, is_removed: impl Fn(&BlockKey) -> bool) {
+        let removed: Vec<_> = self.blocks.keys().copied().filter(is_removed).collect();
+        for key in removed {
+            self.put(key, None);
         }
     }
 

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
 use shoal_store::{BadBlock, DiskIo, GrowError, Output, Store};
 use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, Reply, Request};
+use shoal_types::{DiskId, PgView, Reply, Request};
 
 pub(crate) use direct_reads::DirectReads;
 use held_writes::HeldWrites;
@@ -304,11 +304,7 @@ impl StoreThread {
             StoreMessage::Throttle(settings) => self.throttle.set(settings),
             StoreMessage::Class(class) => self.set_class(class),
             StoreMessage::Budget(budget) => self.store.set_budget(budget),
-            StoreMessage::Views(views) => {
-                self.join_clock.note(self.disk, &views, clock::now_ms());
-                self.throttle.note(&views);
-                self.member_events.extend(views.into_iter().map(MemberEvent::View));
-            }
+            StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.scrubs.add(request),
             StoreMessage::PauseScrubs(is_paused) => self.scrubs.set_paused(is_paused),
@@ -355,6 +351,12 @@ impl StoreThread {
                 self.stopping = Some(answer);
             }
         }
+    }
+
+    fn on_views(&mut self, views: Vec<PgView>) {
+        self.join_clock.note(self.disk, &views, clock::now_ms());
+        self.throttle.note(&views);
+        self.member_events.extend(views.into_iter().map(MemberEvent::View));
     }
 
     fn fence(&mut self) {

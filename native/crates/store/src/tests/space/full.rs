@@ -444,29 +444,31 @@ fn flood(w: &mut Writer, body: impl Fn(u32) -> Body) -> u64 {
 
 /// When the tables are full, the first write of a volume to a PG is rejected, while existing pairs
 /// continue to work.
+/// Writes one block to the `i`th pair of a volume and a PG, with eight PGs per volume.
+fn write_pair(w: &mut Writer, i: u64, body: Body) -> Result<(), StoreError> {
+    let version = Version::new(1, 1);
+    let (volume, layer) = (VolumeId(10 + i / 8), LayerId(100 + i / 8));
+    w.run(StoreOp::OpenLayer { volume, layer })?;
+    let pg = PgId::new(1, (i % 8) as u32);
+    let (stamp, watermark) = (PgEpoch(1), None);
+    w.run(StoreOp::Write {
+        volume,
+        pg,
+        layer,
+        block: i,
+        version,
+        stamp,
+        watermark,
+        body,
+        origin: Default::default(),
+    })
+}
+
 #[test]
 fn full_tables_reject_only_new_pairs() {
     let mut w = Writer::new(9);
     assert_eq!(w.write(0, 1, 1), Ok(()));
     let (mut pairs, mut refused) = (0, 0);
-    let pair = |w: &mut Writer, i: u64, body: Body| {
-        let version = Version::new(1, 1);
-        let (volume, layer) = (VolumeId(10 + i / 8), LayerId(100 + i / 8));
-        w.run(StoreOp::OpenLayer { volume, layer })?;
-        let pg = PgId::new(1, (i % 8) as u32);
-        let (stamp, watermark) = (PgEpoch(1), None);
-        w.run(StoreOp::Write {
-            volume,
-            pg,
-            layer,
-            block: i,
-            version,
-            stamp,
-            watermark,
-            body,
-            origin: Default::default(),
-        })
-    };
     for i in 0..20_000 {
         let layer = LayerId(100 + i / 8);
         let body = match i % 4 {
@@ -474,7 +476,7 @@ fn full_tables_reject_only_new_pairs() {
             1 => Body::Clear { blocks: 1 },
             _ => data(layer, i, &[i]),
         };
-        match pair(&mut w, i, body) {
+        match write_pair(&mut w, i, body) {
             Ok(()) => pairs += 1,
             Err(StoreError::NoSpace) => refused += 1,
             Err(other) => panic!("{other:?}"),
@@ -513,7 +515,7 @@ fn full_tables_reject_only_new_pairs() {
     w.rig.store.checkpoint();
     w.rig.settle(&mut w.rng);
     assert_eq!(w.first_word(0), Some(2));
-    assert_eq!(pair(&mut w, 30_002, data(LayerId(100 + 30_002 / 8), 30_002, &[1])), Ok(()));
+    assert_eq!(write_pair(&mut w, 30_002, data(LayerId(100 + 30_002 / 8), 30_002, &[1])), Ok(()));
     assert!(!w.rig.store.stats().tables_full);
     let known: Vec<VolumeId> = w.rig.store.volumes().into_iter().map(|(v, _)| v).collect();
     assert_eq!(known, [VOLUME, VolumeId(10 + 30_002 / 8)]);
