@@ -52,6 +52,14 @@ async function expectFilled(open: OpenVolume, offset: number, length: number, by
   assert.ok((await open.read(offset, length)).equals(Buffer.alloc(length, byte)))
 }
 
+/** Reads a block. Returns its first byte in hexadecimal, or `EIO`. */
+function firstByte(open: OpenVolume, offset: number): Promise<string> {
+  return open.read(offset, 4096).then(
+    block => `0x${block[0]!.toString(16)}`,
+    error => (String(error).endsWith('errno 5') ? 'EIO' : Promise.reject(error)),
+  )
+}
+
 test('a deleted volume keeps only what its clone needs, and df attributes it', async () => {
   const image = await create('image', 4 * MiB)
   for (const round of [1, 2, 3]) {
@@ -165,10 +173,16 @@ test('a lost block is carried through merges, and vanishes where it is hidden', 
   for (const volume of volumes)
     for (const offset of [hidden, visible]) await volume.fill(offset, 4096, 0x5e)
   await pool.take('rep@2', 'ec@2')
-  await pool.demo.waitForFold()
-  // The parity of a row with one block of each pattern is their XOR.
-  for (const { path } of await api.call('disk.list'))
-    flipAt(path, [...cellsOf(path, 0x5e), ...cellsOf(path, 0x5e ^ 0xa1)])
+  // A member keeps a pending shard in memory, and rewrites it when it commits it. That can follow a
+  // fold and undo the corruption, which is therefore repeated until it holds.
+  await pool.until('no replica of the blocks is left', async () => {
+    await pool.demo.waitForFold()
+    // The parity of a row with one block of each pattern is their XOR.
+    for (const { path } of await api.call('disk.list'))
+      flipAt(path, [...cellsOf(path, 0x5e), ...cellsOf(path, 0x5e ^ 0xa1)])
+    const found = await Promise.all(volumes.map(volume => firstByte(volume, visible)))
+    return found.every(byte => byte === 'EIO')
+  })
   for (const volume of volumes) await volume.fill(0, visible, 0xb2)
   await pool.deleteSnapshots('rep@1', 'rep@2', 'ec@1', 'ec@2')
   await pool.untilDone('merge')
@@ -176,8 +190,8 @@ test('a lost block is carried through merges, and vanishes where it is hidden', 
   for (const volume of volumes) {
     await expectFilled(volume, 0, visible, 0xb2)
     await expectFilled(volume, visible + 4096, 4096, 0xa1)
-    const read = await volume.read(visible, 4096).catch(String)
-    assert.match(String(read), 'errno 5', 'the older data does not show through')
+    const byte = await firstByte(volume, visible)
+    assert.is(byte, 'EIO', `the lost block reads as ${byte}, and the older data is 0xa1`)
     await volume.close()
   }
   await pool.until('only the visible block is listed', async () => {
