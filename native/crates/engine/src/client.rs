@@ -42,14 +42,6 @@ pub enum ClientOp {
         /// The length of the range, in bytes.
         len: u64,
     },
-    /// Reads a range, but skips the extents that were never written (rule 33). The reply covers
-    /// only a prefix of the range if the range holds much data.
-    Map {
-        /// The start of the range, in bytes.
-        offset: u64,
-        /// The length of the range, in bytes.
-        len: u64,
-    },
     /// Finds the blocks of a range that were written since a snapshot, without reading any data. The
     /// reply consists of [`Segment::Allocated`], [`Segment::Zeros`] and [`Segment::Unchanged`], and may
     /// cover only a prefix. It fails with [`ClientError::Deleted`] unless the snapshot is one of
@@ -75,7 +67,6 @@ impl ClientOp {
             Self::Write { offset, data } => (*offset, data.len() as u64),
             Self::Zero { offset, len }
             | Self::Allocation { offset, len }
-            | Self::Map { offset, len }
             | Self::Changes { offset, len, .. } => (*offset, *len),
             Self::Flush => (0, 0),
         };
@@ -85,7 +76,7 @@ impl ClientOp {
     /// Returns the category of the request.
     pub fn kind(&self) -> OpKind {
         match self {
-            Self::Read { .. } | Self::Map { .. } => OpKind::Read,
+            Self::Read { .. } => OpKind::Read,
             Self::Write { .. } => OpKind::Write,
             Self::Zero { .. } => OpKind::Zero,
             Self::Allocation { .. } | Self::Changes { .. } => OpKind::Status,
@@ -106,7 +97,6 @@ impl ClientOp {
         match self {
             Self::Read { len, .. } => u64::from(*len),
             Self::Write { data, .. } => data.len() as u64,
-            Self::Map { len, .. } => *len,
             Self::Zero { .. } | Self::Allocation { .. } | Self::Changes { .. } | Self::Flush => 0,
         }
     }
@@ -150,7 +140,7 @@ pub type OpResult = Result<ClientReply, ClientError>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientReply {
     /// The contents of the range, in order. The lengths add up to the requested length; for
-    /// [`ClientOp::Allocation`] and [`ClientOp::Map`] they may add up to less.
+    /// [`ClientOp::Allocation`] and [`ClientOp::Changes`] they may add up to less.
     Read(Vec<Segment>),
     /// The write or discard is durable on every in-sync replica.
     Written,

@@ -1,4 +1,4 @@
-//! Tests of discards and `Map` requests on unwritten ranges (rule 33). The volume has two extents
+//! Tests of discards and block status queries on unwritten ranges (rule 33). The volume has two extents
 //! of 32 blocks.
 
 use shoal_engine::head::*;
@@ -128,22 +128,6 @@ fn a_listing_whose_cursor_does_not_advance_fails_over() {
     assert!(matches!(harness.sent[..], [(disk, ..)] if disk != B), "{:?}", harness.sent);
     harness.answer_all(|r| extents(r, &[]));
     assert_eq!(zeros_sent(&harness), [0], "large discards run one at a time");
-}
-
-#[test]
-fn a_map_reads_only_allocated_extents() {
-    let mut harness = Harness::active(ReadMode::Lease);
-    harness.request(1, ClientOp::Map { offset: 4096, len: 2 * EXTENT - 4096 });
-    harness.answer_all(|r| extents(r, &[1]));
-    let reads = |r: &Request| matches!(r, Request::Read { block: 32, blocks: 32, .. });
-    assert!(harness.sent.len() == 1 && reads(&harness.sent[0].2), "{:?}", harness.sent);
-    let mut blocks = vec![BlockState::Absent; 32];
-    blocks[31] = data(63, 5);
-    harness.answer_all(|_| Some(Reply::Blocks { blocks: blocks.clone() }));
-    let [(1, Ok(ClientReply::Read(segments)))] = &harness.done[..] else { panic!() };
-    let lengths: Vec<usize> = segments.iter().map(Segment::len).collect();
-    assert_eq!(lengths, [31 * 4096, 31 * 4096, 4096]);
-    assert!(matches!(segments[..], [Segment::Zeros(_), Segment::Zeros(_), Segment::Data(_)]));
 }
 
 #[test]

@@ -109,12 +109,12 @@ fn a_partial_write_marks_an_unreadable_block_of_its_row_as_lost() {
 #[test]
 fn an_extent_is_a_hole_only_if_k_members_do_not_list_it() {
     let mut head = head(&[A, B, C]);
-    head.request(1, ClientOp::Map { offset: 0, len: 4096 });
+    head.request(1, ClientOp::Allocation { offset: 0, len: 4096 });
     // The first member holds a shard of zeros, for which it has no entry.
     head.answer_all(|request| extents(request, &[]));
     head.answer_all(|request| extents(request, &[0]));
-    answer_reads(&mut head, &[]);
-    assert_eq!(head.done, [(1, block_of(5))]);
+    assert!(head.done.is_empty(), "the head has answered that the extent is a hole");
+    assert!(matches!(head.sent[..], [(_, _, Request::Chain(_)), ..]), "{:?}", head.sent);
 }
 
 #[test]

@@ -54,8 +54,6 @@ struct PendingOp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OpKind {
     Read,
-    /// A read that skips unwritten extents. The reply may cover only a prefix of the request.
-    Map,
     /// Queries the allocated ranges. Each hole in the reply is checked like a read of zeros.
     Allocation,
     Write(u64),
@@ -66,7 +64,6 @@ impl OpKind {
     fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
-            Self::Map => "map",
             Self::Allocation => "allocation",
             Self::Write(0) => "zero",
             Self::Write(_) => "write",
@@ -242,7 +239,7 @@ impl SimCluster {
         match self.rng.below(100) {
             0..45 => (OpKind::Write(value), from, sectors),
             45..64 if self.plan.allocations => (OpKind::Allocation, from, sectors),
-            78..82 if self.plan.maps => (OpKind::Map, from, sectors),
+            78..82 if self.plan.few_allocations => (OpKind::Allocation, from, sectors),
             45..82 => (OpKind::Read, from, sectors),
             82..90 => (OpKind::Write(0), from, sectors),
             90..97 => {
@@ -268,7 +265,6 @@ impl SimCluster {
         let (offset, len) = (from * SECTOR_BYTES as u64, count * SECTOR_BYTES as u64);
         let op = match kind {
             OpKind::Read => ClientOp::Read { offset, len: len as u32 },
-            OpKind::Map => ClientOp::Map { offset, len },
             OpKind::Allocation => ClientOp::Allocation { offset, len },
             OpKind::Write(0) => ClientOp::Zero { offset, len },
             OpKind::Write(value) => ClientOp::Write { offset, data: fill(value, count) },
@@ -352,11 +348,6 @@ impl SimCluster {
             (OpKind::Allocation, Ok(ClientReply::Read(segments))) => {
                 self.add_holes(pending, end, segments);
             }
-            (OpKind::Map, Ok(ClientReply::Read(segments))) => {
-                let covered: usize = segments.iter().map(Segment::len).sum();
-                let count = pending.count.min((covered / SECTOR_BYTES).max(1) as u64);
-                self.add_read(&PendingOp { count, ..pending.clone() }, end, segments);
-            }
             (OpKind::Write(_), Err(ClientError::BadBlock { offset }))
                 if !self.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64) =>
             {
@@ -376,12 +367,12 @@ impl SimCluster {
             (_, Err(ClientError::Deleted)) if self.may_lack_its_layer(pending) => {
                 self.counts.ops_failed += 1;
             }
-            (OpKind::Read | OpKind::Map | OpKind::Allocation, Err(ClientError::OutOfRange))
+            (OpKind::Read | OpKind::Allocation, Err(ClientError::OutOfRange))
                 if self.is_beyond_known_size(head, pending) =>
             {
                 self.on_read_failed(pending);
             }
-            (OpKind::Read | OpKind::Map, Err(ClientError::BadBlock { offset }))
+            (OpKind::Read, Err(ClientError::BadBlock { offset }))
                 if self.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64) =>
             {
                 self.on_read_failed(pending);

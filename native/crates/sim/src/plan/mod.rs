@@ -36,8 +36,8 @@ pub struct Plan {
     /// Distance between two used blocks. With a large stride, a resync takes many messages.
     pub stride: u64,
     pub blocks_per_extent: u32,
-    /// Whether clients also issue `Map` requests, which skip unwritten extents.
-    pub maps: bool,
+    /// Whether a tenth of the clients' reads are `Allocation` requests.
+    pub few_allocations: bool,
     /// Whether half of the clients' reads are `Allocation` requests. No seed enables it by itself.
     pub allocations: bool,
     /// Clients per volume.
@@ -135,7 +135,7 @@ impl Plan {
         let wide = Self::wide(&mut rng);
         if seed.is_multiple_of(2) {
             let production_store = seed % 16 == 6;
-            return Self { production_store, maps: seed % 8 == 4, ..wide }
+            return Self { production_store, few_allocations: seed % 8 == 4, ..wide }
                 .with_scenario(seed)
                 .with_peer_rollback(seed)
                 .normalize();
@@ -145,10 +145,15 @@ impl Plan {
         // Small extents let a discard find extents that hold no data.
         let is_dense = is_production && narrow.stride == 1;
         let blocks_per_extent = if is_dense { 2 } else { narrow.blocks_per_extent };
-        Self { production_store: is_production, maps: is_production, blocks_per_extent, ..narrow }
-            .with_scenario(seed)
-            .with_peer_rollback(seed)
-            .normalize()
+        Self {
+            production_store: is_production,
+            few_allocations: is_production,
+            blocks_per_extent,
+            ..narrow
+        }
+        .with_scenario(seed)
+        .with_peer_rollback(seed)
+        .normalize()
     }
 
     /// Disables rule 34 and the fault that needs it. See [`crate::run_without_verification`].
@@ -233,7 +238,7 @@ impl Plan {
             commit_us_max: [200, 3_000, 20_000][rng.below(3) as usize],
             lease_ms: rng.range(300, 1_500),
             production_store: false,
-            maps: false,
+            few_allocations: false,
             allocations: false,
             corruption: rng.percent(50),
             capacity: if nearly_full { all * 3 / 4 } else { all * 10 + 100 },

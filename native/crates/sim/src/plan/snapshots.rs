@@ -32,7 +32,7 @@ impl Plan {
         plan.volumes = plan.volumes.max(rng.range(1, 3));
         plan.blocks = plan.blocks.max(2);
         plan.allocations = rng.percent(30);
-        plan.maps = rng.percent(30);
+        plan.few_allocations = rng.percent(30);
         if is_static && !plan.production_store && rng.percent(25) {
             plan = plan.with_little_space(&mut rng);
         }

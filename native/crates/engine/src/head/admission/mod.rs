@@ -26,9 +26,6 @@ use op::{Op, OpClass};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// The maximum number of sub-requests that read data for one `Map` request.
-const MAP_SUB_REQUESTS_MAX: u32 = 4;
-
 /// The maximum number of sub-requests for one `Allocation` or `Changes` request. The client issues
 /// another request for the rest.
 const ALLOCATION_SUB_REQUESTS_MAX: u32 = 16;
@@ -37,7 +34,6 @@ const ALLOCATION_SUB_REQUESTS_MAX: u32 = 16;
 #[derive(Clone, Debug)]
 enum Effect {
     Read,
-    Map,
     Allocation(Scope),
     Data(Bytes),
     Zero,
@@ -48,7 +44,7 @@ impl Effect {
     fn scope(&self) -> Scope {
         match self {
             Self::Allocation(scope) => *scope,
-            Self::Read | Self::Map | Self::Data(_) | Self::Zero => Scope::All,
+            Self::Read | Self::Data(_) | Self::Zero => Scope::All,
         }
     }
 
@@ -78,7 +74,6 @@ impl Admission {
             ClientOp::Read { offset, len } => (offset, len.into(), Effect::Read),
             ClientOp::Write { offset, data } => (offset, data.len() as u64, Effect::Data(data)),
             ClientOp::Zero { offset, len } => (offset, len, Effect::Zero),
-            ClientOp::Map { offset, len } => (offset, len, Effect::Map),
             ClientOp::Allocation { offset, len } => (offset, len, Effect::Allocation(Scope::All)),
             ClientOp::Changes { since, offset, len } => {
                 (offset, len, Effect::Allocation(Scope::Since(since)))
@@ -100,7 +95,7 @@ impl Admission {
         };
         let key = self.ops.insert(Op::new(op_id, class, offset..offset + len, cx.env.now_us));
         let skips_holes = match effect {
-            Effect::Map | Effect::Allocation(_) => len > 0,
+            Effect::Allocation(_) => len > 0,
             Effect::Zero => len >= cx.extents.extent_bytes(),
             Effect::Read | Effect::Data(_) => false,
         };
@@ -144,7 +139,6 @@ impl Admission {
         let Range { start: mut at, end } = op.bytes;
         let scope = effect.scope();
         let sub_requests_max = match effect {
-            Effect::Map => MAP_SUB_REQUESTS_MAX,
             Effect::Allocation(_) => ALLOCATION_SUB_REQUESTS_MAX,
             Effect::Read | Effect::Data(_) | Effect::Zero => u32::MAX,
         };
@@ -281,7 +275,7 @@ fn work_of(effect: &Effect, offset: u64, bytes: Range<u64>, blocks: &Range<u64>)
     let at = (bytes.start - blocks.start * BLOCK) as usize;
     let len = in_request.len();
     match effect {
-        Effect::Read | Effect::Map => Work::Read,
+        Effect::Read => Work::Read,
         Effect::Allocation(_) => Work::Allocation,
         Effect::Data(data) if is_whole => Work::Raw(buffer::slice_or_copy(data, in_request)),
         Effect::Data(data) => Work::Merge(Patch::Data { at, data: data.slice(in_request) }),
