@@ -100,6 +100,23 @@ tidy('no line is much longer than the 100 columns of the formatter', () => {
   none(tooLong)
 })
 
+tidy('Rust conditions and assignments are written plainly', () => {
+  const rules: [RegExp, string][] = [
+    // A filter on a range is an ordinary use of an iterator.
+    [/(?<!\.\.[^()]*\)\s*)\.filter\(\|_\|/g, 'use `if` instead of a filter that ignores its value'],
+    [/^ +(true|false)( if .*)? =>/gm, 'use `if` instead of a match on a boolean'],
+    [/^ +\(.*,.*\) =\s+(\(|Default::)/gm, 'assign each value in a statement of its own'],
+  ]
+  const lineOf = (text: string, index: number) => text.slice(0, index).split('\n').length
+  none(
+    rust.flatMap(({ path, text }) =>
+      rules.flatMap(([pattern, advice]) =>
+        [...text.matchAll(pattern)].map(({ index }) => `${path}:${lineOf(text, index)}: ${advice}`),
+      ),
+    ),
+  )
+})
+
 tidy('only src/common reads the clock, sets timers or draws random numbers', () => {
   const banned =
     /\b(Date\.now|new Date\(\)|Math\.random|(?<!socket\.)setTimeout|setInterval|performance\.now)\b/

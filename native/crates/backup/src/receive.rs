@@ -60,9 +60,10 @@ fn pieces(range: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
     let Range { start: mut at, end } = range;
     std::iter::from_fn(move || {
         let start = Some(at).filter(|at| *at < end)?;
-        at = match start.is_multiple_of(BLOCK) && end - start >= BLOCK {
-            true => (end / BLOCK * BLOCK).min((start / unit + 1) * unit),
-            false => end.min((start / BLOCK + 1) * BLOCK),
+        at = if start.is_multiple_of(BLOCK) && end - start >= BLOCK {
+            (end / BLOCK * BLOCK).min((start / unit + 1) * unit)
+        } else {
+            end.min((start / BLOCK + 1) * BLOCK)
         };
         Some(start..at)
     })

@@ -108,7 +108,8 @@ impl<R: Read> FrameReader<R> {
         if length == 0 && read_fully(&mut self.input, &mut [0])? > 0 {
             return Err(malformed(self.position, "more input follows the last frame"));
         }
-        (self.payload, self.has_ended) = (payload, length == 0);
+        self.payload = payload;
+        self.has_ended = length == 0;
         Ok(())
     }
 

@@ -71,7 +71,8 @@ pub(super) fn hole_end(scope: Scope, at: u64, end: u64, cx: &Context) -> u64 {
 pub(super) fn forget_stored_blocks(subs: &mut SubRequests) {
     for key in subs.iter().map(|sub| sub.key).collect::<Vec<_>>() {
         let sub = &mut subs[key];
-        (sub.is_bottom, sub.siblings) = (false, Default::default());
+        sub.is_bottom = false;
+        sub.siblings = Default::default();
         match &mut sub.work {
             Work::Rows(_, siblings) => *siblings = Default::default(),
             Work::Shards(write) => write.send_all_shards(),
@@ -87,7 +88,8 @@ pub(super) fn forget_watermarks(old: &LostPgs, cx: &mut Context) {
         let (pg, lost) = (&mut cx.pgs[pg_ref], &cx.layers.chain().lost);
         if pg.level == 0 && lost.end_in(pg.id.index) > old.end_in(pg.id.index) {
             pg.seqs.forget_complete();
-            (pg.uncommitted, pg.settle.sent) = Default::default();
+            pg.uncommitted = Default::default();
+            pg.settle.sent = Default::default();
         }
     }
 }

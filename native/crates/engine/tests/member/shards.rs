@@ -82,7 +82,8 @@ impl Joiner {
                 stamp: PgEpoch(8),
                 state: data(0, if disk == S { 5 } else { 6 }),
             };
-            let rows = vec![ShardRow { committed, pending: pending.clone().filter(|_| disk == S) }];
+            let pending = if disk == S { pending.clone() } else { None };
+            let rows = vec![ShardRow { committed, pending }];
             Some(Reply::Shards { watermark: OLD, rows })
         });
         self.run();

@@ -31,9 +31,11 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
     let policy = state.policies().get(&volume.policy)?;
     let own = placement(policy, volume.lineage, state.volume_pg_count(volume.id)?);
     let readable = tree.chain(tree.top);
-    let (source, layers) = match ancestors.first().filter(|_| volume.reader.is_some()) {
-        Some(snapshot) => (state.volumes().get(&snapshot.volume)?, &snapshot.layers),
-        None => (volume, &readable),
+    let (source, layers) = match ancestors.first() {
+        Some(snapshot) if volume.reader.is_some() => {
+            (state.volumes().get(&snapshot.volume)?, &snapshot.layers)
+        }
+        _ => (volume, &readable),
     };
     let bases = source.tree.sealed().filter(|one| layers.contains(one.layer));
     let cut = tree.pending().and_then(|snapshot| {
@@ -84,7 +86,10 @@ pub fn volume_chains(state: &ClusterState) -> VolumeChains {
 }
 
 fn chain_row(volume: &Volume) -> Option<(ChainEpoch, LayerId)> {
-    Some((volume.tree.epoch, volume.tree.root()?)).filter(|_| !volume.is_tombstone())
+    if volume.is_tombstone() {
+        return None;
+    }
+    Some((volume.tree.epoch, volume.tree.root()?))
 }
 
 /// Keeps the result of [`volume_chains`] up to date, by reading only the volumes that changed.

@@ -116,9 +116,10 @@ pub fn set_down(state: &ClusterState, disk: DiskId, is_down: bool) -> Option<Com
     if !is_down && state.is_given_up_while_peer_up(disk) {
         return Some(Command::TakeBackDisks { disks: vec![disk] });
     }
-    let (from, to) = match is_down {
-        true => (MemberState::In, MemberState::Down),
-        false => (MemberState::Down, MemberState::In),
+    let (from, to) = if is_down {
+        (MemberState::In, MemberState::Down)
+    } else {
+        (MemberState::Down, MemberState::In)
     };
     state.disks().get(&disk).filter(|d| d.state == from)?;
     Some(set_disk_state(disk, to))
@@ -187,14 +188,18 @@ pub fn must_purge_layer(state: &ClusterState, disk: DiskId, layer: LayerId) -> b
 /// Returns the command which reports that `disks` have purged `layer`, or `None` if the cluster
 /// expects no report about that layer.
 pub fn purge_report(state: &ClusterState, layer: LayerId, disks: Vec<DiskId>) -> Option<Command> {
-    state.busy_volumes().find_map(|volume| match volume.is_tombstone() {
-        true if volume.tree.root() == Some(layer) => {
-            Some(Command::PurgeDone { volume: volume.id, disks: disks.clone() })
+    state.busy_volumes().find_map(|volume| {
+        if volume.is_tombstone() {
+            let is_root = volume.tree.root() == Some(layer);
+            is_root.then(|| Command::PurgeDone { volume: volume.id, disks: disks.clone() })
+        } else {
+            let is_dropped = volume.tree.dropped.iter().any(|dropped| dropped.id == layer);
+            is_dropped.then(|| Command::LayerPurged {
+                volume: volume.id,
+                layer,
+                disks: disks.clone(),
+            })
         }
-        false if volume.tree.dropped.iter().any(|dropped| dropped.id == layer) => {
-            Some(Command::LayerPurged { volume: volume.id, layer, disks: disks.clone() })
-        }
-        _ => None,
     })
 }
 
@@ -235,8 +240,11 @@ impl DeletedVolumes {
         dropped: impl IntoIterator<Item = LayerId>,
     ) -> Self {
         let incarnation = state.incarnation();
-        let deferred = self.deferred.take().filter(|_| self.incarnation == incarnation);
-        found.extend(deferred.map(|deferred| *deferred).unwrap_or_default());
+        if let Some(deferred) = self.deferred.take()
+            && self.incarnation == incarnation
+        {
+            found.extend(*deferred);
+        }
         let is_reviewing = state.review().is_some();
         mutant!(UnknownVolumePurged => let is_reviewing = false);
         let deferred = is_reviewing.then(|| Box::new(std::mem::take(&mut found)));
@@ -254,9 +262,10 @@ impl DeletedVolumes {
         let (incarnation, newest) = (state.incarnation(), state.counters().volume);
         let is_complete = self.add_created(state);
         let count = |volume: &Volume| volume.stored_layers().count();
-        let seen = match is_complete {
-            true => self.seen,
-            false => (state.volumes().values().map(count).sum(), state.counters().layer),
+        let seen = if is_complete {
+            self.seen
+        } else {
+            (state.volumes().values().map(count).sum(), state.counters().layer)
         };
         let mut dropped = dropped.into_iter().peekable();
         let is_same = self.incarnation == incarnation && self.seen == seen;

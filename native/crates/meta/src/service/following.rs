@@ -125,7 +125,7 @@ impl<S: LogStore> MetaService<S> {
         let node = self.node.as_ref()?;
         let silent_ms = self.now.boot_ms - self.following.leader_contact_ms;
         let has_contact = node.is_leader() || silent_ms < self.config.follow_hold_ms;
-        node.leader().filter(|_| has_contact)
+        if has_contact { node.leader() } else { None }
     }
 
     /// Returns the peer to send a request to: the leader, or a peer that may know the leader.

@@ -152,7 +152,11 @@ impl<S: LogStore> MetaService<S> {
     pub fn reachable_leader(&self) -> Option<PeerId> {
         let now_ms = self.now.boot_ms;
         let was_granted = self.lease.held_since_ms(now_ms, self.config.lease_ms).is_some();
-        self.contacted_leader().or_else(|| self.leader_hint.filter(|_| was_granted))
+        if was_granted {
+            self.contacted_leader().or(self.leader_hint)
+        } else {
+            self.contacted_leader()
+        }
     }
 
     /// Returns the ID of this peer.

@@ -113,12 +113,11 @@ impl<S: LogStore> MetaService<S> {
             (None, _) => Ok(()),
             (Some(leader), Pending::Command(command)) => {
                 let proposal = Proposal { id, time_ms: 0, command };
-                match leader == peer {
-                    true => self.on_propose(peer, proposal),
-                    false => {
-                        self.send(leader, ServiceMessage::Propose { proposal });
-                        Ok(())
-                    }
+                if leader == peer {
+                    self.on_propose(peer, proposal)
+                } else {
+                    self.send(leader, ServiceMessage::Propose { proposal });
+                    Ok(())
                 }
             }
             (Some(leader), Pending::TakeHead { volume, generation, expected }) => {
@@ -175,10 +174,10 @@ impl<S: LogStore> MetaService<S> {
         mut proposal: Proposal,
     ) -> Result<(), Fatal> {
         let leader = self.leader().map_or(0, |leader| leader.0);
-        let is_leader = self.is_leader();
-        let Some(node) = self.node.as_mut().filter(|_| is_leader) else {
+        if !self.is_leader() {
             return self.refuse(from, proposal.id, ProposeRefused::NotLeader { leader });
-        };
+        }
+        let node = self.node.as_mut().expect("a leader has a log");
         // The proposal was already applied, and the proposer finds its outcome in the log.
         if node.state().is_some_and(|state| state.cached_outcome(proposal.id).is_some()) {
             self.sessions.end_takeover(proposal.id);
@@ -311,7 +310,10 @@ impl<S: LogStore> MetaService<S> {
             return;
         };
         let Some(volume) = self.state().and_then(|s| s.volumes().get(volume)) else { return };
-        let held = volume.rival_of(*peer).filter(|_| self.is_leader());
+        if !self.is_leader() {
+            return;
+        }
+        let held = volume.rival_of(*peer);
         let is_lost = |holder| {
             self.sessions.is_expired(holder, self.now.boot_ms)
                 || self.is_cut_off(holder, volume.policy)
@@ -324,7 +326,10 @@ impl<S: LogStore> MetaService<S> {
     /// out, or just restarted.
     fn check_promotion(&self, proposal: &Proposal) -> Option<Rejection> {
         let Command::PgPromote { pg, .. } = proposal.command else { return None };
-        let state = self.state().filter(|_| self.is_leader())?;
+        if !self.is_leader() {
+            return None;
+        }
+        let state = self.state()?;
         // A retry is answered from the log. It would fail this check, because the promoted member
         // is now available.
         if state.cached_outcome(proposal.id).is_some() {
@@ -332,8 +337,9 @@ impl<S: LogStore> MetaService<S> {
         }
         let record = state.pg(pg)?;
         let live_peer = |disk: DiskId| {
-            let peer = state.disks().get(&disk).filter(|_| !state.is_disk_down(disk))?.peer;
-            (record.has_valid_data(disk) && self.may_be_alive(peer)).then_some(peer)
+            let peer = state.disks().get(&disk)?.peer;
+            let is_usable = !state.is_disk_down(disk) && record.has_valid_data(disk);
+            (is_usable && self.may_be_alive(peer)).then_some(peer)
         };
         let (disk, peer) =
             record.in_sync.iter().find_map(|disk| Some((*disk, live_peer(*disk)?)))?;
@@ -351,7 +357,10 @@ impl<S: LogStore> MetaService<S> {
         else {
             return None;
         };
-        let volume = self.state().filter(|_| self.is_leader())?.volumes().get(&volume)?;
+        if !self.is_leader() {
+            return None;
+        }
+        let volume = self.state()?.volumes().get(&volume)?;
         let held = volume.attachments.iter().find(|held| held.generation == generation)?;
         let is_alive = !self.sessions.is_expired(held.peer, self.now.boot_ms);
         is_alive.then_some(Rejection::Invalid { what: Kind::Attachment, fault: Fault::State })

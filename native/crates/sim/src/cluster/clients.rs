@@ -219,9 +219,10 @@ impl SimCluster {
             return self.schedule(20_000, Event::Client { volume, client });
         };
         let used = self.committed.volumes[&volume].used;
-        let (kind, from, count) = match self.only_reads_at(head) {
-            true => (OpKind::Read, self.rng.below(used) * self.plan.stride * SECTORS, SECTORS),
-            false => self.choose_op(used),
+        let (kind, from, count) = if self.only_reads_at(head) {
+            (OpKind::Read, self.rng.below(used) * self.plan.stride * SECTORS, SECTORS)
+        } else {
+            self.choose_op(used)
         };
         let kind = if self.is_write_protected(volume, from, count) { OpKind::Read } else { kind };
         self.submit(volume, Some(client), head, kind, from, count);
@@ -288,9 +289,10 @@ impl SimCluster {
             let timeout_us = self.rng.range(50_000, 1_500_000);
             self.schedule(timeout_us, Event::ClientTimeout { op_id });
         }
-        match self.heads.contains_key(&head) {
-            true => self.head_event(head, HeadEvent::Request { op_id, op }),
-            false => self.submit_shared(head, op_id, op),
+        if self.heads.contains_key(&head) {
+            self.head_event(head, HeadEvent::Request { op_id, op })
+        } else {
+            self.submit_shared(head, op_id, op)
         }
     }
 

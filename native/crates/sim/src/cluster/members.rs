@@ -131,7 +131,8 @@ impl SimCluster {
         self.net.begin(id);
         let disk = self.disk(id);
         disk.boot_id += 1;
-        (disk.commit_due, disk.retry_due) = (false, false);
+        disk.commit_due = false;
+        disk.retry_due = false;
         disk.failed = false;
         disk.replies.clear();
         disk.join_messages.clear();

@@ -132,9 +132,10 @@ impl SimCluster {
         let mut rng = SeededRng::new(seed.wrapping_mul(0x1234_5677).wrapping_add(99));
         let peers: Vec<Peer> =
             (0..plan.peers).map(|_| Peer::new(&mut rng, plan.confirmed_reads)).collect();
-        let meta = match plan.scenario.services {
-            true => MetaBackend::Services(Box::new(Services::new(&plan, &mut rng))),
-            false => MetaBackend::Oracle,
+        let meta = if plan.scenario.services {
+            MetaBackend::Services(Box::new(Services::new(&plan, &mut rng)))
+        } else {
+            MetaBackend::Oracle
         };
         let mut cluster = Self {
             net: Network::new(plan.peers),
@@ -249,10 +250,10 @@ impl SimCluster {
             self.erase_and_audit_chunk();
             self.idle();
         }
-        match self.has_ended_early() {
-            true => self.check_histories(),
-            false if self.failure.is_none() => self.check_end(),
-            false => {}
+        if self.has_ended_early() {
+            self.check_histories();
+        } else if self.failure.is_none() {
+            self.check_end();
         }
     }
 

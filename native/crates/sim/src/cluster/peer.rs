@@ -32,10 +32,7 @@ pub struct Clock {
 
 impl Clock {
     fn new(rng: &mut SeededRng, confirmed_reads: bool) -> Self {
-        let rate = match confirmed_reads {
-            true => rng.range(700, 1400),
-            false => rng.range(955, 1046),
-        };
+        let rate = if confirmed_reads { rng.range(700, 1400) } else { rng.range(955, 1046) };
         Self { rate, since_us: (0, 0), stopped_until_us: 0 }
     }
 

@@ -31,9 +31,10 @@ impl Plan {
         let mut plan = plans
             .find(|plan| plan.scenario.weights.last_replica_down == 0)
             .expect("the iterator is endless");
-        let (data, parity) = match rng.percent(if plan.scenario.services { 3 } else { 12 }) {
-            true => (rng.range(2, 13) as u8, rng.range(1, 5) as u8),
-            false => *rng.pick(&SCHEMES).expect("the list is not empty"),
+        let (data, parity) = if rng.percent(if plan.scenario.services { 3 } else { 12 }) {
+            (rng.range(2, 13) as u8, rng.range(1, 5) as u8)
+        } else {
+            *rng.pick(&SCHEMES).expect("the list is not empty")
         };
         if rng.percent(80) {
             plan.blocks_per_extent =
@@ -57,16 +58,19 @@ impl Plan {
             self.capacity =
                 (self.capacity * rows.len()).div_ceil(self.blocks as usize).min(self.capacity);
         }
-        (self.replicas, self.layout) = (width, Some(layout));
+        self.replicas = width;
+        self.layout = Some(layout);
     }
 
     pub(super) fn add_second_policy(&mut self, rng: &mut SeededRng) {
-        let layout = Some(Layout { data: 2, parity: 1, blocks_per_extent: self.blocks_per_extent })
-            .filter(|_| rng.percent(30));
+        let coded = Layout { data: 2, parity: 1, blocks_per_extent: self.blocks_per_extent };
+        let layout = rng.percent(30).then_some(coded);
         let min_in_sync = rng.range(1, 3) as u32 + u32::from(layout.is_some());
         self.second_policy = Some(PolicyPlan { layout, width: 3, min_in_sync });
         // A volume with snapshots cannot move.
-        if let Some(snapshots) = self.snapshots.as_mut().filter(|_| rng.percent(60)) {
+        if let Some(snapshots) = &mut self.snapshots
+            && rng.percent(60)
+        {
             snapshots.snapshots_max = 0;
         }
     }

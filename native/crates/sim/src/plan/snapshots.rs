@@ -56,8 +56,11 @@ impl Plan {
         self.blocks = rng.range(6, 12);
         self.capacity = (self.blocks * self.volumes) as usize - 1;
         // A full disk may never finish its resync, so no replica may be lost or needed for writes.
-        (self.min_in_sync, self.corruption, self.peer_rollback_weight) = (1, false, 0);
-        (self.weights.wipe, self.weights.old_image) = (0, 0);
+        self.min_in_sync = 1;
+        self.corruption = false;
+        self.peer_rollback_weight = 0;
+        self.weights.wipe = 0;
+        self.weights.old_image = 0;
         self.normalize()
     }
 }

@@ -50,8 +50,11 @@ pub fn decode_request(r: &mut Reader<'_>) -> Result<ChainRequest, Malformed> {
     };
     let ranges = r.list("layers", 16, |r| Ok((r.layer()?, r.layer()?)))?;
     let count = ranges.len();
-    let layers = LayerSet::from_ranges(ranges).filter(|_| count <= LAYER_RANGES_MAX);
-    let layers = layers.ok_or(Malformed::Value { field: "layers", value: count as u64 })?;
+    let malformed = || Malformed::Value { field: "layers", value: count as u64 };
+    if count > LAYER_RANGES_MAX {
+        return Err(malformed().into());
+    }
+    let layers = LayerSet::from_ranges(ranges).ok_or_else(malformed)?;
     let query = match r.u8()? {
         READ => {
             r.run(MESSAGE_BLOCKS_MAX).map(|(block, blocks)| ChainQuery::Read { block, blocks })?

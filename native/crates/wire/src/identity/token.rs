@@ -211,9 +211,10 @@ fn check_count(addresses: usize) -> Result<(), Malformed> {
 }
 
 fn check_address(text: &[u8]) -> Result<(), Malformed> {
-    match is_address(text) {
-        true => Ok(()),
-        false => Err(Malformed::Value { field: "address", value: text.len() as u64 }),
+    if is_address(text) {
+        Ok(())
+    } else {
+        Err(Malformed::Value { field: "address", value: text.len() as u64 })
     }
 }
 

@@ -97,14 +97,16 @@ impl ClusterClock {
     /// Continues from the report of another peer, which is the leader.
     pub fn adopt(&mut self, report: TimeReport, now: Now) {
         self.running = Some(Reading { time_ms: report.time_ms, boot_ms: now.boot_ms });
-        (self.steps, self.is_after_outage) = (report.steps, report.is_after_outage);
+        self.steps = report.steps;
+        self.is_after_outage = report.is_after_outage;
         self.received = report;
     }
 
     /// Forgets what belongs to a term of leadership.
     pub fn on_role_change(&mut self) {
         self.wall_clocks.clear();
-        (self.confirmed, self.pending_step) = (None, None);
+        self.confirmed = None;
+        self.pending_step = None;
     }
 
     /// Records that a step was appended to the log.
@@ -118,8 +120,10 @@ impl ClusterClock {
     }
 
     fn read(&self, state: &ClusterState, now: Now) -> u64 {
-        let running = self.running.filter(|_| self.steps == state.clock().steps);
-        running.map_or(0, |running| running.extrapolate(now)).max(state.time_ms())
+        if self.steps != state.clock().steps {
+            return state.time_ms();
+        }
+        self.running.map_or(0, |running| running.extrapolate(now)).max(state.time_ms())
     }
 
     fn wall_clock_of(&self, peer: PeerId, now: Now) -> Option<u64> {
@@ -152,12 +156,14 @@ impl ClusterClock {
         }
         let is_outage = elapsed_ms > TOLERANCE_MS;
         if is_stepped || is_outage {
-            (self.is_after_outage, self.confirmed) = (is_outage, None);
+            self.is_after_outage = is_outage;
+            self.confirmed = None;
         }
-        let (before_ms, elapsed_ms) = match self.running.filter(|_| !is_stepped) {
-            Some(running) if !is_outage => (running.time_ms, elapsed_ms),
-            Some(running) => (running.time_ms, 0),
-            None => (state.time_ms(), 0),
+        let (before_ms, elapsed_ms) = match self.running {
+            Some(running) if !is_stepped => {
+                (running.time_ms, if is_outage { 0 } else { elapsed_ms })
+            }
+            _ => (state.time_ms(), 0),
         };
         let expected_ms = (before_ms + elapsed_ms).max(state.time_ms());
         let majority_ms = self.poll(state, now).confirm(expected_ms);
@@ -172,7 +178,8 @@ impl ClusterClock {
             }
         };
         let reading = Reading { time_ms, boot_ms: now.boot_ms };
-        (self.running, self.steps) = (Some(reading), state.clock().steps);
+        self.running = Some(reading);
+        self.steps = state.clock().steps;
         self.is_after_outage &= majority_ms.is_none();
         if majority_ms.is_some() || self.confirmed.is_none() {
             self.confirmed = Some(reading);
@@ -233,9 +240,10 @@ impl ClusterClock {
     fn report_as_follower(&self, state: &ClusterState, now: Now) -> TimeReport {
         let (time_ms, steps) = (self.read(state, now), state.clock().steps);
         let is_recent = self.running.is_some_and(|one| one.age_ms(now) <= 2 * self.grace_ms);
-        match is_recent && self.received.steps == steps {
-            true => TimeReport { time_ms, ..self.received.clone() },
-            false => TimeReport { time_ms, steps, ..TimeReport::default() },
+        if is_recent && self.received.steps == steps {
+            TimeReport { time_ms, ..self.received.clone() }
+        } else {
+            TimeReport { time_ms, steps, ..TimeReport::default() }
         }
     }
 }
@@ -253,9 +261,12 @@ impl<S: LogStore> MetaService<S> {
 
     /// Returns the cluster time with the leader's comparison of the clocks, or `None` without a state.
     pub fn time_report(&self, now: Now) -> Option<TimeReport> {
-        self.state().map(|state| match self.is_leader() {
-            true => self.clock.report_as_leader(state, now),
-            false => self.clock.report_as_follower(state, now),
+        self.state().map(|state| {
+            if self.is_leader() {
+                self.clock.report_as_leader(state, now)
+            } else {
+                self.clock.report_as_follower(state, now)
+            }
         })
     }
 
@@ -276,9 +287,10 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn drive_clock(&mut self) -> Result<(), Fatal> {
         let now = self.now;
         let command = self.with_clock_as_leader(|clock, state| clock.decide(state, now)).flatten();
-        let Some(command) = command.filter(|_| now.boot_ms >= self.clock.next_proposal_ms) else {
+        let Some(command) = command else { return Ok(()) };
+        if now.boot_ms < self.clock.next_proposal_ms {
             return Ok(());
-        };
+        }
         self.clock.next_proposal_ms = now.boot_ms + self.config.retry_ms;
         self.propose_own(command)
     }

@@ -304,9 +304,12 @@ fn users_of(state: &ClusterState, disk: DiskId) -> impl Iterator<Item = PeerId> 
     policies_on(state, disk).flat_map(|policy| {
         let volumes = state.volumes().values().filter(move |volume| volume.policy == policy);
         // Of a shared volume's peers, only the one with the head talks to the disks.
-        volumes.filter_map(|volume| match volume.shared {
-            true => volume.head.owner.map(|owner| owner.peer),
-            false => volume.attachments.first().map(|attachment| attachment.peer),
+        volumes.filter_map(|volume| {
+            if volume.shared {
+                volume.head.owner.map(|owner| owner.peer)
+            } else {
+                volume.attachments.first().map(|attachment| attachment.peer)
+            }
         })
     })
 }

@@ -52,7 +52,7 @@ impl<S: LogStore> MetaService<S> {
             self.leader_hint = self.leader_hint.filter(|hint| Some(*hint) != recipient);
             self.lease.next_attempt();
         }
-        if let Some(leader) = self.request_target().filter(|_| is_due) {
+        if is_due && let Some(leader) = self.request_target() {
             let sequence = self.lease.begin_renewal(leader, now_ms, self.config.retry_ms);
             let (process, level) = (self.config.process, self.config.level);
             if leader == self.config.peer {

@@ -101,7 +101,10 @@ impl<S: LogStore> MetaService<S> {
     /// with it, and all others ignore the announcement.
     pub fn announce_incarnation(&mut self, now: Now) {
         self.set_time(now);
-        let Some(state) = self.state().filter(|_| self.is_leading()) else { return };
+        if !self.is_leading() {
+            return;
+        }
+        let Some(state) = self.state() else { return };
         let incarnation = state.incarnation();
         let is_absent = |peer: &PeerId| {
             *peer != self.config.peer && !self.sessions.is_held(*peer, self.now.boot_ms)

@@ -263,7 +263,7 @@ fn two_updated_peers_do_not_exchange_superseded_forever() {
             Output::Send { to, bytes } if to == PeerId(from) => Some(bytes),
             _ => None,
         }));
-        (from, to) = (to, from);
+        std::mem::swap(&mut from, &mut to);
     }
 }
 

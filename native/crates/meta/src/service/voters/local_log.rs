@@ -68,13 +68,15 @@ impl<S: LogStore> MetaService<S> {
                 // A blank log counts as no log. If this peer has voted before, it has lost its
                 // promises.
                 self.local_log.is_empty = node.is_blank();
-                match self.local_log.is_empty {
-                    true => self.local_log.closed = Some(node.into_log()),
-                    false => self.node = Some(node),
+                if self.local_log.is_empty {
+                    self.local_log.closed = Some(node.into_log());
+                } else {
+                    self.node = Some(node);
                 }
-                let newest =
-                    self.recovery_base().map(|(state, _)| state).filter(|_| self.node.is_some());
-                let alone = newest.filter(|state| is_only_voter(state, self.config.peer));
+                let newest = self.recovery_base().map(|(state, _)| state);
+                let has_log = self.node.is_some();
+                let alone =
+                    newest.filter(|state| has_log && is_only_voter(state, self.config.peer));
                 self.local_log.sole_voter_end =
                     alone.map(|state| (u64::from(state.incarnation()), state.index()));
                 Ok(())
@@ -98,13 +100,11 @@ impl<S: LogStore> MetaService<S> {
         let order = |state: &ClusterState| (u64::from(state.incarnation()), state.index());
         // If the log was already closed for this reason, another disk may hold an even newer state.
         let waits = self.local_log.is_lost && self.is_sole_voter();
-        let now =
-            self.state().filter(|_| waits || self.local_log.sole_voter_end.is_some()).map(order);
-        let end = self
-            .local_log
-            .sole_voter_end
-            .filter(|_| before)
-            .or(self.local_log.sole_voter_end.max(now));
+        let end = match self.local_log.sole_voter_end {
+            Some(end) if before => Some(end),
+            None if !waits => None,
+            end => end.max(self.state().map(order)),
+        };
         end.is_some_and(|end| end < kept)
     }
 
@@ -128,7 +128,10 @@ impl<S: LogStore> MetaService<S> {
     pub(in crate::service) fn adopt_role(&mut self) -> Result<(), Fatal> {
         let peer = self.config.peer;
         self.close_log_if_removed();
-        let Some(state) = self.state().filter(|_| !self.is_superseded()) else { return Ok(()) };
+        if self.is_superseded() {
+            return Ok(());
+        }
+        let Some(state) = self.state() else { return Ok(()) };
         let learns = state.voters().learners.contains(&peer);
         let votes = state.voters().voters.contains(&peer);
         let incarnation = state.incarnation();
@@ -158,7 +161,10 @@ impl<S: LogStore> MetaService<S> {
 
     fn close_log_if_removed(&mut self) {
         let Some(node) = self.node.as_ref().filter(|node| node.state().is_some()) else { return };
-        let Some(state) = self.state().filter(|_| !self.is_superseded()) else { return };
+        if self.is_superseded() {
+            return;
+        }
+        let Some(state) = self.state() else { return };
         let is_member = state.voters().contains(self.config.peer);
         if !is_member || node.predates_incarnation(state.incarnation()) {
             self.close_log();
@@ -187,9 +193,10 @@ impl<S: LogStore> MetaService<S> {
         };
         let node = RaftNode::resume(self.config.raft, log, recovered)?;
         self.local_log.fault = None;
-        self.node = Some(match node.predates_incarnation(incarnation) {
-            true => RaftNode::open_as_joiner(self.config.raft, node.into_log())?,
-            false => node,
+        self.node = Some(if node.predates_incarnation(incarnation) {
+            RaftNode::open_as_joiner(self.config.raft, node.into_log())?
+        } else {
+            node
         });
         Ok(())
     }

@@ -28,7 +28,9 @@ impl ClusterState {
         }
         let read_only = *read_only || self.volumes[id].reader.is_some();
         let attachment = self.ensure_attachment(*id, *peer);
-        (attachment.via, attachment.read_only, attachment.queues) = (*via, read_only, *queues);
+        attachment.via = *via;
+        attachment.read_only = read_only;
+        attachment.queues = *queues;
         Ok(Applied::Attached { generation: attachment.generation })
     }
 

@@ -124,10 +124,8 @@ impl ClusterState {
                 continue;
             }
             let is_served = record.is_served_by(|one| available.contains(&one));
-            let marked = match is_served {
-                true => record.mark_full(id).map(drop),
-                false => record.distrust(id),
-            };
+            let marked =
+                if is_served { record.mark_full(id).map(drop) } else { record.distrust(id) };
             marked.expect("it is a member");
             let epoch = record.epoch;
             let outcome = if !is_served {

@@ -142,9 +142,6 @@ impl ClusterState {
     /// Returns the read mode of the volume's current head. It is meaningful only while the head has
     /// an owner.
     pub fn head_reads(&self, id: VolumeId) -> ReadMode {
-        match self.leases.confirmed.contains(&id) {
-            true => ReadMode::Confirmed,
-            false => ReadMode::Lease,
-        }
+        if self.leases.confirmed.contains(&id) { ReadMode::Confirmed } else { ReadMode::Lease }
     }
 }

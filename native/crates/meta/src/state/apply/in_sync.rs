@@ -89,9 +89,10 @@ impl ClusterState {
             }
             let members: Vec<DiskId> =
                 record.members.iter().map(|m| m.disk).filter(|d| disks.contains(d)).collect();
-            match members.is_empty() {
-                true => refused(*pg, PgRefused::NotMember),
-                false => remove_all(record, &members, unavailable),
+            if members.is_empty() {
+                refused(*pg, PgRefused::NotMember)
+            } else {
+                remove_all(record, &members, unavailable)
             }
         };
         pgs.iter().map(remove).collect()
@@ -222,9 +223,10 @@ fn remove_all(
     let before = record.epoch;
     let mut last_error = None;
     for disk in members {
-        let removed = match is_needed(record, *disk, unavailable) {
-            true => Err(InsyncError::LastInSync),
-            false => record.remove(*disk, None),
+        let removed = if is_needed(record, *disk, unavailable) {
+            Err(InsyncError::LastInSync)
+        } else {
+            record.remove(*disk, None)
         };
         last_error = removed.err().or(last_error);
     }

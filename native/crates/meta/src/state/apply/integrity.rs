@@ -130,7 +130,9 @@ impl ClusterState {
             let table = &self.tables[&self.volumes[&scrub.volume].policy];
             let mut in_sync = table.records().flat_map(|record| &record.in_sync);
             scrub.is_complete = in_sync.all(|disk| reported.contains(disk));
-            if let Some(record) = damage.get_mut(&scrub.volume).filter(|_| scrub.is_complete) {
+            if scrub.is_complete
+                && let Some(record) = damage.get_mut(&scrub.volume)
+            {
                 record.clear_before(scrub.id);
                 if record.is_empty() {
                     damage.remove(&scrub.volume);

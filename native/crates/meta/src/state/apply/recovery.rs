@@ -101,9 +101,12 @@ impl ClusterState {
                 .collect();
             let diverged = inventory.diverged_members(record);
             mutant!(AbandonedReplicaWins => let diverged = Vec::new());
-            let state = |disk| match diverged.contains(&disk) {
-                true => ReplicaState::Invalid,
-                false => inventory.replica_state(disk, pg),
+            let state = |disk| {
+                if diverged.contains(&disk) {
+                    ReplicaState::Invalid
+                } else {
+                    inventory.replica_state(disk, pg)
+                }
             };
             let may_hold = |disk| {
                 !matches!(

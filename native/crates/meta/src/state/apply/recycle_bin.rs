@@ -55,7 +55,9 @@ impl ClusterState {
         self.check_volume_name(name)?;
         check_volume_labels(labels)?;
         let volume = self.volume_mut(id);
-        (volume.name, volume.labels, volume.recycled) = (name.to_owned(), labels.clone(), None);
+        volume.name = name.to_owned();
+        volume.labels = labels.clone();
+        volume.recycled = None;
         self.update_job(id);
         Ok(Applied::Done)
     }

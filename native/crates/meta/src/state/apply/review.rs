@@ -53,9 +53,10 @@ impl ClusterState {
 
     /// Rejects the use of a volume that [is held](Self::is_held).
     pub(super) fn check_not_held(&self, volume: &Volume) -> Result<(), Rejection> {
-        match self.is_held(volume) {
-            true => Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Held }),
-            false => Ok(()),
+        if self.is_held(volume) {
+            Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Held })
+        } else {
+            Ok(())
         }
     }
 
@@ -90,8 +91,15 @@ impl ClusterState {
                 && self.volumes.get(id).is_some_and(|volume| !volume.tree.stores(*layer))
         };
         let is_newer = replicas.iter().any(has_newer_writes) || layers.live.iter().any(is_missed);
-        let review = self.history.review.as_mut().filter(|_| is_late && is_newer && !is_needed);
-        review.map(|review| review.withheld.insert(disk)).is_some()
+        if is_late
+            && is_newer
+            && !is_needed
+            && let Some(review) = &mut self.history.review
+        {
+            review.withheld.insert(disk);
+            return true;
+        }
+        false
     }
 
     /// Notes which volumes a disk holds, has purged, or holds without the state's knowledge.

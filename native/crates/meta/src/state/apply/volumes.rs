@@ -65,9 +65,10 @@ impl ClusterState {
     }
 
     pub(super) fn check_room_for_volumes(&self, count: usize) -> Result<(), Rejection> {
-        match self.volumes.len() + count <= VOLUMES_MAX {
-            true => Ok(()),
-            false => Err(Rejection::Limit { what: Kind::Volume, max: VOLUMES_MAX as u64 }),
+        if self.volumes.len() + count <= VOLUMES_MAX {
+            Ok(())
+        } else {
+            Err(Rejection::Limit { what: Kind::Volume, max: VOLUMES_MAX as u64 })
         }
     }
 

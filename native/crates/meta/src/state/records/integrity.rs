@@ -219,7 +219,8 @@ impl Damage {
     pub(in crate::state) fn clear_before(&mut self, scrub: u64) {
         self.ranges.retain(|range| range.scrub >= scrub);
         if self.unlisted_scrub < scrub {
-            (self.unlisted_blocks, self.unlisted_scrub) = (0, 0);
+            self.unlisted_blocks = 0;
+            self.unlisted_scrub = 0;
         }
     }
 

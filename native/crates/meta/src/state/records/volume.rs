@@ -285,13 +285,14 @@ impl Volume {
     /// Returns the background task that the volume's head has to run next. A merge comes first,
     /// because it frees the space for which a flatten may be waiting (rule S17).
     pub fn next_sweep(&self) -> Option<SweepTask> {
-        let merge = self.tree.next_merge().filter(|_| !self.sweeps.merge.is_paused);
-        if let Some((upper, lower)) = merge {
+        if !self.sweeps.merge.is_paused
+            && let Some((upper, lower)) = self.tree.next_merge()
+        {
             return Some(SweepTask::Merge { upper, lower });
         }
         let is_converting = self.conversion.and_then(Conversion::old_layer).is_some();
         let must_copy = (is_converting || self.is_flattening()) && !self.sweeps.copy.is_paused;
-        self.tree.root().filter(|_| must_copy).map(|root| SweepTask::Flatten { root })
+        if must_copy { Some(SweepTask::Flatten { root: self.tree.root()? }) } else { None }
     }
 
     /// Returns `sweeps` without the progress and the pause of work that has ended.

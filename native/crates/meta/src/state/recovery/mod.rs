@@ -94,9 +94,10 @@ impl ClusterState {
         let unresolved = if old.is_open && old.abandoned > 0 { old.abandoned + 1 } else { 0 };
         // A restore from disks needs no inventory, because each disk reports its epochs when it
         // returns.
-        let inventory = match self.restored.missing.is_empty() {
-            true => RecoveryInventory::begin(self.disks.keys().copied(), newest_layer),
-            false => RecoveryInventory { newest_layer, ..Default::default() },
+        let inventory = if self.restored.missing.is_empty() {
+            RecoveryInventory::begin(self.disks.keys().copied(), newest_layer)
+        } else {
+            RecoveryInventory { newest_layer, ..Default::default() }
         };
         let was_served = |v: &&Volume| {
             v.reader.is_none() && !v.is_tombstone() && !v.head.epoch.0.is_multiple_of(EPOCH_JUMP)

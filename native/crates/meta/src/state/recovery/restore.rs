@@ -57,7 +57,8 @@ impl RestoreProgress {
             seen.remove(&disk);
         }
         if self.missing.is_empty() {
-            (self.base_epochs, self.newer_epochs) = Default::default();
+            self.base_epochs = Default::default();
+            self.newer_epochs = Default::default();
         }
     }
 }

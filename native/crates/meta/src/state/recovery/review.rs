@@ -86,7 +86,7 @@ impl ClusterState {
     /// it could overwrite a snapshot that the survivor missed, or stop short of a missed resize.
     pub fn permitted_sweep(&self, volume: &Volume) -> Option<SweepTask> {
         mutant!(SweepDuringReview => return volume.next_sweep());
-        volume.next_sweep().filter(|_| self.review().is_none())
+        if self.review().is_some() { None } else { volume.next_sweep() }
     }
 
     /// Opens the review, or extends an unfinished one. This state is the base of a recovery.
@@ -119,8 +119,8 @@ impl ClusterState {
     /// An open inventory has chosen no replicas yet, and finds the newest ones by itself (rule 32).
     fn count_stale_pgs(&self, recovered: &Self) -> u64 {
         let is_stale = |own: &&PgRecord| {
-            let chosen = recovered.pg(own.pg).filter(|_| own.is_served_by(|_| true));
-            chosen.is_some_and(|chosen| !own.is_served_by(|disk| chosen.is_in_sync(disk)))
+            let Some(chosen) = recovered.pg(own.pg) else { return false };
+            own.is_served_by(|_| true) && !own.is_served_by(|disk| chosen.is_in_sync(disk))
         };
         let records = self.tables.values().flat_map(|table| table.records());
         if recovered.inventory().is_open { 0 } else { records.filter(is_stale).count() as u64 }

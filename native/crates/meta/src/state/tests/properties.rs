@@ -187,7 +187,10 @@ fn random_table(random: &mut SeededRng, state: &ClusterState) -> Command {
             (0..random.below(n + 1)).map(|_| DiskId(1 + random.below(9))).collect()
         };
         let old = state.pg(PgId { policy: POLICY, index });
-        let leaving = old.filter(|_| random.percent(60)).map_or(vec![], |r| r.in_sync.clone());
+        let leaving = match old {
+            Some(record) if random.percent(60) => record.in_sync.clone(),
+            _ => Vec::new(),
+        };
         let members = draw(random, 3).into_iter().filter(|d| !leaving.contains(d)).collect();
         changes.push(PgMembers { index, members, leaving });
     }
@@ -293,7 +296,8 @@ fn peers_agree_and_rejections_change_nothing() {
 fn check_untouched(before: &ClusterState, after: &ClusterState, command: &Command) {
     let blank = |state: &ClusterState| {
         let mut state = state.clone();
-        (state.index, state.time_ms) = (0, 0);
+        state.index = 0;
+        state.time_ms = 0;
         state.outcomes = OutcomeCache::default();
         state.encode()
     };

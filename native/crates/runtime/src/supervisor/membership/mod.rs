@@ -267,9 +267,10 @@ impl Membership {
     /// If an earlier process of this peer shut down in order, announces the peer's return once its
     /// stores are open.
     pub fn announce_return(&mut self, stores: &Stores) {
-        let Some(peer) = self.context.peer_id().filter(|_| !self.is_announcing_return) else {
+        if self.is_announcing_return {
             return;
-        };
+        }
+        let Some(peer) = self.context.peer_id() else { return };
         let (meta, process, now_ms) =
             (&self.context.meta, Hex(self.context.process), clock::now_ms());
         let is_awaited = |entry: &StoreEntry| {

@@ -102,11 +102,12 @@ impl SentStates {
         let known = self.0.iter().find(|(tag, _)| Some(tag) == query.known.as_ref());
         let copy = |state: &ClusterState| {
             let tag = tag_of(state, &status);
-            let copied = match query.known.as_ref() == Some(&tag) {
-                true => Copied::Nothing,
-                false => known
+            let copied = if query.known.as_ref() == Some(&tag) {
+                Copied::Nothing
+            } else {
+                known
                     .and_then(|(_, cursor)| state.changes_since(cursor))
-                    .map_or_else(|| Copied::Whole(state.view()), Copied::Changes),
+                    .map_or_else(|| Copied::Whole(state.view()), Copied::Changes)
             };
             (tag, state.cursor(), copied)
         };

@@ -134,12 +134,12 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
 
 /// Returns the snapshots with which the head of `volume` can compare it.
 fn bitmaps(state: &ClusterState, volume: &Volume) -> Option<Vec<Bitmap>> {
-    let (tree, top) = match volume.parent.filter(|_| volume.reader.is_some()) {
-        Some(parent) => {
+    let (tree, top) = match volume.parent {
+        Some(parent) if volume.reader.is_some() => {
             let tree = &state.volumes().get(&parent.volume)?.tree;
             (tree, tree.snapshot(parent.snapshot)?.layer)
         }
-        None => (&volume.tree, volume.tree.top),
+        _ => (&volume.tree, volume.tree.top),
     };
     let chain: HashSet<LayerId> = tree.down_from(top).collect();
     let bases = tree.sealed().filter(|one| chain.contains(&one.layer));

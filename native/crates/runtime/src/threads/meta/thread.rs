@@ -420,9 +420,10 @@ impl MetaThread {
         match self.peers.on_event(event, &mut self.conns) {
             Some(Incoming::Message { from, bytes, incarnation }) => self.drive(|service| {
                 let own = service.state().map_or(0, |state| u64::from(state.incarnation()));
-                match incarnation < own {
-                    true => service.receive_from_old_incarnation(from, &bytes, now()),
-                    false => service.receive(from, &bytes, now()),
+                if incarnation < own {
+                    service.receive_from_old_incarnation(from, &bytes, now())
+                } else {
+                    service.receive(from, &bytes, now())
                 }
             }),
             Some(Incoming::Disconnected { peer }) => {

@@ -471,7 +471,8 @@ impl StoreThread {
             outputs.drain(..).for_each(|output| self.execute(output));
         }
         events.append(&mut self.member_events);
-        (self.member_events, self.member_outputs) = (events, outputs);
+        self.member_events = events;
+        self.member_outputs = outputs;
     }
 
     fn execute(&mut self, output: MemberOutput) {

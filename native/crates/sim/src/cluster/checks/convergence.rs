@@ -186,9 +186,10 @@ impl SimCluster {
             // A fenced head's write to an evicted replica may become visible after a recovery that
             // counts this replica as in sync and does not know of the newer head.
             let forgotten = |head| self.predates_risky_recovery(*volume, *sector, head);
-            let is_valid = match self.may_be_stale(*volume, *sector) {
-                true => register.has_only_written(),
-                false => is_linearizable(&register.with_refused(forgotten)),
+            let is_valid = if self.may_be_stale(*volume, *sector) {
+                register.has_only_written()
+            } else {
+                is_linearizable(&register.with_refused(forgotten))
             };
             if !is_valid {
                 let lines = register.lines().join("\n  ");

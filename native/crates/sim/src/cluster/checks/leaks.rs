@@ -77,22 +77,23 @@ impl SimCluster {
         let member = disk.member.as_ref()?;
         // A full disk may retry its resync forever.
         let running = member.progress().into_iter().find(|p| p.phase != JoinPhase::Done);
-        if let Some(progress) = running.filter(|_| !can_run_full) {
+        if !can_run_full && let Some(progress) = running {
             return Some(format!("still resyncs: {progress:?}"));
         }
         if let Some(image) = disk.store.durable() {
             let stray = image.blocks.keys().find(|(_, layer, _)| !live.contains(layer));
-            if let Some(stray) = stray.filter(|_| all_gone) {
+            if all_gone && let Some(stray) = stray {
                 return Some(format!("holds {stray:?}, which was deleted"));
             }
         }
         if let Some(reason) = disk.store.find_leak() {
             return Some(reason);
         }
+        if !all_gone {
+            return None;
+        }
         let known = disk.store.volumes();
         let stray = known.into_iter().find(|volume| !self.is_stored(*volume));
-        stray
-            .filter(|_| all_gone)
-            .map(|volume| format!("has metadata of {volume}, which was deleted"))
+        stray.map(|volume| format!("has metadata of {volume}, which was deleted"))
     }
 }

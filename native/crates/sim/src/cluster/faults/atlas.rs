@@ -81,8 +81,10 @@ impl SimCluster {
                 // A fault replaced the disk's content after it acknowledged. Opening it detects
                 // that.
                 let is_replaced = state.is_content_replaced() || self.rollback.is_stale(disk);
-                let image = state.store.durable().filter(|_| !is_replaced);
-                let Some(image) = image else { continue };
+                if is_replaced {
+                    continue;
+                }
+                let Some(image) = state.store.durable() else { continue };
                 let entry = image.blocks.get(&(pg, layer, block));
                 let held = entry.map(|e| (e.version.head_epoch, held_value(&e.state, sector)));
                 // A later write may already have overwritten one block of a multi-block request.
@@ -216,8 +218,9 @@ impl SimCluster {
             Err(OpenError::Damaged(reason)) => Some(reason),
         };
         self.disk(id).store.close();
-        let Some(reason) = reason.filter(|_| self.may_lose(id)) else {
-            return self.revert_faults(id);
+        let reason = match reason {
+            Some(reason) if self.may_lose(id) => reason,
+            _ => return self.revert_faults(id),
         };
         self.note(|| format!("{id} is replaced: {reason}"));
         Some(self.replace_store(id, known))
@@ -254,7 +257,8 @@ impl SimCluster {
     fn replace_store(&mut self, id: DiskId, known: u64) -> Recovered {
         self.committed.deleted.on_reformatted(id);
         let disk = self.disk(id);
-        (disk.original, disk.old_image) = (None, None);
+        disk.original = None;
+        disk.old_image = None;
         disk.store.format(id, known);
         self.mark_for_rebuild(id);
         let recovered = self.disk(id).store.open(id).expect("it was just formatted");

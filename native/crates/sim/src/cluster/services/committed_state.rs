@@ -94,7 +94,8 @@ impl SimCluster {
         if let Some(state) = services.sim_peers[peer as usize].state() {
             services.recovery.review.observe(state, summary.index - index > INDEX_STEP_MAX);
         }
-        (services.index, services.map_epoch) = (summary.index, Some(summary.map_epoch));
+        services.index = summary.index;
+        services.map_epoch = Some(summary.map_epoch);
         services.recovery.volume_max = services.recovery.volume_max.max(summary.volume_max);
         // A recovery skips more log indexes than any run commits.
         let index_step = summary.index - index;

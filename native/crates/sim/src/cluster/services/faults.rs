@@ -130,7 +130,8 @@ impl SimCluster {
 
     pub fn end_service_outages(&mut self) {
         if let Some(services) = self.meta.services_mut() {
-            (services.meta_outage_until_us, services.control_outage_until_us) = (0, 0);
+            services.meta_outage_until_us = 0;
+            services.control_outage_until_us = 0;
         }
     }
 
@@ -220,9 +221,10 @@ impl SimCluster {
     /// log and the other crashes, so that no running voter has the committed entries.
     pub fn fault_lost_vote(&mut self) -> bool {
         let (voters, leader) = (self.voters(), self.leader());
-        let Some(leader) = leader.filter(|_| voters.len() == 3 && self.may_lose_a_log()) else {
+        let Some(leader) = leader else { return false };
+        if voters.len() != 3 || !self.may_lose_a_log() {
             return false;
-        };
+        }
         let others: Vec<u64> = voters.into_iter().filter(|voter| *voter != leader).collect();
         let Some(partitioned) = self.rng.pick(&others).copied() else { return false };
         let Some(loser) = others.into_iter().find(|voter| *voter != partitioned) else {

@@ -56,7 +56,8 @@ impl SimCluster {
         let until_us = self.now_us + drawn % EXCURSION_US_MAX;
         for peer in jumping {
             let clock = &mut self.sim_peer(peer).wall_clock;
-            (clock.excursion_ms, clock.excursion_until_us) = (by_ms, until_us);
+            clock.excursion_ms = by_ms;
+            clock.excursion_until_us = until_us;
         }
         true
     }

@@ -14,9 +14,10 @@ impl ClusterState {
     /// Rejects a change of a tree while disks may still report layers that it lacks.
     pub(super) fn check_layers_known(&self) -> Result<(), Rejection> {
         let inventory = self.inventory();
-        match inventory.is_open {
-            true => Err(Rejection::InventoryPending { disks: inventory.unreported.len() as u64 }),
-            false => Ok(()),
+        if inventory.is_open {
+            Err(Rejection::InventoryPending { disks: inventory.unreported.len() as u64 })
+        } else {
+            Ok(())
         }
     }
 

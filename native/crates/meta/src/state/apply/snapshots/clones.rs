@@ -41,7 +41,8 @@ impl ClusterState {
         let mut volumes = Vec::new();
         for name in names {
             let clone = self.add_volume(name, size_bytes, block_size, policy);
-            (clone.parent, clone.labels) = (parent, labels.clone());
+            clone.parent = parent;
+            clone.labels = labels.clone();
             volumes.push(clone.id);
         }
         Ok(Applied::Volumes { volumes })
@@ -95,7 +96,8 @@ impl ClusterState {
         self.check_room_for_volumes(1)?;
         let reader = self.add_volume(&name, size_bytes, source.block_size, source.policy);
         reader.parent = Some(Parent { volume: id, snapshot, is_flattening: false });
-        (reader.reader, reader.tree) = (Some(peer), LayerTree::default());
+        reader.reader = Some(peer);
+        reader.tree = LayerTree::default();
         Ok(Applied::Volumes { volumes: vec![reader.id] })
     }
 

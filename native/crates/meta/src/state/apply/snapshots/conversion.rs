@@ -28,7 +28,8 @@ impl ClusterState {
         };
         let volume = self.volume_mut(id);
         // The new epoch invalidates the report of a drain that was cancelled.
-        (volume.conversion, volume.tree.epoch) = (conversion, volume.tree.epoch.next());
+        volume.conversion = conversion;
+        volume.tree.epoch = volume.tree.epoch.next();
         self.update_job(id);
         Ok(Applied::Done)
     }
@@ -38,7 +39,10 @@ impl ClusterState {
         let volume = &self.volumes[&id];
         let is_current = volume.tree.epoch == epoch && self.check_layers_known().is_ok();
 
-        let Some(Conversion::Draining { policy }) = volume.conversion.filter(|_| is_current) else {
+        if !is_current {
+            return;
+        }
+        let Some(Conversion::Draining { policy }) = volume.conversion else {
             return;
         };
         if volume.tree.layers.len() > 1 {
@@ -57,10 +61,13 @@ impl ClusterState {
         self.counters.layer += 1;
         let (lineage, root) = (LineageId(self.counters.lineage), LayerId(self.counters.layer));
         let volume = self.volume_mut(id);
-        (volume.policy, volume.lineage, volume.conversion) = (policy, lineage, Some(old));
+        volume.policy = policy;
+        volume.lineage = lineage;
+        volume.conversion = Some(old);
         let tree = &mut volume.tree;
-        (tree.layers, tree.top, tree.epoch) =
-            (vec![Layer { id: root, base: None }], root, tree.epoch.next());
+        tree.layers = vec![Layer { id: root, base: None }];
+        tree.top = root;
+        tree.epoch = tree.epoch.next();
     }
 
     /// Frees the old layer once all of its blocks have been copied.
@@ -88,9 +95,12 @@ impl ClusterState {
             self.losses.forget(lineage);
         }
         let purge = self.disks_of_policy(conversion.policy());
-        let old_layer = conversion.old_layer().filter(|_| !purge.is_empty());
         let volume = self.volume_mut(id);
-        volume.tree.dropped.extend(old_layer.map(|id| DroppedLayer { id, purge }));
+        if !purge.is_empty()
+            && let Some(id) = conversion.old_layer()
+        {
+            volume.tree.dropped.push(DroppedLayer { id, purge });
+        }
         volume.tree.epoch = volume.tree.epoch.next();
     }
 }

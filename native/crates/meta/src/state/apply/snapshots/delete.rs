@@ -99,12 +99,14 @@ impl ClusterState {
         }
         self.drop_conversion(id);
         let volume = self.volume_mut(id);
-        (volume.state, volume.schedules) = (VolumeState::Retained, Vec::new());
+        volume.state = VolumeState::Retained;
+        volume.schedules = Vec::new();
         volume.sweeps = Sweeps::default();
         volume.cancel_flatten();
-        match volume_has_snapshots {
-            true => self.collect_snapshots(id),
-            false => self.make_tombstone(id, self.disks_of_volume(id)),
+        if volume_has_snapshots {
+            self.collect_snapshots(id)
+        } else {
+            self.make_tombstone(id, self.disks_of_volume(id))
         }
         Ok(())
     }
@@ -160,7 +162,8 @@ impl ClusterState {
     fn replace_top_layer(&mut self, id: VolumeId, base: LayerId) {
         self.add_top_layer(id, base);
         let volume = self.volume_mut(id);
-        (volume.job, volume.sweeps.merge.progress) = (None, SweepProgress::default());
+        volume.job = None;
+        volume.sweeps.merge.progress = SweepProgress::default();
         volume.generation += 1;
     }
 

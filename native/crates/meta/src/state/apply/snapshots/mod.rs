@@ -116,8 +116,9 @@ impl ClusterState {
 }
 
 fn check_room_for_layer(volume: &Volume) -> Result<(), Rejection> {
-    match volume.tree.stored().count() < LAYERS_MAX {
-        true => Ok(()),
-        false => Err(Rejection::Limit { what: Kind::Layer, max: LAYERS_MAX as u64 }),
+    if volume.tree.stored().count() < LAYERS_MAX {
+        Ok(())
+    } else {
+        Err(Rejection::Limit { what: Kind::Layer, max: LAYERS_MAX as u64 })
     }
 }

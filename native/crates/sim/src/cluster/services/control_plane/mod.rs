@@ -176,11 +176,13 @@ fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
         let is_usable = |disk: &DiskId| present.contains(disk) && record.has_valid_data(*disk);
         let is_salvaged = record.is_salvaged() && record.in_sync.iter().all(is_usable);
         let has_source = is_salvaged || record.is_served_by(|disk| present.contains(&disk));
-        let may = record.joining.is_none() && has_source;
+        if record.joining.is_some() || !has_source {
+            return None;
+        }
         let out = |m: &&shoal_engine::insync::MemberRecord| {
             !record.is_in_sync(m.disk) && present.contains(&m.disk)
         };
-        let disk = record.members.iter().filter(|_| may).find(out)?.disk;
+        let disk = record.members.iter().find(out)?.disk;
         Some(JoinItem { pg: record.pg, disk, expected: record.epoch })
     });
     let items: Vec<JoinItem> = items.collect();

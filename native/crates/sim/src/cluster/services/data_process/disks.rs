@@ -232,8 +232,10 @@ impl SimCluster {
         let Some(Some(session)) = session else { return self.retry_open(disk) };
         self.note(|| format!("{disk} is reformatted"));
         let state = self.disk(disk);
-        (state.original, state.old_image) = (None, None);
-        (state.unfit_proposed, state.is_dead) = (false, false);
+        state.original = None;
+        state.old_image = None;
+        state.unfit_proposed = false;
+        state.is_dead = false;
         state.store.format(disk, session);
         self.open_disk(disk);
     }

@@ -66,9 +66,10 @@ impl SimCluster {
         }
         self.drive(peer, |service, now| {
             let own = service.state().map_or(0, ClusterState::incarnation);
-            match incarnation < own {
-                true => service.receive_from_old_incarnation(from, bytes, now),
-                false => service.receive(from, bytes, now),
+            if incarnation < own {
+                service.receive_from_old_incarnation(from, bytes, now)
+            } else {
+                service.receive(from, bytes, now)
             }
         });
     }

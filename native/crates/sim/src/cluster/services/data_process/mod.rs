@@ -69,7 +69,8 @@ impl SimCluster {
         config.deadline_ms = lease_ms * 5 / 2;
         config.follow_hold_ms = lease_ms * 5 / 4;
         config.report_age_ms = lease_ms * 5 / 4;
-        (config.raft.compact_entries, config.raft.keep_entries) = (96, 24);
+        config.raft.compact_entries = 96;
+        config.raft.keep_entries = 24;
         config
     }
 
@@ -200,9 +201,10 @@ impl SimCluster {
         let sim_peer = self.sim_peer(peer);
         let Some(service) = &sim_peer.process.service else { return };
         let Some(state) = service.state() else { return };
-        let has_changed = match service.is_state_logged() {
-            true => may_be_lost && *state.voters() != sim_peer.process.cached_voters,
-            false => true,
+        let has_changed = if service.is_state_logged() {
+            may_be_lost && *state.voters() != sim_peer.process.cached_voters
+        } else {
+            true
         };
         if has_changed && now_ms >= sim_peer.cached_at_ms + CACHE_INTERVAL_MS {
             let voters = state.voters().clone();

@@ -91,8 +91,11 @@ impl SimCluster {
             BarrierPurpose::Recover if is_newest => {}
             BarrierPurpose::Recover => self.schedule_service_event(peer, 0, ServiceEvent::Recover),
             BarrierPurpose::View { head, pg, refresh_id } => {
-                let volume = self.heads.get(&head).map(|head| head.volume).filter(|_| is_newest);
-                if let (Some(volume), Some(key)) = (volume, self.process(peer).heads.key_of(head)) {
+                let volume = self.heads.get(&head).map(|head| head.volume);
+                if is_newest
+                    && let Some(volume) = volume
+                    && let Some(key) = self.process(peer).heads.key_of(head)
+                {
                     let passed = VolumeInput::ViewBarrier { key, pg, refresh_id };
                     self.sequence(peer, Input::Volume(volume, passed));
                 }

@@ -23,7 +23,7 @@ impl SimCluster {
         self.sequence(peer, Input::Reconcile);
         self.sync_deletions(peer);
         self.sync_disk_states(peer);
-        self.process(peer).published_epoch = published_epoch.filter(|_| published);
+        self.process(peer).published_epoch = if published { published_epoch } else { None };
     }
 
     /// Returns whether the startup barrier has passed, and starts it if necessary. Before that, the

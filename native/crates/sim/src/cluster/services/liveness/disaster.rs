@@ -27,11 +27,14 @@ type Content = Option<Vec<u64>>;
 impl SimCluster {
     pub(super) fn survive_disaster(&mut self) {
         // A shared volume takes requests only through its forwarders.
-        let volumes = self.committed.volumes.iter().filter(|_| self.plan.shared.is_none());
-        let blocks = volumes.flat_map(|(volume, record)| {
-            (0..record.used.min(BLOCKS_MAX)).map(|at| (*volume, at * self.plan.stride))
-        });
-        let blocks: Vec<(VolumeId, u64)> = blocks.collect();
+        let mut blocks: Vec<(VolumeId, u64)> = Vec::new();
+        if self.plan.shared.is_none() {
+            for (volume, record) in &self.committed.volumes {
+                blocks.extend(
+                    (0..record.used.min(BLOCKS_MAX)).map(|at| (*volume, at * self.plan.stride)),
+                );
+            }
+        }
         let before: BTreeMap<_, _> =
             blocks.into_iter().map(|at| (at, self.read_block(at))).collect();
         if !self.destroy_a_pg() {
@@ -75,7 +78,9 @@ impl SimCluster {
         for id in &victims {
             self.crash_member(*id);
             let disk = self.disk(*id);
-            (disk.is_dead, disk.original, disk.old_image) = (true, None, None);
+            disk.is_dead = true;
+            disk.original = None;
+            disk.old_image = None;
             disk.store.wipe();
         }
         victims.into_iter().for_each(|id| self.open_disk(id));
@@ -104,9 +109,10 @@ impl SimCluster {
 
     fn overwrite_lost_block(&mut self, at: (VolumeId, u64)) {
         let (offset, len) = (at.1 * BLOCK_BYTES as u64, BLOCK_BYTES as u64);
-        let (value, op) = match self.rng.percent(50) {
-            true => (0, ClientOp::Zero { offset, len }),
-            false => (NEW_VALUE, ClientOp::Write { offset, data: fill(NEW_VALUE, SECTORS) }),
+        let (value, op) = if self.rng.percent(50) {
+            (0, ClientOp::Zero { offset, len })
+        } else {
+            (NEW_VALUE, ClientOp::Write { offset, data: fill(NEW_VALUE, SECTORS) })
         };
         let (written, now) = (self.call_head(at.0, &op), self.read_block(at));
         if now != Some(vec![value; SECTORS as usize]) {

@@ -46,7 +46,9 @@ impl SimCluster {
     /// Runs the check. `has_converged` is false if the run has already exceeded the redundancy.
     pub fn check_liveness(&mut self, has_converged: bool) {
         self.note(|| "liveness check".to_owned());
-        (self.liveness().is_running, self.clients.stopped, self.idling) = (true, true, false);
+        self.liveness().is_running = true;
+        self.clients.stopped = true;
+        self.idling = false;
         self.heal();
         if has_converged && self.rng.percent(50) {
             self.survive_disaster();
@@ -131,10 +133,13 @@ impl SimCluster {
     /// Returns a disk that placement would add to a PG which has too few members.
     fn missing_member(&self, state: &ClusterState, record: &PgRecord) -> Option<DiskId> {
         let width = state.policies()[&record.pg.policy].redundancy.width();
+        if record.members.len() >= usize::from(width) {
+            return None;
+        }
         let members = record.members.iter().filter_map(|member| state.disks().get(&member.disk));
         let peers: BTreeSet<_> = members.map(|disk| disk.peer).collect();
         let mut free = self.eligible_disks(state).filter(|disk| !peers.contains(&disk.peer));
-        free.next().map(|disk| disk.id).filter(|_| record.members.len() < usize::from(width))
+        free.next().map(|disk| disk.id)
     }
 
     fn complete_restarted_pgs(&mut self) {
@@ -152,8 +157,9 @@ impl SimCluster {
                 changes: TableDelta(vec![row]),
             })
         };
-        let command = self.newest(next_table).flatten();
-        if let Some(command) = command.filter(|_| self.plan.scenario.rebuild_after_us.is_none()) {
+        if self.plan.scenario.rebuild_after_us.is_none()
+            && let Some(command) = self.newest(next_table).flatten()
+        {
             self.propose_at_leader(command);
         }
     }

@@ -40,7 +40,9 @@ struct AtRiskPg {
 impl Guarantees {
     pub fn note_record(&mut self, record: &PgRecord) {
         let pg = record.pg;
-        if let Some(at_risk) = self.unresolved.get_mut(&pg).filter(|_| !self.is_inventory_open) {
+        if !self.is_inventory_open
+            && let Some(at_risk) = self.unresolved.get_mut(&pg)
+        {
             at_risk.complete.retain(|disk| record.is_in_sync(*disk));
             if record.count(at_risk.complete.iter().copied()) < record.needed() {
                 self.mark_possibly_stale(pg);
@@ -72,7 +74,9 @@ impl Guarantees {
             return;
         }
         // If the previous recovery has not chosen replicas yet, its complete replicas still are.
-        if let Some(at_risk) = before.filter(|_| !self.is_inventory_open) {
+        if !self.is_inventory_open
+            && let Some(at_risk) = before
+        {
             at_risk.complete.retain(|disk| complete.contains(disk));
         }
         self.ever_at_risk.insert(pg);

@@ -83,7 +83,8 @@ impl SimCluster {
         }
         let due_us = self.now_us + after;
         let recovery = &mut self.services().recovery;
-        (recovery.losses, recovery.due) = (recovery.losses + 1, Some((due_us, spared)));
+        recovery.losses += 1;
+        recovery.due = Some((due_us, spared));
         true
     }
 
@@ -96,7 +97,9 @@ impl SimCluster {
             let record = &self.committed.records[&pg];
             let (in_sync, epoch) = (record.in_sync.clone(), record.epoch);
             let by = (partitioned + 1) % self.plan.peers;
-            if let Some(disk) = self.rng.pick(&in_sync).copied().filter(|_| self.rng.percent(60)) {
+            if let Some(disk) = self.rng.pick(&in_sync).copied()
+                && self.rng.percent(60)
+            {
                 let (target, reason) = (Target::Disk(disk), RemovalReason::Ordered);
                 let command = Command::PgRemove { target, reason, only: Some(vec![(pg, epoch)]) };
                 self.propose(by, command, Continuation::Nothing);
@@ -114,7 +117,7 @@ impl SimCluster {
         }
         self.note(|| format!("peers {lost:?} lose their logs; peer {spared} is spared"));
         let returns = self.plan.reviews_recoveries && self.rng.percent(70);
-        self.services().recovery.returning = lost.first().copied().filter(|_| returns);
+        self.services().recovery.returning = if returns { lost.first().copied() } else { None };
         lost.into_iter().for_each(|peer| self.lose_metadata(peer));
         let after = self.rng.range(100_000, 8_000_000);
         self.services().recovery.attempt_at_us = self.now_us + after;
@@ -272,8 +275,8 @@ impl SimCluster {
             return self.fail(format!("failed to start the next incarnation: {error}"));
         }
         let sim_peer = self.sim_peer(peer);
-        (sim_peer.config_incarnation, sim_peer.process.handshake) =
-            (incarnation, Handshake::from_config(incarnation));
+        sim_peer.config_incarnation = incarnation;
+        sim_peer.process.handshake = Handshake::from_config(incarnation);
         *self.counts.faults.entry("recovered cluster").or_default() += 1;
         let services = self.services();
         // A recovery changes head epochs without a grant.

@@ -69,8 +69,8 @@ impl SimCluster {
 
     /// Returns whether the volume, or one that it descends from, has lost a change in a recovery.
     pub fn is_forfeited(&self, volume: VolumeId) -> bool {
-        let services = self.meta.services().filter(|_| self.plan.reviews_recoveries);
-        services.is_some_and(|services| services.recovery.review.is_forfeited(volume))
+        let Some(services) = self.meta.services() else { return false };
+        self.plan.reviews_recoveries && services.recovery.review.is_forfeited(volume)
     }
 
     /// Determines what a recovery from `base` misses. The survivor knew its entries up to `applied` to
@@ -91,7 +91,8 @@ impl SimCluster {
         }
         let later = review.changes.iter().filter(|(index, _)| *index > applied);
         review.missed = later.map(|(_, volume)| *volume).collect();
-        (review.unknown_layers, review.is_adopting) = (unknown_layers, false);
+        review.unknown_layers = unknown_layers;
+        review.is_adopting = false;
         let text = format!("missed {:?}, forfeited {:?}", review.missed, review.forfeited);
         self.note(|| text);
     }
@@ -117,12 +118,15 @@ impl SimCluster {
         let is_undecided = self.review().finishing < incarnation && !self.review().is_adopting;
         if is_undecided && (self.healing || self.rng.percent(if newest.is_some() { 20 } else { 1 }))
         {
-            match newest.is_some() && self.rng.percent(70) {
-                true => self.review().is_adopting = true,
-                false => self.review().finishing = incarnation,
+            if newest.is_some() && self.rng.percent(70) {
+                self.review().is_adopting = true;
+            } else {
+                self.review().finishing = incarnation;
             }
         }
-        if let Some(peer) = newest.filter(|_| self.review().is_adopting) {
+        if self.review().is_adopting
+            && let Some(peer) = newest
+        {
             self.adopt_state_of(peer);
         } else if self.review().finishing == incarnation {
             let (peer, findings) = (self.random_peer(), found.findings());
@@ -142,8 +146,10 @@ impl SimCluster {
                 .map(|volume| volume.id)
                 .collect::<Vec<_>>()
         };
-        let is_checked = self.plan.scenario.recovers && !self.is_checking_liveness();
-        for volume in self.newest(vanished).filter(|_| is_checked).unwrap_or_default() {
+        if !self.plan.scenario.recovers || self.is_checking_liveness() {
+            return;
+        }
+        for volume in self.newest(vanished).unwrap_or_default() {
             let peer = self.random_peer();
             self.propose(peer, Command::ClearLoss { volume }, Continuation::Nothing);
             if self.is_forfeited(volume) {

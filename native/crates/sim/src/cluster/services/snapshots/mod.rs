@@ -166,9 +166,10 @@ impl SimCluster {
 
     /// Returns whether every snapshot was read after the faults ended, and all background work is done.
     pub fn are_snapshots_settled(&self) -> bool {
-        let Some(services) = self.meta.services().filter(|_| self.plan.snapshots.is_some()) else {
+        if self.plan.snapshots.is_none() {
             return true;
-        };
+        }
+        let Some(services) = self.meta.services() else { return true };
         let snapshots = &services.snapshots;
         let is_verified = |taken: &Taken| taken.is_read_again && taken.unread.is_empty();
         let mut remaining =
@@ -178,9 +179,10 @@ impl SimCluster {
 
     /// Describes the layers and the unfinished reads, for a failure message.
     pub fn describe_snapshots(&self) -> String {
-        let Some(services) = self.meta.services().filter(|_| self.plan.snapshots.is_some()) else {
+        if self.plan.snapshots.is_none() {
             return String::new();
-        };
+        }
+        let Some(services) = self.meta.services() else { return String::new() };
         let describe = |state: &ClusterState| {
             let volumes = state.volumes().values().map(|volume| format!("\n  {volume:?}"));
             format!("{}\n  {:?}", volumes.collect::<String>(), state.snapshot_groups())

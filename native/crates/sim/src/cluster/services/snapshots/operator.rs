@@ -33,7 +33,10 @@ pub enum OfflineAction {
 impl SimCluster {
     /// Runs in each reconciliation pass.
     pub fn operate_snapshots(&mut self) {
-        let Some(plan) = self.plan.snapshots.filter(|_| self.services().is_set_up) else { return };
+        let Some(plan) = self.plan.snapshots else { return };
+        if !self.services().is_set_up {
+            return;
+        }
         if self.healing {
             self.snapshots()
                 .offline
@@ -53,7 +56,9 @@ impl SimCluster {
         if plan.controls_tasks && self.rng.percent(30) {
             return self.control_sweep(volume);
         }
-        if let Some(policy) = self.random_policy().filter(|_| self.rng.percent(30)) {
+        if let Some(policy) = self.random_policy()
+            && self.rng.percent(30)
+        {
             return self.propose_anywhere(Command::ConvertVolume { volume, policy });
         }
         let own = self.snapshots_where(|taken| taken.timeline.0 == volume);
@@ -158,8 +163,10 @@ impl SimCluster {
     }
 
     fn clone_snapshot(&mut self, volume: VolumeId) {
-        let has_room = self.committed.volumes.len() < VOLUMES_MAX;
-        let Some(snapshot) = self.pick_known_snapshot(volume).filter(|_| has_room) else { return };
+        let Some(snapshot) = self.pick_known_snapshot(volume) else { return };
+        if self.committed.volumes.len() >= VOLUMES_MAX {
+            return;
+        }
         let (names, policy, labels) = (vec![self.fresh_name("c")], self.random_policy(), [].into());
         self.propose_anywhere(Command::CloneSnapshot { volume, snapshot, names, policy, labels });
     }
@@ -211,7 +218,8 @@ impl SimCluster {
         for taken in
             self.snapshots().taken.values_mut().filter(|t| t.unread.is_empty() && !t.is_read_again)
         {
-            (taken.unread, taken.is_read_again) = ((0..taken.used).collect(), true);
+            taken.unread = (0..taken.used).collect();
+            taken.is_read_again = true;
         }
     }
 
@@ -255,7 +263,9 @@ impl SimCluster {
             candidates = self.snapshots_where(|taken| taken.is_trusted);
         }
         let may_open = readers.len() < READERS_MAX && self.rng.percent(50);
-        if let Some(snapshot) = self.rng.pick(&candidates).copied().filter(|_| may_open) {
+        if let Some(snapshot) = self.rng.pick(&candidates).copied()
+            && may_open
+        {
             let (volume, peer) =
                 (self.snapshots().taken[&snapshot].timeline.0, id_of(self.random_peer()));
             self.propose_anywhere(Command::OpenSnapshot { volume, snapshot, peer });
