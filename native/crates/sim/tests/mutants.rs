@@ -80,7 +80,6 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 12),
     (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED),
-    (Mutant::RemovedReaderContinues, FIRST_SNAPSHOT_SEED + 711_922),
     (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 1),
     (Mutant::ServeBeforeResend, FIRST_SHARED_SEED + 8),
     (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 10),
@@ -170,6 +169,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::NewerStateDiscarded,
     Mutant::AbandonedReplicaWins,
     Mutant::VanishedVolumeReadsZeros,
+    Mutant::RemovedReaderContinues,
 ];
 
 #[test]

@@ -15,7 +15,7 @@ const ROOT: (VolumeId, LayerId) = (VOLUME, LayerId(1));
 const PG: PgId = PgId { policy: POLICY, index: 0 };
 
 /// Returns whether `holds` is true, and false with the mutant.
-fn needs_rule(mutant: Mutant, holds: impl Fn() -> bool) -> bool {
+pub(super) fn needs_rule(mutant: Mutant, holds: impl Fn() -> bool) -> bool {
     enable(Some(mutant));
     let mutated = holds();
     enable(None);

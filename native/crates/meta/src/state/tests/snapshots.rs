@@ -1,9 +1,12 @@
 //! Tests of the commands for snapshots and clones.
 
-use shoal_engine::head::{CutPhase, SweepTask};
+use shoal_engine::head::{CutPhase, HeadEvent, SweepTask};
+use shoal_engine::mutants::Mutant;
 use shoal_types::{HeadEpoch, PeerId, SnapshotId, VolumeId};
 
+use super::review::needs_rule;
 use crate::hex::Hex;
+use crate::local::{ChainTracker, chain_of};
 use crate::state::fixture::{Cluster, attach, begin_snapshots, clone};
 use crate::state::*;
 
@@ -154,4 +157,21 @@ fn an_attached_snapshot_cannot_be_deleted() {
     cluster.ok(Command::Detach { volume: volumes[0], peer: PeerId(2), generation: 1 });
     assert!(!cluster.state.volumes().contains_key(&volumes[0]));
     cluster.ok(delete(VOLUME, snapshot));
+}
+
+#[test]
+fn the_head_of_a_reader_is_revoked_when_the_reader_is_removed() {
+    let is_revoked = || {
+        let mut cluster = Cluster::new(3);
+        let snapshot = cluster.begin_snapshot(&[VOLUME], "a");
+        let open = Command::OpenSnapshot { volume: VOLUME, snapshot, peer: PeerId(2) };
+        let Applied::Volumes { volumes } = cluster.ok(open) else { panic!("no reader") };
+        cluster.ok(attach(volumes[0], 2, None));
+        let reader = record(&cluster, volumes[0]);
+        let mut tracker = ChainTracker::new(reader, 1, chain_of(&cluster.state, reader).unwrap());
+        assert!(tracker.update(&cluster.state, None).is_none());
+        cluster.ok(Command::Detach { volume: volumes[0], peer: PeerId(2), generation: 1 });
+        matches!(tracker.update(&cluster.state, None), Some(HeadEvent::Revoked))
+    };
+    assert!(needs_rule(Mutant::RemovedReaderContinues, is_revoked));
 }
