@@ -261,11 +261,25 @@ pub enum Mutant {
     WritesDuringDrain,
     /// A head reports a drain before its takeover is complete.
     DrainBeforeTakeover,
+    /// A block that was lost with its PG reads as zeros.
+    LostRangeReadsZeros,
+    /// A head keeps the watermark of a PG that has restarted empty.
+    WatermarkOutlivesLoss,
+    /// A head continues a sweep that is no longer ordered.
+    PausedSweepContinues,
+    /// The writes of a merge or a flatten get the same room as a client's.
+    SweepWritesAsClient,
+    /// A sweep does not copy a lost block, so the older data shows through.
+    LostBlockSkipped,
+    /// A sweep gives up a block at its first read error.
+    BlockGivenUpAtOnce,
+    /// A sweep gives up a block that a member which is out of sync may have.
+    BlockGivenUpWhileDegraded,
 }
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 126] = [
+    pub const ALL: [Self; 133] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -392,6 +406,13 @@ impl Mutant {
         Self::ParityNotChecked,
         Self::WritesDuringDrain,
         Self::DrainBeforeTakeover,
+        Self::LostRangeReadsZeros,
+        Self::WatermarkOutlivesLoss,
+        Self::PausedSweepContinues,
+        Self::SweepWritesAsClient,
+        Self::LostBlockSkipped,
+        Self::BlockGivenUpAtOnce,
+        Self::BlockGivenUpWhileDegraded,
     ];
 }
 

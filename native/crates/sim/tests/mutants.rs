@@ -170,6 +170,13 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::AbandonedReplicaWins,
     Mutant::VanishedVolumeReadsZeros,
     Mutant::RemovedReaderContinues,
+    Mutant::LostRangeReadsZeros,
+    Mutant::WatermarkOutlivesLoss,
+    Mutant::PausedSweepContinues,
+    Mutant::SweepWritesAsClient,
+    Mutant::LostBlockSkipped,
+    Mutant::BlockGivenUpAtOnce,
+    Mutant::BlockGivenUpWhileDegraded,
 ];
 
 #[test]

@@ -1,7 +1,7 @@
 //! Keeps the blocks that were lost with an abandoned PG from reading as zeros, or as an ancestor's data
 //! (rule 41). In such a PG, a block is lost for as long as no layer of the volume holds it.
 
-use shoal_types::{BLOCK_BYTES, BlockState, Presence};
+use shoal_types::{BLOCK_BYTES, BlockState, Presence, mutant};
 
 use super::api::ClientError;
 use super::context::Context;
@@ -26,6 +26,7 @@ fn lost_end(pg_ref: PgRef, cx: &Context) -> u64 {
 /// # Errors
 /// [`ClientError::BadBlock`] if the sub-request needs the content of a lost block.
 pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientError> {
+    mutant!(LostRangeReadsZeros => return Ok(()));
     let count = lost_end(sub.pg, cx).saturating_sub(sub.block) as usize;
     // A merge moves only what its layer holds, so a lost block stays absent.
     if count == 0 || matches!(sub.work, Work::Sweep { is_flatten: false }) {
@@ -41,6 +42,9 @@ pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientErro
         *state = match sub.work {
             // A flatten copies nothing to a block that the volume itself has lost.
             Work::Sweep { .. } if cx.pgs[sub.pg].level == 0 => BlockState::Zero,
+            // It writes a block that an ancestor has lost as lost, because the ancestor's record ends
+            // with the flatten (rule S19).
+            Work::Sweep { .. } => BlockState::Lost { crc: 0 },
             // The partial write of a row keeps its other blocks lost (rule E6).
             Work::Merge(_) if sub.blocks > 1 => BlockState::Lost { crc: 0 },
             _ => {
@@ -84,9 +88,10 @@ pub(super) fn forget_stored_blocks(subs: &mut SubRequests) {
 /// Resets the watermarks of the PGs that were abandoned since `old`. A new member that lacks such a
 /// watermark while another one has received it would appear to have lost writes.
 pub(super) fn forget_watermarks(old: &LostPgs, cx: &mut Context) {
+    mutant!(WatermarkOutlivesLoss => return);
     for pg_ref in cx.pgs.refs() {
         let (pg, lost) = (&mut cx.pgs[pg_ref], &cx.layers.chain().lost);
-        if pg.level == 0 && lost.end_in(pg.id.index) > old.end_in(pg.id.index) {
+        if pg.level == 0 && lost.restarts_of(pg.id.index) > old.restarts_of(pg.id.index) {
             pg.seqs.forget_complete();
             pg.uncommitted = Default::default();
             pg.settle.sent = Default::default();

@@ -8,5 +8,6 @@ mod promoted;
 mod roll_forward;
 mod shards;
 mod space;
+mod sweep;
 mod timeouts;
 mod trace;

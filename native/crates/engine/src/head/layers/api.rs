@@ -56,9 +56,16 @@ impl Chain {
 }
 
 /// The PGs that restarted empty after a volume had written to them (`docs/internals/protocol.md`, rule
-/// 41). It is collected from the index of each PG and the size in bytes that the volume had.
+/// 41). It is collected from the index of the PG and the size in bytes that the volume had, once for each
+/// restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LostPgs(BTreeMap<u32, u64>);
+pub struct LostPgs(BTreeMap<u32, LostPg>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct LostPg {
+    end_block: u64,
+    restarts: u32,
+}
 
 impl LostPgs {
     /// Returns whether the volume has lost nothing.
@@ -68,18 +75,24 @@ impl LostPgs {
 
     /// Returns the block below which an absent block of the PG with this index is lost; 0 if none is.
     pub fn end_in(&self, index: u32) -> u64 {
-        self.0.get(&index).copied().unwrap_or(0)
+        self.0.get(&index).map_or(0, |pg| pg.end_block)
+    }
+
+    /// Returns how often the PG with this index has restarted since the volume's losses were last cleared.
+    pub fn restarts_of(&self, index: u32) -> u32 {
+        self.0.get(&index).map_or(0, |pg| pg.restarts)
     }
 }
 
 impl FromIterator<(u32, u64)> for LostPgs {
     fn from_iter<I: IntoIterator<Item = (u32, u64)>>(losses: I) -> Self {
-        let mut ends = BTreeMap::new();
+        let mut pgs = BTreeMap::new();
         for (index, size_bytes) in losses {
-            let end: &mut u64 = ends.entry(index).or_default();
-            *end = (size_bytes / BLOCK_BYTES as u64).max(*end);
+            let pg: &mut LostPg = pgs.entry(index).or_default();
+            pg.end_block = pg.end_block.max(size_bytes / BLOCK_BYTES as u64);
+            pg.restarts += 1;
         }
-        Self(ends)
+        Self(pgs)
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::BlockState;
+use shoal_types::{BlockState, mutant};
 
 use super::runs::is_lost;
 use crate::head::sub_request::UNREADABLE_TIMEOUT_US;
@@ -24,6 +24,7 @@ impl Suspects {
     /// Records the blocks that were read in a unit. Returns whether they may be copied, because every
     /// unreadable one has been so for the whole timeout.
     pub(super) fn may_copy(&mut self, unit: u64, blocks: &[BlockState], now_us: u64) -> bool {
+        mutant!(BlockGivenUpAtOnce => return true);
         let positions: Vec<usize> = (0..blocks.len()).filter(|at| is_lost(&blocks[*at])).collect();
         if positions.is_empty() {
             self.0.remove(&unit);

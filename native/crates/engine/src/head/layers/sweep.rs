@@ -146,6 +146,7 @@ impl Sweeper {
         cx: &mut Context,
     ) {
         let order = cx.layers.chain.sweep;
+        mutant!(PausedSweepContinues => let order = order.or(self.sweep.as_ref().map(|sweep| sweep.task)));
         self.follow(order, subs, cx);
         if let Some(sweep) = &mut self.sweep
             && sweep.open_lists == 0
@@ -203,6 +204,11 @@ impl Sweeper {
         if !sweep.suspects.may_copy(unit, &blocks, cx.env.now_us) {
             return Next::Finish(Err(ClientError::BadBlock { offset: unit * BLOCK }));
         }
+        mutant!(LostBlockSkipped => for state in &mut blocks {
+            if let BlockState::Lost { .. } = state {
+                *state = BlockState::Absent;
+            }
+        });
         let pg = &cx.pgs[subs[lock].pg];
         let runs = pg.scheme.runs(unit, &mut blocks, pg);
         if runs.is_empty() {
@@ -289,6 +295,7 @@ impl Sweep {
     }
 
     fn origin(&self) -> WriteOrigin {
+        mutant!(SweepWritesAsClient => return WriteOrigin::Client);
         if self.is_flatten() { WriteOrigin::Flatten } else { WriteOrigin::Merge }
     }
 

@@ -336,7 +336,9 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
         return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
     }
     // A member that is out of sync may still have the block (rule S19).
-    if matches!(sub.work, Work::Sweep { .. }) && pg.is_fully_in_sync() {
+    let is_whole = pg.is_fully_in_sync();
+    mutant!(BlockGivenUpWhileDegraded => let is_whole = true);
+    if matches!(sub.work, Work::Sweep { .. }) && is_whole {
         return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
     }
     Next::Finish(Err(ClientError::BadBlock { offset: block * BLOCK_BYTES as u64 }))

@@ -35,21 +35,34 @@ pub struct Loss {
     pub lineages: BTreeSet<(LineageId, u64)>,
 }
 
+impl Loss {
+    /// Returns the size in bytes that the volume of this lineage had, or `None` if it has lost nothing.
+    fn size_of(&self, lineage: LineageId) -> Option<u64> {
+        Some(self.lineages.range((lineage, 0)..=(lineage, u64::MAX)).next_back()?.1)
+    }
+
+    /// Returns whether both records name the same lineage in the same PG.
+    fn overlaps(&self, other: &Self) -> bool {
+        !self.pgs.is_disjoint(&other.pgs)
+            && other.lineages.iter().any(|(lineage, _)| self.size_of(*lineage).is_some())
+    }
+}
+
 impl Losses {
     /// Returns where the layers of this lineage have lost blocks.
     pub fn of(&self, lineage: LineageId) -> LostPgs {
-        let sizes = |loss: &Loss| {
-            Some(loss.lineages.range((lineage, 0)..=(lineage, u64::MAX)).next_back()?.1)
-        };
-        let own = self.records.iter().filter_map(|loss| Some((loss, sizes(loss)?)));
+        let own = self.records.iter().filter_map(|loss| Some((loss, loss.size_of(lineage)?)));
         own.flat_map(|(loss, size_bytes)| loss.pgs.iter().map(move |pg| (*pg, size_bytes)))
             .collect()
     }
 
     /// Adds a loss, to an earlier record if that differs only in its PGs or only in its lineages.
+    /// A repeated loss gets a record of its own, by which a head notices it.
     pub(in crate::state) fn add(&mut self, new: Loss) {
         let is_similar = |old: &&mut Loss| {
-            old.policy == new.policy && (old.pgs == new.pgs || old.lineages == new.lineages)
+            old.policy == new.policy
+                && (old.pgs == new.pgs || old.lineages == new.lineages)
+                && !old.overlaps(&new)
         };
         match self.records.iter_mut().find(is_similar) {
             Some(old) => {

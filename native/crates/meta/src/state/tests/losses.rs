@@ -57,6 +57,18 @@ fn a_loss_covers_what_may_have_been_written_until_it_is_cleared() {
 }
 
 #[test]
+fn a_head_is_informed_of_each_loss_of_the_same_pg() {
+    let mut cluster = Cluster::new(4);
+    serve(&mut cluster, VOLUME);
+    for restarts in 1..=3 {
+        let item = abandon(&mut cluster);
+        cluster.ok(Command::PgRestart { item });
+        let chain = chain_of(&cluster.state, record(&cluster, VOLUME)).unwrap();
+        assert_eq!(chain.lost.restarts_of(PG.index), restarts);
+    }
+}
+
+#[test]
 fn a_deleted_volume_does_not_keep_its_policy() {
     let mut cluster = Cluster::new(3);
     cluster.refused(Command::DeletePolicy { policy: POLICY });

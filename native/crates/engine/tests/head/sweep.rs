@@ -1,0 +1,245 @@
+//! Tests of merges and flattens (rules S17 to S19), and of ranges that were lost with a PG (rule 41).
+
+use bytes::Bytes;
+use shoal_engine::head::*;
+use shoal_types::message::WriteRequest;
+use shoal_types::*;
+
+use super::harness::{A, B, C, Harness, LAYER, config, installed, view, written};
+
+const UPPER: LayerId = LayerId(11);
+const TOP: LayerId = LayerId(12);
+const PARENT: LayerId = LayerId(5);
+const MERGE: SweepTask = SweepTask::Merge { upper: UPPER, lower: LAYER };
+const FLATTEN: SweepTask = SweepTask::Flatten { root: LAYER };
+const SIZE_BYTES: u64 = 64 * 4096;
+
+/// A head whose members hold the same blocks and answer at once.
+struct Volume {
+    head: Harness,
+    /// The layer and the numbers of the only blocks that exist.
+    stored: (LayerId, Vec<u64>),
+    /// One of them that is corrupt on every member.
+    corrupt: Option<u64>,
+    /// The writes that member A has acknowledged.
+    writes: Vec<WriteRequest>,
+}
+
+impl Volume {
+    fn new(chain: Chain, layer: LayerId, blocks: &[u64]) -> Self {
+        let mut head = Harness::of(HeadConfig { chain, ..config() }, ReadMode::Lease);
+        head.event(HeadEvent::Lease { valid_until_us: 1 << 40 });
+        head.grant(vec![view(1, &[A, B, C], None)]);
+        Self { head, stored: (layer, blocks.to_vec()), corrupt: None, writes: Vec::new() }
+    }
+
+    fn order(&mut self, chain: Chain) {
+        self.head.event(HeadEvent::Chain { chain: Box::new(chain), views: vec![] });
+    }
+
+    fn run(&mut self, seconds: u64) {
+        for _ in 0..seconds * 10 {
+            self.answer_until(|_| false);
+            self.head.advance(100_000);
+        }
+    }
+
+    /// Answers requests in order, until none is left or `is_done`.
+    fn answer_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        while !self.head.sent.is_empty() && !is_done(self) {
+            let (disk, request_id, request) = self.head.sent.remove(0);
+            let reply = self.reply_to(&request);
+            if let (A, Request::Write(write)) = (disk, request) {
+                self.writes.push(write);
+            }
+            self.head.event(HeadEvent::Reply { disk, request_id, reply });
+        }
+    }
+
+    fn reply_to(&self, request: &Request) -> Reply {
+        let layer = self.stored.0;
+        let refusal = Reply::Refused(Refusal::BadBlock);
+        match request {
+            Request::OpenLayer { .. } => Reply::LayerOpened,
+            Request::Install { .. } => installed(vec![]),
+            Request::Settle { .. } => Reply::Settled,
+            Request::Write(_) => written(request).unwrap(),
+            Request::Extents { .. } => self.extents(),
+            Request::Read { layer: wanted, block, blocks, .. } => self
+                .read(*wanted == layer, *block, *blocks)
+                .map_or(refusal, |blocks| Reply::Blocks { blocks }),
+            Request::Chain(chain) => match chain.query {
+                ChainQuery::Read { block, blocks } => {
+                    let states = self.read(chain.layers.contains(layer), block, blocks);
+                    states.map_or(refusal, |states| Reply::ChainBlocks {
+                        blocks: states.into_iter().map(|state| (layer, state)).collect(),
+                    })
+                }
+                _ => self.extents(),
+            },
+            other => panic!("unexpected request {other:?}"),
+        }
+    }
+
+    fn extents(&self) -> Reply {
+        let extents = self.stored.1.iter().map(|block| block / 32).collect();
+        Reply::Extents { extents, after: None }
+    }
+
+    /// Returns `None` if the range has a corrupt block.
+    fn read(&self, has_layer: bool, first: u64, count: u32) -> Option<Vec<BlockState>> {
+        let state = |block| {
+            if !has_layer || !self.stored.1.contains(&block) {
+                return Some(BlockState::Absent);
+            }
+            let data = Bytes::from(vec![7; 4096]);
+            let crc = checksum::block_crc(self.stored.0, block, &data);
+            (self.corrupt != Some(block)).then_some(BlockState::Data { data, crc })
+        };
+        (first..first + u64::from(count)).map(state).collect()
+    }
+
+    /// Returns the blocks that were written as lost.
+    fn lost_blocks(&self) -> Vec<u64> {
+        let lost = self.writes.iter().filter(|write| matches!(write.body, Body::Lost { .. }));
+        lost.map(|write| write.block).collect()
+    }
+
+    fn has_finished(&self, task: SweepTask) -> bool {
+        self.head.other.iter().any(|command| {
+            matches!(command, HeadCommand::Report { report, .. } if *report == ChainReport::Swept(task))
+        })
+    }
+}
+
+fn three_layers(sweep: Option<SweepTask>) -> Chain {
+    Chain {
+        readable: LayerSet::select([(LAYER, true), (UPPER, true), (TOP, true)]),
+        live: vec![LAYER, UPPER, TOP],
+        sweep,
+        ..Chain::flat(LAYER)
+    }
+}
+
+fn flattening(lost: LostPgs) -> Chain {
+    let placement = Placement {
+        lineage: LineageId(2),
+        policy: PolicyId(1),
+        pg_count: 1,
+        blocks_per_extent: 32,
+        layout: None,
+    };
+    let layers = LayerSet::single(PARENT);
+    let parent = Ancestor { volume: VolumeId(2), epoch: ChainEpoch::ZERO, layers, lost, placement };
+    Chain { ancestors: vec![parent], sweep: Some(FLATTEN), ..Chain::flat(LAYER) }
+}
+
+/// Returns the losses of a volume whose only PG has restarted so many times.
+fn lost(restarts: usize) -> LostPgs {
+    std::iter::repeat_n((0, SIZE_BYTES), restarts).collect()
+}
+
+#[test]
+fn a_paused_merge_starts_no_further_step() {
+    let blocks: Vec<u64> = (0..64).map(|extent| extent * 32).collect();
+    let mut volume = Volume::new(three_layers(None), UPPER, &blocks);
+    volume.head.event(HeadEvent::Resize { size_bytes: 64 * 32 * 4096 });
+    volume.order(three_layers(Some(MERGE)));
+    volume.answer_until(|volume| !volume.writes.is_empty());
+    volume.order(three_layers(None));
+    volume.run(5);
+    assert!((2..=8).contains(&volume.writes.len()), "only the four running steps end");
+    volume.order(three_layers(Some(MERGE)));
+    volume.run(5);
+    assert!(volume.has_finished(MERGE));
+}
+
+#[test]
+fn a_copy_names_its_origin() {
+    let mut merged = Volume::new(three_layers(Some(MERGE)), UPPER, &[3]);
+    merged.run(1);
+    assert_eq!((merged.writes[0].layer, merged.writes[0].origin), (LAYER, WriteOrigin::Merge));
+    let mut flattened = Volume::new(flattening(lost(0)), PARENT, &[3]);
+    flattened.run(1);
+    assert_eq!((flattened.writes[0].block, flattened.writes[0].origin), (3, WriteOrigin::Flatten));
+}
+
+#[test]
+fn a_merge_carries_a_block_that_stays_corrupt_as_lost() {
+    let mut volume = Volume::new(three_layers(Some(MERGE)), UPPER, &[3]);
+    volume.corrupt = Some(3);
+    volume.run(9);
+    assert_eq!(volume.writes, [], "the error may be transient");
+    volume.run(30);
+    assert_eq!(volume.lost_blocks(), [3]);
+    assert!(volume.has_finished(MERGE));
+}
+
+#[test]
+fn a_merge_waits_for_a_member_that_may_have_a_corrupt_block() {
+    let mut volume = Volume::new(three_layers(Some(MERGE)), UPPER, &[3]);
+    volume.corrupt = Some(3);
+    volume.head.event(HeadEvent::View(view(2, &[A, B], None)));
+    volume.run(40);
+    assert_eq!(volume.writes, []);
+    assert!(!volume.has_finished(MERGE));
+}
+
+#[test]
+fn a_flatten_carries_the_lost_range_of_an_ancestor_as_lost() {
+    let mut volume = Volume::new(flattening(lost(1)), LAYER, &[3]);
+    volume.run(40);
+    let mut lost = volume.lost_blocks();
+    lost.sort_unstable();
+    assert_eq!(lost, (0..64).filter(|block| *block != 3).collect::<Vec<_>>());
+    assert!(volume.has_finished(FLATTEN));
+}
+
+#[test]
+fn a_lost_range_reads_only_where_it_was_written_since() {
+    let mut volume = Volume::new(Chain { lost: lost(1), ..Chain::flat(LAYER) }, LAYER, &[3]);
+    for block in [3, 4] {
+        volume.head.request(block, ClientOp::Read { offset: block * 4096, len: 4096 });
+    }
+    volume.run(1);
+    assert!(matches!(volume.head.done[0], (3, Ok(_))));
+    assert_eq!(volume.head.done[1], (4, Err(ClientError::BadBlock { offset: 4 * 4096 })));
+}
+
+/// A member that receives a watermark for writes which it never had appears to have lost them.
+#[test]
+fn each_restart_of_a_pg_resets_its_watermark() {
+    let mut volume = Volume::new(Chain::flat(LAYER), LAYER, &[]);
+    volume.head.write(0, 0, 7);
+    for restarts in 1..=2 {
+        volume.run(1);
+        volume.order(Chain { lost: lost(restarts), ..Chain::flat(LAYER) });
+        volume.head.write(restarts as u64, 0, 7);
+        volume.run(1);
+        assert_eq!(volume.writes[restarts].watermark, Version::ZERO, "restart {restarts}");
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn these_tests_detect_the_mutants() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let tests: [(Mutant, fn()); 7] = [
+        (Mutant::PausedSweepContinues, a_paused_merge_starts_no_further_step),
+        (Mutant::SweepWritesAsClient, a_copy_names_its_origin),
+        (Mutant::LostBlockSkipped, a_merge_carries_a_block_that_stays_corrupt_as_lost),
+        (Mutant::BlockGivenUpAtOnce, a_merge_carries_a_block_that_stays_corrupt_as_lost),
+        (
+            Mutant::BlockGivenUpWhileDegraded,
+            a_merge_waits_for_a_member_that_may_have_a_corrupt_block,
+        ),
+        (Mutant::LostRangeReadsZeros, a_lost_range_reads_only_where_it_was_written_since),
+        (Mutant::WatermarkOutlivesLoss, each_restart_of_a_pg_resets_its_watermark),
+    ];
+    for (mutant, test) in tests {
+        enable(Some(mutant));
+        let result = std::panic::catch_unwind(test);
+        enable(None);
+        assert!(result.is_err(), "{mutant:?} is not detected");
+    }
+}
