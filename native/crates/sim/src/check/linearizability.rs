@@ -1,7 +1,7 @@
 //! A linearizability checker for one read/write register. It uses the search of Wing and Gong with
 //! Lowe's memoization of failed states. Callers keep one [`Register`] per sector or block.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use shoal_types::HeadEpoch;
 
@@ -78,11 +78,22 @@ impl Register {
 
     /// Returns whether every value that was read is 0 or was submitted by some write, in any order.
     pub fn has_only_written(&self) -> bool {
-        let is_write = |value: u64| self.ops.iter().any(|op| op.action == Action::Write(value));
-        let is_written =
-            |value: u64| is_write(value) || self.refused.iter().any(|r| r.value == value);
+        self.has_only_read(&self.written().collect())
+    }
+
+    /// Returns the values of all writes that were submitted.
+    pub fn written(&self) -> impl Iterator<Item = u64> {
+        let accepted = self.ops.iter().filter_map(|op| match op.action {
+            Action::Write(value) => Some(value),
+            Action::Read(_) => None,
+        });
+        accepted.chain(self.refused.iter().map(|refused| refused.value))
+    }
+
+    /// Returns whether every value that was read is 0 or one of `values`.
+    pub fn has_only_read(&self, values: &BTreeSet<u64>) -> bool {
         self.ops.iter().all(|op| match op.action {
-            Action::Read(value) => value == 0 || is_written(value),
+            Action::Read(value) => value == 0 || values.contains(&value),
             Action::Write(_) => true,
         })
     }

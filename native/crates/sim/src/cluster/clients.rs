@@ -419,8 +419,8 @@ impl SimCluster {
     /// head or was a single block without space. Of several blocks, some may have found space.
     fn end_unknown(&mut self, pending: &PendingOp, value: u64, no_space: bool) {
         let single = pending.from / SECTORS == (pending.from + pending.count - 1) / SECTORS;
-        // A forwarder resends a write, which an earlier head may have applied.
-        let is_refused = no_space && single && self.plan.shared.is_none();
+        // An earlier head may have applied a write that was resent.
+        let is_refused = no_space && single && !self.may_be_resent(value);
         if is_refused || self.is_fenced(pending) {
             return self.clients.refuse(pending, value);
         }

@@ -161,9 +161,6 @@ impl SimCluster {
             HeadCommand::Complete { op_id, result, .. } if self.is_liveness_request(op_id) => {
                 self.on_liveness_reply(op_id, result)
             }
-            // A shared volume is detached by force, so its head may outlive the forwarder that asked.
-            HeadCommand::Complete { .. }
-                if self.plan.shared.is_some() && self.is_checking_liveness() => {}
             HeadCommand::Complete { op_id, result, .. } => self.on_completed(op_id, result),
             HeadCommand::ReportUnreachable { disk, reason } => {
                 if reason == ReportReason::LostWrites {

@@ -180,13 +180,17 @@ impl SimCluster {
         self.limit_fenced_writes();
         let histories = std::mem::take(&mut self.clients.histories);
         for (((volume, _), sector), register) in &histories {
-            if self.is_forfeited(*volume) {
-                continue;
-            }
             // A fenced head's write to an evicted replica may become visible after a recovery that
             // counts this replica as in sync and does not know of the newer head.
             let forgotten = |head| self.predates_risky_recovery(*volume, *sector, head);
-            let is_valid = if self.may_be_stale(*volume, *sector) {
+            let is_valid = if self.is_forfeited(*volume) {
+                // Its layers may be combined in any way, but no block may come from elsewhere.
+                let related = histories.iter().filter(|(((other, _), at), _)| {
+                    at == sector && self.may_inherit_from(*volume, *other)
+                });
+                register
+                    .has_only_read(&related.flat_map(|(_, register)| register.written()).collect())
+            } else if self.may_be_stale(*volume, *sector) {
                 register.has_only_written()
             } else {
                 is_linearizable(&register.with_refused(forgotten))

@@ -5,7 +5,7 @@
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::Recovered;
-use shoal_meta::state::ClusterState;
+use shoal_meta::local::chain_of;
 use shoal_types::placement_hash::pg_index;
 use shoal_types::{BlockState, DiskId, LayerId, LineageId, PgId, PolicyId, VolumeId, mutant};
 
@@ -24,6 +24,19 @@ impl SimCluster {
             .copied()
             .unwrap_or((PolicyId(1), LineageId(volume.0)));
         PgId { policy, index: pg_index(lineage, extent, self.plan.pg_count) }
+    }
+
+    /// Returns whether the cluster records the block as lost, in the volume or in an ancestor (rule 41).
+    pub fn is_in_lost_range(&self, volume: VolumeId, block: u64) -> bool {
+        let chain = self.newest(|state| chain_of(state, state.volumes().get(&volume)?));
+        let Some(chain) = chain.flatten() else { return false };
+        block < chain.lost.end_in(self.pg_of(volume, block).index)
+            || chain.ancestors.iter().any(|ancestor| {
+                let placement = &ancestor.placement;
+                let extent = block / u64::from(placement.blocks_per_extent);
+                block
+                    < ancestor.lost.end_in(pg_index(placement.lineage, extent, placement.pg_count))
+            })
     }
 
     /// Returns the address under which the members of `pg` store a block: its own number, or its row.
@@ -191,9 +204,9 @@ impl SimCluster {
             let holders = record.count_in_sync(|disk| !self.disks[&disk].store.is_block_lost(&key));
             self.last_replica_block == Some(key) || holders < record.needed()
         };
-        let has_losses = |state: &ClusterState| !state.losses().records.is_empty();
+
         self.eio_allowed_until_us > self.now_us
-            || self.newest(has_losses) == Some(true)
+            || self.is_in_lost_range(volume, block)
             || match self.plan.snapshots {
                 None => is_lost((volume, self.plan.layer_of(volume))),
                 // A clone also reads the layers of other volumes.

@@ -2,11 +2,11 @@
 //! operator has given it up (rules 40 and 41). Every block is either unchanged or fails with EIO, and
 //! a lost block can be overwritten.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::{ClientError, ClientOp, ClientReply, HeadEvent};
 use shoal_meta::local::chain_of;
-use shoal_meta::state::{Command, RemovalReason, Target};
+use shoal_meta::state::{ClusterState, Command, RemovalReason, Target};
 use shoal_types::{BLOCK_BYTES, DiskId, VolumeId};
 
 use super::STAGE_US;
@@ -50,9 +50,30 @@ impl SimCluster {
                 .all(|record| record.is_served_by(|disk| cluster.is_serving(disk)));
             cluster.is_whole() || (can_run_full && is_served)
         });
-        for (at, old) in before {
-            self.check_block_after_loss(at, old);
+        let lost: BTreeSet<_> =
+            before.keys().copied().filter(|at| self.is_in_lost_range(at.0, at.1)).collect();
+        if !can_run_full && self.rng.percent(50) {
+            self.flatten_clones();
         }
+        for (at, old) in before {
+            self.check_block_after_loss(at, old, lost.contains(&at));
+        }
+    }
+
+    /// Waits until no volume has a parent. A flatten must carry the ancestors' lost ranges (rule S19).
+    fn flatten_clones(&mut self) {
+        let clones = |state: &ClusterState| {
+            let volumes = state.volumes().values().filter(|v| v.is_active() && v.reader.is_none());
+            volumes.filter_map(|v| Some((v.id, v.parent?.is_flattening))).collect::<Vec<_>>()
+        };
+        self.advise_until("flattened clones", |cluster| {
+            let Some(clones) = cluster.newest(clones) else { return false };
+            for (volume, _) in clones.iter().filter(|(_, is_flattening)| !is_flattening) {
+                cluster.propose_at_leader(Command::FlattenVolume { volume: *volume });
+                *cluster.counts.faults.entry("flatten after a loss").or_default() += 1;
+            }
+            clones.is_empty()
+        });
     }
 
     /// Wipes the in-sync members of a PG. One other disk stays, which may hold a stale replica.
@@ -87,14 +108,13 @@ impl SimCluster {
         true
     }
 
-    fn check_block_after_loss(&mut self, at: (VolumeId, u64), old: Content) {
+    fn check_block_after_loss(&mut self, at: (VolumeId, u64), old: Content, may_be_lost: bool) {
         let ((volume, block), now) = (at, self.read_block(at));
         let pg = self.pg_of(volume, block);
         let chain = self.newest(|state| chain_of(state, state.volumes().get(&volume)?)).flatten();
         let Some(chain) = chain else { return };
         let is_lost = block < chain.lost.end_in(pg.index);
-        let may_be_lost =
-            is_lost || chain.ancestors.iter().any(|ancestor| !ancestor.lost.is_empty());
+
         if now != old && (now.is_some() || !may_be_lost) {
             return self.fail(format!("block {at:?} held {old:?}, and after the loss {now:?}"));
         }

@@ -1,8 +1,8 @@
 //! The operator's review of a cluster recovery (rules 37 to 39): it adopts a newer state or finishes
 //! the recovery. This module also tracks which volumes have lost a change by that choice.
 //!
-//! Such a volume is *forfeited*: its content is undefined, as `cluster finish-recovery` warns. All
-//! checks still apply to the other volumes, and to one whose change was saved by a newer state.
+//! Such a volume is *forfeited*: each sector may hold any value that it or an ancestor has had, as
+//! `cluster finish-recovery` warns. All checks still apply to the other volumes, and to one whose change was saved by a newer state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,9 +56,13 @@ impl Review {
         self.changes.push((index, volume));
     }
 
+    /// Returns the volume and all that it has ever descended from.
+    fn sources(&self, volume: VolumeId) -> impl Iterator<Item = VolumeId> {
+        std::iter::successors(Some(volume), |id| self.parents.get(id).copied())
+    }
+
     fn is_forfeited(&self, volume: VolumeId) -> bool {
-        let mut sources = std::iter::successors(Some(volume), |id| self.parents.get(id).copied());
-        sources.any(|id| self.forfeited.contains(&id) || self.missed.contains(&id))
+        self.sources(volume).any(|id| self.forfeited.contains(&id) || self.missed.contains(&id))
     }
 }
 
@@ -71,6 +75,12 @@ impl SimCluster {
     pub fn is_forfeited(&self, volume: VolumeId) -> bool {
         let Some(services) = self.meta.services() else { return false };
         self.plan.reviews_recoveries && services.recovery.review.is_forfeited(volume)
+    }
+
+    /// Returns whether `other` is the volume itself, or one that it descends from.
+    pub fn may_inherit_from(&self, volume: VolumeId, other: VolumeId) -> bool {
+        let Some(services) = self.meta.services() else { return volume == other };
+        services.recovery.review.sources(volume).any(|source| source == other)
     }
 
     /// Determines what a recovery from `base` misses. The survivor knew its entries up to `applied` to
