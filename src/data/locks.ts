@@ -1,5 +1,5 @@
 // Finds the snapshot locks that stand in the way of a change. The cluster enforces the locks on names
-// and policies itself (docs/internals/snapshots.md, rule S17), but its rejections carry only IDs.
+// and policies itself (docs/internals/snapshots.md, rule S20), but its rejections carry only IDs.
 import { ShoalError } from '../common/errors.ts'
 import { fullName, type OwnedSnapshot, policiesReadBy } from './lookups.ts'
 import { type ClusterState, expiryTimeMs, type SnapshotRecord } from './state.ts'

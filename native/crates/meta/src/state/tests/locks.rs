@@ -1,4 +1,4 @@
-//! Tests of what a snapshot lock protects besides the snapshot (rule S17).
+//! Tests of what a snapshot lock protects besides the snapshot (rule S20).
 
 use shoal_types::{PolicyId, SnapshotId, VolumeId};
 

@@ -1,4 +1,4 @@
-//! Enforces snapshot locks (rule S17). A lock protects the snapshot and what it depends on: its
+//! Enforces snapshot locks (rule S20). A lock protects the snapshot and what it depends on: its
 //! volume's name, and the redundancy of every policy that stores one of its blocks.
 
 use shoal_types::PolicyId;
