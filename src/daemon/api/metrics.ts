@@ -3,7 +3,8 @@
 import type { StatusView } from '../../cluster/health/status.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { ClusterState } from '../../data/state.ts'
+import type { TimeReport } from '../../data/protocol.ts'
+import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -45,6 +46,8 @@ export async function controlMetrics(
     if (found) lines.push(...healthLines(found), ...capacityLines(found))
     const state = await cluster.state().catch(() => undefined)
     if (state) lines.push(...volumeLines(state, peer), ...recycleBinLines(state))
+    const time = await cluster.time().catch(() => undefined)
+    if (state && time) lines.push(...clockLines(state, time))
   }
   const data = await cluster.data.request('metrics.get', {}).catch(() => ({ text: '' }))
   return `${lines.join('\n')}\n${data.text}`
@@ -70,6 +73,24 @@ function recycleBinLines(state: ClusterState): string[] {
     '# HELP shoal_recycle_bin_volumes Deleted volumes that can be restored and still take space.',
     '# TYPE shoal_recycle_bin_volumes gauge',
     `shoal_recycle_bin_volumes ${state.volumes.filter(one => one.recycled).length}`,
+  ]
+}
+
+/** The leader measures the offsets, and reports those of single peers only if they are skewed. */
+function clockLines(state: ClusterState, { offset_ms, skewed }: TimeReport): string[] {
+  return [
+    '# HELP shoal_clock_skew_seconds By how much a skewed clock is ahead of the others.',
+    '# TYPE shoal_clock_skew_seconds gauge',
+    ...skewed.map(
+      one =>
+        `shoal_clock_skew_seconds{peer="${peerName(state, one.peer)}"} ${one.offset_ms / 1000}`,
+    ),
+    '# HELP shoal_cluster_time_offset_seconds By how much most clocks are ahead of the cluster time.',
+    '# TYPE shoal_cluster_time_offset_seconds gauge',
+    ...(offset_ms === null ? [] : [`shoal_cluster_time_offset_seconds ${offset_ms / 1000}`]),
+    '# HELP shoal_expiry_suspended Whether locks and retention times wait for the clocks to agree.',
+    '# TYPE shoal_expiry_suspended gauge',
+    `shoal_expiry_suspended ${state.clock.suspended_ms === null ? 0 : 1}`,
   ]
 }
 

@@ -32,6 +32,14 @@ test('a step is needed only while the clocks disagree with the cluster time', as
   assert.equal(p1.data.proposals, [])
 })
 
+test('the metrics give the offsets of the clocks', async () => {
+  assert.match(await p1.api.text('/metrics'), /^shoal_expiry_suspended 0$/m)
+  p1.data.time = { offset_ms: 1_500, skewed: [{ peer: 2, offset_ms: -60_000 }] }
+  const metrics = await p1.api.text('/metrics')
+  assert.match(metrics, /^shoal_clock_skew_seconds\{peer="p2"\} -60$/m)
+  assert.match(metrics, /^shoal_cluster_time_offset_seconds 1.5$/m)
+})
+
 test('a step cannot be accepted before it is known which deadlines it moves', async () => {
   p1.data.time = { is_confirmed: false, offset_ms: dayMs }
   await failure(step('accept', dayMs), 'busy')
@@ -41,6 +49,7 @@ test('without a majority there is no time to step to', async () => {
   await suspend(null)
   await failure(step('correct', null), 'conflict')
   assert.not.match(await advice(), '--')
+  assert.match(await p1.api.text('/metrics'), /^shoal_expiry_suspended 1$/m)
 })
 
 test('a step backwards can only be a correction, and only of the planned size', async () => {
