@@ -85,6 +85,30 @@ test('a background scrub runs when it is due', async () => {
   await demo.readBack()
 })
 
+test('a background scrub that is cancelled is due again in a week', async () => {
+  const task = `scrub-disk-${(await demo.diskOf('p3')).id}`
+  const plan = join(demo.peer('p3').dir, 'scrubs.json')
+  const daysUntilDue = () =>
+    Math.round(
+      (JSON.parse(readFileSync(plan, 'utf8')).disks[0].next_at_ms - Date.now()) / 86_400_000,
+    )
+  const untilMessage = async (text: string) => {
+    const hasText = async () =>
+      (await demo.json<{ message: string }>('p3', 'task', 'show', task)).message.includes(text)
+    assert.ok(await poll(hangGuardMs, 200, async () => (await hasText()) || undefined), text)
+  }
+  await demo.json('p3', 'task', 'pause', task)
+  await demo.act('stop', 'p3')
+  writeFileSync(plan, readFileSync(plan, 'utf8').replace(/("next_at_ms": *)\d+/, '$11'))
+  await demo.act('start', 'p3')
+  await untilMessage('background scrub')
+  await demo.json('p3', 'task', 'cancel', task)
+  await untilMessage('no scrub is running')
+  assert.ok(await poll(hangGuardMs, 200, async () => daysUntilDue() === 7 || undefined))
+  await demo.json('p3', 'task', 'resume', task)
+  await demo.waitHealthy()
+})
+
 test('a store with corrupt metadata is rebuilt from the other replicas', async () => {
   const { path } = await demo.diskOf('p3')
   await demo.act('kill', 'p3')

@@ -384,6 +384,26 @@ api('a drain with no eligible target is a blocked task and a warning', async ({ 
   assert.match(status.reasons[0]!.next, 'add disks')
 })
 
+api('cancelling a drain takes the disk or the peer back in', async ({ fixture }) => {
+  await fixture.mutate(state => {
+    state.disks[2]!.state = 'draining'
+    state.peers[1]!.state = 'draining'
+    state.topology_epoch++
+  })
+  const cancel = (id: string, dry_run: boolean) =>
+    fixture.api.call('task.cancel', { params: { id }, query: { dry_run } })
+  const drains = async () =>
+    (await fixture.api.call('task.list')).filter(one => one.kind === 'drain').map(one => one.id)
+  assert.match((await cancel('drain-disk-3', true)).message!, 'disk 3 is in')
+  assert.equal(await drains(), ['drain-disk-3', 'drain-peer-p2'])
+  assert.is((await cancel('drain-disk-3', false)).state, 'cancelled')
+  assert.equal(await drains(), ['drain-peer-p2'])
+  await cancel('drain-peer-p2', false)
+  assert.equal(await drains(), [])
+  assert.ok((await fixture.api.call('disk.list')).every(disk => disk.state === 'in'))
+  await failure(cancel('drain-disk-3', false), 'not_found')
+})
+
 api('a drain that only has to drop its old members is not blocked', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.disks[2]!.state = 'draining'
