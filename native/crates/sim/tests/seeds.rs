@@ -6,8 +6,8 @@ use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, run,
-    run_with_block_status,
+    FIRST_ERASURE_SEED, FIRST_LIVENESS_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
+    FIRST_SNAPSHOT_SEED, run, run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
@@ -261,6 +261,21 @@ fn seeds_with_reviewed_recoveries_pass() {
     let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (4, 4) };
     let report = run_seeds((first..first + count).map(|seed| FIRST_RECOVERY_SEED + seed));
     assert!(report.to_string().contains("recovered cluster"), "{report}");
+}
+
+/// The long tier runs fresh seeds of every range instead.
+#[test]
+fn seeds_with_the_liveness_check_pass() {
+    let seeds: Vec<u64> = if is_long() {
+        let ranges =
+            [0, FIRST_SNAPSHOT_SEED, FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_RECOVERY_SEED];
+        let first = fresh_seed() % 500_000_000;
+        ranges.iter().flat_map(|range| (range + first..).take(50)).collect()
+    } else {
+        vec![11, FIRST_SNAPSHOT_SEED + 1, FIRST_ERASURE_SEED + 1, FIRST_SHARED_SEED + 1]
+    };
+    let report = run_seeds(seeds.into_iter().map(|seed| FIRST_LIVENESS_SEED + seed));
+    assert!(report.to_string().contains("abandoned PG"), "{report}");
 }
 
 /// These seeds once exposed bugs. The long tier adds fresh ones.
