@@ -52,7 +52,7 @@ pub fn decode_request(r: &mut Reader<'_>) -> Result<ChainRequest, Malformed> {
     let count = ranges.len();
     let malformed = || Malformed::Value { field: "layers", value: count as u64 };
     if count > LAYER_RANGES_MAX {
-        return Err(malformed().into());
+        return Err(malformed());
     }
     let layers = LayerSet::from_ranges(ranges).ok_or_else(malformed)?;
     let query = match r.u8()? {
