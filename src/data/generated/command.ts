@@ -29,6 +29,7 @@ import type {
   Severity,
   SnapshotId,
   SweepProgress,
+  TokenScope,
   Via,
   VolumeId,
 } from './state.ts'
@@ -98,6 +99,16 @@ export type Applied =
       volumes: Array<VolumeId>
     }
 
+/** The optional settings of an attachment (`docs/operating/drivers.md`). */
+export type AttachOptions = {
+  /** If this peer holds the volume, the attachment is added beside its own, for a live migration. */
+  handover_from: PeerId | null
+  /** Makes the attachment transient: it is the ID of the host's current boot. */
+  boot: string | null
+  /** Whether udev must not look for partitions, file systems or volume groups on the device. */
+  no_probe: boolean
+}
+
 /** Consecutive 4 KiB blocks of a volume. */
 export type BlockRange = {
   /** The first block, counted from the start of the volume. */
@@ -126,6 +137,18 @@ export type CancellableTask =
  * "unchanged".
  */
 export type ClassRule = 'any' | { only: DiskClass }
+
+/** The optional settings of new clones. */
+export type CloneOptions = {
+  /** The size of the clones, which is at least that of the snapshot, and by default equal to it. */
+  size_bytes: number | null
+  /** Whether several peers may attach a clone at once. */
+  shared: boolean
+  /** Whether the clones start to copy the inherited data at once. */
+  flatten: boolean
+  /** Whether the snapshot is deleted, so that it stays only for its clones. */
+  delete_snapshot: boolean
+}
 
 /** A change of the cluster state. In JSON, `type` holds the command's name in snake_case. */
 export type Command =
@@ -317,6 +340,8 @@ export type Command =
       policy: PolicyId
       /** At most 32 labels. A key is a valid name, and a value has at most 255 bytes. */
       labels: { [key in string]: string }
+      /** Whether several peers may attach it at once. */
+      shared?: boolean
     }
   | {
       /** Grows a volume. */
@@ -391,7 +416,7 @@ export type Command =
   | {
       /**
        * Attaches a volume to a peer. Rejected if another peer has it attached, unless the volume is
-       * shared or `takeover` matches.
+       * shared, `takeover` matches, or that peer hands it over.
        */
       type: 'attach'
       /** The volume to attach. */
@@ -406,6 +431,8 @@ export type Command =
       queues: number
       /** Fences another peer's attachment if it has this generation. */
       takeover: number | null
+      /** The settings that volume drivers use. */
+      options?: AttachOptions
     }
   | {
       /** Ends an attachment, or deletes the record of a fenced one. */
@@ -721,6 +748,8 @@ export type Command =
       role: Role
       /** The lifetime in ms, counted from the current cluster time. */
       ttl_ms: number
+      /** Limits the token to some volumes. */
+      scope?: TokenScope | null
     }
   | {
       /** Deletes a token of the remote API. */
@@ -834,6 +863,8 @@ export type Command =
       policy: PolicyId | null
       /** The labels of each clone. */
       labels: { [key in string]: string }
+      /** How the clones differ from the snapshot. */
+      options?: CloneOptions
     }
   | {
       /** Starts copying the parent's blocks into a clone, which then has no parent. Idempotent. */
@@ -1085,6 +1116,25 @@ export type Command =
       /** The task. */
       task: CancellableTask
     }
+  | {
+      /**
+       * Like `recycle_volume`, but the snapshots outlive the volume, except for scheduled ones. They can
+       * be cloned and deleted. The record is retained after its purge, until the last one is gone.
+       */
+      type: 'recycle_keeping_snapshots'
+      /** The volume to delete. */
+      volume: VolumeId
+    }
+  | {
+      /** Changes some labels of a volume or of one of its snapshots, and leaves the others unchanged. */
+      type: 'set_labels'
+      /** The volume to label, or the owner of the snapshot. */
+      volume: VolumeId
+      /** The snapshot to label instead of the volume. */
+      snapshot: SnapshotId | null
+      /** The new value of each key. An absent value removes the label. */
+      changes: { [key in string]: string | null }
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -1290,6 +1340,8 @@ export type NewSnapshot = {
   name: string
   /** Drawn at random by the proposer, or taken from the stream that was received. */
   identity: string
+  /** At most 32 labels, as for a volume. */
+  labels?: { [key in string]: string }
 }
 
 /** The outcome of a command, in the form that the control process receives. */
@@ -1520,6 +1572,15 @@ export type Rejection = {
       code: 'lock_too_long'
       /** The longest lock. */
       max_ms: number
+    }
+  | {
+      code: 'quota'
+      /** The prefix of the token. */
+      prefix: string
+      /** The limit on the sum of the sizes. */
+      quota_bytes: number
+      /** The sum before the command. */
+      used_bytes: number
     }
 )
 

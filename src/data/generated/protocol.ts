@@ -1,6 +1,14 @@
 // Methods and events of the control socket.
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
-import type { Command, Fault, Outcome, PgId, RejectionSubject, RequestReport } from './command.ts'
+import type {
+  AttachOptions,
+  Command,
+  Fault,
+  Outcome,
+  PgId,
+  RejectionSubject,
+  RequestReport,
+} from './command.ts'
 import type {
   Address,
   ApiEndpointRecord,
@@ -82,6 +90,8 @@ export type AttachParams = {
   queues: number | null
   /** Whether to fence the attachment of another peer whose lease is still valid. */
   takeover: boolean
+  /** The settings that volume drivers use. */
+  options?: AttachOptions
 }
 
 /** The kernel driver that an attach request asks for. */
@@ -169,10 +179,15 @@ export type CreateExportParams = {
   volume: string
   /** The protocol of the export. */
   kind: ExportKind
-  /** If set, it must be the path of this peer's NBD socket. */
+  /**
+   * If set, it must be the path of this peer's NBD socket, or one in the directory `nbd.d` beside
+   * it. Such a socket serves only this export.
+   */
   socket: string | null
   /** Whether to fence the attachment of another peer whose lease is still valid. */
   takeover: boolean
+  /** The settings that volume drivers use. */
+  options?: AttachOptions
 }
 
 /** The parameters of `cluster.token`. */
@@ -888,6 +903,15 @@ export type RejectionReason =
       code: 'lock_too_long'
       /** The longest lock. */
       max_ms: number
+    }
+  | {
+      code: 'quota'
+      /** The prefix of the token. */
+      prefix: string
+      /** The limit on the sum of the sizes. */
+      quota_bytes: number
+      /** The sum before the command. */
+      used_bytes: number
     }
 
 /** The parameters of `disk.resize`. */

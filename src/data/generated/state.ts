@@ -34,6 +34,8 @@ export type ApiTokenRecord = {
   created_ms: number
   /** The expiry, in ms of cluster time. */
   expires_ms: number
+  /** The volumes to which the token is limited, if it is. */
+  scope?: TokenScope | null
 }
 
 /** A peer's use of a volume. */
@@ -48,6 +50,13 @@ export type AttachmentRecord = {
   read_only: boolean
   /** The number of device queues; 0 lets the peer choose. */
   queues: number
+  /**
+   * The boot of the host during which a transient attachment was made. Its peer ends it after
+   * the next boot.
+   */
+  boot?: string | null
+  /** Whether udev must not look for partitions, file systems or volume groups on the device. */
+  no_probe?: boolean
 }
 
 /** The key and the names for which a peer needs a certificate. */
@@ -865,6 +874,8 @@ export type SnapshotRecord = {
   locked_until_ms: number | null
   /** The interval of the schedule that took the snapshot and will delete it. */
   schedule_ms: number | null
+  /** Metadata by key, set by the operator or a volume driver. */
+  labels: { [key in string]: string }
 }
 
 /** The life cycle state of a snapshot. */
@@ -918,6 +929,17 @@ export type TokenRecord = {
   used_by: PeerId | null
   /** Whether the token admits only a witness. */
   witness: boolean
+}
+
+/** The volumes that a token may use. */
+export type TokenScope = {
+  /** The text with which their names begin. */
+  prefix: string
+  /**
+   * The limit on the sum of their sizes, without the recycle bin. It binds every caller for as
+   * long as the token is valid.
+   */
+  quota_bytes: number | null
 }
 
 /** How to undo an incomplete receive. */
@@ -977,6 +999,11 @@ export type VolumeRecord = {
   generation: number
   /** Whether several peers may attach the volume at once. */
   shared: boolean
+  /**
+   * Set while `shared` holds only for the two attachments of a live migration. It admits no third
+   * one, and the volume is exclusive again as soon as either ends.
+   */
+  is_handing_over: boolean
   /** The current attachments, oldest first: at most one per peer, and one in all unless `shared`. */
   attachments: Array<AttachmentRecord>
   /** The forwarders of those attachments that have ever had one. */
@@ -985,7 +1012,7 @@ export type VolumeRecord = {
   fencing: Array<FencedAttachment>
   /** Attachments that were taken over. Their devices return EIO until their peers detach them. */
   fenced: Array<FencedAttachment>
-  /** Metadata by key, set at creation by the operator or a volume driver. */
+  /** Metadata by key, set by the operator or a volume driver. */
   labels: { [key in string]: string }
   /** Whether deleting the volume is refused. */
   protected: boolean
@@ -994,6 +1021,8 @@ export type VolumeRecord = {
    * redundancy, but it is named `NAME~ID` and can be neither used nor changed.
    */
   recycled: Recycled | null
+  /** Whether the volume was deleted without its snapshots. It then stays named `NAME~ID`. */
+  keeps_snapshots: boolean
 }
 
 /** The life cycle state of a volume. */

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{Address, Command, DiskClass, Domains};
+use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains};
 use shoal_types::{DiskId, VolumeId};
 use ts_rs::TS;
 
@@ -211,6 +211,10 @@ pub struct AttachParams {
     pub queues: Option<u16>,
     /// Whether to fence the attachment of another peer whose lease is still valid.
     pub takeover: bool,
+    /// The settings that volume drivers use.
+    #[serde(default)]
+    #[ts(as = "Option<AttachOptions>", optional)]
+    pub options: AttachOptions,
 }
 
 /// The kernel driver that an attach request asks for.
@@ -261,10 +265,15 @@ pub struct CreateExportParams {
     pub volume: String,
     /// The protocol of the export.
     pub kind: ExportKind,
-    /// If set, it must be the path of this peer's NBD socket.
+    /// If set, it must be the path of this peer's NBD socket, or one in the directory `nbd.d` beside
+    /// it. Such a socket serves only this export.
     pub socket: Option<String>,
     /// Whether to fence the attachment of another peer whose lease is still valid.
     pub takeover: bool,
+    /// The settings that volume drivers use.
+    #[serde(default)]
+    #[ts(as = "Option<AttachOptions>", optional)]
+    pub options: AttachOptions,
 }
 
 /// The protocol of a new export.

@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 128;
+const LAST_OF_LEVEL_1: u16 = 159;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -55,6 +55,7 @@ fn every_command() -> Vec<Command> {
         later_commands(),
         recovery_commands(),
         task_commands(),
+        driver_commands(),
     ]
     .concat()
 }
@@ -91,14 +92,14 @@ fn commands_1_to_33() -> Vec<Command> {
         Command::PgJoin { items: vec![JoinItem { pg, disk, expected: epoch }] },
         Command::PgInSync { items: vec![InSyncItem { pg, disk, join_at: epoch, source: DiskId(1) }] },
         Command::PgCancelJoin { pg, disk, expected: epoch },
-        Command::CreateVolume { name: "v".into(), size_bytes: 1 << 30, block_size: 4096, policy, labels: [("k".into(), "V".into())].into() },
+        Command::CreateVolume { name: "v".into(), size_bytes: 1 << 30, block_size: 4096, policy, labels: [("k".into(), "V".into())].into(), shared: false },
         Command::ResizeVolume { volume, size_bytes: 2 << 30, expected: 1 << 30 },
         Command::RenameVolume { volume, name: "w".into() },
         Command::DeleteVolume { volume },
         Command::PurgeDone { volume, disks: vec![disk] },
         Command::TakeHead { volume, peer, process, generation: 19, expected: HeadEpoch(20), basis: TakeBasis::LeaseOver },
         Command::ReleaseHead { volume, peer, process, head_epoch: HeadEpoch(21) },
-        Command::Attach { volume, peer, via: Via::Nbd, read_only: true, queues: 2, takeover: Some(22) },
+        Command::Attach { volume, peer, via: Via::Nbd, read_only: true, queues: 2, takeover: Some(22), options: AttachOptions { handover_from: Some(PeerId(2)), boot: Some(Hex([0xb0; 16])), no_probe: true } },
         Command::Detach { volume, peer, generation: 23 },
         Command::CreateExport { volume, peer, endpoint: Endpoint::NbdUnix { path: "/run/v.sock".into() }, owner: ExportOwner::Transfer { id: Hex([28; 8]), undo: Some(Undo { base: Some(SnapshotId(6)), to: "end".into() }) } },
         Command::DeleteExport { export: 24 },
@@ -140,7 +141,7 @@ fn commands_from_34() -> Vec<Command> {
         Command::RecordScrubResult { scrub: 34, disk, result: SCRUB_RESULT },
         Command::RecordLostBlocks { volume, ranges: BlockRange::coalesce([35, 36]), unlisted_blocks: 37 },
         Command::ClearLostBlocks { volume, ranges: BlockRange::coalesce([38]) },
-        Command::CreateApiToken { name: "ci".into(), hash: Hex([39; 32]), role: Role::Operator, ttl_ms: 40 },
+        Command::CreateApiToken { name: "ci".into(), hash: Hex([39; 32]), role: Role::Operator, ttl_ms: 40, scope: Some(TokenScope { prefix: "ci-".into(), quota_bytes: Some(41) }) },
         Command::RevokeApiToken { name: "ci".into() },
         Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p3")) },
         Command::SetApiCa { certificate: "ca".into() },
@@ -153,7 +154,7 @@ fn commands_from_34() -> Vec<Command> {
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
 fn snapshot_commands() -> Vec<Command> {
     let (volume, snapshot, layer) = (VolumeId(5), SnapshotId(6), LayerId(7));
-    let snapshots = vec![NewSnapshot { volume, name: "daily".into(), identity: Hex([0x1d; 16]) }];
+    let snapshots = vec![NewSnapshot { volume, name: "daily".into(), identity: Hex([0x1d; 16]), labels: [("k".into(), "V".into())].into() }];
     let progress = SweepProgress { percent: 9, stall: Some(SweepStall::NoSpace) };
     vec![
         Command::BeginSnapshots { snapshots, keep_ms: Some(1), lock_ms: Some(2), schedule_ms: None },
@@ -161,7 +162,7 @@ fn snapshot_commands() -> Vec<Command> {
         Command::ReportLayers { volume, head_epoch: HeadEpoch(8), report: LayerReport::Progress { progress } },
         Command::DeleteSnapshots { snapshots: vec![(volume, snapshot)] },
         Command::RollbackVolume { volume, snapshot },
-        Command::CloneSnapshot { volume, snapshot, names: vec!["copy".into()], policy: Some(PolicyId(3)), labels: [].into() },
+        Command::CloneSnapshot { volume, snapshot, names: vec!["copy".into()], policy: Some(PolicyId(3)), labels: [].into(), options: CloneOptions { size_bytes: Some(8192), shared: true, flatten: false, delete_snapshot: true } },
         Command::FlattenVolume { volume },
         Command::OpenSnapshot { volume, snapshot, peer: PeerId(4) },
         Command::LayerPurged { volume, layer, disks: vec![DiskId(4)] },
@@ -198,6 +199,15 @@ fn task_commands() -> Vec<Command> {
     vec![
         Command::PauseTask { task: PausableTask::Merge { volume }, is_paused: true },
         Command::CancelTask { task: CancellableTask::Scrub { disk: DiskId(4), scrub: 9 } },
+    ]
+}
+
+fn driver_commands() -> Vec<Command> {
+    let (volume, snapshot) = (VolumeId(5), Some(SnapshotId(6)));
+    let changes = [("a".into(), Some("b".into())), ("c".into(), None)].into();
+    vec![
+        Command::RecycleKeepingSnapshots { volume },
+        Command::SetLabels { volume, snapshot, changes },
     ]
 }
 
@@ -274,7 +284,7 @@ fn populated_cluster() -> Cluster {
         cluster.ok(Command::RecordScrubResult { scrub, disk: DiskId(2), result: SCRUB_RESULT });
     }
     let (hash, role) = (fixture::key(8), Role::Admin);
-    cluster.ok(Command::CreateApiToken { name: "ci".into(), hash, role, ttl_ms: 9 });
+    cluster.ok(Command::CreateApiToken { name: "ci".into(), hash, role, ttl_ms: 9, scope: None });
     cluster.ok(Command::SetApiCa { certificate: "ca".into() });
     cluster.ok(Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p2")) });
     cluster.ok(Command::SetAutomaticPolicy { policy: Some(fixture::POLICY) });

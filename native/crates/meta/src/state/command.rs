@@ -18,11 +18,12 @@ use shoal_types::{
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, BlockRange, CancellableTask, CertificateRequest, ClassRule, Domains, Endpoint,
-    ExportOwner, FailureDomain, FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport,
-    MemberState, NewDisk, NewPeer, NewPolicy, NewSnapshot, NewerState, PausableTask, ReadMode,
-    Redundancy, RemovalReason, RequestReport, Role, Rules, Schedule, ScrubResult, Settings,
-    Severity, StepKind, TableDelta, TakeBasis, Target, Via,
+    Address, AttachOptions, BlockRange, CancellableTask, CertificateRequest, ClassRule,
+    CloneOptions, Domains, Endpoint, ExportOwner, FailureDomain, FenceReason, HeldLayers,
+    InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer, NewPolicy, NewSnapshot,
+    NewerState, PausableTask, ReadMode, Redundancy, RemovalReason, RequestReport, Role, Rules,
+    Schedule, ScrubResult, Settings, Severity, StepKind, TableDelta, TakeBasis, Target, TokenScope,
+    Via,
 };
 
 commands! {
@@ -202,7 +203,11 @@ commands! {
         policy: PolicyId,
         /// At most 32 labels. A key is a valid name, and a value has at most 255 bytes.
         labels: BTreeMap<String, String>,
-    } => cluster.create_volume(name, *size_bytes, *block_size, *policy, labels);
+        /// Whether several peers may attach it at once.
+        #[ts(as = "Option<bool>", optional)]
+        #[serde(default)]
+        shared: bool,
+    } => cluster.create_volume(command);
 
     /// Grows a volume.
     20 => ResizeVolume {
@@ -269,7 +274,7 @@ commands! {
     } => cluster.release_head(*volume, *peer, *process, *head_epoch);
 
     /// Attaches a volume to a peer. Rejected if another peer has it attached, unless the volume is
-    /// shared or `takeover` matches.
+    /// shared, `takeover` matches, or that peer hands it over.
     26 => Attach {
         /// The volume to attach.
         volume: VolumeId,
@@ -283,6 +288,10 @@ commands! {
         queues: u16,
         /// Fences another peer's attachment if it has this generation.
         takeover: Option<u64>,
+        /// The settings that volume drivers use.
+        #[ts(as = "Option<AttachOptions>", optional)]
+        #[serde(default)]
+        options: AttachOptions,
     } => cluster.attach(command);
 
     /// Ends an attachment, or deletes the record of a fenced one.
@@ -573,7 +582,11 @@ commands! {
         role: Role,
         /// The lifetime in ms, counted from the current cluster time.
         ttl_ms: u64,
-    } => cluster.create_api_token(name, *hash, *role, *ttl_ms);
+        /// Limits the token to some volumes.
+        #[ts(optional = nullable)]
+        #[serde(default)]
+        scope: Option<TokenScope>,
+    } => cluster.create_api_token(name, *hash, *role, *ttl_ms, scope.as_ref());
 
     /// Deletes a token of the remote API.
     57 => RevokeApiToken {
@@ -678,7 +691,11 @@ commands! {
         policy: Option<PolicyId>,
         /// The labels of each clone.
         labels: BTreeMap<String, String>,
-    } => cluster.clone_snapshot((*volume, *snapshot), names, *policy, labels);
+        /// How the clones differ from the snapshot.
+        #[ts(as = "Option<CloneOptions>", optional)]
+        #[serde(default)]
+        options: CloneOptions,
+    } => cluster.clone_snapshot((*volume, *snapshot), names, *policy, labels, options);
 
     /// Starts copying the parent's blocks into a clone, which then has no parent. Idempotent.
     69 => FlattenVolume {
@@ -904,6 +921,23 @@ commands! {
         /// The task.
         task: CancellableTask,
     } => cluster.cancel_task(*task);
+
+    /// Like `recycle_volume`, but the snapshots outlive the volume, except for scheduled ones. They can
+    /// be cloned and deleted. The record is retained after its purge, until the last one is gone.
+    158 => RecycleKeepingSnapshots {
+        /// The volume to delete.
+        volume: VolumeId,
+    } => cluster.recycle_keeping_snapshots(*volume);
+
+    /// Changes some labels of a volume or of one of its snapshots, and leaves the others unchanged.
+    159 => SetLabels {
+        /// The volume to label, or the owner of the snapshot.
+        volume: VolumeId,
+        /// The snapshot to label instead of the volume.
+        snapshot: Option<SnapshotId>,
+        /// The new value of each key. An absent value removes the label.
+        changes: BTreeMap<String, Option<String>>,
+    } => cluster.set_labels(*volume, *snapshot, changes);
 }
 
 impl Command {

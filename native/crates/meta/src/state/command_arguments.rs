@@ -6,6 +6,33 @@ use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
+use crate::hex::Hex;
+
+/// The optional settings of an attachment (`docs/operating/drivers.md`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(default, deny_unknown_fields)]
+pub struct AttachOptions {
+    /// If this peer holds the volume, the attachment is added beside its own, for a live migration.
+    pub handover_from: Option<PeerId>,
+    /// Makes the attachment transient: it is the ID of the host's current boot.
+    pub boot: Option<Hex<16>>,
+    /// Whether udev must not look for partitions, file systems or volume groups on the device.
+    pub no_probe: bool,
+}
+
+/// The optional settings of new clones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(default, deny_unknown_fields)]
+pub struct CloneOptions {
+    /// The size of the clones, which is at least that of the snapshot, and by default equal to it.
+    pub size_bytes: Option<u64>,
+    /// Whether several peers may attach a clone at once.
+    pub shared: bool,
+    /// Whether the clones start to copy the inherited data at once.
+    pub flatten: bool,
+    /// Whether the snapshot is deleted, so that it stays only for its clones.
+    pub delete_snapshot: bool,
+}
 
 /// The subject of an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -96,6 +123,8 @@ codec_enum!(RemovalReason: u8 {
     6 => Leaves, 7 => Unverified,
 });
 codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
+codec_struct!(AttachOptions { handover_from, boot, no_probe });
+codec_struct!(CloneOptions { size_bytes, shared, flatten, delete_snapshot });
 codec_struct!(JoinItem { pg, disk, expected });
 codec_struct!(HeldReplica { pg, until, newest, is_partial });
 codec_struct!(InSyncItem { pg, disk, join_at, source });

@@ -21,6 +21,7 @@ macro_rules! commands {
         $(#[serde(rename = $json_name:literal)])?
         $tag:literal => $variant:ident { $(
             $(#[doc = $field_doc:literal])+
+            $(#[ts($($optional:tt)*)] #[serde(default)])?
             $(#[serde(rename = $json_field:literal)])?
             $field:ident: $type:ty,
         )* } => $handler:expr;
@@ -33,6 +34,7 @@ macro_rules! commands {
             $(#[serde(rename = $json_name)])?
             $variant { $(
                 $(#[doc = $field_doc])+
+                $(#[ts($($optional)*)] #[serde(default)])?
                 $(#[serde(rename = $json_field)])?
                 $field: $type,
             )* },

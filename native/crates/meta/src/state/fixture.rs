@@ -129,6 +129,7 @@ impl Cluster {
             block_size: 512,
             policy: POLICY,
             labels: [].into(),
+            shared: false,
         };
         match self.ok(create) {
             Applied::Volume { volume, .. } => volume,
@@ -197,13 +198,26 @@ pub fn export(volume: VolumeId, peer: u64) -> Command {
 
 pub fn attach(volume: VolumeId, peer: u64, takeover: Option<u64>) -> Command {
     let (via, read_only, queues) = (Via::Ublk, false, 2);
-    Command::Attach { volume, peer: PeerId(peer), via, read_only, queues, takeover }
+    Command::Attach {
+        volume,
+        peer: PeerId(peer),
+        via,
+        read_only,
+        queues,
+        takeover,
+        options: Default::default(),
+    }
 }
 
 /// Returns the command that begins one snapshot of each volume.
 pub fn begin_snapshots(volumes: &[VolumeId], name: &str, lock_ms: Option<u64>) -> Command {
     let identity = Hex([7; 16]);
-    let new = |&volume: &VolumeId| super::NewSnapshot { volume, name: name.into(), identity };
+    let new = |&volume: &VolumeId| super::NewSnapshot {
+        volume,
+        name: name.into(),
+        identity,
+        labels: [].into(),
+    };
     let snapshots = volumes.iter().map(new).collect();
     Command::BeginSnapshots { snapshots, keep_ms: None, lock_ms, schedule_ms: None }
 }
@@ -216,6 +230,7 @@ pub fn clone(volume: VolumeId, snapshot: shoal_types::SnapshotId, name: &str) ->
         names: vec![name.into()],
         policy: None,
         labels: [].into(),
+        options: Default::default(),
     }
 }
 

@@ -25,14 +25,16 @@ pub use change_log::Touched;
 pub use changes::{StateChanges, StateCursor};
 pub use cluster::{ClusterState, Genesis};
 pub use command::{COMMANDS, Command};
-pub use command_arguments::{InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
+pub use command_arguments::{
+    AttachOptions, CloneOptions, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target,
+};
 pub use command_table::CommandInfo;
 pub use outcome::{
     Applied, Fault, Kind, Outcome, OutcomeView, PgOutcome, PgRefused, PgResult, Rejection,
     RejectionView,
 };
 pub use proposal::Proposal;
-pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role};
+pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role, TokenScope};
 pub use records::clock::{ClockRecord, StepKind};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};

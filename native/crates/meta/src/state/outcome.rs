@@ -314,6 +314,16 @@ pub enum Rejection {
         /// The longest lock.
         max_ms: u64,
     },
+    /// The volumes with a token's prefix would exceed its quota.
+    #[error("the volumes named {prefix}* would exceed their quota of {quota_bytes} bytes")]
+    Quota {
+        /// The prefix of the token.
+        prefix: String,
+        /// The limit on the sum of the sizes.
+        quota_bytes: u64,
+        /// The sum before the command.
+        used_bytes: u64,
+    },
 }
 
 fn join_ids(peers: &[PeerId]) -> String {
@@ -606,6 +616,7 @@ codec_enum!(Rejection: u8 {
     16 => InventoryPending { disks },
     17 => Locked { snapshot, until_ms },
     27 => LockTooLong { max_ms },
+    57 => Quota { prefix, quota_bytes, used_bytes },
 });
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,

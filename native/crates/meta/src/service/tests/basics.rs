@@ -84,7 +84,15 @@ fn a_peer_that_is_marked_out_cannot_attach_a_volume() {
     cluster
         .ok(1, Command::UpdatePeer { peer, name, addresses, domains, state, maintenance_until_ms });
     let (via, read_only, queues, takeover) = (Via::Ublk, false, 1, None);
-    let attach = Command::Attach { volume: V, peer, via, read_only, queues, takeover };
+    let attach = Command::Attach {
+        volume: V,
+        peer,
+        via,
+        read_only,
+        queues,
+        takeover,
+        options: Default::default(),
+    };
     let export = fixture::export(V, peer.0);
     for command in [attach, export] {
         let id = cluster.propose(2, command);

@@ -133,6 +133,7 @@ impl TestCluster {
                 block_size: 512,
                 policy,
                 labels: [].into(),
+                shared: false,
             },
         );
     }
@@ -352,8 +353,15 @@ impl TestCluster {
 
     pub fn attach(&mut self, peer: u64, takeover: Option<u64>) -> u64 {
         let (via, read_only, queues, peer_id) = (Via::Ublk, false, 1, PeerId(peer));
-        let command =
-            Command::Attach { volume: V, peer: peer_id, via, read_only, queues, takeover };
+        let command = Command::Attach {
+            volume: V,
+            peer: peer_id,
+            via,
+            read_only,
+            queues,
+            takeover,
+            options: Default::default(),
+        };
         match self.ok(peer, command) {
             Applied::Attached { generation } => generation,
             other => panic!("{other:?}"),

@@ -236,7 +236,15 @@ fn chaos_step(cluster: &mut TestCluster) {
                 let peer = PeerId(peer);
                 let (via, read_only, queues) = (Via::Ublk, false, 1);
                 let takeover = Some(generation);
-                let attach = Command::Attach { volume: V, peer, via, read_only, queues, takeover };
+                let attach = Command::Attach {
+                    volume: V,
+                    peer,
+                    via,
+                    read_only,
+                    queues,
+                    takeover,
+                    options: Default::default(),
+                };
                 service.propose(id, attach, now).unwrap();
             }
             cluster.collect(peer);

@@ -90,8 +90,17 @@ fn recovered_from_a_stale_survivor(seed: u64) -> TestCluster {
     cluster.run_ms(6_000);
     cluster.stop(3);
     let (name, policy, labels) = ("missed".to_owned(), PolicyId(1), [].into());
-    cluster
-        .ok(2, Command::CreateVolume { name, size_bytes: 4096, block_size: 512, policy, labels });
+    cluster.ok(
+        2,
+        Command::CreateVolume {
+            name,
+            size_bytes: 4096,
+            block_size: 512,
+            policy,
+            labels,
+            shared: false,
+        },
+    );
     cluster.stop(1);
     cluster.stop(2);
     cluster.start(3);
@@ -139,6 +148,7 @@ fn the_only_voter_with_a_rolled_back_log_waits_for_the_operator() {
                 block_size: 512,
                 policy,
                 labels: [].into(),
+                shared: false,
             },
         );
     }
@@ -361,6 +371,7 @@ fn committed_state_takes_precedence_over_a_longer_log() {
             block_size: 512,
             policy,
             labels: [].into(),
+            shared: false,
         },
     );
     cluster.run_ms(1_000);

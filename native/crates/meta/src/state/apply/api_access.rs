@@ -6,7 +6,7 @@ use crate::hex::TokenHash;
 use crate::state::limits::{API_HOSTS_MAX, CERTIFICATE_BYTES_MAX, TOKENS_MAX};
 use crate::state::{
     ApiEndpoint, ApiToken, Applied, CertificateRequest, ClusterState, Fault, Kind, Outcome,
-    Rejection, Role, Severity, check_name, check_text,
+    Rejection, Role, Severity, TokenScope, check_name, check_text,
 };
 
 impl ClusterState {
@@ -16,8 +16,10 @@ impl ClusterState {
         hash: TokenHash,
         role: Role,
         ttl_ms: u64,
+        scope: Option<&TokenScope>,
     ) -> Outcome {
         check_name(Kind::Token, name)?;
+        scope.map_or(Ok(()), |scope| check_name(Kind::Token, &scope.prefix))?;
         let tokens = &mut self.api.tokens;
         if tokens.values().any(|token| token.name == name || token.hash == hash) {
             return Err(Rejection::Exists { what: Kind::Token, id: 0 });
@@ -27,7 +29,8 @@ impl ClusterState {
         }
         let created_ms = self.time_ms;
         let expires_ms = self.time_ms.saturating_add(ttl_ms);
-        let token = ApiToken { name: name.to_owned(), hash, role, created_ms, expires_ms };
+        let scope = scope.cloned();
+        let token = ApiToken { name: name.to_owned(), hash, role, created_ms, expires_ms, scope };
         tokens.insert(name.to_owned(), token);
         let message = format!("API token {name} was created with the role {}", role.name());
         self.push_event(Severity::Info, "token_created", message, format!("token {name}"));

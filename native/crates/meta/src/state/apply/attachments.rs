@@ -14,11 +14,23 @@ impl ClusterState {
     /// A peer that already holds the volume through exports keeps its generation and adds the
     /// device.
     pub(in crate::state) fn attach(&mut self, command: &Command) -> Outcome {
-        let Command::Attach { volume: id, peer, via, read_only, queues, takeover } = command else {
+        let Command::Attach { volume: id, peer, via, read_only, queues, takeover, options } =
+            command
+        else {
             unreachable!("dispatched by variant");
         };
         let volume = self.attachable(*id, *peer)?;
-        if let Some(held) = volume.rival_of(*peer) {
+        let rival = volume.rival_of(*peer);
+        // A holder whose lease has expired is taken over, even if it was to hand the volume over.
+        let hands_over = |held: Attachment| {
+            options.handover_from == Some(held.peer)
+                && takeover.is_none()
+                && !volume.is_handing_over
+        };
+        if rival.is_some_and(hands_over) {
+            let volume = self.volume_mut(*id);
+            (volume.shared, volume.is_handing_over) = (true, true);
+        } else if let Some(held) = rival {
             check_takeover(volume, held, *takeover)?;
             let holder = self.peer_name(held.peer);
             let message = format!("the attachment of {} on {holder} was taken over", volume.name);
@@ -31,6 +43,8 @@ impl ClusterState {
         attachment.via = *via;
         attachment.read_only = read_only;
         attachment.queues = *queues;
+        attachment.boot = options.boot;
+        attachment.no_probe = options.no_probe;
         Ok(Applied::Attached { generation: attachment.generation })
     }
 
@@ -53,8 +67,7 @@ impl ClusterState {
             volume.job = None;
             volume.generation += 1;
             let generation = volume.generation;
-            let (via, read_only, queues) = (Via::Export, false, 0);
-            volume.attachments.push(Attachment { peer, generation, via, read_only, queues });
+            volume.attachments.push(Attachment::new(peer, generation, Via::Export));
         }
         volume.attachments.iter_mut().find(|held| held.peer == peer).expect("added above")
     }
@@ -163,17 +176,18 @@ impl ClusterState {
 fn remove_attachment(volume: &mut Volume, peer: PeerId) {
     let Some(held) = volume.attachment_of(peer) else { return };
     volume.attachments.retain(|other| other.peer != peer);
+    volume.end_handover();
     volume.forwarders.retain(|forwarder| forwarder.generation != held.generation);
 }
 
 /// The takeover is a compare-and-set on the generation, so that a caller cannot fence an attachment
-/// that it has not seen.
+/// that it has not seen. A handover has two holders, and a takeover would fence only one of them.
 fn check_takeover(
     volume: &Volume,
     held: Attachment,
     takeover: Option<u64>,
 ) -> Result<(), Rejection> {
-    if takeover != Some(held.generation) {
+    if takeover != Some(held.generation) || volume.is_handing_over {
         let (peer, generation) = (held.peer, held.generation);
         return Err(Rejection::Attached { volume: volume.id, peer, generation });
     }

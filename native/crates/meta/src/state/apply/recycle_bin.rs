@@ -24,10 +24,24 @@ impl ClusterState {
 
     pub(in crate::state) fn recycle_volume(&mut self, id: VolumeId) -> Outcome {
         self.changeable(id)?;
-        let retention_ms = self.maintenance.settings.volume_retention_ms;
-        if retention_ms == 0 {
+        if self.maintenance.settings.volume_retention_ms == 0 {
             return self.delete_volume(id);
         }
+        self.move_to_bin(id)
+    }
+
+    pub(in crate::state) fn recycle_keeping_snapshots(&mut self, id: VolumeId) -> Outcome {
+        self.changeable(id)?;
+        self.move_to_bin(id)?;
+        self.volume_mut(id).keeps_snapshots = true;
+        if self.maintenance.settings.volume_retention_ms == 0 {
+            self.delete_volume(id).expect("the bin admits only volumes that can be deleted");
+        }
+        Ok(Applied::Done)
+    }
+
+    fn move_to_bin(&mut self, id: VolumeId) -> Outcome {
+        let retention_ms = self.maintenance.settings.volume_retention_ms;
         self.check_deletable(id)?;
         if !self.deletable_snapshots(id)?.is_empty() {
             self.volumes.remove_where(|other| {
@@ -54,10 +68,12 @@ impl ClusterState {
         self.recycled(id)?;
         self.check_volume_name(name)?;
         check_volume_labels(labels)?;
+        self.check_quotas_of(name, self.volumes[&id].size_bytes)?;
         let volume = self.volume_mut(id);
         volume.name = name.to_owned();
         volume.labels = labels.clone();
         volume.recycled = None;
+        volume.keeps_snapshots = false;
         self.update_job(id);
         Ok(Applied::Done)
     }

@@ -14,7 +14,8 @@ impl ClusterState {
         if self.writable(id)?.attachments.len() > 1 && !shared {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shared });
         }
-        self.volume_mut(id).shared = shared;
+        let volume = self.volume_mut(id);
+        (volume.shared, volume.is_handing_over) = (shared, false);
         Ok(Applied::Done)
     }
 

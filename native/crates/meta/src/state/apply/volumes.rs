@@ -7,8 +7,8 @@ use shoal_types::{DiskId, LayerId, LineageId, PolicyId, VolumeId};
 
 use crate::state::limits::{LABELS_MAX, VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
 use crate::state::{
-    Applied, ClusterState, Fault, Head, Kind, LayerTree, Outcome, Rejection, Volume, VolumeState,
-    check_name, check_text,
+    Applied, ClusterState, Command, Fault, Head, Kind, LayerTree, Outcome, Rejection, Volume,
+    VolumeState, check_name, check_text,
 };
 
 impl ClusterState {
@@ -43,14 +43,12 @@ impl ClusterState {
         }
     }
 
-    pub(in crate::state) fn create_volume(
-        &mut self,
-        name: &str,
-        size_bytes: u64,
-        block_size: u32,
-        policy: PolicyId,
-        labels: &BTreeMap<String, String>,
-    ) -> Outcome {
+    pub(in crate::state) fn create_volume(&mut self, command: &Command) -> Outcome {
+        let &Command::CreateVolume { ref name, size_bytes, block_size, policy, ref labels, shared } =
+            command
+        else {
+            unreachable!("dispatched by variant");
+        };
         self.check_volume_name(name)?;
         check_volume_labels(labels)?;
         check_size(size_bytes)?;
@@ -59,8 +57,10 @@ impl ClusterState {
         }
         let policy = self.policy(policy)?.id;
         self.check_room_for_volumes(1)?;
+        self.check_quotas_of(name, size_bytes)?;
         let volume = self.add_volume(name, size_bytes, block_size, policy);
         volume.labels.clone_from(labels);
+        volume.shared = shared;
         Ok(Applied::Volume { volume: volume.id, lineage: volume.lineage, layer: volume.tree.top })
     }
 
@@ -104,6 +104,7 @@ impl ClusterState {
             head: Head::default(),
             generation: 0,
             shared: false,
+            is_handing_over: false,
             attachments: Vec::new(),
             forwarders: Vec::new(),
             fencing: Vec::new(),
@@ -111,6 +112,7 @@ impl ClusterState {
             labels: BTreeMap::new(),
             protected: false,
             recycled: None,
+            keeps_snapshots: false,
         };
         self.volumes.add(volume)
     }
@@ -129,6 +131,7 @@ impl ClusterState {
         if size_bytes < current {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shrink });
         }
+        self.check_quotas_of(&self.volumes[&id].name, size_bytes - current)?;
         self.volume_mut(id).size_bytes = size_bytes;
         Ok(Applied::Done)
     }
@@ -136,7 +139,11 @@ impl ClusterState {
     pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.changeable(id)?.name != name {
             self.check_volume_name(name)?;
-            self.check_no_lock(&self.volumes[&id])?;
+            let volume = &self.volumes[&id];
+            self.check_no_lock(volume)?;
+            let enters =
+                |prefix: &str| name.starts_with(prefix) && !volume.name.starts_with(prefix);
+            self.check_quotas(|prefix| if enters(prefix) { volume.size_bytes } else { 0 })?;
             name.clone_into(&mut self.volume_mut(id).name);
             self.rename_readers(id, name);
         }
@@ -164,6 +171,7 @@ impl ClusterState {
         // The record is gone already if no disk has to purge it.
         if let Some(volume) = self.volumes.get_mut(&id)
             && let Some(recycled) = volume.recycled.take()
+            && !volume.keeps_snapshots
         {
             volume.name = recycled.name;
         }
@@ -194,7 +202,7 @@ pub(super) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(
     })
 }
 
-fn check_size(size_bytes: u64) -> Result<(), Rejection> {
+pub(super) fn check_size(size_bytes: u64) -> Result<(), Rejection> {
     if size_bytes == 0
         || size_bytes > VOLUME_BYTES_MAX
         || !size_bytes.is_multiple_of(VOLUME_ALIGN_BYTES)

@@ -36,6 +36,20 @@ pub struct ApiToken {
     pub created_ms: u64,
     /// The expiry, in ms of cluster time.
     pub expires_ms: u64,
+    /// The volumes to which the token is limited, if it is.
+    #[ts(optional = nullable)]
+    pub scope: Option<TokenScope>,
+}
+
+/// The volumes that a token may use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct TokenScope {
+    /// The text with which their names begin.
+    pub prefix: String,
+    /// The limit on the sum of their sizes, without the recycle bin. It binds every caller for as
+    /// long as the token is valid.
+    pub quota_bytes: Option<u64>,
 }
 
 /// A set of permitted API operations. Each role includes the ones before it.
@@ -86,7 +100,8 @@ impl Role {
 }
 
 codec_struct!(ApiAccess { tokens, ca, endpoints });
-codec_struct!(ApiToken { name, hash, role, created_ms, expires_ms });
+codec_struct!(ApiToken { name, hash, role, created_ms, expires_ms, scope });
+codec_struct!(TokenScope { prefix, quota_bytes });
 codec_enum!(Role: u8 { 1 => Viewer, 2 => Operator, 3 => Admin });
 codec_struct!(ApiEndpoint { peer, request, certificate });
 codec_struct!(CertificateRequest { addresses, hosts, public_key });

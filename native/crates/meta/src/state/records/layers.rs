@@ -71,6 +71,9 @@ pub struct Snapshot {
     pub locked_until_ms: Option<u64>,
     /// The interval of the schedule that took the snapshot and will delete it.
     pub schedule_ms: Option<u64>,
+    /// Metadata by key, set by the operator or a volume driver.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// The life cycle state of a snapshot.
@@ -280,6 +283,7 @@ codec_struct!(Snapshot {
     expires_ms,
     locked_until_ms,
     schedule_ms,
+    labels,
 });
 codec_enum!(SnapshotState: u8 { 1 => Pending, 2 => Sealed, 3 => Deleted });
 codec_struct!(Parent { volume, snapshot, is_flattening });

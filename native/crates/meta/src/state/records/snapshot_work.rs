@@ -1,6 +1,8 @@
 //! The records of snapshot work in progress: groups that are being taken, the progress of merges,
 //! and schedules (`docs/internals/snapshots.md`).
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use shoal_engine::head::{ChainReport, CutPhase, Stall, SweepTask};
 use shoal_engine::member::Recovered;
@@ -80,6 +82,10 @@ pub struct NewSnapshot {
     pub name: String,
     /// Drawn at random by the proposer, or taken from the stream that was received.
     pub identity: SnapshotIdentity,
+    /// At most 32 labels, as for a volume.
+    #[serde(default)]
+    #[ts(as = "Option<BTreeMap<String, String>>", optional)]
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A head's report about the layers of its volume.
@@ -200,7 +206,7 @@ impl From<ChainReport> for LayerReport {
 codec_struct!(SnapshotGroup { id, begun_ms, members });
 codec_struct!(GroupMember { volume, is_detached, step });
 codec_enum!(CutStep: u8 { 1 => Writing, 2 => Holding, 3 => Done });
-codec_struct!(NewSnapshot { volume, name, identity });
+codec_struct!(NewSnapshot { volume, name, identity, labels });
 codec_enum!(LayerReport: u8 {
     1 => Cut { group },
     2 => Held { group },

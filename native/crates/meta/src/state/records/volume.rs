@@ -8,7 +8,7 @@ use shoal_types::{DiskId, HeadEpoch, LayerId, LineageId, PeerId, PolicyId, Volum
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
-use crate::hex::ProcessNonce;
+use crate::hex::{Hex, ProcessNonce};
 use crate::state::{Forwarder, LayerTree, Parent, Schedule, SweepStatus, Sweeps};
 
 /// A volume, the tombstone of a deleted one, or the reader of a snapshot.
@@ -52,6 +52,10 @@ pub struct Volume {
     pub generation: u64,
     /// Whether several peers may attach the volume at once.
     pub shared: bool,
+    /// Set while `shared` holds only for the two attachments of a live migration. It admits no third
+    /// one, and the volume is exclusive again as soon as either ends.
+    #[serde(default)]
+    pub is_handing_over: bool,
     /// The current attachments, oldest first: at most one per peer, and one in all unless `shared`.
     pub attachments: Vec<Attachment>,
     /// The forwarders of those attachments that have ever had one.
@@ -60,13 +64,16 @@ pub struct Volume {
     pub fencing: Vec<Fenced>,
     /// Attachments that were taken over. Their devices return EIO until their peers detach them.
     pub fenced: Vec<Fenced>,
-    /// Metadata by key, set at creation by the operator or a volume driver.
+    /// Metadata by key, set by the operator or a volume driver.
     pub labels: BTreeMap<String, String>,
     /// Whether deleting the volume is refused.
     pub protected: bool,
     /// Set while the volume is in the recycle bin. It is still active, so its data keeps its
     /// redundancy, but it is named `NAME~ID` and can be neither used nor changed.
     pub recycled: Option<Recycled>,
+    /// Whether the volume was deleted without its snapshots. It then stays named `NAME~ID`.
+    #[serde(default)]
+    pub keeps_snapshots: bool,
 }
 
 /// The stay of a deleted volume in the recycle bin.
@@ -170,9 +177,22 @@ pub struct Attachment {
     pub read_only: bool,
     /// The number of device queues; 0 lets the peer choose.
     pub queues: u16,
+    /// The boot of the host during which a transient attachment was made. Its peer ends it after
+    /// the next boot.
+    #[ts(optional = nullable)]
+    pub boot: Option<Hex<16>>,
+    /// Whether udev must not look for partitions, file systems or volume groups on the device.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub no_probe: bool,
 }
 
 impl Attachment {
+    /// Returns a lasting, writable attachment with the default settings.
+    pub const fn new(peer: PeerId, generation: u64, via: Via) -> Self {
+        Self { peer, generation, via, read_only: false, queues: 0, boot: None, no_probe: false }
+    }
+
     /// Returns whether writes are rejected. The flag belongs to the device, so exports that outlive
     /// the device accept writes again.
     pub fn is_read_only(&self) -> bool {
@@ -263,7 +283,18 @@ impl Volume {
 
     /// Returns the attachment of another peer that keeps `peer` from attaching the volume.
     pub fn rival_of(&self, peer: PeerId) -> Option<Attachment> {
-        self.attachments.iter().find(|attachment| attachment.peer != peer && !self.shared).copied()
+        let is_admitted = match self.is_handing_over {
+            true => self.attachment_of(peer).is_some(),
+            false => self.shared,
+        };
+        self.attachments.iter().find(|attachment| attachment.peer != peer && !is_admitted).copied()
+    }
+
+    /// Returns the volume to one attachment at a time, if it was shared only for a handover.
+    pub(in crate::state) fn end_handover(&mut self) {
+        if std::mem::take(&mut self.is_handing_over) {
+            self.shared = false;
+        }
     }
 
     /// Returns the generation under which `peer` may take the head, for an attachment or a job.
@@ -338,6 +369,7 @@ codec_struct!(Volume {
     head,
     generation,
     shared,
+    is_handing_over,
     attachments,
     forwarders,
     fencing,
@@ -345,12 +377,13 @@ codec_struct!(Volume {
     labels,
     protected,
     recycled,
+    keeps_snapshots,
 });
 codec_struct!(Recycled { name, deleted_ms, expires_ms });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
 codec_enum!(Conversion: u8 { 1 => Draining { policy }, 2 => Copying { policy, lineage, pg_count, layer } });
 codec_struct!(Head { epoch, owner });
 codec_struct!(HeadOwner { peer, process, generation });
-codec_struct!(Attachment { peer, generation, via, read_only, queues });
+codec_struct!(Attachment { peer, generation, via, read_only, queues, boot, no_probe });
 codec_enum!(Via: u8 { 1 => Ublk, 2 => Nbd, 3 => Export });
 codec_struct!(Fenced { peer, generation });

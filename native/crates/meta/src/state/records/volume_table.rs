@@ -53,6 +53,14 @@ impl VolumeTable {
         ids.filter_map(|id| self.records.get(id)).filter(move |volume| volume.name == name)
     }
 
+    /// Iterates over the records whose names begin with `prefix`, including tombstones and readers.
+    pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Volume> {
+        let names = self.names.range((prefix.to_owned(), VolumeId(0))..);
+        let indexed = names.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, id)| id);
+        let records = indexed.chain(&self.uncommitted).filter_map(|id| self.records.get(id));
+        records.filter(move |volume| volume.name.starts_with(prefix))
+    }
+
     /// Iterates over the records that are not [idle](Volume::is_idle), in ID order.
     pub fn busy(&self) -> impl Iterator<Item = &Volume> {
         self.busy.iter().filter_map(|id| self.records.get(id)).filter(|volume| !volume.is_idle())

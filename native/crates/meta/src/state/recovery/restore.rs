@@ -143,6 +143,7 @@ impl ClusterState {
         self.leases.confirmed.clear();
         for volume in self.volumes.select_mut(|_| true) {
             volume.attachments.clear();
+            volume.end_handover();
             volume.forwarders.clear();
             volume.fenced.clear();
             volume.head.owner = None;

@@ -6,7 +6,13 @@ use crate::state::fixture::{Cluster, certificate_request, key, new_peer};
 use crate::state::*;
 
 fn create(name: &str, hash: u64) -> Command {
-    Command::CreateApiToken { name: name.into(), hash: key(hash), role: Role::Viewer, ttl_ms: 5 }
+    Command::CreateApiToken {
+        name: name.into(),
+        hash: key(hash),
+        role: Role::Viewer,
+        ttl_ms: 5,
+        scope: None,
+    }
 }
 
 fn register(peer: PeerId, host: &str) -> Command {

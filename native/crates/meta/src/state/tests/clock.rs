@@ -14,7 +14,13 @@ fn step(cluster: &Cluster, kind: StepKind, by_ms: i64) -> Command {
 
 fn create_api_token(cluster: &mut Cluster, name: &str, hash: u8) {
     let (name, hash) = (name.to_owned(), Hex([hash; 32]));
-    cluster.ok(Command::CreateApiToken { name, hash, role: Role::Viewer, ttl_ms: DAY_MS });
+    cluster.ok(Command::CreateApiToken {
+        name,
+        hash,
+        role: Role::Viewer,
+        ttl_ms: DAY_MS,
+        scope: None,
+    });
 }
 
 #[test]

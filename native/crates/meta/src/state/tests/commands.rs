@@ -201,7 +201,15 @@ fn exports_that_outlive_a_read_only_device_take_writes() {
     let peer = PeerId(1);
     cluster.ok(fixture::export(V, 1));
     let (via, read_only, queues, takeover) = (Via::Ublk, true, 0, None);
-    cluster.ok(Command::Attach { volume: V, peer, via, read_only, queues, takeover });
+    cluster.ok(Command::Attach {
+        volume: V,
+        peer,
+        via,
+        read_only,
+        queues,
+        takeover,
+        options: Default::default(),
+    });
     assert!(cluster.state.volumes()[&V].attachments[0].is_read_only());
     cluster.ok(Command::Detach { volume: V, peer, generation: 1 });
     assert!(!cluster.state.volumes()[&V].attachments[0].is_read_only());
@@ -384,6 +392,7 @@ fn names_and_sizes_have_bounds() {
         block_size,
         policy: POLICY,
         labels: [].into(),
+        shared: false,
     };
     let long = "x".repeat(64);
     for name in ["", "-x", "A", "a/b", "a@b", "ä", long.as_str()] {
@@ -466,6 +475,7 @@ fn volume_labels_are_validated_and_kept() {
         block_size: 512,
         policy: POLICY,
         labels: labels.into_iter().collect(),
+        shared: false,
     };
     let invalid = |fault| Rejection::Invalid { what: Kind::Volume, fault };
     let one = |key: &str, value: &str| create(vec![(key.into(), value.into())]);

@@ -65,7 +65,14 @@ fn the_lock_of_a_clone_protects_the_policy_of_its_ancestors() {
     cluster.ok(Command::CreatePolicy { policy: new_policy("other", 3, 8) });
     let snapshot: SnapshotId = cluster.begin_snapshot(&[VOLUME], "image");
     let (names, policy, labels) = (vec!["clone".into()], Some(PolicyId(2)), [].into());
-    cluster.ok(Command::CloneSnapshot { volume: VOLUME, snapshot, names, policy, labels });
+    cluster.ok(Command::CloneSnapshot {
+        volume: VOLUME,
+        snapshot,
+        names,
+        policy,
+        labels,
+        options: Default::default(),
+    });
     let clone = cluster.state.volume_by_name("clone").unwrap().id;
     lock(&mut cluster, clone);
     assert_locked(&mut cluster, change(1, FailureDomain::Peer, &[]));

@@ -4,6 +4,7 @@ mod api_access;
 mod changes;
 mod clock;
 mod commands;
+mod drivers;
 mod erasure;
 mod faults;
 mod growth;

@@ -73,10 +73,10 @@ impl Devices {
         responder: Responder<reply::AttachedDevice>,
     ) {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
-        let read_only = request.read_only;
+        let (read_only, options) = (request.read_only, request.options);
         let queues = request.queues.unwrap_or(0);
         let takeover = generation_to_fence(&self.context, volume, request.takeover);
-        let command = Command::Attach { volume, peer, via, read_only, queues, takeover };
+        let command = Command::Attach { volume, peer, via, read_only, queues, takeover, options };
         self.context.propose(command, move |result| match applied(result) {
             Ok(_) => Followup::reconcile_then(DeviceEvent::Attached { volume, responder }).into(),
             Err(error) => Event::Reply(responder.prepare(Err(error))),
@@ -213,9 +213,7 @@ mod tests {
 
     #[test]
     fn an_attachment_matches_the_request_or_the_difference_is_described() {
-        let peer = PeerId(1);
-        let generation = 1;
-        let existing = Attachment { peer, generation, via: Via::Ublk, read_only: false, queues: 2 };
+        let existing = Attachment { queues: 2, ..Attachment::new(PeerId(1), 1, Via::Ublk) };
         let differs = |via, read_only, queues| {
             let volume = "db".to_owned();
             let request = params::AttachParams {
@@ -224,6 +222,7 @@ mod tests {
                 read_only,
                 queues,
                 takeover: false,
+                options: Default::default(),
             };
             describe_difference(&existing, via, &request)
         };

@@ -427,7 +427,7 @@ mod tests {
 
     /// Returns a volume that peer 1 has attached under generation 5.
     fn volume(via: Via) -> Volume {
-        let (peer, generation, read_only, queues) = (PeerId(1), 5, false, 0);
+        let (peer, generation) = (PeerId(1), 5);
         Volume {
             conversion: None,
             id: VolumeId(1),
@@ -447,10 +447,12 @@ mod tests {
             head: Head::default(),
             generation,
             shared: false,
-            attachments: vec![Attachment { peer, generation, via, read_only, queues }],
+            attachments: vec![Attachment::new(peer, generation, via)],
             forwarders: vec![],
             protected: false,
             recycled: None,
+            keeps_snapshots: false,
+            is_handing_over: false,
             fencing: vec![],
             fenced: vec![],
             labels: [].into(),

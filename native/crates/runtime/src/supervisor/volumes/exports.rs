@@ -2,13 +2,16 @@
 //! part of the cluster state, and [`Heads`] publishes them when it reconciles.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
-use shoal_meta::state::{Applied, ClusterState, Command, Endpoint, ExportOwner, Via, Volume};
+use shoal_meta::state::{
+    Applied, AttachOptions, ClusterState, Command, Endpoint, ExportOwner, Via, Volume,
+};
 use shoal_nbd::Bitmap;
 use shoal_types::{LayerId, VolumeId};
 
-use super::{Heads, generation_to_fence};
+use super::{Heads, export_sockets, generation_to_fence};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
 use crate::supervisor::{Context, Followup};
@@ -28,7 +31,8 @@ pub struct NewExport {
 
 /// Handles `export.create`.
 ///
-/// If another peer has the volume attached exclusively, this peer attaches it first. With `takeover`, that
+/// If another peer has the volume attached exclusively, or the attachment has options, this peer
+/// attaches it first. With `takeover`, that
 /// fences the other attachment. Without it, the leader accepts only once that peer's lease ends.
 pub fn create(
     context: &Context,
@@ -36,9 +40,10 @@ pub fn create(
     responder: Responder<reply::CreatedExport>,
 ) {
     let Some(peer) = context.peer_id() else { return responder.answer(Err(no_cluster())) };
-    let socket = context.config.nbd_socket.display().to_string();
-    if request.socket.as_ref().is_some_and(|requested| *requested != socket) {
-        let message = format!("NBD exports of this peer are on {socket}");
+    let common = context.config.nbd_socket.display().to_string();
+    let socket = request.socket.clone().unwrap_or_else(|| common.clone());
+    if socket != common && !export_sockets::is_private(context, Path::new(&socket)) {
+        let message = format!("NBD exports of this peer are on {common}");
         return responder.answer(Err(ControlError::bad_request(message)));
     }
     let volume = match context.find_volume(&request.volume) {
@@ -51,13 +56,16 @@ pub fn create(
     let command = Command::CreateExport { volume, peer, endpoint, owner: ExportOwner::Operator };
     let export = NewExport { command, socket, responder };
 
-    let is_elsewhere = |v: &Volume| v.rival_of(peer).is_some();
-    if context.meta.read(|s| s.volumes().get(&volume).is_some_and(is_elsewhere)) != Some(true) {
+    let options = request.options;
+    let has_options = options != AttachOptions::default();
+    let must_attach =
+        |v: &Volume| v.rival_of(peer).is_some() || (has_options && v.attachment_of(peer).is_none());
+    if context.meta.read(|s| s.volumes().get(&volume).is_some_and(must_attach)) != Some(true) {
         return propose_export(context, export);
     }
     let takeover = generation_to_fence(context, volume, request.takeover);
     let (via, read_only, queues) = (Via::Export, false, 0);
-    let attach = Command::Attach { volume, peer, via, read_only, queues, takeover };
+    let attach = Command::Attach { volume, peer, via, read_only, queues, takeover, options };
     context.propose(attach, move |result| ExportEvent::Claimed { export, result });
 }
 

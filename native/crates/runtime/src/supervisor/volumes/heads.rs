@@ -19,6 +19,7 @@ use shoal_meta::local::{
 };
 use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
+use super::export_sockets::ExportSockets;
 use super::exports;
 use crate::metrics::VolumeMetrics;
 use crate::net::Established;
@@ -100,6 +101,7 @@ pub struct Heads {
     waiters: HashMap<HeadKey, Vec<Event>>,
     /// The disks of this peer, which new heads prefer for reads.
     local_disks: Vec<DiskId>,
+    sockets: ExportSockets,
 }
 
 impl Heads {
@@ -110,6 +112,7 @@ impl Heads {
             metrics: HashMap::new(),
             waiters: HashMap::new(),
             local_disks: Vec::new(),
+            sockets: ExportSockets::default(),
         }
     }
 
@@ -158,6 +161,7 @@ impl Heads {
     /// `local_disks` for reads.
     pub fn reconcile(&mut self, local_disks: &[DiskId], observer: &mut impl HeadObserver) {
         local_disks.clone_into(&mut self.local_disks);
+        self.sockets.reconcile(&self.context);
         self.apply(Input::Reconcile, observer);
     }
 
@@ -300,6 +304,7 @@ impl Heads {
                     let thread = self.context.io_thread_of(volume);
                     self.context.exports.insert(ExportTarget {
                         export,
+                        volume,
                         thread,
                         port: PortKey(key),
                     });

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::{LayerId, PeerId, PolicyId, SnapshotId, VolumeId};
 
-use crate::state::apply::volumes::check_volume_labels;
+use crate::state::apply::volumes::{check_size, check_volume_labels};
 use crate::state::limits::ANCESTORS_MAX;
 use crate::state::{
-    Applied, ClusterState, Fault, Kind, LayerTree, Outcome, Parent, Rejection, Volume, check_name,
+    Applied, CloneOptions, ClusterState, Fault, Kind, LayerTree, Outcome, Parent, Rejection,
+    Volume, check_name,
 };
 
 impl ClusterState {
@@ -23,8 +24,9 @@ impl ClusterState {
         names: &[String],
         policy: Option<PolicyId>,
         labels: &BTreeMap<String, String>,
+        options: &CloneOptions,
     ) -> Outcome {
-        let size_bytes = self.sealed(id, snapshot)?.size_bytes;
+        let size_bytes = self.check_clone_options((id, snapshot), options)?;
         let source = &self.volumes[&id];
         if self.ancestors(source).count() >= ANCESTORS_MAX {
             return Err(Rejection::Limit { what: Kind::Ancestor, max: ANCESTORS_MAX as u64 });
@@ -37,15 +39,44 @@ impl ClusterState {
             .try_for_each(|below| target.check_above(&self.policies[&below]))?;
         self.check_new_names(names)?;
         check_volume_labels(labels)?;
-        let parent = Some(Parent { volume: id, snapshot, is_flattening: false });
+        self.check_quotas(|prefix| {
+            let count = names.iter().filter(|name| name.starts_with(prefix)).count();
+            size_bytes * count as u64
+        })?;
+        let parent = Some(Parent { volume: id, snapshot, is_flattening: options.flatten });
         let mut volumes = Vec::new();
         for name in names {
             let clone = self.add_volume(name, size_bytes, block_size, policy);
             clone.parent = parent;
             clone.labels = labels.clone();
-            volumes.push(clone.id);
+            clone.shared = options.shared;
+            let clone = clone.id;
+            self.update_job(clone);
+            volumes.push(clone);
+        }
+        if options.delete_snapshot {
+            self.mark_deleted(&[snapshot].into());
         }
         Ok(Applied::Volumes { volumes })
+    }
+
+    /// Returns the size of the clones.
+    fn check_clone_options(
+        &self,
+        (id, snapshot): (VolumeId, SnapshotId),
+        options: &CloneOptions,
+    ) -> Result<u64, Rejection> {
+        let found = self.sealed_or_kept(id, snapshot)?;
+        let size_bytes = options.size_bytes.unwrap_or(found.size_bytes);
+        check_size(size_bytes)?;
+        if size_bytes < found.size_bytes {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shrink });
+        }
+        if options.delete_snapshot {
+            self.check_unlocked(found)?;
+            self.check_not_read(&[snapshot].into())?;
+        }
+        Ok(size_bytes)
     }
 
     fn check_new_names(&self, names: &[String]) -> Result<(), Rejection> {

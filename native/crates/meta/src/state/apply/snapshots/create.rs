@@ -8,6 +8,7 @@ use shoal_types::{HeadEpoch, SnapshotId, VolumeId, mutant};
 
 use super::check_room_for_layer;
 use super::conversion::check_not_converting;
+use crate::state::apply::volumes::check_volume_labels;
 use crate::state::limits::{GROUP_TIMEOUT_MS, SNAPSHOTS_MAX, SNAPSHOTS_PER_VOLUME_MAX};
 use crate::state::{
     Applied, ClusterState, Command, CutStep, Fault, GroupMember, Kind, NewSnapshot, Outcome,
@@ -45,6 +46,7 @@ impl ClusterState {
                 expires_ms: keep_ms.map(|ms| now_ms.saturating_add(ms)),
                 locked_until_ms: lock_ms.map(|ms| now_ms.saturating_add(ms)),
                 schedule_ms: *schedule_ms,
+                labels: new.labels.clone(),
             });
         }
         let members = volumes.iter().map(|volume| self.add_to_group(*volume)).collect();
@@ -59,6 +61,7 @@ impl ClusterState {
         let mut names = BTreeMap::<VolumeId, BTreeSet<&str>>::new();
         for new in all {
             check_name(Kind::Snapshot, &new.name)?;
+            check_volume_labels(&new.labels)?;
             if !names.entry(new.volume).or_default().insert(&new.name) {
                 return Err(Rejection::Exists { what: Kind::Snapshot, id: 0 });
             }

@@ -7,15 +7,15 @@ use shoal_types::{DiskId, LayerId, SnapshotId, VolumeId};
 
 use super::check_room_for_layer;
 use crate::state::{
-    Applied, ClusterState, Kind, Outcome, Parent, Rejection, SnapshotState, SweepProgress, Sweeps,
-    Volume, VolumeState,
+    Applied, ClusterState, Kind, Outcome, Parent, Rejection, Snapshot, SnapshotState,
+    SweepProgress, Sweeps, Volume, VolumeState,
 };
 
 impl ClusterState {
     pub(in crate::state) fn delete_snapshots(&mut self, all: &[(VolumeId, SnapshotId)]) -> Outcome {
         self.check_layers_known()?;
         for &(volume, id) in all {
-            self.check_unlocked(self.sealed(volume, id)?)?;
+            self.check_unlocked(self.sealed_or_kept(volume, id)?)?;
         }
         let ids = all.iter().map(|(_, id)| *id).collect();
         self.check_not_read(&ids)?;
@@ -26,7 +26,7 @@ impl ClusterState {
     }
 
     /// Checks that no peer has one of the snapshots attached.
-    fn check_not_read(&self, ids: &BTreeSet<SnapshotId>) -> Result<(), Rejection> {
+    pub(super) fn check_not_read(&self, ids: &BTreeSet<SnapshotId>) -> Result<(), Rejection> {
         for reader in self.volumes.values().filter(|volume| volume.reader.is_some()) {
             if let (Some(parent), Some(attachment)) = (reader.parent, reader.attachments.first())
                 && ids.contains(&parent.snapshot)
@@ -39,7 +39,7 @@ impl ClusterState {
     }
 
     /// Frees the names of the snapshots, and removes their readers, which are not attached.
-    fn mark_deleted(&mut self, ids: &BTreeSet<SnapshotId>) {
+    pub(super) fn mark_deleted(&mut self, ids: &BTreeSet<SnapshotId>) {
         let is_deleted = |parent: Parent| ids.contains(&parent.snapshot);
         self.volumes.remove_where(|v| v.reader.is_some() && v.parent.is_some_and(is_deleted));
         let is_owner = |v: &Volume| v.tree.snapshots.iter().any(|one| ids.contains(&one.id));
@@ -86,13 +86,20 @@ impl ClusterState {
         Ok(ids)
     }
 
-    /// Deletes the snapshots of a detached volume, and the volume itself unless clones need it.
+    /// Deletes the snapshots of a detached volume, and the volume itself unless clones or kept
+    /// snapshots need it.
     pub(in crate::state::apply) fn delete_with_snapshots(
         &mut self,
         id: VolumeId,
     ) -> Result<(), Rejection> {
-        let ids = self.deletable_snapshots(id)?;
-        let volume_has_snapshots = !self.volumes[&id].tree.snapshots.is_empty();
+        let mut ids = self.deletable_snapshots(id)?;
+        let volume = &self.volumes[&id];
+        // Nothing would ever delete the snapshots of a schedule that has ended.
+        let is_kept = |one: &&Snapshot| volume.keeps_snapshots && one.schedule_ms.is_none();
+        for kept in volume.tree.sealed().filter(is_kept) {
+            ids.remove(&kept.id);
+        }
+        let volume_has_snapshots = !volume.tree.snapshots.is_empty();
         if volume_has_snapshots {
             self.abort_snapshots_of(id);
             self.mark_deleted(&ids);

@@ -40,7 +40,21 @@ impl ClusterState {
     }
 
     fn sealed(&self, volume: VolumeId, id: SnapshotId) -> Result<&Snapshot, Rejection> {
-        let found = self.changeable(volume)?.tree.snapshot(id);
+        self.changeable(volume)?;
+        self.sealed_or_kept(volume, id)
+    }
+
+    /// Looks up a snapshot that can be cloned and deleted. Its volume may have been deleted without it.
+    pub(super) fn sealed_or_kept(
+        &self,
+        volume: VolumeId,
+        id: SnapshotId,
+    ) -> Result<&Snapshot, Rejection> {
+        let owner = self.with_layers(volume)?;
+        if !owner.keeps_snapshots {
+            self.changeable(volume)?;
+        }
+        let found = owner.tree.snapshot(id);
         let sealed = found.filter(|snapshot| snapshot.state == SnapshotState::Sealed);
         sealed.ok_or(Rejection::NotFound { what: Kind::Snapshot, id: id.0 })
     }

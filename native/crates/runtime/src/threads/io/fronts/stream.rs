@@ -87,8 +87,9 @@ pub trait Protocol: 'static {
     /// What the protocol remembers about a request until it has its result.
     type Op;
 
-    /// Returns the connection for a client that was just accepted.
-    fn accept(&self) -> Self::Connection;
+    /// Returns the connection for a client that was just accepted. If its listener serves `only` one
+    /// volume, it must not be able to select another.
+    fn accept(&self, only: Option<VolumeId>) -> Self::Connection;
 
     /// Returns the next event that the received bytes contain.
     fn next_event(&self, connection: &mut Self::Connection) -> Option<Event<Self::Op>>;
@@ -192,9 +193,15 @@ impl<P: Protocol> StreamFront<P> {
         }
     }
 
-    /// Returns the message that makes a thread accept clients on a listening socket.
-    pub fn listen(listener: OwnedFd) -> FrontMessage {
-        FrontMessage::new(|front: &mut Self, io| front.listeners.add(listener, io))
+    /// Returns the message that makes a thread accept clients on a listening socket, for all volumes or
+    /// for `only` one.
+    pub fn listen(listener: OwnedFd, only: Option<VolumeId>) -> FrontMessage {
+        FrontMessage::new(move |front: &mut Self, io| front.listeners.add(listener, only, io))
+    }
+
+    /// Returns the message that closes the listener which serves only `volume`.
+    pub fn stop_listening_for(volume: VolumeId) -> FrontMessage {
+        FrontMessage::new(move |front: &mut Self, io| front.listeners.remove(volume, io))
     }
 
     /// Returns the message that hands a client to the thread of its port.
@@ -203,11 +210,11 @@ impl<P: Protocol> StreamFront<P> {
     }
 
     /// Starts the negotiation with a new client, or closes its socket if there are too many.
-    fn admit(&mut self, socket: OwnedFd, now_us: u64) {
+    fn admit(&mut self, socket: OwnedFd, only: Option<VolumeId>, now_us: u64) {
         if Arc::strong_count(&self.tokens) > CLIENTS_MAX {
             return;
         }
-        let key = self.insert(socket, self.protocol.accept(), self.tokens.clone());
+        let key = self.insert(socket, self.protocol.accept(only), self.tokens.clone());
         self.clients[key].accepted_at_us = Some(now_us);
         self.accepted.push_back((now_us, key));
     }
@@ -317,8 +324,8 @@ impl<P: Protocol> FrontEnd for StreamFront<P> {
         let key = tag.key;
         match tag.detail {
             ACCEPT => {
-                if let Some(socket) = self.listeners.on_accept(key, result, io) {
-                    self.admit(socket, io.now_us);
+                if let Some((socket, only)) = self.listeners.on_accept(key, result, io) {
+                    self.admit(socket, only, io.now_us);
                 }
             }
             RECV => {

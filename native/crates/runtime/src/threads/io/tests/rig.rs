@@ -171,7 +171,7 @@ impl Rig {
             }
         }
         let export = export(VOLUME_BLOCKS * BLOCK);
-        self.exports.insert(ExportTarget { export, thread: HOME, port: self.port });
+        self.exports.insert(ExportTarget { export, volume: VOLUME, thread: HOME, port: self.port });
         self.run();
     }
 

@@ -104,7 +104,15 @@ impl SimCluster {
         let read_only = false;
         let queues = 1;
         let to = id_of(peer);
-        let command = Command::Attach { volume, peer: to, via, read_only, queues, takeover };
+        let command = Command::Attach {
+            volume,
+            peer: to,
+            via,
+            read_only,
+            queues,
+            takeover,
+            options: Default::default(),
+        };
         let by = if self.rng.percent(80) { peer } else { self.random_peer() };
         self.propose(by, command, Continuation::Nothing);
     }
@@ -175,8 +183,14 @@ impl SimCluster {
         let size_bytes = self.plan.blocks_spanned(self.plan.blocks) * 4096;
         let block_size = 512;
         let policy = PolicyId(1);
-        let command =
-            Command::CreateVolume { name, size_bytes, block_size, policy, labels: [].into() };
+        let command = Command::CreateVolume {
+            name,
+            size_bytes,
+            block_size,
+            policy,
+            labels: [].into(),
+            shared: false,
+        };
         self.propose(peer, command, Continuation::Nothing);
     }
 

@@ -140,7 +140,12 @@ impl SimCluster {
         let identity = Hex::from_u128(u128::from(now));
         let volumes = self.committed.volumes.keys().filter(|other| is_group || **other == volume);
         let snapshots = volumes
-            .map(|volume| NewSnapshot { volume: *volume, name: name.clone(), identity })
+            .map(|volume| NewSnapshot {
+                volume: *volume,
+                name: name.clone(),
+                identity,
+                labels: [].into(),
+            })
             .collect();
         self.snapshots().requested.insert(name, now);
         self.propose_anywhere(Command::BeginSnapshots {
@@ -168,7 +173,14 @@ impl SimCluster {
             return;
         }
         let (names, policy, labels) = (vec![self.fresh_name("c")], self.random_policy(), [].into());
-        self.propose_anywhere(Command::CloneSnapshot { volume, snapshot, names, policy, labels });
+        self.propose_anywhere(Command::CloneSnapshot {
+            volume,
+            snapshot,
+            names,
+            policy,
+            labels,
+            options: Default::default(),
+        });
     }
 
     /// Takes the next step with a volume that is to be detached. Returns `false` for any other volume.
@@ -248,6 +260,7 @@ impl SimCluster {
                     read_only,
                     queues,
                     takeover,
+                    options: Default::default(),
                 });
             } else if is_fenced
                 || (self.healing && !is_wanted)

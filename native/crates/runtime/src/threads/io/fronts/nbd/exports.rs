@@ -2,9 +2,10 @@
 //! export names in it during negotiation.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
+use shoal_types::VolumeId;
 
 use crate::threads::io::volumes::PortKey;
 
@@ -12,6 +13,7 @@ use crate::threads::io::volumes::PortKey;
 #[derive(Clone, Debug)]
 pub struct ExportTarget {
     pub export: Export,
+    pub volume: VolumeId,
     /// The index of the I/O thread that has the port.
     pub thread: usize,
     pub port: PortKey,
@@ -102,6 +104,32 @@ impl Exports for ExportDirectory {
     }
 }
 
+/// What the clients of a single export's socket see of the directory.
+pub struct SingleExport {
+    pub directory: Arc<ExportDirectory>,
+    pub volume: VolumeId,
+}
+
+impl SingleExport {
+    fn export(&self) -> Option<Export> {
+        let table = self.directory.read();
+        let target = table.by_name.values().find(|target| target.volume == self.volume);
+        target.map(|target| target.export.clone())
+    }
+}
+
+impl Exports for SingleExport {
+    fn list(&self) -> Vec<ExportEntry> {
+        let entry = |Export { name, description, .. }| ExportEntry { name, description };
+        self.export().map(entry).into_iter().collect()
+    }
+
+    fn find(&self, name: &str) -> Result<Export, LookupError> {
+        let found = self.export().filter(|export| name.is_empty() || export.name == name);
+        found.ok_or(LookupError::Unknown)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use shoal_nbd::BlockSizes;
@@ -117,7 +145,7 @@ mod tests {
             read_only: false,
             bitmaps: [].into(),
         };
-        ExportTarget { export, thread: 0, port: PortKey(port) }
+        ExportTarget { export, volume: VolumeId(port), thread: 0, port: PortKey(port) }
     }
 
     /// Returns the name and port of every export.

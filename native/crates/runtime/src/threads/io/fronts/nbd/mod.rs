@@ -12,9 +12,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
-use shoal_nbd::{Connection, Limits, MemoryBudget};
+use shoal_nbd::{Connection, Exports, Limits, MemoryBudget};
+use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 
+use exports::SingleExport;
 pub use exports::{ExportDirectory, ExportTarget};
 pub(super) use session::Session;
 
@@ -32,7 +34,17 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
 
 /// Returns the message that makes an I/O thread accept NBD clients on a listening socket.
 pub fn listen(listener: impl Into<OwnedFd>) -> FrontMessage {
-    NbdFront::listen(listener.into())
+    NbdFront::listen(listener.into(), None)
+}
+
+/// Like [`listen`], for a socket whose clients can select only the export of `volume`.
+pub fn listen_for(volume: VolumeId, listener: impl Into<OwnedFd>) -> FrontMessage {
+    NbdFront::listen(listener.into(), Some(volume))
+}
+
+/// Returns the message that closes the socket of [`listen_for`]. Its clients stay connected.
+pub fn stop_listening_for(volume: VolumeId) -> FrontMessage {
+    NbdFront::stop_listening_for(volume)
 }
 
 /// Returns the message that makes the thread of `port` serve the kernel's nbd client on `socket`. The
@@ -78,9 +90,13 @@ impl Protocol for Nbd {
     type Connection = Session;
     type Op = PendingOp;
 
-    fn accept(&self) -> Session {
-        let connection =
-            Connection::new(self.directory.clone(), Limits::default(), self.pool.clone());
+    fn accept(&self, only: Option<VolumeId>) -> Session {
+        let directory = self.directory.clone();
+        let exports: Arc<dyn Exports + Send + Sync> = match only {
+            Some(volume) => Arc::new(SingleExport { directory, volume }),
+            None => directory,
+        };
+        let connection = Connection::new(exports, Limits::default(), self.pool.clone());
         Session::new(connection.with_budget(self.budget.clone()))
     }
 

@@ -4,6 +4,8 @@
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 use io_uring::{opcode, types};
+use shoal_types::VolumeId;
+use slab::Slab;
 
 use super::ACCEPT;
 use crate::threads::io::fronts::FrontIo;
@@ -18,25 +20,47 @@ enum State {
     Backoff {
         until_us: u64,
     },
+    /// The listener is dropped when its cancelled accept completes.
     Stopped,
 }
 
 struct Listener {
     socket: OwnedFd,
+    /// The only volume that its clients may select.
+    only: Option<VolumeId>,
     state: State,
 }
 
-/// The listeners of one protocol on one thread. A listener's key is its position.
+impl Listener {
+    /// Cancels the accept. Returns whether one is still in flight, so that the socket must stay open.
+    fn stop(&mut self, io: &mut FrontIo) -> bool {
+        match std::mem::replace(&mut self.state, State::Stopped) {
+            State::Accepting(key) => {
+                io.reactor.cancel(key);
+                true
+            }
+            State::Stopped => true,
+            State::Backoff { .. } => false,
+        }
+    }
+}
+
+/// The listeners of one protocol on one thread.
 #[derive(Default)]
 pub struct Listeners {
-    list: Vec<Listener>,
+    list: Slab<Listener>,
 }
 
 impl Listeners {
     /// Starts accepting clients on a socket of any address family.
-    pub fn add(&mut self, socket: OwnedFd, io: &mut FrontIo) {
-        self.list.push(Listener { socket, state: State::Stopped });
-        self.accept(self.list.len() - 1, io);
+    pub fn add(&mut self, socket: OwnedFd, only: Option<VolumeId>, io: &mut FrontIo) {
+        let key = self.list.insert(Listener { socket, only, state: State::Stopped });
+        self.accept(key, io);
+    }
+
+    /// Closes the listener that serves only `volume`.
+    pub fn remove(&mut self, volume: VolumeId, io: &mut FrontIo) {
+        self.list.retain(|_, listener| listener.only != Some(volume) || listener.stop(io));
     }
 
     fn accept(&mut self, key: usize, io: &mut FrontIo) {
@@ -45,15 +69,22 @@ impl Listeners {
         let null = std::ptr::null_mut();
         let entry = opcode::Accept::new(fd, null, null.cast()).flags(libc::SOCK_CLOEXEC).build();
         let tag = io.tag(key, ACCEPT);
-        // SAFETY: the entry has no buffers, and a listener is never dropped while its thread runs.
+        // SAFETY: the entry has no buffers, and a listener is not dropped before its accept completes.
         listener.state = State::Accepting(unsafe { io.reactor.push(entry, tag) });
     }
 
-    /// Handles the completion of an accept, and starts the next one. Returns the new client's socket.
-    pub fn on_accept(&mut self, key: usize, result: i32, io: &mut FrontIo) -> Option<OwnedFd> {
+    /// Handles the completion of an accept, and starts the next one. Returns the new client's socket,
+    /// and the only volume that it may select.
+    pub fn on_accept(
+        &mut self,
+        key: usize,
+        result: i32,
+        io: &mut FrontIo,
+    ) -> Option<(OwnedFd, Option<VolumeId>)> {
         // SAFETY: a result that is not negative is a new descriptor, which has no other owner.
         let socket = (result >= 0).then(|| unsafe { OwnedFd::from_raw_fd(result) });
         if self.list[key].state == State::Stopped {
+            self.list.remove(key);
             return None;
         }
         if socket.is_some() {
@@ -62,31 +93,28 @@ impl Listeners {
             // The process is probably out of descriptors. Give other connections time to close.
             self.list[key].state = State::Backoff { until_us: io.now_us + ACCEPT_BACKOFF_US };
         }
-        socket
+        socket.map(|socket| (socket, self.list[key].only))
     }
 
     /// Resumes the listeners whose backoff has ended. Returns when the next backoff ends.
     pub fn retry(&mut self, io: &mut FrontIo) -> Option<u64> {
         let mut next_us: Option<u64> = None;
-        for key in 0..self.list.len() {
-            match self.list[key].state {
-                State::Backoff { until_us } if until_us <= io.now_us => self.accept(key, io),
+        let mut due = Vec::new();
+        for (key, listener) in &self.list {
+            match listener.state {
+                State::Backoff { until_us } if until_us <= io.now_us => due.push(key),
                 State::Backoff { until_us } => {
                     next_us = Some(next_us.map_or(until_us, |at_us| at_us.min(until_us)));
                 }
                 State::Accepting(_) | State::Stopped => {}
             }
         }
+        due.into_iter().for_each(|key| self.accept(key, io));
         next_us
     }
 
     /// Cancels all accepts, and starts no more.
     pub fn stop(&mut self, io: &mut FrontIo) {
-        for listener in &mut self.list {
-            if let State::Accepting(key) = listener.state {
-                io.reactor.cancel(key);
-            }
-            listener.state = State::Stopped;
-        }
+        self.list.retain(|_, listener| listener.stop(io));
     }
 }

@@ -78,14 +78,15 @@ impl Fixture {
     }
 
     fn export_on(&self, thread: usize) {
-        let target = ExportTarget { export: export(SIZE_BYTES), thread, port: PORT };
+        let target =
+            ExportTarget { export: export(SIZE_BYTES), volume: VolumeId(1), thread, port: PORT };
         self.host.parts.exports.insert(target);
     }
 
     /// Connects a new client, and returns the client's end of the socket.
     pub fn accept(&mut self) -> UnixStream {
         let (theirs, ours) = socket_pair();
-        self.front.admit(ours, self.host.now_us);
+        self.front.admit(ours, None, self.host.now_us);
         theirs
     }
 
@@ -269,8 +270,8 @@ fn every_listener_accepts_clients_until_the_stop() {
     let (unix, address) = listener();
     let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let tcp_address = tcp.local_addr().unwrap();
-    fixture.front.listeners.add(unix.into(), &mut fixture.host.io());
-    fixture.front.listeners.add(tcp.into(), &mut fixture.host.io());
+    fixture.front.listeners.add(unix.into(), None, &mut fixture.host.io());
+    fixture.front.listeners.add(tcp.into(), None, &mut fixture.host.io());
     let mut clients: Vec<Box<dyn Read>> = Vec::new();
     for _ in 0..2 {
         clients.push(Box::new(UnixStream::connect_addr(&address).unwrap()));
@@ -292,7 +293,7 @@ fn every_listener_accepts_clients_until_the_stop() {
 #[test]
 fn a_failed_accept_is_retried_after_a_backoff() {
     let mut fixture = Fixture::new();
-    fixture.front.listeners.add(listener().0.into(), &mut fixture.host.io());
+    fixture.front.listeners.add(listener().0.into(), None, &mut fixture.host.io());
     assert_eq!((fixture.flush(), fixture.host.reactor.in_flight()), (None, 1));
     fixture.front.listeners.on_accept(0, -libc::EMFILE, &mut fixture.host.io());
     fixture.host.now_us = ACCEPT_BACKOFF_US - 1;

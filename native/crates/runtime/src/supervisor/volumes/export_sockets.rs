@@ -1,0 +1,75 @@
+//! The sockets that serve a single NBD export, so that a virtual machine's process can be kept away
+//! from the other volumes of its host. [`ExportSockets`] owns their files, and
+//! [`Heads`](super::Heads) has it follow the cluster state.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use shoal_meta::state::{ClusterState, Endpoint};
+use shoal_types::VolumeId;
+use tracing::warn;
+
+use crate::os::socket_file;
+use crate::supervisor::Context;
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::nbd;
+
+/// The directory of the sockets, beside the common one.
+const DIRECTORY: &str = "nbd.d";
+
+/// Returns whether `path` is a place for the socket of a single export.
+pub fn is_private(context: &Context, path: &Path) -> bool {
+    let directory = context.config.nbd_socket.with_file_name(DIRECTORY);
+    path.file_name().is_some() && path.parent() == Some(&directory)
+}
+
+/// The open sockets, at most one per volume.
+#[derive(Default)]
+pub struct ExportSockets {
+    open: BTreeMap<VolumeId, PathBuf>,
+}
+
+impl ExportSockets {
+    /// Opens and closes sockets to match this peer's exports. One that fails to open is tried again
+    /// at the next call.
+    pub fn reconcile(&mut self, context: &Context) {
+        let Some(wanted) = context.meta.read(|state| wanted_sockets(context, state)) else {
+            return;
+        };
+        for (volume, path) in self.open.extract_if(.., |id, path| wanted.get(id) != Some(path)) {
+            context.io_threads[0].send(IoMessage::Front(nbd::stop_listening_for(volume)));
+            if let Err(error) = fs::remove_file(&path) {
+                warn!(%error, path = %path.display(), "failed to remove the socket of an export");
+            }
+        }
+        for (volume, path) in wanted {
+            if self.open.contains_key(&volume) {
+                continue;
+            }
+            match listen(context, volume, &path) {
+                Ok(()) => drop(self.open.insert(volume, path)),
+                Err(error) => warn!(%error, "failed to open the socket of an export"),
+            }
+        }
+    }
+}
+
+fn wanted_sockets(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId, PathBuf> {
+    let me = context.peer_id();
+    let mut wanted = BTreeMap::new();
+    for export in state.exports().values().filter(|export| Some(export.peer) == me) {
+        let Endpoint::NbdUnix { path } = &export.endpoint;
+        if is_private(context, Path::new(path)) {
+            wanted.entry(export.volume).or_insert_with(|| PathBuf::from(path));
+        }
+    }
+    wanted
+}
+
+fn listen(context: &Context, volume: VolumeId, path: &Path) -> io::Result<()> {
+    fs::create_dir_all(context.config.nbd_socket.with_file_name(DIRECTORY))?;
+    let listener = socket_file::listen(path, context.config.nbd_socket_mode)?;
+    context.io_threads[0].send(IoMessage::Front(nbd::listen_for(volume, listener)));
+    Ok(())
+}
