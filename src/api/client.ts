@@ -29,6 +29,8 @@ export interface CallInput<K extends EndpointName> {
   params?: Contract[K]['params']
   query?: Partial<Contract[K]['query']>
   body?: Contract[K]['body']
+  /** Makes a change fail unless the volume or snapshot that it names has this ID. */
+  ifId?: number | undefined
 }
 
 interface RawReply {

@@ -3,7 +3,7 @@
 import type { TSchema } from 'typebox'
 
 /**
- * Converts the integer and boolean properties of `values` in place. Strings that do not parse are
+ * Converts the integer, boolean and array properties of `values` in place. Strings that do not parse are
  * left for schema validation to reject.
  */
 export function coerce(schema: TSchema | undefined, values: unknown): void {
@@ -13,6 +13,7 @@ export function coerce(schema: TSchema | undefined, values: unknown): void {
   for (const [name, { type }] of Object.entries(properties)) {
     const text = record[name]
     if (typeof text !== 'string') continue
+    if (type === 'array') record[name] = [text]
     if (type === 'integer' && /^-?\d{1,15}$/.test(text)) record[name] = Number(text)
     if (type === 'boolean' && (text === 'true' || text === 'false')) record[name] = text === 'true'
   }

@@ -22,15 +22,16 @@ export function endpoint(name: EndpointName): ReturnType<typeof parseEndpoint> {
 /** Fills in the placeholders of `path` and appends the query. */
 export function fillPath(
   path: string,
-  input: { params?: unknown; query?: Record<string, unknown> },
+  input: { params?: unknown; query?: Record<string, unknown>; ifId?: number | undefined },
 ): string {
   const params = (input.params ?? {}) as Record<string, unknown>
   const filled = path.replace(/:(\w+)/g, (_, key: string) =>
     encodeURIComponent(String(params[key])),
   )
-  const query = Object.entries(input.query ?? {}).filter(([, value]) => value !== undefined)
-  if (query.length === 0) return filled
-  return `${filled}?${new URLSearchParams(query.map(([key, value]): [string, string] => [key, String(value)]))}`
+  const query = new URLSearchParams()
+  for (const [key, values] of Object.entries({ ...input.query, if_id: input.ifId }))
+    for (const value of [values].flat()) if (value !== undefined) query.append(key, String(value))
+  return query.size === 0 ? filled : `${filled}?${query}`
 }
 
 /** Returns true if the endpoint is read-only and waits for nothing but the data process. */

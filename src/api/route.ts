@@ -4,8 +4,12 @@ import type { ServerResponse } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Static, TSchema } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
+import { isSnapshotName } from '../common/names.ts'
 import type { Caller, Role } from '../common/roles.ts'
+import { withExpectedId } from '../data/id-precondition.ts'
+import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { audited } from './access/audit.ts'
+import { acceptsIfId, type NamingRequest, requireInScope, subjectsOf } from './access/scope.ts'
 import { coerce } from './coerce.ts'
 import { type Endpoint, parseEndpoint } from './endpoints.ts'
 import type { Services } from './services.ts'
@@ -94,14 +98,15 @@ export type RouteTable = Record<string, Route<never, never, never, unknown>>
 
 /** Registers each route of `table` under its endpoint's method and path. */
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
-  for (const [name, route] of Object.entries(table) as [string, Route][]) {
-    const { method, path } = parseEndpoint(route.endpoint)
+  for (const [name, declared] of Object.entries(table) as [string, Route][]) {
+    const { method, path } = parseEndpoint(declared.endpoint)
+    const route = method !== 'GET' && acceptsIfId(name) ? withIfId(name, declared) : declared
     const role = route.role ?? (method === 'GET' ? 'viewer' : 'admin')
     const isChange = method !== 'GET' && !route.isReadOnly
     app.route({
       method,
       url: path,
-      config: { role, ...(isChange ? { change: name } : {}) },
+      config: { role, operation: name, ...(isChange ? { change: name } : {}) },
       schema: {
         operationId: name,
         summary: route.summary,
@@ -122,6 +127,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       handler: async (request, reply) => {
         if (!route.worksWithoutCluster) services.requireCluster()
         const { caller, params, query, body } = request
+        requireInScope(caller, subjectsOf(name, request as NamingRequest))
         const signal = abortOnClose(reply.raw)
         const input = { services, caller, params, query, body: body ?? {}, signal }
         return (
@@ -134,8 +140,34 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
 
 type AnyInput = RouteInput<unknown, unknown, unknown>
 
+const ifIdSchema = {
+  type: 'integer',
+  minimum: 1,
+  description: 'fail with `not_found` unless the first volume or snapshot named has this ID',
+}
+
+/** Adds the query parameter `if_id` to a route that changes a volume or a snapshot. */
+function withIfId(operation: string, route: Route): Route {
+  const declared = (route.query as { properties?: object } | undefined)?.properties
+  const query = { ...route.query, type: 'object', properties: { ...declared, if_id: ifIdSchema } }
+  const run = (input: AnyInput) => {
+    const { if_id: id } = input.query as { if_id?: number }
+    if (id === undefined) return route.run(input)
+    const name = subjectsOf(operation, input as NamingRequest)[0]!
+    return withExpectedId(name, id, async () => {
+      // Some handlers leave the lookup to the data process.
+      const find = isSnapshotName(name) ? findSnapshot : findVolume
+      find(await input.services.cluster.state(), name)
+      return route.run(input)
+    })
+  }
+  return { ...route, query, run }
+}
+
 /** Answers from this peer's state, but checks whether a missing object has just been created. */
 async function runQuery(route: Route, input: AnyInput): Promise<unknown> {
+  const { current } = input.query as { current?: unknown }
+  if (current === true) await input.services.cluster.catchUp()
   try {
     return await route.run(input)
   } catch (thrown) {

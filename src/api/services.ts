@@ -27,6 +27,7 @@ import type { RemoteApi } from '../remote/remote-api.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
+import type { Clones } from '../volume/clones.ts'
 import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
 import type { Flattens } from '../volume/flatten.ts'
@@ -36,6 +37,7 @@ import type { Schedules } from '../volume/snapshots/schedules.ts'
 import type { Snapshots } from '../volume/snapshots/snapshots.ts'
 import type { Transfers } from '../volume/transfers/transfers.ts'
 import type { Volumes } from '../volume/volumes.ts'
+import type { Releases } from './releases.ts'
 
 /** Selects at most `limit` entries of the event log. */
 export interface EventQuery {
@@ -46,7 +48,7 @@ export interface EventQuery {
 
 /** The services that route handlers call. */
 export interface Services {
-  cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp'>
+  cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp' | 'state'>
   membership: Membership
   time: ClusterTime
   peers: Peers
@@ -56,6 +58,8 @@ export interface Services {
   capacity: Capacity
   stats: Stats
   volumes: Volumes
+  clones: Clones
+  releases: Releases
   recycleBin: RecycleBin
   conversions: Conversions
   flattens: Flattens

@@ -9,6 +9,8 @@ import { ShoalError } from '../common/errors.ts'
 export interface RemoteServer {
   /** `https://HOST:PORT`. */
   url: string
+  /** Other peers, which are tried in turn if no connection to `url` can be made. */
+  fallbackUrls?: readonly string[]
   token?: string | undefined
   /** The trusted certificates in PEM format. Default: those that Node.js trusts. */
   ca?: string | undefined
@@ -37,7 +39,7 @@ export async function openRequest(
   options: RequestOptions,
   payload?: string,
 ): Promise<IncomingMessage> {
-  if (typeof server !== 'string') return openRemote(server, options, payload)
+  if (typeof server !== 'string') return openAny(server, options, payload)
   return new Promise((resolve, reject) => {
     // Deriving the server name, which only TLS needs, would compile a large pattern for 10 ms.
     const local = { ...options, socketPath: server, servername: '' }
@@ -45,6 +47,28 @@ export async function openRequest(
       .on('error', error => reject(connectionError(server, error)))
       .end(payload)
   })
+}
+
+/** The position of the address that last accepted a connection, so that a dead peer delays one call. */
+const lastReached = new WeakMap<RemoteServer, number>()
+
+/** Only a request that was never sent is repeated, because any other may have taken effect. */
+async function openAny(server: RemoteServer, options: RequestOptions, payload: string | undefined) {
+  const urls = [server.url, ...(server.fallbackUrls ?? [])]
+  const first = lastReached.get(server) ?? 0
+  for (let attempt = 0; ; attempt++) {
+    const at = (first + attempt) % urls.length
+    try {
+      const response = await openRemote({ ...server, url: urls[at]! }, options, payload)
+      // A peer without a quorum answers, but the next call is better sent elsewhere.
+      lastReached.set(server, response.statusCode === 503 ? at + 1 : at)
+      return response
+    } catch (thrown) {
+      lastReached.set(server, at + 1)
+      const isUnsent = thrown instanceof ShoalError && thrown.data?.sent === false
+      if (!isUnsent || attempt === urls.length - 1 || options.signal?.aborted) throw thrown
+    }
+  }
 }
 
 async function openRemote(
@@ -105,6 +129,7 @@ function dialError(url: string, error: NodeJS.ErrnoException): ShoalError {
   return new ShoalError('unreachable', `cannot connect to ${url}`, {
     why: error.message.trim() || (error.code ?? null),
     next: 'check the address, api.listen on that peer and the firewall, or use another peer',
+    data: { sent: false },
   })
 }
 

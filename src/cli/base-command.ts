@@ -13,7 +13,8 @@ export const jsonFlag = Flags.boolean({ description: 'print output as JSON', hel
 
 const serverFlags = {
   server: Flags.string({
-    description: 'daemon to connect to: unix:PATH, or https://HOST:PORT with a token',
+    description:
+      'daemon to connect to: unix:PATH, or https://HOST:PORT with a token; several of those, separated by commas, are tried in turn',
     env: 'SHOAL_SERVER',
     helpValue: 'ADDRESS',
     helpGroup: 'GLOBAL',
@@ -51,6 +52,15 @@ export const listFlags = {
   }),
   'no-headers': Flags.boolean({ char: 'H', description: 'omit the header line' }),
   parsable: Flags.boolean({ char: 'p', description: 'print exact, parsable numbers' }),
+}
+
+/** The flag of commands that change a volume, for scripts that reuse names. */
+export const ifIdFlag = {
+  'if-id': Flags.integer({
+    description: 'fail unless the volume has this ID',
+    helpValue: 'ID',
+    min: 1,
+  }),
 }
 
 /** The flags of destructive commands. Only `--confirm` confirms; `--yes` alone does not. */

@@ -37,7 +37,8 @@ export function resolveServer(flags: ServerValues, envToken: string | undefined)
       next: 'save the output of `shoal cluster ca` from a peer',
     })
   }
-  return { url: serverUrl(server), token, ca }
+  const [url, ...fallbackUrls] = server.split(',').map(serverUrl)
+  return { url: url!, token, ca, ...(fallbackUrls.length > 0 && { fallbackUrls }) }
 }
 
 /** The address is not repeated in the error, because it may contain a secret. */

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { attachmentFlags } from '../cli/parse/driver-flags.ts'
 import { defaults } from '../common/defaults.ts'
 
 export default class Attach extends ShoalCommand {
@@ -21,7 +22,11 @@ export default class Attach extends ShoalCommand {
     }),
     takeover: Flags.boolean({
       description: 'take the volume over from another peer, whose clients then get I/O errors',
-      default: false,
+    }),
+    ...attachmentFlags,
+    'no-probe': Flags.boolean({
+      description:
+        "keep udev and LVM away from the device's content, for the disk of a virtual machine",
     }),
     'read-only': Flags.boolean({ description: 'attach the volume read-only', default: false }),
     queues: Flags.integer({
@@ -40,7 +45,10 @@ export default class Attach extends ShoalCommand {
         via: flags.via as 'auto' | 'ublk' | 'nbd',
         read_only: flags['read-only'],
         queues: flags.queues,
-        takeover: flags.takeover,
+        takeover: flags.takeover === true,
+        handover_from: flags['handover-from'],
+        transient: flags.transient,
+        no_probe: flags['no-probe'],
       },
     })
     this.print(flags.json, device, () => device.device)

@@ -6,8 +6,14 @@ import { checkName } from './names.ts'
 /** Label values by key. */
 export type Labels = Record<string, string>
 
+/** New label values by key. Null removes a label. */
+export type LabelChanges = Record<string, string | null>
+
 /** The label that holds the name by which container engines know a volume. */
 export const engineNameLabel = 'docker.name'
+
+/** The label that records the source of a clone which was created with `if_absent`. */
+export const cloneSourceLabel = 'shoal.source'
 
 const labelsMax = 32
 const valueBytesMax = 255
@@ -48,6 +54,12 @@ export function checkLabels(labels: Labels): Labels {
   return labels
 }
 
+/** Checks the labels that result from `changes`. Throws like `checkLabels`. */
+export function checkLabelChanges(labels: Labels, changes: LabelChanges): void {
+  const result = Object.entries({ ...labels, ...changes }).filter(([, value]) => value !== null)
+  checkLabels(Object.fromEntries(result) as Labels)
+}
+
 /** Returns whether the cluster would accept `text` as the value of a label. */
 export function isLabelValue(text: string): boolean {
   return Buffer.byteLength(text) <= valueBytesMax && !/[\p{Cc}\p{Cs}]/u.test(text)
@@ -58,6 +70,11 @@ export function matchesLabels(labels: Labels, selectors: readonly string[]): boo
   return selectors
     .map(splitLabel)
     .every(([key, value]) => Object.hasOwn(labels, key) && (value ?? labels[key]) === labels[key])
+}
+
+/** Returns whether `labels` contain all of `wanted`, with equal values. */
+export function includesLabels(labels: Labels, wanted: Labels): boolean {
+  return Object.entries(wanted).every(([key, value]) => labels[key] === value)
 }
 
 /** Formats labels as `a=1,b=2`. */

@@ -19,6 +19,8 @@ export interface PeerPaths {
   dataPid: string
   /** The socket for NBD clients. The export name selects the volume. */
   nbdSocket: string
+  /** The directory of the sockets that serve one export each. */
+  nbdSocketDir: string
   deviceDir: string
   /** The peer's Ed25519 key, mode 0600. */
   identity: string
@@ -48,6 +50,7 @@ export function peerPaths(dir: string): PeerPaths {
     controlPid: join(run, 'control.pid'),
     dataPid: join(run, 'data.pid'),
     nbdSocket: join(run, 'nbd.sock'),
+    nbdSocketDir: join(run, 'nbd.d'),
     deviceDir: join(run, 'devices'),
     identity: join(dir, 'identity.key'),
     authority: join(dir, 'authority.key'),

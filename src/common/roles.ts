@@ -14,6 +14,8 @@ export interface Caller {
   /** Who opened that unix socket, such as `user root`; null for the holder of a token. */
   user: string | null
   role: Role
+  /** The start of the names of the volumes to which the token is limited; null if it is not. */
+  prefix: string | null
   /** The name of the peer that forwarded the request, or null if it arrived directly. */
   via: string | null
 }

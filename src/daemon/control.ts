@@ -240,6 +240,13 @@ export class Control {
       storeStates: () => readStoreStates(cluster, this.peer),
       local: async () => {
         this.#grower?.wake()
+        // This waits for a quorum, which the other steps do not need.
+        void services.releases
+          .endTransientAttachments()
+          .catch(err => log.debug({ err }, 'failed to end the transient attachments'))
+        await services.exports
+          .shareSockets()
+          .catch(err => log.debug({ err }, 'failed to share a socket'))
         await this.#plugin?.refresh()
         await maintenance.run().finally(() => services.transfers.sessions.sweep())
       },

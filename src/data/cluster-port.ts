@@ -196,6 +196,7 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
   behind: 'conflict',
   locked: 'refused',
   lock_too_long: 'refused',
+  quota: 'no_space',
 }
 
 const rejectionHints: Partial<Record<Rejection['code'], string>> = {
@@ -204,6 +205,7 @@ const rejectionHints: Partial<Record<Rejection['code'], string>> = {
   head_held: 'wait until the lease of the current holder expires',
   level: 'upgrade every peer, then: shoal cluster upgrade',
   behind: 'upgrade these peers, or remove those that are permanently gone: shoal peer remove PEER',
+  quota: 'delete volumes, or have an admin replace the token that sets the quota: shoal token list',
   token_used: 'create a new token: shoal cluster token',
   token_expired: 'create a new token: shoal cluster token',
   locked: 'wait until the lock ends, which shoal snapshot list shows; it cannot be overridden',

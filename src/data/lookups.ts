@@ -2,8 +2,10 @@
 // snapshot through a *reader*: a hidden, read-only volume record that is named `VOLUME@SNAPSHOT`.
 import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
+import { checkExpectedId } from './id-precondition.ts'
 import {
   type ClusterState,
+  isActive,
   isRecycled,
   placementsOf,
   type RecycledVolume,
@@ -30,7 +32,10 @@ export function fullName({ volume, snapshot }: OwnedSnapshot): string {
  */
 export function findVolume(state: ClusterState, name: string): VolumeRecord {
   const volume = volumeNamed(state, name)
-  if (volume) return volume
+  if (volume) {
+    checkExpectedId(name, volume.id)
+    return volume
+  }
   if (isSnapshotName(name)) {
     throw new ShoalError('usage', `${name} names a snapshot, but a volume is required`, {
       why: 'a snapshot never changes; shoal snapshot --help lists the commands for snapshots',
@@ -61,17 +66,37 @@ export function recycledNamed(state: ClusterState, name: string): RecycledVolume
 }
 
 /**
- * Looks up a sealed snapshot by its name `VOLUME@SNAPSHOT`.
+ * Looks up a sealed snapshot by its name `VOLUME@SNAPSHOT`. The form `VOLUME~ID@SNAPSHOT` stays valid
+ * if the volume is deleted without its snapshots.
  * @throws ShoalError `not_found`; `usage` for a malformed name.
  */
 export function findSnapshot(state: ClusterState, name: string): OwnedSnapshot {
-  const parts = parseSnapshotName(name)
-  const volume = findVolume(state, parts.volume)
+  const id = /^[^@]+?~(\d+)@/.exec(name)?.[1]
+  const parts = parseSnapshotName(name.replace(/~\d+@/, '@'))
+  const volume = findSnapshotOwner(state, id ? `${parts.volume}~${id}` : parts.volume)
   const snapshot = snapshotsOf(volume).find(one => one.name === parts.snapshot)
-  if (snapshot) return { volume, snapshot }
+  if (snapshot) {
+    checkExpectedId(name, snapshot.id)
+    return { volume, snapshot }
+  }
   throw new ShoalError('not_found', `snapshot ${name} does not exist`, {
     next: `list the snapshots: shoal snapshot list ${volume.name}`,
   })
+}
+
+/** Like `findVolume`, but `NAME~ID` selects an active volume, or a deleted one that keeps snapshots. */
+export function findSnapshotOwner(state: ClusterState, name: string): VolumeRecord {
+  if (!name.includes('~')) return findVolume(state, name)
+  const active = volumeNamed(state, name.split('~')[0]!)
+  if (active && `${active.name}~${active.id}` === name) return active
+  return (
+    state.volumes.find(one => hasKeptSnapshots(one) && one.name === name) ?? findVolume(state, name)
+  )
+}
+
+/** Whether the volume was deleted, and has snapshots that can still be cloned. */
+export function hasKeptSnapshots(volume: VolumeRecord): boolean {
+  return volume.keeps_snapshots && !isActive(volume) && snapshotsOf(volume).length > 0
 }
 
 /** Returns the snapshot that a clone or a reader depends on. It may have been deleted. */

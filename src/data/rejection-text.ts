@@ -1,5 +1,6 @@
 // Words a rejected command for the operator. The state machine knows volumes, peers, policies and
 // snapshots by their IDs, whereas the operator knows them by name. `ClusterPort` calls it.
+import { formatSize } from '../common/units.ts'
 import type { Rejection, RejectionSubject } from './command.ts'
 import type { ClusterState } from './state.ts'
 
@@ -27,6 +28,8 @@ export function describeRejection(rejection: Rejection, state: ClusterState): st
       return `cluster level ${rejection.level} is not supported by ${rejection.peers.map(id => named('peer', id)).join(', ')}`
     case 'locked':
       return `${named('snapshot', rejection.snapshot)} is locked`
+    case 'quota':
+      return `the volumes named ${rejection.prefix}* would exceed their quota: ${formatSize(rejection.used_bytes)} of ${formatSize(rejection.quota_bytes)} are provisioned`
     default:
       return rejection.message
   }

@@ -413,8 +413,8 @@ async function retry<T>(
 }
 
 /** Nothing would keep a second peer from mounting the same file system. */
-function refuseShared({ name, shared }: Volume): void {
-  if (!shared || isSnapshotName(name)) return
+function refuseShared({ name, shared, handover }: Volume): void {
+  if (!(shared || handover) || isSnapshotName(name)) return
   throw new ShoalError('refused', `${name} is shared`, {
     why: 'ext4 and XFS are destroyed if they are mounted on two peers at once',
     next: `shoal volume set ${name} --no-shared; or, for a cluster file system: shoal attach ${name}`,

@@ -58,9 +58,9 @@ export class Forwarder {
     if (!identity || !endpoint) throw notServing(name)
     const socket = await connectToAny(name, endpoint.request)
     const { method, url: path, body, caller, signal } = forwarded
-    const claim = Buffer.from(JSON.stringify([caller.token, caller.role, caller.user])).toString(
-      'base64url',
-    )
+    const claim = Buffer.from(
+      JSON.stringify([caller.token, caller.role, caller.user, caller.prefix]),
+    ).toString('base64url')
     const signature = Buffer.from(signerOf(identity.seed)(signedBytes(socket, claim)))
     const authorization = `Peer ${this.#self.id()}.${claim}.${signature.toString('base64url')}`
     const content = body && {
@@ -90,8 +90,10 @@ export class Forwarder {
         next: 'send it through a peer that has not been removed: shoal peer list',
       })
     }
-    const [token, role, user = null] = JSON.parse(Buffer.from(claim, 'base64url').toString())
-    return { token, user, role, via: sender.name }
+    const [token, role, user = null, prefix = null] = JSON.parse(
+      Buffer.from(claim, 'base64url').toString(),
+    )
+    return { token, user, role, prefix, via: sender.name }
   }
 }
 

@@ -11,10 +11,17 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 export interface TokenView {
   name: string
   role: Role
+  /** The start of the names of the only volumes that the token may use. */
+  prefix: string | null
+  /** The limit on the sum of their sizes, in bytes. */
+  quota: number | null
   state: 'active' | 'expired'
   created_at: string
   expires_at: string
 }
+
+/** The limits of a new token. */
+export type TokenLimits = Pick<TokenView, 'prefix' | 'quota'>
 
 const secretBytes = 32
 const askForToken = 'ask an administrator for a new one: shoal token create NAME --role ROLE'
@@ -31,8 +38,14 @@ export class ApiTokens {
    * Creates a token. The result is the only place where its secret appears.
    * @throws ShoalError `exists` if the name is taken; `usage` if it is invalid.
    */
-  async create(name: string, role: Role, ttlMs: number): Promise<TokenView & { token: string }> {
+  async create(
+    name: string,
+    role: Role,
+    ttlMs: number,
+    limits: TokenLimits = { prefix: null, quota: null },
+  ): Promise<TokenView & { token: string }> {
     checkName('token', name)
+    const scope = checkScope(role, limits)
     if ((await this.list()).some(one => one.name === name)) {
       throw new ShoalError('exists', `token ${name} already exists`, {
         next: `choose another name, or revoke it first: shoal token revoke ${name}`,
@@ -40,7 +53,14 @@ export class ApiTokens {
     }
     const token = `shoal_${systemRandom.hex(secretBytes)}`
     const hash = hashOf(token)
-    await this.#cluster.propose({ type: 'create_api_token', name, hash, role, ttl_ms: ttlMs })
+    await this.#cluster.propose({
+      type: 'create_api_token',
+      name,
+      hash,
+      role,
+      ttl_ms: ttlMs,
+      scope,
+    })
     return { ...(await this.#show(name)), token }
   }
 
@@ -49,6 +69,8 @@ export class ApiTokens {
     return state.api_tokens.map(record => ({
       name: record.name,
       role: record.role,
+      prefix: record.scope?.prefix ?? null,
+      quota: record.scope?.quota_bytes ?? null,
       state: record.expires_ms <= nowMs ? 'expired' : 'active',
       created_at: new Date(record.created_ms).toISOString(),
       expires_at: new Date(record.expires_ms).toISOString(),
@@ -81,7 +103,13 @@ export class ApiTokens {
       const message = `token ${found.name} expired at ${new Date(found.expires_ms).toISOString()}`
       throw new ShoalError('unauthorized', message, { next: askForToken })
     }
-    return { token: found.name, user: null, role: found.role, via: null }
+    return {
+      token: found.name,
+      user: null,
+      role: found.role,
+      prefix: found.scope?.prefix ?? null,
+      via: null,
+    }
   }
 
   async #show(name: string): Promise<TokenView> {
@@ -92,6 +120,21 @@ export class ApiTokens {
       next: 'list the tokens: shoal token list',
     })
   }
+}
+
+function checkScope(role: Role, { prefix, quota }: TokenLimits) {
+  if (prefix === null && quota === null) return null
+  if (prefix === null) {
+    throw new ShoalError('usage', 'a quota needs a prefix', {
+      next: 'add the text with which the names of the volumes begin, as in --prefix k8s-',
+    })
+  }
+  if (role === 'admin') {
+    throw new ShoalError('usage', 'an admin token cannot be limited to a prefix', {
+      next: 'use the role operator',
+    })
+  }
+  return { prefix: checkName('prefix', prefix), quota_bytes: quota }
 }
 
 function hashOf(token: string): string {

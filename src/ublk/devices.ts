@@ -3,6 +3,7 @@
 // links in /dev/shoal and explains refusals.
 
 import { ShoalError } from '../common/errors.ts'
+import { type AttachSettings, attachOptions } from '../data/attach-options.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
   attachedElsewhereError,
@@ -13,12 +14,13 @@ import {
 import type { ServedDevice } from '../data/protocol.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
+import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { findHolders } from './holders.ts'
 import type { DeviceLinks } from './links.ts'
 
 /** Parameters of `shoal attach`. */
-export interface AttachRequest {
+export interface AttachRequest extends AttachSettings {
   volume: string
   via: 'auto' | 'ublk' | 'nbd'
   read_only: boolean
@@ -86,8 +88,12 @@ export class Devices {
   async attach(wanted: AttachRequest): Promise<DeviceView> {
     refuseIfPeerRemoved(await this.#cluster.state(), this.#selfId())
     const volume = await openAttachable(this.#cluster, wanted.volume, this.#selfId())
-    const request = { ...wanted, read_only: wanted.read_only || volume.reader !== null }
-    refuseIfReceiving(await this.#cluster.state(), volume)
+    const state = await this.#cluster.state()
+    const { via, queues, takeover } = wanted
+    const read_only = wanted.read_only || volume.reader !== null
+    const options = attachOptions(state, wanted)
+    const request = { volume: wanted.volume, via, read_only, queues, takeover, options }
+    refuseIfReceiving(state, volume)
     await this.#refuseForeignLink(request.volume)
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data
@@ -218,7 +224,13 @@ export class Devices {
   }
 
   async #setLink(volume: string, device: string): Promise<void> {
-    await this.#links.set(volume, device).catch(() => undefined)
+    const state = await this.#cluster.state().catch(() => null)
+    const record =
+      state &&
+      (volumeNamed(state, volume) ??
+        state.readers.find(one => one.name === volume && one.reader === this.#selfId()))
+    const noProbe = record && attachmentOn(record, this.#selfId())?.no_probe
+    await this.#links.set(volume, device, noProbe === true).catch(() => undefined)
   }
 
   async #view(served: ServedDevice): Promise<DeviceView> {

@@ -33,10 +33,10 @@ export class DeviceLinks {
   }
 
   /** Creates or replaces the volume's link atomically, and returns its path. */
-  async set(volume: string, device: string): Promise<string> {
+  async set(volume: string, device: string, noProbe = false): Promise<string> {
     await mkdir(this.#dir, { recursive: true })
     const path = this.path(volume)
-    const isExcluded = this.#noProbe.some(pattern => matchesGlob(volume, pattern))
+    const isExcluded = noProbe || this.#noProbe.some(pattern => matchesGlob(volume, pattern))
     const isMarkChanged = await this.#markNoProbe(volume, isExcluded)
     if ((await this.read(volume)) === device && !isMarkChanged) return path
     const temporary = join(this.#dir, `.${volume}.new`)

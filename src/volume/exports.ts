@@ -1,27 +1,43 @@
 // Implements the `shoal export` operations. An export serves a volume to NBD clients on a Unix
 // socket of this peer. The data process serves it; this service validates requests and explains
 // refusals.
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
+import { type AttachSettings, attachOptions } from '../data/attach-options.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
   attachedElsewhereError,
   isAttachedElsewhere,
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
+import type { CreateExportParams } from '../data/protocol.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
-import { type ClusterState, type ExportRecord, peerName } from '../data/state.ts'
+import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from '../data/state.ts'
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
 const servePollMs = 10
+/** The size of `sun_path`, without its terminating zero (unix(7)). */
+const socketPathBytesMax = 107
+
+/** The optional parameters of `shoal export create`. */
+export interface ExportSettings extends AttachSettings {
+  /** Serve the export on a socket of its own, which offers no other. */
+  own_socket?: boolean | undefined
+}
 
 /** Dependencies of `Exports`. */
 export interface ExportsInit {
   /** Path of the socket that NBD clients connect to. */
   socketPath: string
+  /** The directory of the sockets that serve one export each. */
+  socketDir: string
+  /** Gives such a socket the permissions of the common one. */
+  shareSocket: (path: string) => Promise<void>
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
 }
@@ -47,16 +63,29 @@ export class Exports {
    *   unless `takeover` fences that peer; `conflict` if this peer is being removed, or the export
    *   ends meanwhile; `timeout` if it exists but is not served yet.
    */
-  async create(volumeName: string, takeover = false): Promise<ExportView> {
+  async create(
+    volumeName: string,
+    takeover = false,
+    settings: ExportSettings = {},
+  ): Promise<ExportView> {
     const state = await this.#cluster.state()
     const self = this.#init.selfId()
     refuseIfPeerRemoved(state, self)
     const volume = await openAttachable(this.#cluster, volumeName, self)
     refuseIfReceiving(state, volume)
-    const here = lastingExports(state, volume.id).find(one => one.peer === self)
+    const socket = settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
+    const here = lastingExports(state, volume.id).find(
+      one => one.peer === self && one.endpoint.path === socket,
+    )
     let created: { export_id: number; socket: string }
     try {
-      created = await this.#request(volumeName, takeover)
+      created = await this.#request({
+        volume: volumeName,
+        kind: 'nbd',
+        socket,
+        takeover,
+        options: attachOptions(state, settings),
+      })
     } catch (thrown) {
       // An existing export is still served while there is no quorum.
       if (here && isUnavailable(thrown)) return exportView(state, here)
@@ -64,6 +93,7 @@ export class Exports {
     }
     this.#cluster.invalidate()
     await this.#untilServed(created.export_id, volume.id, volumeName)
+    if (settings.own_socket) await this.#share(socket)
     return {
       id: created.export_id,
       volume: volumeName,
@@ -91,10 +121,48 @@ export class Exports {
     })
   }
 
-  async #request(volume: string, takeover: boolean) {
-    const socket = this.#init.socketPath
+  /** The path depends only on the name, so that a migrating machine finds it on every host. */
+  #ownSocket(state: ClusterState, { id, name }: VolumeRecord): string {
+    const path = join(this.#init.socketDir, `${name}.sock`)
+    if (Buffer.byteLength(path) > socketPathBytesMax) {
+      throw new ShoalError('usage', `${path} is too long for a unix socket`, {
+        next: 'give the volume a shorter name, or use the common socket',
+      })
+    }
+    const own = state.exports.filter(
+      one => one.peer === this.#init.selfId() && one.endpoint.path !== this.#init.socketPath,
+    )
+    const renamed = own.find(one => (one.endpoint.path === path) !== (one.volume === id))
+    if (!renamed) return path
+    const { volume } = exportView(state, renamed)
+    throw new ShoalError(
+      'conflict',
+      `${volume} was renamed, and still has the socket ${renamed.endpoint.path}`,
+      {
+        next: `stop its clients, then: shoal export delete ${volume}`,
+      },
+    )
+  }
+
+  async #share(socket: string): Promise<void> {
+    if (existsSync(socket)) return this.#init.shareSocket(socket)
+    throw new ShoalError('io', `the export exists, but ${socket} could not be opened`, {
+      next: "check the data process's log",
+    })
+  }
+
+  /** Restores the permissions of the exports' own sockets, which a new data process has opened again. */
+  async shareSockets(): Promise<void> {
+    const { socketPath, selfId, shareSocket } = this.#init
+    for (const { peer, endpoint } of (await this.#cluster.state()).exports) {
+      const isOwn = peer === selfId() && endpoint.path !== socketPath
+      if (isOwn && existsSync(endpoint.path)) await shareSocket(endpoint.path)
+    }
+  }
+
+  async #request(request: CreateExportParams) {
+    const { volume } = request
     try {
-      const request = { volume, kind: 'nbd', socket, takeover } as const
       return await this.#cluster.data.request('export.create', request)
     } catch (thrown) {
       if (!isAttachedElsewhere(thrown)) throw thrown

@@ -67,11 +67,16 @@ export class RecycleBin {
 
   /**
    * Moves a volume with its snapshots to the bin, and returns its entry there. Returns null if the
-   * deletion was final, because of `purge` or because the retention is 0.
+   * deletion was final, because of `purge` or because the retention is 0. With `keepSnapshots`,
+   * the snapshots stay usable as `NAME~ID@SNAPSHOT` until they are deleted themselves.
    * @throws ShoalError `busy` if it or a snapshot is attached or exported; `refused` if it is
    *   protected or a snapshot is locked.
    */
-  async delete(name: string, purge: boolean): Promise<DeletedVolumeView | null> {
+  async delete(
+    name: string,
+    purge: boolean,
+    keepSnapshots = false,
+  ): Promise<DeletedVolumeView | null> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     refuseIfProtected(volume)
@@ -79,11 +84,18 @@ export class RecycleBin {
     const nowMs = await this.#cluster.nowMs()
     for (const snapshot of snapshotsOf(volume))
       refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
-    const type = purge ? 'delete_volume' : 'recycle_volume'
-    await this.#cluster.propose({ type, volume: volume.id })
+    const keeps = keepSnapshots && snapshotsOf(volume).length > 0
+    const plain = purge ? 'delete_volume' : 'recycle_volume'
+    await this.#cluster.propose({
+      type: keeps ? 'recycle_keeping_snapshots' : plain,
+      volume: volume.id,
+    })
     const after = await this.#cluster.state()
     const kept = after.volumes.find(one => one.id === volume.id)
-    return kept && isRecycled(kept) ? viewOf(after, kept, null) : null
+    if (!kept || !isRecycled(kept)) return null
+    if (!purge) return viewOf(after, kept, null)
+    await this.purge(kept.name)
+    return null
   }
 
   /**

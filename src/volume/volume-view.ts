@@ -55,6 +55,8 @@ export interface VolumeView {
   protected: boolean
   /** Whether several peers may attach the volume at once. */
   shared: boolean
+  /** Whether two peers have attached the volume for the duration of a live migration. */
+  handover: boolean
   /** The oldest attachment, which is the only one unless the volume is shared. */
   attached: AttachmentView | null
   attachments: AttachmentView[]
@@ -86,6 +88,8 @@ export interface AttachmentView {
   via: string
   read_only: boolean
   generation: number
+  /** Whether the attachment ends when its host boots. */
+  transient: boolean
 }
 
 /** An export as the API shows it. `uri` is the address for NBD clients. */
@@ -98,16 +102,16 @@ export interface ExportView {
 }
 
 /**
- * Builds the views of all volumes outside the recycle bin. `usage` is keyed by volume ID. Each
+ * Builds the views of `listed`, by default all outside the recycle bin. `usage` is keyed by volume ID. Each
  * policy's PGs are scanned only once.
  */
 export function volumeViews(
   state: ClusterState,
   presenceOf: PresenceOf,
   usage: ReadonlyMap<number, Used> = new Map(),
+  listed: readonly VolumeRecord[] = state.volumes.filter(volume => !volume.recycled),
 ): VolumeView[] {
   const stateOf = statesOf(state, state.policies, presenceOf)
-  const listed = state.volumes.filter(volume => !volume.recycled)
   return listed.map(volume => viewOf(state, volume, usage.get(volume.id) ?? null, stateOf))
 }
 
@@ -141,12 +145,13 @@ function viewOf(
   used: Used | null,
   stateOf: StateOf,
 ): VolumeView {
-  const attachments = volume.attachments.map(({ peer, via, read_only, generation }) => ({
+  const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
     peer: peerName(state, peer),
     via,
     // The read-only flag belongs to a device, and does not apply once only an export remains.
     read_only: via !== 'export' && read_only,
     generation,
+    transient: Boolean(boot),
   }))
   const parent = parentOf(state, volume)
   const policy = state.policies.find(one => one.id === volume.policy)
@@ -163,7 +168,8 @@ function viewOf(
     conversion: conversionView(state, volume),
     state: isActive(volume) ? stateOf(volume) : deletionState(volume),
     protected: volume.protected,
-    shared: volume.shared,
+    shared: volume.shared && !volume.is_handing_over,
+    handover: volume.is_handing_over,
     attached: attachments[0] ?? null,
     attachments,
     head: volume.head.owner && peerName(state, volume.head.owner.peer),

@@ -5,7 +5,13 @@ import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
-import { checkLabels, type Labels } from '../common/labels.ts'
+import {
+  checkLabelChanges,
+  checkLabels,
+  cloneSourceLabel,
+  type LabelChanges,
+  type Labels,
+} from '../common/labels.ts'
 import { checkNewVolumeName } from '../common/names.ts'
 import { countUsable } from '../common/shards.ts'
 import { formatExactSize, formatSize } from '../common/units.ts'
@@ -13,12 +19,13 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { releaseAdvice } from '../data/held-elsewhere.ts'
 import { explainLock } from '../data/locks.ts'
-import { findIntactVolume, findSnapshot, findVolume } from '../data/lookups.ts'
+import { findIntactVolume, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
   dataShards,
   hasData,
+  isActive,
   isAttached,
   type PgRecord,
   peerName,
@@ -29,12 +36,12 @@ import {
 } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
+import { differentError, isTaken, refuseDifferent } from './if-absent.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
+import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type FenceRequest, fence, setShared } from './sharing.ts'
-import { refuseRepeated } from './snapshots/guards.ts'
-import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
 import type { MeasureVolumes } from './usage.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
@@ -50,13 +57,8 @@ export interface NewVolume {
   block_size: 512 | 4096
   shared?: boolean
   labels?: Labels
-}
-
-/** Parameters of `shoal volume clone`. A null `policy` means that of the snapshot's volume. */
-export interface NewClones {
-  names: string[]
-  policy: string | null
-  labels?: Labels
+  /** Accept an equal volume of this name. */
+  if_absent?: boolean
 }
 
 /** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
@@ -85,16 +87,19 @@ export class Volumes {
     this.#measure = measure
   }
 
-  async list(): Promise<VolumeView[]> {
+  /** Lists volumes by ID, without the recycle bin. `active` also omits those that were purged. */
+  async list(query: ListQuery & { active?: boolean } = {}): Promise<VolumeView[]> {
     const state = await this.#cluster.state()
-    const listed = state.volumes.filter(one => hasData(one) && !one.recycled)
-    const usage = await this.#measure(state, listed)
-    return volumeViews(state, this.#presenceOf, usage)
+    const all = state.volumes.filter(one => (query.active ? isActive(one) : !one.recycled))
+    const page = selectPage(all, query)
+    const usage = await this.#measure(state, query.usage === false ? [] : page.filter(hasData))
+    return volumeViews(state, this.#presenceOf, usage, page)
   }
 
-  async show(name: string): Promise<VolumeView> {
+  async show(name: string, isMeasured = true): Promise<VolumeView> {
     const state = await this.#cluster.state()
     const volume = findIntactVolume(state, name)
+    if (!isMeasured) return volumeView(state, volume, null, this.#presenceOf)
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
     const used = usedBytes(state, volume, usage.written_bytes)
     return volumeView(state, volume, used, this.#presenceOf)
@@ -164,19 +169,23 @@ export class Volumes {
   async create(wanted: NewVolume): Promise<VolumeView> {
     const name = checkNewVolumeName(wanted.name)
     const size_bytes = checkSize(wanted.size)
+    const { block_size, shared = false } = wanted
+    const labels = checkLabels(wanted.labels ?? {})
     const state = await this.#cluster.state()
-    refuseTaken(state, name)
-    const policy = choosePolicy(state, wanted.policy)
-    const { block_size } = wanted
-    await this.#cluster.propose({
-      type: 'create_volume',
-      name,
-      size_bytes,
-      block_size,
-      policy: policy.id,
-      labels: checkLabels(wanted.labels ?? {}),
-    })
-    return wanted.shared ? this.setShared(name, true) : this.#find(name)
+    try {
+      refuseTaken(state, name)
+      const policy = choosePolicy(state, wanted.policy).id
+      const fields = { name, size_bytes, block_size, policy, labels, shared }
+      await this.#cluster.propose({ type: 'create_volume', ...fields })
+    } catch (thrown) {
+      if (!wanted.if_absent || !isTaken(thrown)) throw thrown
+      const existing = await this.#find(name)
+      const isClone = existing.parent !== null || cloneSourceLabel in existing.labels
+      const policy = wanted.policy ?? defaults.policyName
+      if (isClone) throw differentError(name, 'source')
+      refuseDifferent(existing, { size: size_bytes, block_size, policy, shared }, labels)
+    }
+    return this.#find(name)
   }
 
   /** See `setShared` in ./sharing.ts. */
@@ -192,22 +201,14 @@ export class Volumes {
   }
 
   /**
-   * Creates writable volumes from the snapshot `source`, all or none.
-   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full.
+   * Changes some labels of a volume. A null value removes the label.
+   * @throws ShoalError `usage` for an invalid label, or too many.
    */
-  async clone(source: string, { names, ...wanted }: NewClones): Promise<VolumeView[]> {
-    refuseRepeated(names)
-    const state = await this.#cluster.state()
-    const { volume, snapshot } = findSnapshot(state, source)
-    for (const name of names) refuseTaken(state, checkNewVolumeName(name))
-    const policy = wanted.policy === null ? volume.policy : choosePolicy(state, wanted.policy).id
-    const labels = checkLabels(wanted.labels ?? {})
-    refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
-    const ids = { volume: volume.id, snapshot: snapshot.id, policy }
-    const applied = await this.#cluster.propose({ type: 'clone_snapshot', ...ids, names, labels })
-    const created = new Set(applied.type === 'volumes' ? applied.volumes : [])
-    const all = volumeViews(await this.#cluster.state(), this.#presenceOf)
-    return all.filter(one => created.has(one.id))
+  async setLabels(name: string, changes: LabelChanges): Promise<VolumeView> {
+    const { id, labels } = findVolume(await this.#cluster.state(), name)
+    checkLabelChanges(labels, changes)
+    await this.#cluster.propose({ type: 'set_labels', volume: id, snapshot: null, changes })
+    return this.#find(name)
   }
 
   /**
@@ -262,7 +263,8 @@ export class Volumes {
   }
 }
 
-function refuseTaken(state: ClusterState, name: string): void {
+/** @throws ShoalError `exists` if an active volume has this name. */
+export function refuseTaken(state: ClusterState, name: string): void {
   if (!volumeNamed(state, name)) return
   throw new ShoalError('exists', `volume ${name} already exists`, {
     next: `choose another name, or inspect it: shoal volume show ${name}`,
@@ -306,7 +308,8 @@ function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): voi
   })
 }
 
-function checkSize(size: number): number {
+/** @throws ShoalError `bad_request` unless a volume can have `size` bytes. */
+export function checkSize(size: number): number {
   if (size > 0 && size <= sizeBytesMax && size % alignBytes === 0) return size
   const rounded = Math.max(1, Math.ceil(size / 2 ** 20)) * 2 ** 20
   throw new ShoalError('bad_request', `${size} bytes is not a valid volume size`, {
@@ -315,7 +318,8 @@ function checkSize(size: number): number {
   })
 }
 
-function choosePolicy(state: ClusterState, wanted: string | null) {
+/** Returns the policy `wanted`, or the default one. @throws ShoalError `not_found`. */
+export function choosePolicy(state: ClusterState, wanted: string | null) {
   const name = wanted ?? defaults.policyName
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy

@@ -7,11 +7,14 @@ import { ShoalError } from '../../common/errors.ts'
 import { type Caller, type Role, requireRole } from '../../common/roles.ts'
 import type { Services } from '../services.ts'
 import { FailedAttempts } from './failed-attempts.ts'
+import { requireScopedOperation } from './scope.ts'
 
 declare module 'fastify' {
   interface FastifyContextConfig {
     /** The least role that may use the route. A `public` route needs no token. */
     role?: Role | 'public'
+    /** The name of a typed route. */
+    operation?: string
   }
   interface FastifyRequest {
     /** The authenticated sender. It is not set on public routes. */
@@ -34,6 +37,8 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
       throw countFailure(failures, request, reply, thrown)
     })
     requireRole(request.caller, required, `${request.method} ${url}`)
+    if (!request.is404)
+      requireScopedOperation(request.caller, config.operation, `${request.method} ${url}`)
     // An operation may take hours without any traffic.
     request.raw.socket.setTimeout(0)
   })
@@ -46,7 +51,13 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
 export async function identifyCaller(services: Services, request: FastifyRequest): Promise<Caller> {
   const { socket, headers } = request.raw
   if (!(socket instanceof TLSSocket))
-    return { token: null, user: await services.localUser(socket), role: 'admin', via: null }
+    return {
+      token: null,
+      user: await services.localUser(socket),
+      role: 'admin',
+      prefix: null,
+      via: null,
+    }
   const [, scheme, credentials = ''] = /^(\w+) +(\S+)$/.exec(headers.authorization ?? '') ?? []
   if (scheme?.toLowerCase() === 'bearer') return services.tokens.authenticate(credentials)
   if (scheme === 'Peer' && !socket.destroyed)

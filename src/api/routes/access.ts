@@ -8,9 +8,16 @@ import { Default, Name, Nullable } from './schemas.ts'
 
 const Role = Type.Enum([...roles])
 
+const Prefix = Nullable(Type.String({ description: 'limits the token to volumes named like this' }))
+const Quota = Nullable(
+  Type.Integer({ minimum: 0, description: 'bytes; limits the sum of the sizes of those volumes' }),
+)
+
 const tokenFields = {
   name: Type.String(),
   role: Role,
+  prefix: Prefix,
+  quota: Quota,
   state: Type.Enum(['active', 'expired']),
   created_at: Type.String(),
   expires_at: Type.String(),
@@ -25,6 +32,8 @@ export const accessRoutes = {
       body: Type.Object({
         name: Name,
         role: Role,
+        prefix: Type.Optional(Prefix),
+        quota: Type.Optional(Quota),
         ttl_ms: Default(
           Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
           parseDuration(defaults.apiToken.lifetime),
@@ -32,7 +41,8 @@ export const accessRoutes = {
       }),
       reply: Type.Object({ ...tokenFields, token: Type.String() }),
     },
-    ({ services, body }) => services.tokens.create(body.name, body.role, body.ttl_ms),
+    ({ services, body: { name, role, ttl_ms, prefix = null, quota = null } }) =>
+      services.tokens.create(name, role, ttl_ms, { prefix, quota }),
   ),
   'token.list': define(
     {

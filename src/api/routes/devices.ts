@@ -1,6 +1,7 @@
 // The API routes that expose volumes on this peer, as block devices or NBD exports.
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
+import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { ById, Default, Flag, Name } from './schemas.ts'
 import { ExportSchema } from './volumes.ts'
@@ -21,6 +22,14 @@ const DeviceSchema = Type.Object({
   clients: Type.Integer(),
 })
 
+const attachFields = {
+  takeover: Type.Optional(Type.Boolean()),
+  handover_from: Type.Optional(
+    Type.String({ description: 'this peer may keep the volume until either attachment ends' }),
+  ),
+  transient: Type.Optional(Type.Boolean({ description: 'end the attachment when the host boots' })),
+}
+
 const Force = Type.Object({ force: Type.Optional(Type.Boolean()) })
 
 /** The `device.*` and `export.*` routes. */
@@ -31,7 +40,8 @@ export const deviceRoutes = {
       summary: 'List the devices and exports that this peer serves',
       reply: Type.Array(DeviceSchema),
     },
-    ({ services }) => services.devices.list(),
+    async ({ services, caller }) =>
+      (await services.devices.list()).filter(one => isInScope(caller, one.volume)),
   ),
   'device.attach': define(
     {
@@ -43,11 +53,17 @@ export const deviceRoutes = {
         via: Default(Type.Enum(['auto', 'ublk', 'nbd']), defaults.via),
         read_only: Flag(),
         queues: Default(Type.Integer({ minimum: 0, maximum: 64 }), defaults.queues),
-        takeover: Type.Optional(Type.Boolean()),
+        ...attachFields,
+        no_probe: Type.Optional(
+          Type.Boolean({ description: "keep udev and LVM away from the device's content" }),
+        ),
       }),
       reply: DeviceSchema,
     },
-    ({ services, body }) => services.devices.attach({ ...body, takeover: body.takeover === true }),
+    async ({ services, body }) => {
+      await services.releases.prepareAttach(body.volume)
+      return services.devices.attach({ ...body, takeover: body.takeover === true })
+    },
   ),
   'device.detach': define(
     {
@@ -65,7 +81,8 @@ export const deviceRoutes = {
   ),
   'export.list': define(
     { endpoint: 'GET /v1/exports', summary: 'List exports', reply: Type.Array(ExportSchema) },
-    ({ services }) => services.exports.list(),
+    async ({ services, caller }) =>
+      (await services.exports.list()).filter(one => isInScope(caller, one.volume)),
   ),
   'export.create': define(
     {
@@ -75,11 +92,17 @@ export const deviceRoutes = {
       body: Type.Object({
         volume: Name,
         kind: Default(Type.Literal('nbd'), 'nbd'),
-        takeover: Type.Optional(Type.Boolean()),
+        ...attachFields,
+        own_socket: Type.Optional(
+          Type.Boolean({ description: 'use a socket that serves only this export' }),
+        ),
       }),
       reply: ExportSchema,
     },
-    ({ services, body }) => services.exports.create(body.volume, body.takeover === true),
+    async ({ services, body }) => {
+      await services.releases.prepareAttach(body.volume)
+      return services.exports.create(body.volume, body.takeover === true, body)
+    },
   ),
   'export.delete': define(
     {

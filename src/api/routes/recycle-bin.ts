@@ -39,12 +39,19 @@ export const recycleBinRoutes = {
         purge: Type.Optional(
           Type.Boolean({ description: 'delete it permanently; requires the role admin' }),
         ),
+        keep_snapshots: Type.Optional(
+          Type.Boolean({ description: 'its snapshots stay usable, as NAME~ID@SNAPSHOT' }),
+        ),
       }),
       reply: Nullable(DeletedVolumeSchema),
     },
     ({ services, caller, params, query }) => {
       if (query.purge) requireRole(caller, 'admin', 'purging a volume')
-      return services.recycleBin.delete(params.name, query.purge === true)
+      return services.recycleBin.delete(
+        params.name,
+        query.purge === true,
+        query.keep_snapshots === true,
+      )
     },
   ),
   'volume.list_deleted': define(

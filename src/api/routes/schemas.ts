@@ -51,6 +51,36 @@ export const DomainLimits = Type.Object(
   { additionalProperties: false },
 )
 
+/** The query parameters of the routes that show volumes or snapshots. */
+export const readQueryFields = {
+  usage: Type.Optional(
+    Type.Boolean({ description: 'false leaves `used` null, and queries no disk' }),
+  ),
+  current: Type.Optional(
+    Type.Boolean({ description: 'include every acknowledged change, or fail without a quorum' }),
+  ),
+}
+
+/** The query parameters that filter and page a list of volumes or snapshots. */
+export const listQueryFields = {
+  prefix: Type.Optional(Type.String({ maxLength: 255, description: 'the start of the names' })),
+  label: Type.Optional(
+    Type.Array(Type.String(), { maxItems: 32, description: 'KEY or KEY=VALUE; all must match' }),
+  ),
+  after: Type.Optional(
+    Type.Integer({ minimum: 0, description: 'the `id` with which the previous page ended' }),
+  ),
+  limit: Type.Optional(
+    Type.Integer({ minimum: 1, description: 'the size of a page; a shorter one is the last' }),
+  ),
+  ...readQueryFields,
+}
+
+/** The field of a creation that makes it idempotent. */
+export const IfAbsent = Type.Optional(
+  Type.Boolean({ description: 'return an equal object of this name instead of `exists`' }),
+)
+
 /** The query of the disk and peer removal routes. */
 export const RemovalQuery = Type.Object({
   force: Type.Optional(Type.Boolean()),

@@ -1,8 +1,18 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/volume.
 import { Type } from 'typebox'
+import { narrowToScope } from '../access/scope.ts'
 import { define } from '../route.ts'
-import { Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
-import { LabelsSchema, ScheduleSchema, VolumeSchema } from './volumes.ts'
+import {
+  Flag,
+  IfAbsent,
+  listQueryFields,
+  Name,
+  Nullable,
+  OrNull,
+  readQueryFields,
+  Strict,
+} from './schemas.ts'
+import { LabelChangesSchema, LabelsSchema, ScheduleSchema, VolumeSchema } from './volumes.ts'
 
 const centuryMs = 36_525 * 86_400_000
 
@@ -19,6 +29,9 @@ function Milliseconds(description: string) {
 const SnapshotSchema = Type.Object({
   name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
   volume: Type.String(),
+  volume_id: Type.Integer({
+    description: 'VOLUME~VOLUME_ID@SNAPSHOT stays valid if the volume is deleted without it',
+  }),
   id: Type.Integer(),
   identity: Type.String({ description: '32 hex digits, which a received copy keeps' }),
   group: Type.Integer({ description: 'equal for the snapshots that were taken at one instant' }),
@@ -36,6 +49,16 @@ const SnapshotSchema = Type.Object({
   schedule_ms: Nullable(Type.Integer({ description: 'the interval of the schedule that took it' })),
   clones: Type.Array(Type.String()),
   attached: Type.Array(Type.Object({ peer: Type.String(), via: Type.String() })),
+  labels: LabelsSchema,
+})
+
+const NewClonesSchema = Type.Object({
+  names: Type.Array(Type.String(), { minItems: 1, maxItems: 10_000 }),
+  policy: OrNull(Type.String({ description: 'by default that of the source' })),
+  labels: Type.Optional(LabelsSchema),
+  size: Type.Optional(Type.Integer({ description: 'bytes; at least the size of the source' })),
+  shared: Type.Optional(Type.Boolean()),
+  if_absent: IfAbsent,
 })
 
 /** The `snapshot.*` and `schedule.*` routes, and those that create and flatten clones. */
@@ -43,23 +66,41 @@ export const snapshotRoutes = {
   'snapshot.list': define(
     {
       endpoint: 'GET /v1/snapshots',
-      summary: 'List snapshots, oldest first for each volume',
+      summary: 'List snapshots, oldest first for each volume; pages are in the order of IDs',
       query: Type.Object({
+        ...listQueryFields,
         volume: Type.Optional(Name),
         all: Type.Optional(Type.Boolean({ description: 'include deleted ones that have clones' })),
       }),
       reply: Type.Array(SnapshotSchema),
     },
-    ({ services, query }) => services.snapshots.list(query.volume ?? null, query.all === true),
+    ({ services, caller, query }) =>
+      services.snapshots.list(
+        query.volume ?? null,
+        query.all === true,
+        narrowToScope(caller, query),
+      ),
   ),
   'snapshot.show': define(
     {
       endpoint: 'GET /v1/snapshots/:name',
       summary: 'Show a snapshot',
       params: BySnapshot,
+      query: Type.Object(readQueryFields),
       reply: SnapshotSchema,
     },
-    ({ services, params }) => services.snapshots.show(params.name),
+    ({ services, params, query }) => services.snapshots.show(params.name, query.usage !== false),
+  ),
+  'snapshot.label': define(
+    {
+      endpoint: 'POST /v1/snapshots/:name/labels',
+      role: 'operator',
+      summary: 'Set or remove labels of a snapshot',
+      params: BySnapshot,
+      body: LabelChangesSchema,
+      reply: SnapshotSchema,
+    },
+    ({ services, params, body }) => services.snapshots.setLabels(params.name, body.labels),
   ),
   'snapshot.create': define(
     {
@@ -72,6 +113,8 @@ export const snapshotRoutes = {
         keep_ms: OrNull(Milliseconds('delete them automatically after this time')),
         lock_ms: OrNull(Milliseconds('forbid their deletion for this time, with no override')),
         freeze: Flag('freeze the file systems, which must be mounted on this peer'),
+        labels: Type.Optional(LabelsSchema),
+        if_absent: IfAbsent,
       }),
       reply: Type.Array(SnapshotSchema),
     },
@@ -111,14 +154,22 @@ export const snapshotRoutes = {
       role: 'operator',
       summary: 'Create writable volumes from a snapshot, all or none',
       params: BySnapshot,
-      body: Type.Object({
-        names: Type.Array(Type.String(), { minItems: 1, maxItems: 10_000 }),
-        policy: OrNull(Type.String({ description: "by default that of the snapshot's volume" })),
-        labels: Type.Optional(LabelsSchema),
-      }),
+      body: NewClonesSchema,
       reply: Type.Array(VolumeSchema),
     },
-    ({ services, params, body }) => services.volumes.clone(params.name, body),
+    ({ services, params, body, signal }) => services.clones.create(params.name, body, signal),
+  ),
+  'volume.clone_current': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/clones',
+      onlyAdds: true,
+      role: 'operator',
+      summary: 'Create writable volumes from the current content of a volume, all or none',
+      params: ByVolume,
+      body: NewClonesSchema,
+      reply: Type.Array(VolumeSchema),
+    },
+    ({ services, params, body, signal }) => services.clones.create(params.name, body, signal),
   ),
   'volume.flatten': define(
     {

@@ -3,8 +3,18 @@ import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { requireRole } from '../../common/roles.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
+import { narrowToScope } from '../access/scope.ts'
 import { define } from '../route.ts'
-import { Default, Flag, Name, Nullable, OrNull } from './schemas.ts'
+import {
+  Default,
+  Flag,
+  IfAbsent,
+  listQueryFields,
+  Name,
+  Nullable,
+  OrNull,
+  readQueryFields,
+} from './schemas.ts'
 
 /** An NBD export. `uri` is the address that clients connect to. */
 export const ExportSchema = Type.Object({
@@ -28,11 +38,19 @@ export const ScheduleSchema = Type.Object({
 /** The labels of a volume. */
 export const LabelsSchema = Type.Record(Type.String(), Type.String())
 
+/** The body of a request that changes some labels. */
+export const LabelChangesSchema = Type.Object({
+  labels: Type.Record(Type.String(), Nullable(Type.String()), {
+    description: 'null removes a label; those that are not named stay',
+  }),
+})
+
 const AttachmentSchema = Type.Object({
   peer: Type.String(),
   via: Type.String(),
   read_only: Type.Boolean(),
   generation: Type.Integer(),
+  transient: Type.Boolean({ description: 'it ends when its host boots' }),
 })
 
 /** A volume. */
@@ -68,6 +86,7 @@ export const VolumeSchema = Type.Object({
   }),
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
+  handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),
   attached: Nullable(AttachmentSchema),
   attachments: Type.Array(AttachmentSchema, {
     description: 'oldest first; `attached` is the first',
@@ -170,17 +189,26 @@ const RecoverySchema = Type.Object({
 /** The `volume.*` routes, except for deletion, scrubs and benchmarks. */
 export const volumeRoutes = {
   'volume.list': define(
-    { endpoint: 'GET /v1/volumes', summary: 'List volumes', reply: Type.Array(VolumeSchema) },
-    ({ services }) => services.volumes.list(),
+    {
+      endpoint: 'GET /v1/volumes',
+      summary: 'List volumes by ID, all at once or in pages',
+      query: Type.Object({
+        ...listQueryFields,
+        active: Type.Optional(Type.Boolean({ description: 'omit volumes that were purged' })),
+      }),
+      reply: Type.Array(VolumeSchema),
+    },
+    ({ services, caller, query }) => services.volumes.list(narrowToScope(caller, query)),
   ),
   'volume.show': define(
     {
       endpoint: 'GET /v1/volumes/:name',
       summary: 'Show a volume',
       params: ByName,
+      query: Type.Object(readQueryFields),
       reply: VolumeSchema,
     },
-    ({ services, params }) => services.volumes.show(params.name),
+    ({ services, params, query }) => services.volumes.show(params.name, query.usage !== false),
   ),
   'volume.layout': define(
     {
@@ -213,6 +241,7 @@ export const volumeRoutes = {
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
         shared: Type.Optional(Type.Boolean()),
         labels: Type.Optional(LabelsSchema),
+        if_absent: IfAbsent,
       }),
       reply: VolumeSchema,
     },
@@ -250,6 +279,34 @@ export const volumeRoutes = {
       reply: VolumeSchema,
     },
     ({ services, params, body }) => services.volumes.fence(params.name, body),
+  ),
+  'volume.release': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/release',
+      role: 'operator',
+      summary:
+        'Ensure that a peer no longer uses a volume: detach it there, or else fence the peer',
+      params: ByName,
+      body: Type.Object({
+        peer: OrNull(Type.String({ description: 'by default the peer that runs the request' })),
+        force: Flag('fence the peer even if it is reachable and the volume is in use there'),
+      }),
+      reply: Type.Object({ outcome: Type.Enum(['absent', 'detached', 'fenced']) }),
+    },
+    async ({ services, caller, params, body, signal }) => ({
+      outcome: await services.releases.release(params.name, body, caller, signal),
+    }),
+  ),
+  'volume.label': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/labels',
+      role: 'operator',
+      summary: 'Set or remove labels of a volume',
+      params: ByName,
+      body: LabelChangesSchema,
+      reply: VolumeSchema,
+    },
+    ({ services, params, body }) => services.volumes.setLabels(params.name, body.labels),
   ),
   'volume.resize': define(
     {

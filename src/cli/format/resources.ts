@@ -76,15 +76,18 @@ export function formatVolume(volume: Volume): string {
 
 function attachmentFields({
   shared,
+  handover,
   attachments,
   head,
   fencing,
 }: Volume): [string, string | null][] {
   const all = attachments.map(
-    one => `${one.peer} (${one.via}${one.read_only ? ', read-only' : ''})`,
+    one =>
+      `${one.peer} (${one.via}${one.read_only ? ', read-only' : ''}${one.transient ? ', transient' : ''})`,
   )
   const fields: [string, string | null][] = [['attached', all.join(', ') || null]]
   if (shared) fields.unshift(['shared', 'yes'])
+  if (handover) fields.push(['handover', 'in progress, until one of the attachments ends'])
   if (shared) fields.push(['head', head])
   if (fencing.length > 0) fields.push(['fencing', `${fencing.join(', ')} (writes may still land)`])
   return fields

@@ -49,6 +49,7 @@ export function formatSnapshot(snapshot: Snapshot): string {
     ['group', String(snapshot.group)],
     ['attached', snapshot.attached.map(({ peer, via }) => `${peer} (${via})`).join(', ')],
     ['clones', snapshot.clones.join(', ')],
+    ...Object.entries(snapshot.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
   ])
 }
 

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 
 export default class ExportCreate extends ShoalCommand {
   static override summary = 'Export a volume over NBD on a unix socket of this peer'
@@ -20,15 +21,23 @@ export default class ExportCreate extends ShoalCommand {
   static override flags = {
     takeover: Flags.boolean({
       description: 'take the volume over from another peer, whose clients then get I/O errors',
-      default: false,
     }),
+    ...attachmentFlags,
+    'own-socket': Flags.boolean({ description: 'use a socket that serves only this export' }),
     nbd: Flags.boolean({ description: 'export over NBD (the default)', default: true }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportCreate)
     const created = await this.client(flags).call('export.create', {
-      body: { volume: args.volume, kind: 'nbd', takeover: flags.takeover },
+      body: {
+        volume: args.volume,
+        kind: 'nbd',
+        takeover: flags.takeover === true,
+        handover_from: flags['handover-from'],
+        transient: flags.transient,
+        own_socket: flags['own-socket'],
+      },
     })
     this.print(flags.json, created, () => created.uri)
   }

@@ -1,6 +1,8 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
+import { parseLabels } from '../../common/labels.ts'
 
 export default class SnapshotCreate extends ShoalCommand {
   static override summary = 'Take snapshots of one or more volumes'
@@ -29,6 +31,13 @@ export default class SnapshotCreate extends ShoalCommand {
       description: 'forbid deleting the snapshots or their volumes for this time, with no override',
       helpValue: 'DURATION',
     }),
+    ...ifAbsentFlag,
+    label: Flags.string({
+      description: 'metadata to store with each snapshot; may be repeated',
+      helpValue: 'KEY=VALUE',
+      multiple: true,
+      multipleNonGreedy: true,
+    }),
     freeze: Flags.boolean({
       description: 'freeze the file systems meanwhile; they must be mounted on this peer',
       default: false,
@@ -44,6 +53,8 @@ export default class SnapshotCreate extends ShoalCommand {
         keep_ms: toMs(flags.keep),
         lock_ms: toMs(flags['lock-for']),
         freeze: flags.freeze,
+        labels: parseLabels(flags.label ?? []),
+        if_absent: flags['if-absent'],
       },
     })
     this.print(flags.json, created, () => created.map(one => `created ${one.name}`).join('\n'))

@@ -18,6 +18,12 @@ export default class SnapshotList extends ShoalCommand {
   }
   static override flags = {
     ...listFlags,
+    label: Flags.string({
+      description: 'list only snapshots with this label; may be repeated',
+      helpValue: 'KEY[=VALUE]',
+      multiple: true,
+      multipleNonGreedy: true,
+    }),
     all: Flags.boolean({ description: 'include deleted snapshots that clones still depend on' }),
   }
 
@@ -26,6 +32,7 @@ export default class SnapshotList extends ShoalCommand {
     const query = {
       ...(args.volume !== undefined && { volume: args.volume }),
       ...(flags.all && { all: true }),
+      label: flags.label,
     }
     const snapshots = await this.client(flags).call('snapshot.list', { query })
     const options = this.listOptions(flags)

@@ -4,6 +4,7 @@ import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { roles } from '../../common/roles.ts'
+import { parseSize } from '../../common/units.ts'
 
 export default class TokenCreate extends ShoalCommand {
   static override summary = 'Create a token for the remote API'
@@ -12,10 +13,13 @@ export default class TokenCreate extends ShoalCommand {
     'client passes it in SHOAL_TOKEN or with --token-file.\n\n' +
     'A viewer can read the state of the cluster. An operator can also manage volumes, devices ' +
     'and exports, drain disks and peers, and throttle tasks. An admin can do everything, ' +
-    'including overwriting any disk or file of a peer: treat that token like a root password.'
+    'including overwriting any disk or file of a peer: treat that token like a root password.\n\n' +
+    'With --prefix, the token can use only the volumes whose names begin with that text, and ' +
+    'their snapshots. Give each volume driver such a token.'
   static override examples = [
     '<%= config.bin %> token create alice --role operator',
     '<%= config.bin %> token create prometheus --role viewer --ttl 365d > prometheus.token',
+    '<%= config.bin %> token create k8s --role operator --prefix k8s- --quota 20TiB --ttl 3650d',
   ]
   static override args = {
     name: Args.string({
@@ -25,6 +29,15 @@ export default class TokenCreate extends ShoalCommand {
   }
   static override flags = {
     role: Flags.option({ description: 'what the token permits', options: roles, required: true })(),
+    prefix: Flags.string({
+      description: 'limit the token to the volumes whose names begin with this text',
+      helpValue: 'TEXT',
+    }),
+    quota: Flags.string({
+      description: 'limit the sum of the sizes of those volumes',
+      helpValue: 'SIZE',
+      dependsOn: ['prefix'],
+    }),
     ttl: Flags.string({
       description: 'lifetime of the token',
       default: defaults.apiToken.lifetime,
@@ -41,7 +54,8 @@ export default class TokenCreate extends ShoalCommand {
         next: `choose a duration from 1s to ${lifetimeMax}`,
       })
     }
-    const body = { name: args.name, role: flags.role, ttl_ms }
+    const quota = flags.quota === undefined ? null : parseSize(flags.quota)
+    const body = { name: args.name, role: flags.role, ttl_ms, prefix: flags.prefix ?? null, quota }
     const created = await this.client(flags).call('token.create', { body })
     this.print(flags.json, created, () => created.token)
     if (flags.json) return

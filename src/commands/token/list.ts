@@ -2,12 +2,15 @@ import type { Reply } from '../../api/contract.ts'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { renderList } from '../../cli/format/output.ts'
 import type { Column } from '../../common/text/table.ts'
+import { formatSize } from '../../common/units.ts'
 
 const columns: Column<Reply<'token.list'>[number]>[] = [
   { header: 'name', value: row => row.name },
   { header: 'role', value: row => row.role },
   { header: 'state', value: row => row.state },
   { header: 'expires', value: row => row.expires_at },
+  { header: 'prefix', value: row => row.prefix ?? '-' },
+  { header: 'quota', value: row => (row.quota === null ? '-' : formatSize(row.quota)) },
   { header: 'created', value: row => row.created_at, isWide: true },
 ]
 

@@ -1,20 +1,25 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
 import { parseLabels } from '../../common/labels.ts'
+import { isSnapshotName } from '../../common/names.ts'
+import { parseSize } from '../../common/units.ts'
 
 export default class VolumeClone extends ShoalCommand {
-  static override summary = 'Create writable volumes from a snapshot'
+  static override summary = 'Create writable volumes from a snapshot or a volume'
   static override description =
     'A clone is usable at once, and stores only its own changes. It reads all other data from ' +
     'the snapshot, which keeps the policy of its volume, until the clone is flattened. Several ' +
-    'clones are created all or none.'
+    'clones are created all or none. A volume may be cloned while it is in use: the clone holds ' +
+    'what a power failure would have left. The seventh generation of clones is flattened automatically.'
   static override examples = [
     '<%= config.bin %> volume clone db0@nightly staging',
     '<%= config.bin %> volume clone image@v2 vm1 vm2 vm3 --policy fast',
+    '<%= config.bin %> volume clone db0 db1 --size 200GiB',
   ]
   static override strict = false
   static override args = {
-    snapshot: Args.string({ required: true, description: 'VOLUME@NAME' }),
+    snapshot: Args.string({ required: true, description: 'VOLUME@NAME, or a volume' }),
     name: Args.string({ required: true, description: 'name of the new volume; may be repeated' }),
   }
   static override flags = {
@@ -22,6 +27,12 @@ export default class VolumeClone extends ShoalCommand {
       description: "policy that protects the clones (default: that of the snapshot's volume)",
       helpValue: 'NAME',
     }),
+    size: Flags.string({
+      description: 'size of the clones (default: that of the source)',
+      helpValue: 'SIZE',
+    }),
+    shared: Flags.boolean({ description: 'allow several peers to use a clone at once' }),
+    ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with each clone; may be repeated',
       helpValue: 'KEY=VALUE',
@@ -32,12 +43,16 @@ export default class VolumeClone extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(VolumeClone)
-    const clones = await this.client(flags).call('volume.clone', {
+    const operation = isSnapshotName(args.snapshot) ? 'volume.clone' : 'volume.clone_current'
+    const clones = await this.client(flags).call(operation, {
       params: { name: args.snapshot },
       body: {
         names: argv.slice(1) as string[],
         policy: flags.policy ?? null,
         labels: parseLabels(flags.label ?? []),
+        size: flags.size === undefined ? undefined : parseSize(flags.size),
+        shared: flags.shared,
+        if_absent: flags['if-absent'],
       },
     })
     this.print(flags.json, clones, () =>

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
+import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { parseSize } from '../../common/units.ts'
@@ -35,6 +36,7 @@ export default class VolumeCreate extends ShoalCommand {
       description: 'allow several peers to use the volume at once, for a cluster file system',
       default: false,
     }),
+    ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with the volume; may be repeated',
       helpValue: 'KEY=VALUE',
@@ -53,6 +55,7 @@ export default class VolumeCreate extends ShoalCommand {
         block_size: flags['block-size'] === '4096' ? 4096 : 512,
         shared: flags.shared,
         labels: parseLabels(flags.label ?? []),
+        if_absent: flags['if-absent'],
       },
     })
     this.print(flags.json, volume, () => formatVolume(volume))

@@ -1,5 +1,5 @@
 import { Args, Flags } from '@oclif/core'
-import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { confirmFlags, ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { formatInterval } from '../../common/duration.ts'
 
@@ -19,6 +19,10 @@ export default class VolumeDelete extends ShoalCommand {
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
     ...confirmFlags,
+    ...ifIdFlag,
+    'keep-snapshots': Flags.boolean({
+      description: 'keep the snapshots, as NAME~ID@SNAPSHOT, until they are deleted themselves',
+    }),
     purge: Flags.boolean({ description: 'delete the volume permanently and free its space now' }),
   }
 
@@ -27,14 +31,18 @@ export default class VolumeDelete extends ShoalCommand {
     const api = this.client(flags)
     const { name } = args
     const params = { name }
-    const { snapshots } = await api.call('volume.show', { params })
+    const { id, snapshots } = await api.call('volume.show', { params })
     const retentionMs = flags.purge ? 0 : (await api.call('cluster.show')).volume_retention_ms
+    const keep_snapshots = flags['keep-snapshots']
     const also =
-      snapshots.length > 0 ? `, including its snapshots ${abbreviate(snapshots, 10)}` : ''
+      snapshots.length > 0 && !keep_snapshots
+        ? `, including its snapshots ${abbreviate(snapshots, 10)}`
+        : ''
     const when = retentionMs > 0 ? `, after ${formatInterval(retentionMs)} in the recycle bin` : ''
     await this.confirmDestructive(`destroy volume ${name} and its data${also}${when}`, name, flags)
-    const query = flags.purge ? { purge: true } : {}
-    const recycled = await api.call('volume.delete', { params, query })
+    const query = { purge: flags.purge, keep_snapshots }
+    // The name may have passed to another volume while the prompt was waiting.
+    const recycled = await api.call('volume.delete', { params, query, ifId: flags['if-id'] ?? id })
     this.print(flags.json, { deleted: name, recycled }, () => `deleted volume ${name}`)
     if (recycled && !flags.json) {
       this.note(

@@ -37,6 +37,10 @@ export default class VolumeList extends ShoalCommand {
     }
     if (flags.deleted)
       show(await api.call('volume.list_deleted'), deletedVolumeColumns(options.isExact))
-    else show(await api.call('volume.list'), volumeColumns(options.isExact))
+    else
+      show(
+        await api.call('volume.list', { query: { label: flags.label } }),
+        volumeColumns(options.isExact),
+      )
   }
 }

@@ -1,5 +1,5 @@
 import { Args, Flags } from '@oclif/core'
-import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 
 export default class VolumeRename extends ShoalCommand {
   static override summary = 'Rename a volume'
@@ -16,6 +16,7 @@ export default class VolumeRename extends ShoalCommand {
     to: Args.string({ required: true, description: 'new volume name' }),
   }
   static override flags = {
+    ...ifIdFlag,
     force: Flags.boolean({ description: 'rename even if the volume is exported or attached' }),
   }
 
@@ -24,6 +25,7 @@ export default class VolumeRename extends ShoalCommand {
     const volume = await this.client(flags).call('volume.rename', {
       params: { name: args.name },
       body: { name: args.to, force: flags.force },
+      ifId: flags['if-id'],
     })
     this.print(flags.json, volume, () => `renamed ${args.name} to ${volume.name}`)
   }

@@ -1,7 +1,7 @@
 import { Args } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
-import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 import { awaitDeviceGrowth } from '../../cli/device-growth.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import type { ShoalError } from '../../common/errors.ts'
@@ -22,6 +22,7 @@ export default class VolumeResize extends ShoalCommand {
     name: Args.string({ required: true, description: 'volume name' }),
     size: Args.string({ required: true, description: 'new size, or an increment such as +10GiB' }),
   }
+  static override flags = ifIdFlag
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeResize)
@@ -31,7 +32,7 @@ export default class VolumeResize extends ShoalCommand {
       args.size,
       async () => (await api.call('volume.show', { params })).size,
     )
-    const volume = await api.call('volume.resize', { params, body: { size } })
+    const volume = await api.call('volume.resize', { params, body: { size }, ifId: flags['if-id'] })
     const notes = await awaitDeviceGrowth(volume, () => api.call('device.list'))
     await this.#growFileSystem(api, volume).catch(({ message, why }: ShoalError) => {
       this.note(`warning: the file system of ${volume.name} was not grown: ${why ?? message}`)

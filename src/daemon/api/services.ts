@@ -2,6 +2,7 @@
 // gossip. It also merges disk statistics: those of local disks come from the data process, and
 // those of remote disks from gossip digests.
 
+import { Releases } from '../../api/releases.ts'
 import type { Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../cluster/capacity/disk-space.ts'
@@ -48,6 +49,7 @@ import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
+import { Clones } from '../../volume/clones.ts'
 import { Conversions } from '../../volume/conversions.ts'
 import { Exports } from '../../volume/exports.ts'
 import { Flattens } from '../../volume/flatten.ts'
@@ -64,6 +66,7 @@ import type { PeerState } from '../peer-state.ts'
 import { addressesOf, apiListen, apiNames } from '../self.ts'
 import { LocalUsers } from './local-users.ts'
 import { controlMetrics } from './metrics.ts'
+import { findGroup, setAccess } from './socket-access.ts'
 import { topologyMap } from './topology-map.ts'
 
 /** Dependencies that the services share. */
@@ -96,6 +99,7 @@ export function buildServices(init: ServicesInit): Services {
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
+  const snapshots = new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen })
   const exportsInit = { socketPath: paths.nbdSocket, selfId }
   const tasks = () => allTasks(cluster, peer, movement)
   const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
@@ -113,13 +117,13 @@ export function buildServices(init: ServicesInit): Services {
     recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
     flattens: new Flattens(cluster, { spaces, seen }),
-    snapshots: new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen }),
+    snapshots,
+    clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
     transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
-    devices: deviceService(init),
-    exports: new Exports(cluster, exportsInit),
+    ...attachmentServices(init, access.forwarder),
     status,
     doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
     placement,
@@ -146,9 +150,19 @@ export function buildServices(init: ServicesInit): Services {
   }
 }
 
-function deviceService({ cluster, config, peer }: ServicesInit): Devices {
+function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forwarder: Forwarder) {
+  const selfId = () => peer.peerId
   const links = new DeviceLinks(config['device.link_dir'], config['device.no_probe'])
-  return new Devices({ cluster, links, selfId: () => peer.peerId, loadDriver })
+  const devices = new Devices({ cluster, links, selfId, loadDriver })
+  let group: Promise<number | undefined> | undefined
+  const shareSocket = async (path: string) => {
+    group ??= findGroup(config['api.group'])
+    setAccess(path, await group)
+  }
+  const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }
+  const exports = new Exports(cluster, { ...sockets, selfId })
+  const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
+  return { devices, exports, releases }
 }
 
 function statsService({ cluster, clock, peer, gossip }: ServicesInit): Stats {

@@ -3,6 +3,7 @@
 // cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
 import { formatInterval } from '../../common/duration.ts'
 import { isLocked } from '../../data/locks.ts'
+import { hasKeptSnapshots } from '../../data/lookups.ts'
 import {
   type ClusterState,
   isActive,
@@ -42,10 +43,11 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
     state.readers.filter(one => one.attachments.length > 0).map(r => r.parent?.snapshot),
   )
   const receiving = new Set(state.exports.filter(isTransferExport).map(e => e.volume))
-  for (const volume of state.volumes.filter(isActive)) {
+  for (const volume of state.volumes.filter(one => isActive(one) || hasKeptSnapshots(one))) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.
-    const due = receiving.has(volume.id) ? [] : dueSnapshots(state, volume, nowMs)
+    const due =
+      receiving.has(volume.id) || !isActive(volume) ? [] : dueSnapshots(state, volume, nowMs)
     if (!pending) plan.take.push(...due.slice(0, 1))
     else if (nowMs >= pending.created_ms + overdueMs) {
       if (pending.schedule_ms !== null) plan.overdue.push({ volume, group: pending.group })

@@ -1,5 +1,6 @@
 // Builds the API's representation of snapshots and schedules, and attributes the space of a volume's
 // layers to its snapshots. These are pure functions of the cluster state.
+import type { Labels } from '../../common/labels.ts'
 import { fullName } from '../../data/lookups.ts'
 import { readersOf } from '../../data/readers.ts'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../data/state.ts'
@@ -9,6 +10,7 @@ export interface SnapshotView {
   /** `VOLUME@SNAPSHOT`. */
   name: string
   volume: string
+  volume_id: number
   id: number
   /** Equal only for a snapshot and the copies that were received from it. */
   identity: string
@@ -26,6 +28,7 @@ export interface SnapshotView {
   schedule_ms: number | null
   clones: string[]
   attached: { peer: string; via: string }[]
+  labels: Labels
 }
 
 /** Keeps the first snapshot of each of the latest `count` periods that have one. */
@@ -60,6 +63,7 @@ export function snapshotViews(
       .map(snapshot => ({
         name: fullName({ volume, snapshot }),
         volume: volume.name,
+        volume_id: volume.id,
         id: snapshot.id,
         identity: snapshot.identity,
         group: snapshot.group,
@@ -70,6 +74,7 @@ export function snapshotViews(
         expires_at: isoTime(snapshot.expires_ms),
         locked_until: isoTime(snapshot.locked_until_ms),
         schedule_ms: snapshot.schedule_ms,
+        labels: snapshot.labels,
         clones: (clones.get(snapshot.id) ?? []).map(cloneName),
         attached: readersOf(state, snapshot).map(({ attachments: [attachment] }) => ({
           peer: peerName(state, attachment!.peer),

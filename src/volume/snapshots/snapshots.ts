@@ -2,11 +2,23 @@
 // command, however many snapshots it names. The API routes call this service.
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
+import {
+  checkLabelChanges,
+  checkLabels,
+  type LabelChanges,
+  type Labels,
+} from '../../common/labels.ts'
 import { parseSnapshotName } from '../../common/names.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
-import { findIntactVolume, findSnapshot, findVolume } from '../../data/lookups.ts'
+import {
+  findSnapshot,
+  findSnapshotOwner,
+  findVolume,
+  hasKeptSnapshots,
+  recycledNamed,
+} from '../../data/lookups.ts'
 import { readersOf, releaseReader } from '../../data/readers.ts'
 import {
   type ClusterState,
@@ -16,6 +28,8 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
+import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
+import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
 import { cutGroup, newIdentity } from './cut.ts'
 import { refuseIfConverting, refuseLongLock, refuseRepeated, refuseUndeletable } from './guards.ts'
@@ -36,6 +50,9 @@ export interface NewSnapshots {
   /** The time for which they cannot be deleted. */
   lock_ms: number | null
   freeze: boolean
+  labels?: Labels
+  /** Accept snapshots of these names that were taken together, and have these labels. */
+  if_absent?: boolean
 }
 
 /** Dependencies of `Snapshots`. */
@@ -59,17 +76,41 @@ export class Snapshots {
   }
 
   /** Lists the snapshots of one volume or of all. `withDeleted` adds those of deleted volumes, and those that clones retain. */
-  async list(volume: string | null, withDeleted: boolean): Promise<SnapshotView[]> {
+  async list(
+    volume: string | null,
+    withDeleted: boolean,
+    query: ListQuery = {},
+  ): Promise<SnapshotView[]> {
     const state = await this.#cluster.state()
-    const all = state.volumes.filter(one => withDeleted || !one.recycled)
-    const volumes = volume === null ? all : [findIntactVolume(state, volume)]
-    return (await this.#measured(state, volumes)).filter(one => withDeleted || !one.deleted)
+    const all = state.volumes.filter(one => withDeleted || !one.recycled || hasKeptSnapshots(one))
+    const inBin = volume?.includes('~') ? recycledNamed(state, volume)[0] : undefined
+    const volumes = volume === null ? all : [inBin ?? findSnapshotOwner(state, volume)]
+    const views = snapshotViews(state, volumes).filter(one => withDeleted || !one.deleted)
+    const page = selectPage(views, query)
+    if (query.usage === false) return page
+    const owners = new Set(page.map(one => one.volume_id))
+    const measured = await this.#measured(
+      state,
+      volumes.filter(one => owners.has(one.id)),
+    )
+    const used = new Map(measured.map(one => [one.id, one.used]))
+    return page.map(one => ({ ...one, used: used.get(one.id) ?? null }))
   }
 
-  async show(name: string): Promise<SnapshotView> {
+  async show(name: string, isMeasured = true): Promise<SnapshotView> {
     const state = await this.#cluster.state()
     const { volume, snapshot } = findSnapshot(state, name)
-    return (await this.#measured(state, [volume])).find(one => one.id === snapshot.id)!
+    const all = isMeasured ? await this.#measured(state, [volume]) : snapshotViews(state, [volume])
+    return all.find(one => one.id === snapshot.id)!
+  }
+
+  /** Changes some labels of a snapshot. A null value removes the label. */
+  async setLabels(name: string, changes: LabelChanges): Promise<SnapshotView> {
+    const { volume, snapshot } = findSnapshot(await this.#cluster.state(), name)
+    checkLabelChanges(snapshot.labels, changes)
+    const ids = { volume: volume.id, snapshot: snapshot.id }
+    await this.#cluster.propose({ type: 'set_labels', ...ids, changes })
+    return this.show(name, false)
   }
 
   /**
@@ -82,7 +123,22 @@ export class Snapshots {
     wanted: NewSnapshots,
     signal: AbortSignal = new AbortController().signal,
   ): Promise<SnapshotView[]> {
+    try {
+      return await this.#take(wanted, signal)
+    } catch (thrown) {
+      if (!wanted.if_absent || !isTaken(thrown)) throw thrown
+      const found = await Promise.allSettled(wanted.snapshots.map(name => this.show(name, false)))
+      const views = found.flatMap(one => (one.status === 'fulfilled' ? [one.value] : []))
+      if (views.length < found.length || views.some(one => one.group !== views[0]!.group))
+        throw differentError(views[0]?.name ?? wanted.snapshots[0]!, 'group')
+      for (const view of views) refuseDifferent(view, {}, wanted.labels ?? {})
+      return views
+    }
+  }
+
+  async #take(wanted: NewSnapshots, signal: AbortSignal): Promise<SnapshotView[]> {
     refuseRepeated(wanted.snapshots)
+    const labels = checkLabels(wanted.labels ?? {})
     const state = await this.#cluster.state()
     refuseLongLock(state, wanted.lock_ms)
     const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
@@ -95,6 +151,7 @@ export class Snapshots {
     const snapshots = targets.map(({ volume, name }) => ({
       volume: volume.id,
       name,
+      labels,
       identity: newIdentity(this.#init.random),
     }))
     const timeoutMs = devices.length > 0 ? frozenTimeoutMs : cutTimeoutMs

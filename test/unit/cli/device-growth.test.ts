@@ -5,7 +5,7 @@ import type { Reply } from '../../../src/api/contract.ts'
 import { awaitDeviceGrowth } from '../../../src/cli/device-growth.ts'
 
 const growth = suite('device growth')
-const attached = { peer: 'p2', via: 'ublk', read_only: false, generation: 3 }
+const attached = { peer: 'p2', via: 'ublk', read_only: false, generation: 3, transient: false }
 const volume = { name: 'db', size: 2 << 20, attached, exports: [] }
 const device: Reply<'device.attach'> = {
   ...{ volume: 'db', device: '/dev/shoal/db', path: '/dev/ublkb0', kind: 'ublk', state: 'active' },

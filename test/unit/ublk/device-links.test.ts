@@ -11,6 +11,7 @@ import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ServedDevice } from '../../../src/data/protocol.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
 import { DeviceLinks } from '../../../src/ublk/links.ts'
+import { emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const links = suite('device links')
 let dir: string
@@ -31,7 +32,11 @@ function devicesThatServe(served: Served[], loadDriver = () => Promise.resolve()
   const answer = served.map(one => ({ kind: 'ublk', reason: null, ...one }))
   const data = { request: () => Promise.resolve(answer) }
   return new Devices({
-    cluster: { data, invalidate: () => undefined } as unknown as ClusterPort,
+    cluster: {
+      data,
+      state: async () => emptyState(),
+      invalidate: () => undefined,
+    } as unknown as ClusterPort,
     links: new DeviceLinks(dir),
     selfId: () => 1,
     loadDriver,

@@ -24,7 +24,7 @@ function world(keep?: string) {
   let id = 0
   const add = (name: string, fields: Partial<SnapshotRecord> = {}) => {
     const record = { id: ++id, group: id, name, layer: 1, size_bytes: 1, created_ms: startMs }
-    const times = { expires_ms: null, locked_until_ms: null, schedule_ms: null }
+    const times = { expires_ms: null, locked_until_ms: null, schedule_ms: null, labels: {} }
     volume.tree.snapshots.push({
       ...record,
       identity: `${id}`,

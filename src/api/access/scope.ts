@@ -1,0 +1,107 @@
+// Confines a scoped token to the volumes whose names begin with its prefix. One table lists the operations
+// that such a token may use, with the volumes and snapshots that a request names. Everything else is
+// denied, so a new route is closed to these tokens until it is listed. `if_id` uses the same table.
+import { ShoalError } from '../../common/errors.ts'
+import type { Caller } from '../../common/roles.ts'
+import type { EndpointName } from '../endpoints.ts'
+
+/** The fields of a validated request that can name a volume or a snapshot. */
+export interface NamingRequest {
+  params: { name: string; volume: string }
+  query: { volume?: string }
+  body: { name: string; names: string[]; volume: string; snapshots: string[] }
+}
+
+type Subjects = (request: NamingRequest) => string[]
+
+/** For operations that name no volume, or that filter their reply. */
+const none: Subjects = () => []
+const inPath: Subjects = ({ params }) => [params.name]
+const inBody: Subjects = ({ body }) => [body.volume]
+const clones: Subjects = ({ params, body }) => [params.name, ...body.names]
+
+/** The first name of a change is the object to which `if_id` applies. */
+const subjects: Partial<Record<EndpointName, Subjects>> = {
+  'token.whoami': none,
+  'version.show': none,
+  'peer.list': none,
+  'peer.show': none,
+  'policy.list': none,
+  'policy.show': none,
+  'capacity.show': none,
+  'volume.list': none,
+  'device.list': none,
+  'export.list': none,
+  'snapshot.list': ({ query }) => (query.volume === undefined ? [] : [query.volume]),
+  'volume.create': ({ body }) => [body.name],
+  'volume.show': inPath,
+  'volume.blank': inPath,
+  'volume.set': inPath,
+  'volume.set_policy': inPath,
+  'volume.label': inPath,
+  'volume.resize': inPath,
+  'volume.flatten': inPath,
+  'volume.protect': inPath,
+  'volume.fence': inPath,
+  'volume.release': inPath,
+  'volume.delete': inPath,
+  'volume.rename': ({ params, body }) => [params.name, body.name],
+  'volume.clone': clones,
+  'volume.clone_current': clones,
+  'snapshot.show': inPath,
+  'snapshot.label': inPath,
+  'snapshot.rollback': inPath,
+  'snapshot.create': ({ body }) => body.snapshots.map(name => name.split('@')[0]!),
+  'snapshot.delete': ({ body }) => body.snapshots,
+  'schedule.add': inPath,
+  'schedule.remove': inPath,
+  'device.attach': inBody,
+  'device.detach': ({ params }) => [params.volume],
+  'export.create': inBody,
+  'export.delete_of_volume': inPath,
+}
+
+/** Returns the volumes and snapshots that a request names; none if its operation is not listed. */
+export function subjectsOf(operation: string, request: NamingRequest): string[] {
+  return subjects[operation as EndpointName]?.(request) ?? []
+}
+
+/** Whether the operation, if it is a change, applies to an existing volume or snapshot. */
+export function acceptsIfId(operation: string): boolean {
+  return Object.hasOwn(subjects, operation) && operation !== 'volume.create'
+}
+
+/** @throws ShoalError `denied` if the caller's token is scoped, and may not use the operation. */
+export function requireScopedOperation(
+  caller: Caller,
+  operation: string | undefined,
+  action: string,
+): void {
+  if (caller.prefix === null || Object.hasOwn(subjects, operation ?? '')) return
+  throw outOfScope(caller, action)
+}
+
+/** @throws ShoalError `denied` unless the caller may use all these volumes or snapshots. */
+export function requireInScope(caller: Caller, names: readonly string[]): void {
+  const outside = names.find(name => !isInScope(caller, name))
+  if (outside !== undefined) throw outOfScope(caller, `using ${outside}`)
+}
+
+/** Whether the caller may use the volume or snapshot of this name. */
+export function isInScope({ prefix }: Caller, name: string): boolean {
+  return name.startsWith(prefix ?? '')
+}
+
+/** Limits the query of a list to the caller's volumes. Throws like `requireInScope`. */
+export function narrowToScope<Q extends { prefix?: string }>(caller: Caller, query: Q): Q {
+  if (caller.prefix === null) return query
+  const prefix = caller.prefix.startsWith(query.prefix ?? '') ? caller.prefix : query.prefix!
+  requireInScope(caller, [prefix])
+  return { ...query, prefix }
+}
+
+function outOfScope({ token, prefix }: Caller, action: string): ShoalError {
+  return new ShoalError('denied', `${action} is not allowed with this token`, {
+    why: `token ${token} is limited to the volumes whose names begin with ${prefix}`,
+  })
+}
