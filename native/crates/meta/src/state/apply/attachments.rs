@@ -29,7 +29,8 @@ impl ClusterState {
         };
         if rival.is_some_and(hands_over) {
             let volume = self.volume_mut(*id);
-            (volume.shared, volume.is_handing_over) = (true, true);
+            volume.shared = true;
+            volume.is_handing_over = true;
         } else if let Some(held) = rival {
             check_takeover(volume, held, *takeover)?;
             let holder = self.peer_name(held.peer);

@@ -9,7 +9,10 @@ impl ClusterState {
         let valid = self.api.tokens.values().filter(|token| token.expires_ms > self.time_ms);
         for TokenScope { prefix, quota_bytes } in valid.filter_map(|token| token.scope.as_ref()) {
             let added_bytes = growth(prefix);
-            let Some(quota_bytes) = quota_bytes.filter(|_| added_bytes > 0) else { continue };
+            if added_bytes == 0 {
+                continue;
+            }
+            let Some(quota_bytes) = *quota_bytes else { continue };
             let counted = self.volumes.with_prefix(prefix).filter(|volume| is_counted(volume));
             let used_bytes: u64 = counted.map(|volume| volume.size_bytes).sum();
             if used_bytes.saturating_add(added_bytes) > quota_bytes {

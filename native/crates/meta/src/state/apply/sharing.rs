@@ -15,7 +15,8 @@ impl ClusterState {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shared });
         }
         let volume = self.volume_mut(id);
-        (volume.shared, volume.is_handing_over) = (shared, false);
+        volume.shared = shared;
+        volume.is_handing_over = false;
         Ok(Applied::Done)
     }
 

@@ -283,10 +283,8 @@ impl Volume {
 
     /// Returns the attachment of another peer that keeps `peer` from attaching the volume.
     pub fn rival_of(&self, peer: PeerId) -> Option<Attachment> {
-        let is_admitted = match self.is_handing_over {
-            true => self.attachment_of(peer).is_some(),
-            false => self.shared,
-        };
+        let is_admitted =
+            if self.is_handing_over { self.attachment_of(peer).is_some() } else { self.shared };
         self.attachments.iter().find(|attachment| attachment.peer != peer && !is_admitted).copied()
     }
 
