@@ -2,11 +2,13 @@
 // has found them and whichever has repaired them.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Reply } from '../../../src/api/contract.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf, createPolicy, createVolume } from '../../helpers/cluster/api.ts'
 import { type StatusResult, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { ScrubbedCluster } from '../../helpers/cluster/scrubbed-cluster.ts'
 import { cellsOf, flipAt } from '../../helpers/faults/disk-corruption.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('unrepaired blocks')
 const demo = new ScrubbedCluster()
@@ -36,7 +38,11 @@ test('a repair by a scrub of the volume also ends the warning about the disk', a
   await demo.waitFor('the warning', status => findings(status).length === 1)
   await demo.act('start', good!.peer)
   await demo.waitFor('the resync', status => status.volumes.degraded === 0)
-  await demo.json('p1', 'volume', 'scrub', 'v', '--wait')
+  // The peer stayed in sync, so nothing shows when the other member has reconnected to its disk.
+  await until('a scrub that repairs the blocks', async () => {
+    const { disks } = await demo.json<Reply<'volume.scrub'>>('p1', 'volume', 'scrub', 'v', '--wait')
+    return disks.every(disk => disk.result?.postponed === 0)
+  })
   await demo.waitFor('the end of the warning', status => findings(status).length === 0)
 })
 
