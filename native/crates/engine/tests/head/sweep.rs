@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use shoal_engine::head::*;
+use shoal_types::chain::ChainQuery;
 use shoal_types::message::WriteRequest;
 use shoal_types::*;
 
