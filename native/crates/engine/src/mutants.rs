@@ -271,6 +271,8 @@ pub enum Mutant {
     SweepWritesAsClient,
     /// A sweep does not copy a lost block, so the older data shows through.
     LostBlockSkipped,
+    /// A shard without a checksum is repaired from a row that is being written.
+    RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
     BlockGivenUpAtOnce,
     /// A sweep gives up a block that a member which is out of sync may have.
@@ -279,7 +281,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 133] = [
+    pub const ALL: [Self; 134] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
@@ -411,6 +413,7 @@ impl Mutant {
         Self::PausedSweepContinues,
         Self::SweepWritesAsClient,
         Self::LostBlockSkipped,
+        Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,
     ];

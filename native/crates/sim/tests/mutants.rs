@@ -175,6 +175,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PausedSweepContinues,
     Mutant::SweepWritesAsClient,
     Mutant::LostBlockSkipped,
+    Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,
     Mutant::BlockGivenUpWhileDegraded,
 ];

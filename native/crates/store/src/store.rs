@@ -168,8 +168,8 @@ impl Store {
                 let found = check_range(block, blocks.into()).map(resolve);
                 return self.done(token, found.map(StoreReply::Resolved));
             }
-            StoreOp::Repair { pg, layer, block, data, crc, in_sync } => {
-                let bytes = Replacement { data, crc, in_sync };
+            StoreOp::Repair { pg, layer, block, data, crc, source } => {
+                let bytes = Replacement { data, crc, source };
                 return self.submit_repair(token, (pg, layer, block), bytes);
             }
             list @ (StoreOp::Unsettled { .. }

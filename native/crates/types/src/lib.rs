@@ -31,4 +31,4 @@ pub use geometry::BLOCK_BYTES;
 pub use id::{DiskId, LayerId, LineageId, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
 pub use message::{BlockState, Body, Refusal, Reply, Request, Role, WriteOrigin};
 pub use pg::PgView;
-pub use store_op::{CopyItem, Raise, StoreError, StoreOp, StoreReply};
+pub use store_op::{CopyItem, Raise, RepairSource, StoreError, StoreOp, StoreReply};

@@ -8,6 +8,18 @@ use bytes::Bytes;
 use crate::message::{BlockState, Body, CopyEntry, EntryInfo, WriteOrigin};
 use crate::{HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId};
 
+/// The origin of a repair's bytes. It matters only if the store has no checksum for the block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepairSource {
+    /// The bytes may be stale, so only a recorded checksum can confirm them.
+    Unconfirmed,
+    /// An in-sync replica. If its bytes equal the stored ones, they restore the checksum.
+    InSync,
+    /// The other shards of a row, all as of this watermark. The bytes replace a shard that was stored
+    /// as lost without a checksum, unless its version is newer (rule E13).
+    Decoded(Version),
+}
+
 /// A set of epochs and versions to raise. A value below the stored one has no effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Raise {
@@ -244,7 +256,7 @@ pub enum StoreOp {
     ///
     /// The block keeps its version and stamp, and a newer write is never overwritten. Fails with
     /// [`StoreError::BadBlock`] unless `crc` is the checksum that this store recorded for the
-    /// block.
+    /// block, or there is no such checksum and `source` replaces it.
     Repair {
         /// The PG that holds the block.
         pg: PgId,
@@ -256,9 +268,8 @@ pub enum StoreOp {
         data: Bytes,
         /// Checksum of `data`.
         crc: u32,
-        /// Whether the bytes come from an in-sync member. If so, and this store has lost the
-        /// checksum, bytes equal to its own restore the checksum.
-        in_sync: bool,
+        /// Where the bytes come from.
+        source: RepairSource,
     },
     /// Drops every block and watermark of a PG but keeps the epochs. Used before a full resync
     /// (rule 21) and after the PG has moved to other disks.

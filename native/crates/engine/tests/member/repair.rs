@@ -194,7 +194,7 @@ fn the_joiners_old_data_repairs_its_source() {
     harness.answer(call, copy(4));
     let (token, op) = harness.store_op();
     assert!(
-        matches!(op, StoreOp::Repair { in_sync: false, .. }),
+        matches!(op, StoreOp::Repair { source: RepairSource::Unconfirmed, .. }),
         "the joiner is not in sync: {op:?}"
     );
     harness.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });

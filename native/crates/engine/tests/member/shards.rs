@@ -74,8 +74,13 @@ impl Joiner {
         has_replied
     }
 
-    /// Returns the committed bytes 5 and 6. `pending` is a write that only the first source has.
     fn answer_reads(&mut self, pending: Option<PendingShard>) {
+        self.reply_to_reads(pending);
+        self.run();
+    }
+
+    /// Returns the committed bytes 5 and 6. `pending` is a write that only the first source has.
+    fn reply_to_reads(&mut self, pending: Option<PendingShard>) {
         self.answer(|disk, _| {
             let committed = CopyBlock {
                 version: OLD,
@@ -86,7 +91,6 @@ impl Joiner {
             let rows = vec![ShardRow { committed, pending }];
             Some(Reply::Shards { watermark: OLD, rows })
         });
-        self.run();
     }
 
     /// Sends a void of row 0 under the version 3.9, and then a write elsewhere that commits it.
@@ -242,11 +246,33 @@ fn a_write_that_is_still_being_staged_is_committed_before_the_next_one() {
     assert_eq!(assigned, [first, first, second]);
 }
 
+/// Returns the source that a repair of row 0 names to the store, if the first member has `pending`.
+fn repair_source(pending: Option<PendingShard>) -> RepairSource {
+    let layout = record().layout;
+    let record =
+        PgRecord { epoch: PgEpoch(8), ..PgRecord::new(PG, &[S, T, ME]).with_layout(layout) };
+    let mut member = Joiner::start(&record);
+    member.harness.event(MemberEvent::Repair { pg: PG, layer: LAYER, block: 0 });
+    member.reply_to_reads(pending);
+    let StoreOp::Repair { source, .. } = member.harness.store(Ok(StoreReply::Done)) else {
+        panic!("no repair")
+    };
+    source
+}
+
+#[test]
+fn only_a_row_at_rest_replaces_a_shard_without_a_checksum() {
+    assert_eq!(repair_source(None), RepairSource::Decoded(OLD));
+    let pending = PendingShard { version: OLD, stamp: PgEpoch(8), state: Some(data(0, 7)) };
+    assert_eq!(repair_source(Some(pending)), RepairSource::InSync);
+}
+
 #[cfg(feature = "mutants")]
 #[test]
 fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 5] = [
+    let cases: [(Mutant, fn()); 6] = [
+        (Mutant::RepairFromChangingRow, only_a_row_at_rest_replaces_a_shard_without_a_checksum),
         (
             Mutant::CommitAfterNextWrite,
             a_write_that_is_still_being_staged_is_committed_before_the_next_one,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use shoal_engine::member::Recovered;
 use shoal_types::rng::SeededRng;
 use shoal_types::{
-    BlockState, Body, DiskId, LayerId, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId,
-    mutant,
+    BlockState, Body, DiskId, LayerId, PgId, RepairSource, StoreError, StoreOp, StoreReply,
+    Version, VolumeId, mutant,
 };
 
 use super::image::{BlockKey, Image};
@@ -148,13 +148,17 @@ impl ModelStore {
                 let block = corrupt.or(failed)?.2;
                 Some(StoreError::BadBlock { block })
             }
-            StoreOp::Repair { pg, layer, block, crc, .. } => {
+            StoreOp::Repair { pg, layer, block, crc, source, .. } => {
                 let key = (*pg, *layer, *block);
-                let recorded = self.newest.blocks.get(&key).map(|e| &e.state);
+                let recorded = self.newest.blocks.get(&key).map(|e| (&e.state, e.version));
                 let fits = match recorded {
-                    Some(
+                    Some((BlockState::Lost { crc: 0 }, version)) => {
+                        matches!(source, RepairSource::Decoded(watermark) if version <= *watermark)
+                    }
+                    Some((
                         BlockState::Data { crc: recorded, .. } | BlockState::Lost { crc: recorded },
-                    ) => recorded == crc,
+                        _,
+                    )) => recorded == crc,
                     _ => true,
                 };
                 let refused = (self.corrupt.contains(&key) || self.newest.is_lost(&key)) && !fits;

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
-use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreReply};
+use shoal_types::{BLOCK_BYTES, LayerId, PgId, RepairSource, StoreError, StoreReply};
 
 use crate::index::{Place, Stamp};
 use crate::read::ReadMode;
@@ -18,14 +18,13 @@ use crate::state::crc_table::UNKNOWN;
 use crate::state::dirty::Content;
 use crate::state::{BlockAt, Newest};
 use crate::store::Store;
-use crate::write::change::{Assign, Change, PendingBody, PendingRun};
+use crate::write::change::{Assign, Change, PendingBody, PendingRun, placeholder_crc};
 
 /// A block's data from another replica.
 pub(crate) struct Replacement {
     pub data: Bytes,
     pub crc: u32,
-    /// Whether the source is in sync, which allows it to confirm data whose checksum was lost.
-    pub in_sync: bool,
+    pub source: RepairSource,
 }
 
 /// A block that a repair's read found to be corrupt.
@@ -39,6 +38,15 @@ pub(crate) struct CorruptBlock {
     pub crc: Option<u32>,
     /// The content of the cell; `None` if the read failed.
     pub stored: Option<Bytes>,
+}
+
+impl CorruptBlock {
+    /// Returns whether the block was stored as lost without a checksum, and `source` has decoded it
+    /// from a row that is at least as new.
+    fn is_replaced_by(&self, source: RepairSource) -> bool {
+        let RepairSource::Decoded(watermark) = source else { return false };
+        self.crc == Some(placeholder_crc(self.layer, self.block)) && self.stamp.version <= watermark
+    }
 }
 
 impl Store {
@@ -73,14 +81,15 @@ impl Store {
 
     pub(crate) fn repair_corrupt_block(&mut self, token: u64, bad: CorruptBlock) {
         let bytes = self.reads.repairs.remove(&token).expect("kept until its read ends");
-        let Replacement { data, crc, in_sync } = bytes;
+        let Replacement { data, crc, source } = bytes;
         let block = bad.block;
         match bad.crc.filter(|recorded| *recorded != UNKNOWN) {
             Some(recorded) if recorded == crc => self.rewrite(token, bad, data, crc),
+            Some(_) if bad.is_replaced_by(source) => self.rewrite(token, bad, data, crc),
             Some(_) => self.done(token, Err(StoreError::BadBlock { block })),
             // Only the checksum was lost, and two identical replicas confirm each other. The source
             // must be in sync: a stale one may match what this cell held before a lost write.
-            None if in_sync && bad.stored.as_ref() == Some(&data) => {
+            None if source != RepairSource::Unconfirmed && bad.stored.as_ref() == Some(&data) => {
                 self.state.crcs.set(bad.cell, crc);
                 self.counters.repaired_blocks += 1;
                 self.done(token, Ok(StoreReply::Done));

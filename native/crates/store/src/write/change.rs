@@ -330,9 +330,14 @@ const fn lost_marker() -> [u8; BLOCK_BYTES] {
 /// Represents a lost block as `LOST_MARKER` with the checksum of the real content. It then reads
 /// like any corrupt block, and matching bytes from any source repair it.
 fn lost_body(layer: LayerId, block: u64, crc: u32) -> PendingBody {
-    let mismatching = || !block_crc(layer, block, &LOST_MARKER) | 1;
-    let crc = if crc == UNKNOWN { mismatching() } else { crc };
+    let crc = if crc == UNKNOWN { placeholder_crc(layer, block) } else { crc };
     PendingBody::Data { data: Bytes::from_static(&LOST_MARKER), crcs: vec![crc] }
+}
+
+/// Returns the checksum that is recorded for a lost block whose real checksum is unknown. It differs
+/// from that of `LOST_MARKER`, so that reads fail.
+pub(crate) fn placeholder_crc(layer: LayerId, block: u64) -> u32 {
+    !block_crc(layer, block, &LOST_MARKER) | 1
 }
 
 fn check_version(version: Version) -> Result<(), StoreError> {

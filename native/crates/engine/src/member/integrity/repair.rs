@@ -8,8 +8,8 @@
 use bytes::Bytes;
 use shoal_types::erasure::{AREA_BLOCKS, row_at};
 use shoal_types::{
-    BLOCK_BYTES, BlockState, DiskId, PgEpoch, PgId, Refusal, Reply, Request, StoreError, StoreOp,
-    checksum,
+    BLOCK_BYTES, BlockState, DiskId, PgEpoch, PgId, Refusal, RepairSource, Reply, Request,
+    StoreError, StoreOp, checksum,
 };
 
 use crate::common::{FastMap, Key};
@@ -182,7 +182,9 @@ impl Repairs {
                     && checksum::block_crc(layer, block, &data) == crc
                 {
                     cover!("repair from another replica");
-                    let op = StoreOp::Repair { pg, layer, block, data, crc, in_sync };
+                    let source =
+                        if in_sync { RepairSource::InSync } else { RepairSource::Unconfirmed };
+                    let op = StoreOp::Repair { pg, layer, block, data, crc, source };
                     outbox.submit(Job::Repair(RepairOffer { at, has_alternatives: true }), op);
                     return;
                 }
@@ -221,7 +223,9 @@ impl Repairs {
             let row = row_at(block);
             let overlay = volumes.owner(layer).map(|volume| replica.overlay(volume, row, 1));
             return match overlay.and_then(|overlay| overlay.get(layer, row)) {
-                Some(BlockState::Data { data, .. }) => offer_shard(at, data, outbox),
+                Some(BlockState::Data { data, .. }) => {
+                    offer_shard(at, data, RepairSource::InSync, outbox)
+                }
                 _ => self.finish(at, RepairOutcome::Postponed, outbox),
             };
         }
@@ -235,15 +239,22 @@ impl Repairs {
         }
     }
 
-    /// Offers the decoded shard to the store, which accepts it only if it has the recorded checksum.
+    /// Offers the decoded shard to the store, which accepts it if it has the recorded checksum. A shard
+    /// that was stored as lost may have none, and then needs a row that no write has changed meanwhile.
     pub fn on_gathered(&mut self, gather: &Gather, replica: &Replica, outbox: &mut Outbox) {
         let at = gather.run.at(gather.run.block);
+        let is_view_current = gather.epoch == replica.epoch() && replica.is_in_sync();
+        let source = if is_view_current && gather.is_settled(at.block) {
+            RepairSource::Decoded(gather.watermark)
+        } else {
+            RepairSource::InSync
+        };
         match gather.own_shard(at.block, &gather.shards_at(at.block, gather.watermark)) {
             Some(BlockState::Data { data, .. }) => {
                 cover!("shards: repair by decoding");
-                offer_shard(at, data, outbox);
+                offer_shard(at, data, source, outbox);
             }
-            Some(_) => offer_shard(at, Bytes::from_static(&[0; BLOCK_BYTES]), outbox),
+            Some(_) => offer_shard(at, Bytes::from_static(&[0; BLOCK_BYTES]), source, outbox),
             None => {
                 let view = replica.current_view();
                 let is_lost = view.position(replica.disk()).is_some()
@@ -256,9 +267,9 @@ impl Repairs {
     }
 }
 
-fn offer_shard(at: BlockAt, data: Bytes, outbox: &mut Outbox) {
+fn offer_shard(at: BlockAt, data: Bytes, source: RepairSource, outbox: &mut Outbox) {
     let BlockAt { pg, layer, block } = at;
     let crc = checksum::block_crc(layer, block, &data);
-    let op = StoreOp::Repair { pg, layer, block, data, crc, in_sync: true };
+    let op = StoreOp::Repair { pg, layer, block, data, crc, source };
     outbox.submit(Job::Repair(RepairOffer { at, has_alternatives: false }), op);
 }

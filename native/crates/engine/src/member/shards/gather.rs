@@ -4,7 +4,7 @@
 
 use shoal_types::erasure::ShardRow;
 use shoal_types::{
-    BlockState, DiskId, Layout, PgEpoch, Refusal, Reply, Request, Version, checksum,
+    BlockState, DiskId, Layout, PgEpoch, Refusal, Reply, Request, Version, checksum, mutant,
 };
 
 use crate::common::Key;
@@ -147,6 +147,13 @@ impl Gather {
         self.replies
             .iter()
             .map(move |(position, rows)| (self.layout.shard_at(*position, row), &rows[index]))
+    }
+
+    /// Returns whether all replies show a row as of [`Self::watermark`], with no write in progress.
+    pub fn is_settled(&self, row: u64) -> bool {
+        mutant!(RepairFromChangingRow => return true);
+        self.row(row)
+            .all(|(_, held)| held.pending.is_none() && held.committed.version <= self.watermark)
     }
 
     /// Returns the shards of a row as they are once all writes up to `version` are committed.

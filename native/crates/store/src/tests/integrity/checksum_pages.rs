@@ -3,7 +3,9 @@
 use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
 use shoal_types::rng::SeededRng;
-use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId};
+use shoal_types::{
+    LayerId, PgEpoch, PgId, RepairSource, StoreError, StoreOp, StoreReply, Version, VolumeId,
+};
 
 use crate::state::crc_table::CrcTable;
 use crate::tests::harness::disk::{Disk, Image};
@@ -131,7 +133,14 @@ fn repair_without_a_checksum_keeps_that_of_a_newer_write() {
     rig.disk.unreadable = (page, u32::MAX);
     let old = bytes::Bytes::from(fill(5));
     let crc = block_crc(LAYER, 5, &old);
-    let op = StoreOp::Repair { pg: PG, layer: LAYER, block: 5, data: old, crc, in_sync: true };
+    let op = StoreOp::Repair {
+        pg: PG,
+        layer: LAYER,
+        block: 5,
+        data: old,
+        crc,
+        source: RepairSource::InSync,
+    };
     let repair = rig.submit_read(op);
     // Complete the first attempt's data and page. The retry gets its data and waits for the page.
     (0..2).for_each(|_| assert!(rig.step(&mut rng)));
@@ -206,8 +215,14 @@ fn checksum_repaired_during_a_checkpoint_survives() {
         checkpoint(&mut rig, &mut rng, |rig| {
             if step == at {
                 let data = bytes.clone();
-                let op =
-                    StoreOp::Repair { pg: PG, layer: LAYER, block: bad, data, crc, in_sync: true };
+                let op = StoreOp::Repair {
+                    pg: PG,
+                    layer: LAYER,
+                    block: bad,
+                    data,
+                    crc,
+                    source: RepairSource::InSync,
+                };
                 repair = Some(rig.submit_read(op));
             }
             step += 1;

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{BlockState, Body};
 use shoal_types::rng::SeededRng;
-use shoal_types::{CopyItem, PgEpoch, StoreError, StoreOp, StoreReply, Version, VolumeId};
+use shoal_types::{
+    CopyItem, PgEpoch, RepairSource, StoreError, StoreOp, StoreReply, Version, VolumeId,
+};
 
 use crate::index::Place;
 use crate::tests::harness::disk::{Disk, Image};
@@ -46,9 +48,20 @@ impl Fixture {
     }
 
     fn repair(&mut self, bytes: Vec<u8>, in_sync: bool) -> Result<StoreReply, StoreError> {
+        self.repair_from(
+            bytes,
+            if in_sync { RepairSource::InSync } else { RepairSource::Unconfirmed },
+        )
+    }
+
+    fn repair_from(
+        &mut self,
+        bytes: Vec<u8>,
+        source: RepairSource,
+    ) -> Result<StoreReply, StoreError> {
         let (pg, layer, block, data) = (pg_of(BLOCK), LAYER, BLOCK, Bytes::from(bytes));
         let crc = block_crc(layer, block, &data);
-        self.rig.read(StoreOp::Repair { pg, layer, block, data, crc, in_sync }, &mut self.rng)
+        self.rig.read(StoreOp::Repair { pg, layer, block, data, crc, source }, &mut self.rng)
     }
 
     fn cell(&self) -> u64 {
@@ -96,6 +109,23 @@ fn reads_fail_until_matching_data_repairs_it() {
         assert_eq!(fixture.repair(fill(4), false), Ok(StoreReply::Done), "matching data");
         let crc = crc_of(4);
         let found = vec![BlockState::Data { data: Bytes::from(fill(4)), crc }];
+        assert_eq!(fixture.read(), Ok(StoreReply::Blocks(found)));
+    }
+}
+
+#[test]
+fn a_decoded_shard_replaces_a_lost_one_only_if_that_has_no_checksum() {
+    let decoded = |seq| RepairSource::Decoded(Version::new(3, seq));
+    assert_eq!(Fixture::new(crc_of(4)).repair_from(fill(5), decoded(8)), BAD);
+    for folds in [false, true] {
+        let mut fixture = Fixture::new(0);
+        if folds {
+            fixture.fold();
+        }
+        assert_eq!(fixture.repair(fill(5), true), BAD, "the row may be changing");
+        assert_eq!(fixture.repair_from(fill(5), decoded(7)), BAD, "the row is older");
+        assert_eq!(fixture.repair_from(fill(5), decoded(8)), Ok(StoreReply::Done));
+        let found = vec![BlockState::Data { data: Bytes::from(fill(5)), crc: crc_of(5) }];
         assert_eq!(fixture.read(), Ok(StoreReply::Blocks(found)));
     }
 }

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::message::Body;
 use shoal_types::rng::SeededRng;
-use shoal_types::{BlockState, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
+use shoal_types::{
+    BlockState, LayerId, PgEpoch, PgId, RepairSource, StoreOp, StoreReply, Version, VolumeId,
+};
 
 use crate::index::Place;
 use crate::tests::harness::model::{fill, seed_of};
@@ -80,7 +82,14 @@ fn corrupt_and_repair(rig: &mut Rig) -> u64 {
     rig.disk.rot(cell * 4096 + 9, 1);
     let data = Bytes::from(fill(1000 + BAD));
     let crc = block_crc(LAYER, BAD, &data);
-    rig.submit_read(StoreOp::Repair { pg: PG, layer: LAYER, block: BAD, data, crc, in_sync: true })
+    rig.submit_read(StoreOp::Repair {
+        pg: PG,
+        layer: LAYER,
+        block: BAD,
+        data,
+        crc,
+        source: RepairSource::InSync,
+    })
 }
 
 /// Asserts that the repair completed, the write was acknowledged, and a read returns the written

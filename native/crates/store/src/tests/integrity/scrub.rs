@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::rng::SeededRng;
-use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, Version, VolumeId};
+use shoal_types::{LayerId, PgEpoch, PgId, RepairSource, StoreError, StoreOp, Version, VolumeId};
 
 use crate::index::Place;
 use crate::integrity::scrub::PAGES_PER_STEP;
@@ -228,7 +228,7 @@ fn expected_data(model: &Model, bad: BadBlock) -> Bytes {
 fn repair_op(bad: BadBlock, data: Bytes) -> StoreOp {
     let BadBlock { pg, layer, block } = bad;
     let crc = block_crc(layer, block, &data);
-    StoreOp::Repair { pg, layer, block, data, crc, in_sync: true }
+    StoreOp::Repair { pg, layer, block, data, crc, source: RepairSource::InSync }
 }
 
 /// Asserts that the store matches the model, before and after a restart.
