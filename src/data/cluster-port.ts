@@ -197,6 +197,7 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
   locked: 'refused',
   lock_too_long: 'refused',
   quota: 'no_space',
+  reserved: 'busy',
 }
 
 const rejectionHints: Partial<Record<Rejection['code'], string>> = {
@@ -242,8 +243,19 @@ export function rejectionError(rejection: Rejection): ShoalError {
 
 function hintOf(rejection: Rejection): string | undefined {
   if (rejection.code === 'served') return servedHint(rejection.disk)
+  if (rejection.code === 'reserved') return reservedHint(rejection)
   if (rejection.code === 'invalid') return faultHints[rejection.fault]
   return rejection.code === 'limit' ? limitHints[rejection.what] : rejectionHints[rejection.code]
+}
+
+function reservedHint({ what, name, by, by_name }: Rejection & { code: 'reserved' }): string {
+  if (by === 'restore') return `wait for the restore, or abandon it: shoal backup cancel ${name}`
+  if (by === 'mirror' && what === 'volume')
+    return `use a clone of one of its snapshots, or see what the mirror allows: shoal mirror show ${by_name}`
+  if (by === 'mirror') return 'it is the base of the next transfer, and is released after that one'
+  if (what === 'snapshot')
+    return 'it is the base of the next backup, and is released after that one'
+  return 'remove its schedules, and wait for its backups and restores: shoal backup status'
 }
 
 function servedHint(disk: number): string {

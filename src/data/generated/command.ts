@@ -2,6 +2,9 @@
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 import type {
   Address,
+  BackupRequest,
+  BackupSchedule,
+  BackupTargetRecord,
   CertificateRequest,
   ChainEpoch,
   DiskClass,
@@ -11,17 +14,23 @@ import type {
   ExportOwner,
   FailureDomain,
   HeadEpoch,
+  JobStatus,
   LayerId,
   LineageId,
   Localize,
   MapEpoch,
   MemberState,
+  MirrorRole,
+  MirrorSettings,
   NewerState,
   PeerId,
   PgEpoch,
   PolicyId,
   ReadMode,
+  RecoveryPoint,
   Redundancy,
+  RemoteRecord,
+  RestoreSource,
   Role,
   ScheduleRecord,
   ScrubResult,
@@ -108,6 +117,37 @@ export type AttachOptions = {
   /** Whether udev must not look for partitions, file systems or volume groups on the device. */
   no_probe: boolean
 }
+
+/** A change of a backup job. A job exists while it has a schedule, a request or a backup. */
+export type BackupStep =
+  | {
+      step: 'schedule'
+      /** The new schedule. */
+      schedule: BackupSchedule | null
+    }
+  | {
+      step: 'request'
+      /** Its options. */
+      request: BackupRequest
+    }
+  | {
+      step: 'start'
+      /** A random identity for its snapshot. */
+      identity: string
+      /** A name for its snapshot. */
+      name: string
+    }
+  | {
+      step: 'report'
+      /** The new status. */
+      status: JobStatus
+    }
+  | {
+      step: 'finish'
+      /** The identity of the running backup. */
+      identity: string
+    }
+  | { step: 'cancel' }
 
 /** Consecutive 4 KiB blocks of a volume. */
 export type BlockRange = {
@@ -1117,6 +1157,80 @@ export type Command =
       task: CancellableTask
     }
   | {
+      /** Adds a remote cluster, or replaces the one of that name. */
+      type: 'set_remote'
+      /** The record. */
+      remote: RemoteRecord
+    }
+  | {
+      /** Removes a remote cluster. Idempotent. */
+      type: 'remove_remote'
+      /** The name of the remote. */
+      name: string
+    }
+  | {
+      /** Creates one side of a mirror. */
+      type: 'create_mirror'
+      /** A name that no mirror has. */
+      name: string
+      /** Drawn at random by the first primary. */
+      key: string
+      /** The cluster of the other side. */
+      partner: string
+      /** The name of that cluster. */
+      partner_name: string
+      /** The role and the volumes. */
+      volumes: MirrorVolumes
+      /** The settings of this side. */
+      settings: MirrorSettings
+    }
+  | {
+      /** Applies one step to a mirror (`docs/internals/mirrors.md`). */
+      type: 'change_mirror'
+      /** The key of the mirror. */
+      key: string
+      /** The step. */
+      change: MirrorStep
+    }
+  | {
+      /** Adds a backup target, or replaces the one of that name. */
+      type: 'set_backup_target'
+      /** The record. */
+      target: BackupTargetRecord
+    }
+  | {
+      /** Removes a backup target that no schedule, backup or restore uses. Idempotent. */
+      type: 'remove_backup_target'
+      /** The name of the target. */
+      name: string
+    }
+  | {
+      /** Applies one step to the backup job of a volume and a target. */
+      type: 'change_backup'
+      /** The volume. */
+      volume: VolumeId
+      /** The name of the target. */
+      target: string
+      /** The step. */
+      change: BackupStep
+    }
+  | {
+      /** Creates a volume that cannot be used until a backup has been restored into it. */
+      type: 'start_restore'
+      /** The volume. */
+      volume: VolumeCopy
+      /** The backup. */
+      source: RestoreSource
+    }
+  | {
+      /** Applies one step to a restore. */
+      type: 'change_restore'
+      /** The volume that is being restored. */
+      volume: VolumeId
+      /** The step. */
+      change: RestoreStep
+    }
+  | {
       /**
        * Like `recycle_volume`, but the snapshots outlive the volume, except for scheduled ones. They can
        * be cloned and deleted. The record is retained after its purge, until the last one is gone.
@@ -1226,6 +1340,16 @@ export type InSyncItem = {
   source: DiskId
 }
 
+/** The temporary export through which a job writes to a volume that nothing else may attach. */
+export type JobExport = {
+  /** The peer that writes. Any other peer's attachment is fenced. */
+  peer: PeerId
+  /** Where it connects. */
+  endpoint: ExportEndpoint
+  /** The transfer that owns the export. */
+  transfer: string
+}
+
 /** A request to start one resync. */
 export type JoinItem = {
   /** The PG to join. */
@@ -1274,6 +1398,103 @@ export type LayerReport =
       kind: 'drained'
       /** The chain epoch under which the head holds new requests. */
       epoch: ChainEpoch
+    }
+
+/** A change of one side of a mirror. `revision` identifies an attempt to receive. */
+export type MirrorStep =
+  | {
+      step: 'configure'
+      /** The new settings. */
+      settings: MirrorSettings
+    }
+  | { step: 'request' }
+  | {
+      step: 'report'
+      /** The new status. */
+      status: JobStatus
+    }
+  | {
+      step: 'cut'
+      /** A random ID. */
+      id: string
+      /** The name of the snapshots. */
+      name: string
+    }
+  | {
+      step: 'meet'
+      /** The report. */
+      theirs: MirrorSummary
+    }
+  | {
+      step: 'begin'
+      /** The revision that the sender has seen. The new attempt has the next one. */
+      revision: number
+      /** The sender's term. */
+      term: number
+      /** The point from which the differences are sent. A full copy has none. */
+      from: string | null
+      /** The point. */
+      point: RecoveryPoint
+      /** The size of each snapshot in bytes. Smaller volumes grow. */
+      sizes: Array<number>
+    }
+  | {
+      step: 'open'
+      /** The attempt. */
+      revision: number
+      /** The position of the volume. */
+      index: number
+      /** The export. */
+      export: JobExport
+    }
+  | {
+      step: 'advance'
+      /** The attempt. */
+      revision: number
+      /** The position of the volume. */
+      index: number
+      /** The byte from which to resume; absent if the volume is complete. */
+      offset: number | null
+    }
+  | {
+      step: 'commit'
+      /** The attempt. */
+      revision: number
+      /** The name of the snapshots. */
+      name: string
+    }
+  | { step: 'demote' }
+  | {
+      step: 'promote'
+      /** Whether to proceed although the other side has not handed over. */
+      force: boolean
+    }
+  | { step: 'resync' }
+  | { step: 'delete' }
+
+/** What the two sides report to each other when they meet. */
+export type MirrorSummary = {
+  /** The side's role. */
+  role: MirrorRole
+  /** The number of promotions that it knows of. */
+  term: number
+  /** Its base. */
+  base: string | null
+  /** The point that it is sending. */
+  current: string | null
+}
+
+/** The volumes of a new mirror, which decide its role. */
+export type MirrorVolumes =
+  | {
+      role: 'primary'
+      /** The volumes. */
+      volumes: Array<VolumeId>
+    }
+  | {
+      role: 'secondary'
+      /** The volumes. */
+      volumes: Array<VolumeCopy>
     }
 
 /** A disk that is about to be added. */
@@ -1574,6 +1795,17 @@ export type Rejection = {
       max_ms: number
     }
   | {
+      code: 'reserved'
+      /** The kind of the object. */
+      what: RejectionSubject
+      /** The name of the object. */
+      name: string
+      /** The kind of what needs it. */
+      by: RejectionSubject
+      /** The name of what needs it. */
+      by_name: string
+    }
+  | {
       code: 'quota'
       /** The prefix of the token. */
       prefix: string
@@ -1603,6 +1835,11 @@ export type RejectionSubject =
   | 'snapshot'
   | 'layer'
   | 'ancestor'
+  | 'remote'
+  | 'mirror'
+  | 'target'
+  | 'backup'
+  | 'restore'
 
 /** The reason for an eviction. */
 export type RemovalReason =
@@ -1637,6 +1874,31 @@ export type RequestReport = {
   error: string
 }
 
+/** A change of a restore. */
+export type RestoreStep =
+  | {
+      step: 'open'
+      /** The export. */
+      export: JobExport
+    }
+  | {
+      step: 'advance'
+      /** The transfer. */
+      transfer: string
+      /** The new position. */
+      position: [number, number]
+      /** All ranges that have been skipped. */
+      missing: Array<[number, number]>
+      /** Whether the restore is complete. */
+      is_done: boolean
+    }
+  | {
+      step: 'report'
+      /** The new status. */
+      status: JobStatus
+    }
+  | { step: 'cancel' }
+
 /** The reason for a step of the cluster time, which decides the deadlines that move with it. */
 export type StepKind = 'outage' | 'accept' | 'correct'
 
@@ -1645,3 +1907,15 @@ export type TableDelta = Array<PgMembers>
 
 /** The leader's reason to conclude that the previous head can no longer serve reads. */
 export type TakeBasis = 'free' | 'own' | 'lease_over' | 'confirmed'
+
+/** A volume that a mirror or a restore creates. */
+export type VolumeCopy = {
+  /** A name that no active volume has. */
+  name: string
+  /** The size, a multiple of 4 KiB. */
+  size_bytes: number
+  /** The logical block size: 512 or 4096. */
+  block_size: number
+  /** The policy. */
+  policy: PolicyId
+}

@@ -43,6 +43,7 @@ import type {
   ScrubRecord,
   SettingsRecord,
   Severity,
+  Sites,
   SnapshotGroup,
   SnapshotId,
   TaskControls,
@@ -905,6 +906,17 @@ export type RejectionReason =
       max_ms: number
     }
   | {
+      code: 'reserved'
+      /** The kind of the object. */
+      what: RejectionSubject
+      /** The name of the object. */
+      name: string
+      /** The kind of what needs it. */
+      by: RejectionSubject
+      /** The name of what needs it. */
+      by_name: string
+    }
+  | {
       code: 'quota'
       /** The prefix of the token. */
       prefix: string
@@ -1213,6 +1225,8 @@ export type StateView = {
   api_ca: string | null
   /** The peers that serve the remote API. */
   api_endpoints: Array<ApiEndpointRecord>
+  /** The remotes, mirrors, backup targets and their jobs. */
+  sites: Sites
   /** The policy whose number of replicas the leader raises as peers are added. */
   automatic_policy: PolicyId | null
   /** The limits for rebalancing. */

@@ -59,6 +59,89 @@ export type AttachmentRecord = {
   no_probe?: boolean
 }
 
+/** The backups of one volume to one target. */
+export type BackupJobRecord = {
+  /** The volume. */
+  volume: VolumeId
+  /** The name of the target. */
+  target: string
+  /** When backups are taken, and how long they are kept. */
+  schedule: BackupSchedule | null
+  /** A backup that the operator has asked for, and that has not started. */
+  request: BackupRequest | null
+  /** The newest complete backup. Its snapshot is held while there is a schedule or a run. */
+  base: BackupRun | null
+  /** The backup that is being written. Its snapshot is held. */
+  current: BackupRun | null
+  /** The status of the run. */
+  status: JobStatus
+}
+
+/** The location of a backup target. */
+export type BackupPlace =
+  | {
+      type: 'directory'
+      /** Its absolute path. */
+      path: string
+    }
+  | {
+      type: 's3'
+      /** The name of the bucket. */
+      bucket: string
+      /** The start of all keys; empty, or ending in a slash. */
+      prefix: string
+      /** The URL of the service. The default is that of Amazon S3. */
+      endpoint: string | null
+      /** The region for which requests are signed. */
+      region: string
+      /** The certificates to trust, in PEM format. The default is the public authorities. */
+      ca: string | null
+    }
+
+/** The options of one backup. */
+export type BackupRequest = {
+  /** Whether it starts a new chain. */
+  is_full: boolean
+  /** The highest rate in bytes per second. The default is that of the schedule. */
+  limit: number | null
+}
+
+/** One backup, and its snapshot. */
+export type BackupRun = {
+  /** The identity of the snapshot, which is taken after this record exists. */
+  identity: string
+  /** The name of the snapshot. */
+  name: string
+  /** When the backup started, in ms of cluster time. */
+  started_ms: number
+  /** Its options. */
+  request: BackupRequest
+}
+
+/** Backs a volume up periodically. */
+export type BackupSchedule = {
+  /** The interval between two backups. */
+  every_ms: number
+  /** Every backup stays restorable for at least this long. */
+  keep_ms: number
+  /** The age at which a chain is followed by a new one. */
+  full_every_ms: number
+  /** The highest rate in bytes per second. */
+  limit: number | null
+}
+
+/** A bucket or a directory that stores backups. */
+export type BackupTargetRecord = {
+  /** Unique among the targets. */
+  name: string
+  /** Where the objects are. */
+  place: BackupPlace
+  /** Whether the objects are encrypted. */
+  is_encrypted: boolean
+  /** The encrypted credentials and key. */
+  sealed: string
+}
+
 /** The key and the names for which a peer needs a certificate. */
 export type CertificateRequest = {
   /** The addresses at which other peers reach the API, as `host:port`. */
@@ -156,6 +239,8 @@ export type ClusterState = {
   api_ca: string | null
   /** The peers that serve the remote API. */
   api_endpoints: Array<ApiEndpointRecord>
+  /** The remotes, mirrors, backup targets and their jobs. */
+  sites: Sites
   /** The policy whose number of replicas the leader raises as peers are added. */
   automatic_policy: PolicyId | null
   /** The limits for rebalancing. */
@@ -461,6 +546,36 @@ export type Incident = {
   last_ms: number
 }
 
+/** A recovery point that a secondary has received in part. */
+export type IncomingPoint = {
+  /** The point. */
+  point: RecoveryPoint
+  /** The point whose differences from it are sent. A full copy has none. */
+  from: string | null
+  /** Whether a full copy replaces other data, so that it must also send its unallocated ranges. */
+  overwrites: boolean
+  /** For each volume, the byte from which the transfer resumes; absent once it is complete. */
+  offsets: Array<number | null>
+}
+
+/** The failure of a job, for the operator. */
+export type JobError = {
+  /** An error code of the API. */
+  code: string
+  /** What failed, and why. */
+  message: string
+  /** The operator's next step. */
+  next: string | null
+}
+
+/** How far a job has come, and why it last failed. */
+export type JobStatus = {
+  /** The bytes that are done and the total, while data is being transferred. */
+  progress: [number, number] | null
+  /** The failure of the latest attempt. */
+  error: JobError | null
+}
+
 /** A resync in progress. */
 export type JoiningMember = {
   /** The joining member. */
@@ -537,6 +652,70 @@ export type MapEpoch = number
 
 /** The state of a peer or disk in the cluster. */
 export type MemberState = 'in' | 'draining' | 'out' | 'down'
+
+/** One side of a mirror. */
+export type MirrorRecord = {
+  /** Unique among the mirrors. */
+  name: string
+  /**
+   * Drawn at random, and equal on both sides. The API never shows it, so only the other side can
+   * address this one.
+   */
+  key: string
+  /** The cluster of the other side. */
+  partner: string
+  /** The name of that cluster. */
+  partner_name: string
+  /** The volumes, in the same order on both sides. */
+  volumes: Array<VolumeId>
+  /** What this side's operator has chosen. */
+  settings: MirrorSettings
+  /** When it was created, in ms of cluster time. */
+  created_ms: number
+  /** A point is due until one has been taken after this cluster time, in ms. */
+  requested_ms: number
+  /** The replication state. */
+  state: MirrorState
+  /** The status of the sender's job. */
+  status: JobStatus
+}
+
+/** What one side of a mirror does. Clients can use the volumes only on a primary. */
+export type MirrorRole = 'primary' | 'demoting' | 'yielding' | 'secondary'
+
+/** The settings of one side of a mirror. */
+export type MirrorSettings = {
+  /** The interval between two points. A secondary measures its lag against it. */
+  every_ms: number
+  /** The highest rate at which this side sends, in bytes per second. */
+  limit: number | null
+  /** The retention tiers of received points, as (period in ms, count). */
+  keep: Array<[number, number]>
+  /** Whether this side neither sends nor receives. */
+  is_paused: boolean
+}
+
+/** The replication state of one side of a mirror. */
+export type MirrorState = {
+  /** What this side does. */
+  role: MirrorRole
+  /** The number of promotions that this side knows of. */
+  term: number
+  /** Grows with each promotion and each attempt to receive. It fences the earlier attempts. */
+  revision: number
+  /** The newest point that both sides are known to have. It is held. */
+  base: RecoveryPoint | null
+  /** A point that was taken here, and that the other side may or may not have. It is held. */
+  current: RecoveryPoint | null
+  /** The snapshots that are being taken. Their group may have been aborted. */
+  cutting: RecoveryPoint | null
+  /** The point that is being received. */
+  incoming: IncomingPoint | null
+  /** Whether `base` is the last point of a demoted primary, so that a promotion loses nothing. */
+  is_handed_over: boolean
+  /** Whether both sides acted as the primary when they last met. */
+  is_diverged: boolean
+}
 
 /** The limits for rebalancing. They do not apply to rebuilds. */
 export type MovementRecord = {
@@ -708,6 +887,16 @@ export type RecoveryBase = {
   digest: number
 }
 
+/** A recovery point: one snapshot of each volume of a mirror, taken at the same instant. */
+export type RecoveryPoint = {
+  /** The identity of the first volume's snapshot. See [`member_identity`] for the others. */
+  id: string
+  /** When it was taken, in ms of the sender's cluster time. */
+  taken_ms: number
+  /** Whether the sender had been demoted, so that no write follows it. */
+  is_final: boolean
+}
+
 /** An unfinished cluster recovery. */
 export type RecoveryReview = {
   /** The state from which each unfinished recovery started, oldest first. */
@@ -751,6 +940,52 @@ export type Redundancy =
       }
     }
 
+/** Another cluster, and the means to call its remote API. */
+export type RemoteRecord = {
+  /** Unique among the remotes. */
+  name: string
+  /** The ID of the cluster, by which mirrors find this record. */
+  cluster: string
+  /** The addresses of its peers, as `https://HOST:PORT`. */
+  urls: Array<string>
+  /** The certificates to trust, in PEM format. The default is the public authorities. */
+  ca: string | null
+  /** The encrypted token. */
+  sealed: string
+}
+
+/** A backup that is being restored into a new volume. */
+export type RestoreJobRecord = {
+  /** The new volume. It cannot be used until the restore is done. */
+  volume: VolumeId
+  /** The backup. */
+  source: RestoreSource
+  /** The position in the chain, and the byte of that backup, from which the restore resumes. */
+  position: [number, number]
+  /** The ranges whose objects were damaged and have been skipped, as (offset, length) in bytes. */
+  missing: Array<[number, number]>
+  /** Whether the volume has been released to the operator. */
+  is_done: boolean
+  /** The status of the restore. */
+  status: JobStatus
+}
+
+/** The backup that a restore reads. */
+export type RestoreSource = {
+  /** The name of the target. */
+  target: string
+  /** The name of the volume in the target. */
+  volume: string
+  /** The name of the chain. */
+  chain: string
+  /** The position of the backup in its chain; 0 for the full one. */
+  sequence: number
+  /** The name of the backup. */
+  snapshot: string
+  /** Whether damaged objects are skipped instead of failing the restore. */
+  skips_damage: boolean
+}
+
 /** A peer that continues from a different recovery of the cluster than this one. */
 export type RivalPeer = {
   /** The ID of that peer. */
@@ -760,7 +995,7 @@ export type RivalPeer = {
 }
 
 /** A set of permitted API operations. Each role includes the ones before it. */
-export type Role = 'viewer' | 'operator' | 'admin'
+export type Role = 'viewer' | 'operator' | 'admin' | 'mirror'
 
 /** Takes snapshots of a volume periodically, and thins them out. The control plane runs it. */
 export type ScheduleRecord = {
@@ -836,6 +1071,20 @@ export type SettingsRecord = {
 
 /** The urgency of an event. */
 export type Severity = 'info' | 'warn' | 'error'
+
+/** All records, each list in order of creation. */
+export type Sites = {
+  /** The clusters to which mirrors can send. */
+  remotes: Array<RemoteRecord>
+  /** This cluster's sides of mirrors. */
+  mirrors: Array<MirrorRecord>
+  /** The places that store backups. */
+  targets: Array<BackupTargetRecord>
+  /** One job for each pair of a volume and a target to which it is backed up. */
+  backups: Array<BackupJobRecord>
+  /** The restores that have not ended, and those that have skipped damaged ranges. */
+  restores: Array<RestoreJobRecord>
+}
 
 /** Snapshots that are being taken at one instant (rules S5–S7). */
 export type SnapshotGroup = {

@@ -55,6 +55,7 @@ fn every_command() -> Vec<Command> {
         later_commands(),
         recovery_commands(),
         task_commands(),
+        site_commands(),
         driver_commands(),
     ]
     .concat()
@@ -199,6 +200,30 @@ fn task_commands() -> Vec<Command> {
     vec![
         Command::PauseTask { task: PausableTask::Merge { volume }, is_paused: true },
         Command::CancelTask { task: CancellableTask::Scrub { disk: DiskId(4), scrub: 9 } },
+    ]
+}
+
+#[rustfmt::skip]
+fn site_commands() -> Vec<Command> {
+    let (name, key, volume) = (|| "far".to_owned(), Hex([1; 16]), VolumeId(5));
+    let remote = Remote { name: name(), cluster: key, urls: vec!["https://far:7442".into()], ca: None, sealed: "c2VhbGVk".into() };
+    let copy = VolumeCopy { name: "db".into(), size_bytes: 4096, block_size: 512, policy: PolicyId(6) };
+    let volumes = MirrorVolumes::Secondary { volumes: vec![copy.clone()] };
+    let settings = MirrorSettings { every_ms: 1_000, limit: Some(7), keep: vec![(2_000, 8)], is_paused: false };
+    let point = RecoveryPoint { id: Hex([2; 16]), taken_ms: 9, is_final: true };
+    let place = BackupPlace::S3 { bucket: "b".into(), prefix: "p/".into(), endpoint: None, region: "r".into(), ca: None };
+    let schedule = Some(BackupSchedule { every_ms: 10, keep_ms: 11, full_every_ms: 12, limit: None });
+    let source = RestoreSource { target: name(), volume: "db".into(), chain: "c".into(), sequence: 13, snapshot: "s".into(), skips_damage: true };
+    vec![
+        Command::SetRemote { remote },
+        Command::RemoveRemote { name: name() },
+        Command::CreateMirror { name: name(), key, partner: Hex([3; 16]), partner_name: name(), volumes, settings },
+        Command::ChangeMirror { key, change: MirrorStep::Begin { revision: 14, term: 15, from: Some(key), point, sizes: vec![4096] } },
+        Command::SetBackupTarget { target: BackupTarget { name: name(), place, is_encrypted: true, sealed: "c2VhbGVk".into() } },
+        Command::RemoveBackupTarget { name: name() },
+        Command::ChangeBackup { volume, target: name(), change: BackupStep::Schedule { schedule } },
+        Command::StartRestore { volume: copy, source },
+        Command::ChangeRestore { volume, change: RestoreStep::Advance { transfer: Hex([4; 8]), position: (16, 17), missing: vec![(18, 19)], is_done: true } },
     ]
 }
 

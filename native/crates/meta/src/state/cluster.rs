@@ -60,6 +60,7 @@ pub struct ClusterState {
     pub(super) exports: BTreeMap<u64, Export>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
     pub(super) api: ApiAccess,
+    pub(super) sites: super::Sites,
     pub(super) automatic_policy: Option<PolicyId>,
     pub(super) events: VecDeque<Event>,
     pub(super) requests: RequestHistory,
@@ -128,6 +129,7 @@ impl ClusterState {
             exports: BTreeMap::new(),
             tokens: BTreeMap::new(),
             api: ApiAccess::default(),
+            sites: Default::default(),
             automatic_policy: None,
             events: VecDeque::new(),
             requests: RequestHistory::default(),
@@ -403,7 +405,9 @@ impl ClusterState {
         let voters = self.voters.voters.iter().chain(&self.voters.learners);
         let known = voters.clone().all(|peer| self.peers.contains_key(peer));
         let has_data = |id| self.volumes.get(&id).is_some_and(|volume| !volume.is_tombstone());
+        let is_mirror_valid = |mirror: &super::Mirror| !mirror.volumes.is_empty();
         if tables
+            && self.sites.mirrors.iter().all(is_mirror_valid)
             && self.integrity.is_valid(has_data)
             && volumes
             && pg_counts
@@ -423,7 +427,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 22, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 23, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -456,6 +460,7 @@ codec_struct!(ClusterState {
     exports,
     tokens,
     api,
+    sites,
     automatic_policy,
     events,
     requests,

@@ -15,15 +15,16 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 
-use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
+use crate::hex::{ClusterId, Hex, ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, AttachOptions, BlockRange, CancellableTask, CertificateRequest, ClassRule,
-    CloneOptions, Domains, Endpoint, ExportOwner, FailureDomain, FenceReason, HeldLayers,
-    InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer, NewPolicy, NewSnapshot,
-    NewerState, PausableTask, ReadMode, Redundancy, RemovalReason, RequestReport, Role, Rules,
-    Schedule, ScrubResult, Settings, Severity, StepKind, TableDelta, TakeBasis, Target, TokenScope,
-    Via,
+    Address, AttachOptions, BackupStep, BackupTarget, BlockRange, CancellableTask,
+    CertificateRequest, ClassRule, CloneOptions, Domains, Endpoint, ExportOwner, FailureDomain,
+    FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, MirrorSettings,
+    MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy, NewSnapshot, NewerState, PausableTask,
+    ReadMode, Redundancy, Remote, RemovalReason, RequestReport, RestoreSource, RestoreStep, Role,
+    Rules, Schedule, ScrubResult, Settings, Severity, StepKind, TableDelta, TakeBasis, Target,
+    TokenScope, Via, VolumeCopy,
 };
 
 commands! {
@@ -921,6 +922,80 @@ commands! {
         /// The task.
         task: CancellableTask,
     } => cluster.cancel_task(*task);
+
+    /// Adds a remote cluster, or replaces the one of that name.
+    138 => SetRemote {
+        /// The record.
+        remote: Remote,
+    } => cluster.set_remote(remote);
+
+    /// Removes a remote cluster. Idempotent.
+    139 => RemoveRemote {
+        /// The name of the remote.
+        name: String,
+    } => cluster.remove_remote(name);
+
+    /// Creates one side of a mirror.
+    140 => CreateMirror {
+        /// A name that no mirror has.
+        name: String,
+        /// Drawn at random by the first primary.
+        key: Hex<16>,
+        /// The cluster of the other side.
+        partner: ClusterId,
+        /// The name of that cluster.
+        partner_name: String,
+        /// The role and the volumes.
+        volumes: MirrorVolumes,
+        /// The settings of this side.
+        settings: MirrorSettings,
+    } => cluster.create_mirror(command);
+
+    /// Applies one step to a mirror (`docs/internals/mirrors.md`).
+    141 => ChangeMirror {
+        /// The key of the mirror.
+        key: Hex<16>,
+        /// The step.
+        change: MirrorStep,
+    } => cluster.change_mirror(*key, change);
+
+    /// Adds a backup target, or replaces the one of that name.
+    142 => SetBackupTarget {
+        /// The record.
+        target: BackupTarget,
+    } => cluster.set_backup_target(target);
+
+    /// Removes a backup target that no schedule, backup or restore uses. Idempotent.
+    143 => RemoveBackupTarget {
+        /// The name of the target.
+        name: String,
+    } => cluster.remove_backup_target(name);
+
+    /// Applies one step to the backup job of a volume and a target.
+    144 => ChangeBackup {
+        /// The volume.
+        volume: VolumeId,
+        /// The name of the target.
+        target: String,
+        /// The step.
+        change: BackupStep,
+    } => cluster.change_backup(*volume, target, change);
+
+    /// Creates a volume that cannot be used until a backup has been restored into it.
+    145 => StartRestore {
+        /// The volume.
+        volume: VolumeCopy,
+        /// The backup.
+        source: RestoreSource,
+    } => cluster.start_restore(volume, source);
+
+    /// Applies one step to a restore.
+    146 => ChangeRestore {
+        /// The volume that is being restored.
+        volume: VolumeId,
+        /// The step.
+        change: RestoreStep,
+    } => cluster.change_restore(*volume, change);
 
     /// Like `recycle_volume`, but the snapshots outlive the volume, except for scheduled ones. They can
     /// be cloned and deleted. The record is retained after its purge, until the last one is gone.

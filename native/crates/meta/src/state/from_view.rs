@@ -43,6 +43,7 @@ impl ClusterState {
                 ca: view.api_ca.clone(),
                 endpoints: index(&view.api_endpoints, |one| (one.peer, one.clone())),
             },
+            sites: view.sites.clone(),
             automatic_policy: view.automatic_policy,
             placement: PlacementSettings {
                 movement: view.movement.movement,

@@ -34,6 +34,16 @@ pub const TIME_MS_MAX: u64 = 95_617_584_000_000;
 pub const SCHEDULES_MAX: usize = 8;
 /// The shortest interval of a snapshot schedule.
 pub const SCHEDULE_MS_MIN: u64 = 1_000;
+/// The number of remote clusters, and the number of backup targets.
+pub const REMOTES_MAX: usize = 64;
+/// The number of mirrors.
+pub const MIRRORS_MAX: usize = 1_024;
+/// The number of volumes of one mirror.
+pub const MIRROR_VOLUMES_MAX: usize = 256;
+/// The number of backup jobs, and the number of restores.
+pub const BACKUP_JOBS_MAX: usize = 16_384;
+/// The number of damaged ranges that one restore records.
+pub const MISSING_RANGES_MAX: usize = 256;
 /// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
 /// The number of unexpired join tokens, and the number of API tokens.

@@ -48,12 +48,20 @@ pub use records::integrity::{
 pub use records::layers::{DroppedLayer, Layer, LayerTree, Parent, Snapshot, SnapshotState};
 pub use records::losses::{Loss, Losses};
 pub use records::maintenance::{Maintenance, Settings};
+pub use records::mirror_state::{
+    IncomingPoint, MirrorRole, MirrorState, MirrorSummary, RecoveryPoint, member_identity,
+};
 pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Peer};
 pub use records::pg::PgTable;
 pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
 pub use records::request_history::{HistoryEntry, RequestHistory, RequestOutcome, RequestReport};
 pub use records::sharing::{FenceReason, Forwarder};
+pub use records::sites::{
+    BackupJob, BackupPlace, BackupRequest, BackupRun, BackupSchedule, BackupStep, BackupTarget,
+    JobError, JobExport, JobStatus, Mirror, MirrorSettings, MirrorStep, MirrorVolumes, Remote,
+    RestoreJob, RestoreSource, RestoreStep, Sites, VolumeCopy,
+};
 pub use records::snapshot_work::{
     CutStep, GroupMember, HeldLayers, LayerReport, NewSnapshot, Schedule, SnapshotGroup,
     SweepProgress, SweepStall,

@@ -314,6 +314,18 @@ pub enum Rejection {
         /// The longest lock.
         max_ms: u64,
     },
+    /// A mirror, a backup or a restore needs the object as it is.
+    #[error("{what} {name} is reserved by {by} {by_name}")]
+    Reserved {
+        /// The kind of the object.
+        what: Kind,
+        /// The name of the object.
+        name: String,
+        /// The kind of what needs it.
+        by: Kind,
+        /// The name of what needs it.
+        by_name: String,
+    },
     /// The volumes with a token's prefix would exceed its quota.
     #[error("the volumes named {prefix}* would exceed their quota of {quota_bytes} bytes")]
     Quota {
@@ -369,6 +381,16 @@ pub enum Kind {
     Layer,
     /// A snapshot that a clone descends from.
     Ancestor,
+    /// Another cluster.
+    Remote,
+    /// This cluster's side of a mirror.
+    Mirror,
+    /// A backup target.
+    Target,
+    /// A backup job.
+    Backup,
+    /// The restore of a backup.
+    Restore,
 }
 
 /// The validation rule that a command violates.
@@ -542,6 +564,11 @@ impl fmt::Display for Kind {
             Self::Snapshot => "snapshot",
             Self::Layer => "layer",
             Self::Ancestor => "clone depth",
+            Self::Remote => "remote",
+            Self::Mirror => "mirror",
+            Self::Target => "backup target",
+            Self::Backup => "backup job",
+            Self::Restore => "restore",
         })
     }
 }
@@ -616,6 +643,7 @@ codec_enum!(Rejection: u8 {
     16 => InventoryPending { disks },
     17 => Locked { snapshot, until_ms },
     27 => LockTooLong { max_ms },
+    37 => Reserved { what, name, by, by_name },
     57 => Quota { prefix, quota_bytes, used_bytes },
 });
 codec_enum!(Kind: u8 {
@@ -624,6 +652,7 @@ codec_enum!(Kind: u8 {
     15 => Snapshot,
     16 => Layer,
     17 => Ancestor,
+    27 => Remote, 28 => Mirror, 29 => Target, 30 => Backup, 31 => Restore,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,

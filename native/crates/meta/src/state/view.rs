@@ -65,6 +65,8 @@ pub struct StateView {
     pub api_ca: Option<String>,
     /// The peers that serve the remote API.
     pub api_endpoints: Vec<ApiEndpoint>,
+    /// The remotes, mirrors, backup targets and their jobs.
+    pub sites: super::Sites,
     /// The policy whose number of replicas the leader raises as peers are added.
     pub automatic_policy: Option<PolicyId>,
     /// The limits for rebalancing.
@@ -221,6 +223,7 @@ impl ClusterState {
             api_tokens: self.api.tokens.values().cloned().collect(),
             api_ca: self.api.ca.clone(),
             api_endpoints: self.api.endpoints.values().cloned().collect(),
+            sites: self.sites.clone(),
             automatic_policy: self.automatic_policy,
             movement: MovementView { movement: self.movement(), rates: self.move_rates() },
             tasks: self.tasks.clone(),

@@ -54,6 +54,7 @@ impl ClusterState {
         check_not_recycled(volume)?;
         self.peer(peer)?;
         self.check_not_held(volume)?;
+        self.check_not_reserved(id)?;
         if volume.attachments.len() >= ATTACHMENTS_MAX && volume.attachment_of(peer).is_none() {
             return Err(Rejection::Limit { what: Kind::Attachment, max: ATTACHMENTS_MAX as u64 });
         }
@@ -149,6 +150,17 @@ impl ClusterState {
         if self.exports.len() >= EXPORTS_MAX {
             return Err(Rejection::Limit { what: Kind::Export, max: EXPORTS_MAX as u64 });
         }
+        Ok(self.add_export(id, peer, endpoint, owner))
+    }
+
+    /// Adds an export, and attaches the volume if necessary. The caller has validated the arguments.
+    pub(super) fn add_export(
+        &mut self,
+        id: VolumeId,
+        peer: PeerId,
+        endpoint: &Endpoint,
+        owner: &ExportOwner,
+    ) -> Applied {
         let generation = self.ensure_attachment(id, peer).generation;
         self.counters.export += 1;
         let export = self.counters.export;
@@ -160,7 +172,7 @@ impl ClusterState {
             owner: owner.clone(),
         };
         self.exports.insert(export, record);
-        Ok(Applied::Export { export, generation })
+        Applied::Export { export, generation }
     }
 
     pub(in crate::state) fn delete_export(&mut self, export: u64) -> Outcome {

@@ -21,6 +21,7 @@ mod recovery;
 mod recycle_bin;
 mod review;
 mod sharing;
+mod sites;
 mod snapshots;
 mod table;
 mod tasks;

@@ -41,6 +41,7 @@ impl ClusterState {
     }
 
     fn move_to_bin(&mut self, id: VolumeId) -> Outcome {
+        self.check_not_reserved(id)?;
         let retention_ms = self.maintenance.settings.volume_retention_ms;
         self.check_deletable(id)?;
         if !self.deletable_snapshots(id)?.is_empty() {

@@ -124,6 +124,7 @@ impl ClusterState {
         expected: u64,
     ) -> Outcome {
         let current = self.changeable(id)?.size_bytes;
+        self.check_not_reserved(id)?;
         check_size(size_bytes)?;
         if current != expected {
             return Err(Rejection::Stale { what: Kind::Volume, expected, current });
@@ -150,9 +151,10 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// Checks that the volume is neither attached nor protected.
+    /// Checks that the volume is neither attached, protected nor mirrored.
     pub(super) fn check_deletable(&self, id: VolumeId) -> Result<(), Rejection> {
         let volume = self.active(id)?;
+        self.check_not_mirrored(id)?;
         if volume.protected {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Protected });
         }
@@ -166,6 +168,7 @@ impl ClusterState {
     pub(in crate::state) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
         self.check_deletable(id)?;
         self.delete_with_snapshots(id)?;
+        self.forget_jobs_of(id);
         self.integrity.forget_volume(id);
         self.clear_read_mode(id);
         // The record is gone already if no disk has to purge it.

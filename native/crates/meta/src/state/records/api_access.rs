@@ -62,6 +62,8 @@ pub enum Role {
     Operator,
     /// May do everything.
     Admin,
+    /// May only send mirrors to this cluster. It includes no other role.
+    Mirror,
 }
 
 /// Where a peer serves the remote API, and with which certificate.
@@ -95,6 +97,7 @@ impl Role {
             Self::Viewer => "viewer",
             Self::Operator => "operator",
             Self::Admin => "admin",
+            Self::Mirror => "mirror",
         }
     }
 }
@@ -102,6 +105,6 @@ impl Role {
 codec_struct!(ApiAccess { tokens, ca, endpoints });
 codec_struct!(ApiToken { name, hash, role, created_ms, expires_ms, scope });
 codec_struct!(TokenScope { prefix, quota_bytes });
-codec_enum!(Role: u8 { 1 => Viewer, 2 => Operator, 3 => Admin });
+codec_enum!(Role: u8 { 1 => Viewer, 2 => Operator, 3 => Admin, 13 => Mirror });
 codec_struct!(ApiEndpoint { peer, request, certificate });
 codec_struct!(CertificateRequest { addresses, hosts, public_key });

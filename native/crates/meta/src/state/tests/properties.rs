@@ -203,7 +203,7 @@ fn random_table(random: &mut SeededRng, state: &ClusterState) -> Command {
     }
 }
 
-fn check_invariants(state: &ClusterState) {
+pub(super) fn check_invariants(state: &ClusterState) {
     for policy in state.policies().values() {
         let table = state.table(policy.id).expect("a policy has a table");
         assert_eq!(table.len(), policy.pg_count as usize);
@@ -293,7 +293,7 @@ fn peers_agree_and_rejections_change_nothing() {
     assert!(applied > 4_000, "too few commands succeeded: {applied}");
 }
 
-fn check_untouched(before: &ClusterState, after: &ClusterState, command: &Command) {
+pub(super) fn check_untouched(before: &ClusterState, after: &ClusterState, command: &Command) {
     let blank = |state: &ClusterState| {
         let mut state = state.clone();
         state.index = 0;
@@ -306,7 +306,7 @@ fn check_untouched(before: &ClusterState, after: &ClusterState, command: &Comman
 
 /// Replays the log on three peers: directly, with a restart from a snapshot, and with every command
 /// encoded and decoded.
-fn replay(cluster: &Cluster, random: &mut SeededRng) {
+pub(super) fn replay(cluster: &Cluster, random: &mut SeededRng) {
     let fresh = || ClusterState::genesis(genesis()).unwrap();
     let (mut plain, mut restarted, mut decoded) = (fresh(), fresh(), fresh());
     let cut = random.below(cluster.log.len() as u64) as usize;

@@ -12,7 +12,7 @@ use crate::state::{ClusterState, HeldLayers, Rejection, Severity};
 
 impl ClusterState {
     /// Rejects a change of a tree while disks may still report layers that it lacks.
-    pub(super) fn check_layers_known(&self) -> Result<(), Rejection> {
+    pub(in crate::state::apply) fn check_layers_known(&self) -> Result<(), Rejection> {
         let inventory = self.inventory();
         if inventory.is_open {
             Err(Rejection::InventoryPending { disks: inventory.unreported.len() as u64 })

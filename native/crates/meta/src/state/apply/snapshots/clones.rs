@@ -74,6 +74,7 @@ impl ClusterState {
         }
         if options.delete_snapshot {
             self.check_unlocked(found)?;
+            self.check_no_hold(id, found)?;
             self.check_not_read(&[snapshot].into())?;
         }
         Ok(size_bytes)

@@ -22,6 +22,14 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn begin_snapshots(&mut self, command: &Command) -> Outcome {
+        if let Command::BeginSnapshots { snapshots, .. } = command {
+            snapshots.iter().try_for_each(|new| self.check_not_reserved(new.volume))?;
+        }
+        self.begin_group(command)
+    }
+
+    /// Like `begin_snapshots`, but also for the volumes that a mirror has reserved.
+    pub(in crate::state::apply) fn begin_group(&mut self, command: &Command) -> Outcome {
         let Command::BeginSnapshots { snapshots, keep_ms, lock_ms, schedule_ms } = command else {
             unreachable!("dispatched by variant");
         };
@@ -128,6 +136,7 @@ impl ClusterState {
                 snapshot.size_bytes = volume.size_bytes;
                 snapshot.state = SnapshotState::Sealed;
             }
+            self.on_snapshots_sealed(member.volume);
         }
     }
 

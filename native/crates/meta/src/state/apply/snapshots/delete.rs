@@ -15,7 +15,9 @@ impl ClusterState {
     pub(in crate::state) fn delete_snapshots(&mut self, all: &[(VolumeId, SnapshotId)]) -> Outcome {
         self.check_layers_known()?;
         for &(volume, id) in all {
-            self.check_unlocked(self.sealed_or_kept(volume, id)?)?;
+            let snapshot = self.sealed_or_kept(volume, id)?;
+            self.check_unlocked(snapshot)?;
+            self.check_no_hold(volume, snapshot)?;
         }
         let ids = all.iter().map(|(_, id)| *id).collect();
         self.check_not_read(&ids)?;
@@ -149,6 +151,16 @@ impl ClusterState {
     /// Replaces the top layer by an empty one on the snapshot. The volume keeps its size and its
     /// later snapshots (rule S14).
     pub(in crate::state) fn rollback(&mut self, id: VolumeId, snapshot: SnapshotId) -> Outcome {
+        self.check_not_reserved(id)?;
+        self.roll_back(id, snapshot)
+    }
+
+    /// Like `rollback`, but also for the volumes that a mirror has reserved.
+    pub(in crate::state::apply) fn roll_back(
+        &mut self,
+        id: VolumeId,
+        snapshot: SnapshotId,
+    ) -> Outcome {
         self.check_layers_known()?;
         let layer = self.sealed(id, snapshot)?.layer;
         let volume = &self.volumes[&id];

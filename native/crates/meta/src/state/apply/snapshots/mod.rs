@@ -129,7 +129,7 @@ impl ClusterState {
     }
 }
 
-fn check_room_for_layer(volume: &Volume) -> Result<(), Rejection> {
+pub(super) fn check_room_for_layer(volume: &Volume) -> Result<(), Rejection> {
     if volume.tree.stored().count() < LAYERS_MAX {
         Ok(())
     } else {

@@ -1,0 +1,351 @@
+//! Applies the commands for remotes and mirrors (`docs/internals/mirrors.md`). Each step first runs
+//! on a copy of the [`MirrorState`], then changes the volumes, and then stores the copy.
+
+use std::collections::BTreeSet;
+
+use shoal_types::{SnapshotId, VolumeId};
+
+use super::{Checked, check, check_long_texts, check_room, check_status};
+use crate::hex::{Hex, SnapshotIdentity};
+use crate::state::apply::snapshots::check_room_for_layer;
+use crate::state::apply::volumes::check_size;
+use crate::state::limits::{
+    API_HOSTS_MAX, MIRROR_VOLUMES_MAX, MIRRORS_MAX, REMOTES_MAX, SCHEDULE_MS_MIN, SCHEDULES_MAX,
+};
+use crate::state::{
+    Applied, ClusterState, Command, Fault, JobStatus, Kind, Mirror, MirrorRole, MirrorSettings,
+    MirrorState, MirrorStep, MirrorVolumes, NewSnapshot, Outcome, RecoveryPoint, Rejection, Remote,
+    Severity, check_name, check_text, member_identity,
+};
+
+impl ClusterState {
+    pub(in crate::state) fn set_remote(&mut self, remote: &Remote) -> Outcome {
+        check_name(Kind::Remote, &remote.name)?;
+        check(Kind::Remote, Fault::Count, (1..=API_HOSTS_MAX).contains(&remote.urls.len()))?;
+        remote.urls.iter().try_for_each(|url| check_text(Kind::Remote, url))?;
+        check_long_texts(Kind::Remote, remote.ca.as_ref(), &remote.sealed)?;
+        let remotes = &mut self.sites.remotes;
+        if let Some(known) = remotes.iter_mut().find(|one| one.name == remote.name) {
+            known.clone_from(remote);
+        } else {
+            check_room(Kind::Remote, remotes.len(), REMOTES_MAX)?;
+            remotes.push(remote.clone());
+        }
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn remove_remote(&mut self, name: &str) -> Outcome {
+        self.sites.remotes.retain(|remote| remote.name != name);
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn create_mirror(&mut self, command: &Command) -> Outcome {
+        let Command::CreateMirror { name, key, partner, partner_name, volumes, settings } = command
+        else {
+            unreachable!("dispatched by variant");
+        };
+        check_name(Kind::Mirror, name)?;
+        check_name(Kind::Cluster, partner_name)?;
+        check_settings(settings)?;
+        if self.sites.mirrors.iter().any(|one| one.name == *name || one.key == *key) {
+            return Err(Rejection::Exists { what: Kind::Mirror, id: 0 });
+        }
+        check_room(Kind::Mirror, self.sites.mirrors.len(), MIRRORS_MAX)?;
+        let check_count =
+            |count| check(Kind::Mirror, Fault::Count, (1..=MIRROR_VOLUMES_MAX).contains(&count));
+        let (role, volumes) = match volumes {
+            MirrorVolumes::Primary { volumes } => {
+                check_count(volumes.len())?;
+                let mut distinct = BTreeSet::new();
+                for id in volumes {
+                    self.changeable(*id)?;
+                    self.check_not_mirrored(*id)?;
+                    self.check_not_reserved(*id)?;
+                    check(Kind::Mirror, Fault::Count, distinct.insert(id))?;
+                }
+                (MirrorRole::Primary, volumes.clone())
+            }
+            MirrorVolumes::Secondary { volumes } => {
+                check_count(volumes.len())?;
+                (MirrorRole::Secondary, self.create_copies(volumes)?)
+            }
+        };
+        self.sites.mirrors.push(Mirror {
+            name: name.clone(),
+            key: *key,
+            partner: *partner,
+            partner_name: partner_name.clone(),
+            volumes,
+            settings: settings.clone(),
+            created_ms: self.time_ms,
+            requested_ms: 0,
+            state: MirrorState::new(role),
+            status: JobStatus::default(),
+        });
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn change_mirror(&mut self, key: Hex<16>, step: &MirrorStep) -> Outcome {
+        let at = self.sites.mirrors.iter().position(|mirror| mirror.key == key);
+        let at = at.ok_or(Rejection::NotFound { what: Kind::Mirror, id: 0 })?;
+        let mut mirror = self.sites.mirrors[at].clone();
+        mirror.volumes.iter().try_for_each(|id| self.changeable(*id).map(drop))?;
+        let mut applied = Applied::Done;
+        match step {
+            MirrorStep::Configure { settings } => {
+                check_settings(settings)?;
+                mirror.settings.clone_from(settings);
+            }
+            MirrorStep::Request {} => {
+                mirror.requested_ms = self.time_ms;
+                mirror.status.error = None;
+            }
+            MirrorStep::Report { status } => {
+                check_status(Kind::Mirror, status)?;
+                if mirror.state.role != MirrorRole::Secondary {
+                    mirror.status.clone_from(status);
+                }
+            }
+            MirrorStep::Cut { id, name } => {
+                mirror.state.cut(*id, self.time_ms)?;
+                applied = self.begin_point(&mirror, *id, name, None)?;
+            }
+            MirrorStep::Meet { theirs } => mirror.state.meet(*theirs),
+            MirrorStep::Begin { .. } => self.begin_receipt(&mut mirror, step)?,
+            MirrorStep::Open { revision, index, export } => {
+                mirror.state.check_receiving(*revision, *index as usize)?;
+                applied = self.export_for_job(mirror.volumes[*index as usize], export)?;
+            }
+            MirrorStep::Advance { revision, index, offset } => {
+                mirror.state.advance(*revision, *index as usize, *offset)?;
+            }
+            MirrorStep::Commit { revision, name } => {
+                let point = mirror.state.commit(*revision)?;
+                self.check_detached(&mirror)?;
+                let keep_ms = self.retention_of_next_point(&mirror);
+                applied = self.begin_point(&mirror, point.id, name, Some(keep_ms))?;
+            }
+            MirrorStep::Demote {} => self.stop_writes(&mut mirror, MirrorState::demote)?,
+            MirrorStep::Resync {} => self.stop_writes(&mut mirror, MirrorState::resync)?,
+            MirrorStep::Promote { force } => {
+                let point = mirror.state.promote(*force)?;
+                self.return_to_point(&mirror, point)?;
+            }
+            MirrorStep::Delete {} => return self.delete_mirror(at),
+        }
+        let first = mirror.volumes[0];
+        self.store_mirror(at, mirror);
+        self.on_snapshots_sealed(first);
+        Ok(applied)
+    }
+
+    /// Completes the point of the volume's mirror, if its snapshots have been sealed. This happens in
+    /// the commit that seals them.
+    pub(in crate::state::apply) fn on_snapshots_sealed(&mut self, volume: VolumeId) {
+        let is_sealed = |mirror: &Mirror| {
+            let exists = |point: RecoveryPoint| self.snapshot_with(volume, point.id).is_some();
+            mirror.volumes[0] == volume && mirror.state.cutting.is_some_and(exists)
+        };
+        if let Some(at) = self.sites.mirrors.iter().position(is_sealed) {
+            let mut mirror = self.sites.mirrors[at].clone();
+            mirror.state.sealed();
+            self.store_mirror(at, mirror);
+        }
+    }
+
+    /// Replaces a record, releases the points that it no longer holds, and reports what has changed.
+    fn store_mirror(&mut self, at: usize, mut mirror: Mirror) {
+        let (old, new) = (self.sites.mirrors[at].state.clone(), mirror.state.clone());
+        let longest_ms = mirror.settings.keep.iter().map(tier_ms).max().unwrap_or_default();
+        for point in old.held().filter(|point| new.held().all(|held| held != *point)) {
+            for (id, identity) in members(&mirror, point) {
+                if old.role == MirrorRole::Secondary {
+                    self.restart_retention(id, identity, longest_ms);
+                }
+                self.release_snapshot(id, identity);
+            }
+        }
+        if new.role != old.role {
+            mirror.status = JobStatus::default();
+            let role = format!("{:?}", new.role).to_lowercase();
+            self.mirror_event(
+                &mirror,
+                Severity::Info,
+                "mirror_role_changed",
+                &format!("is now {role}"),
+            );
+        }
+        if new.role == MirrorRole::Secondary && old.role != new.role {
+            // From now on the other side moves the hold, and must not be able to expire this data.
+            let expiry = Some(self.time_ms.saturating_add(longest_ms));
+            for (id, identity) in new.held().flat_map(|point| members(&mirror, point)) {
+                self.change_expiry(id, identity, |earlier| earlier.max(expiry));
+            }
+        }
+        if new.is_diverged && !old.is_diverged {
+            self.mirror_event(&mirror, Severity::Error, "mirror_diverged", "has two primaries");
+        }
+        self.sites.mirrors[at] = mirror;
+    }
+
+    /// Counts the retention of a received point from the arrival of its successor. After a long
+    /// outage, the first new point would otherwise make the last good one expire at once.
+    fn restart_retention(&mut self, id: VolumeId, identity: SnapshotIdentity, longest_ms: u64) {
+        let Some(snapshot) = self.snapshot_with(id, identity) else { return };
+        let (created_ms, now_ms) = (snapshot.created_ms, self.time_ms);
+        let restart = |expires_ms: u64| {
+            let keep_ms = expires_ms.saturating_sub(created_ms).min(longest_ms);
+            expires_ms.max(now_ms.saturating_add(keep_ms))
+        };
+        self.change_expiry(id, identity, |expiry| expiry.map(restart));
+    }
+
+    fn mirror_event(&mut self, mirror: &Mirror, severity: Severity, code: &str, text: &str) {
+        let subject = format!("mirror {}", mirror.name);
+        self.push_event(severity, code, format!("{subject} {text}"), subject);
+    }
+
+    fn begin_point(
+        &mut self,
+        mirror: &Mirror,
+        id: SnapshotIdentity,
+        name: &str,
+        keep_ms: Option<u64>,
+    ) -> Outcome {
+        if let Some(other) = members(mirror, id).find_map(|(one, id)| self.snapshot_with(one, id)) {
+            return Err(Rejection::Exists { what: Kind::Snapshot, id: other.id.0 });
+        }
+        let new = |(volume, identity)| NewSnapshot {
+            volume,
+            name: name.to_owned(),
+            identity,
+            labels: [].into(),
+        };
+        let snapshots = members(mirror, id).map(new).collect();
+        self.begin_group(&Command::BeginSnapshots {
+            snapshots,
+            keep_ms,
+            lock_ms: None,
+            schedule_ms: None,
+        })
+    }
+
+    /// The first point in each period of a tier is kept for the whole tier, and any other for the
+    /// shortest period. Only this cluster's time counts, so a sender cannot push older points out.
+    fn retention_of_next_point(&self, mirror: &Mirror) -> u64 {
+        let base =
+            mirror.state.base.and_then(|base| self.snapshot_with(mirror.volumes[0], base.id));
+        let tiers = &mirror.settings.keep;
+        let is_first = |(period_ms, _): &&(u64, u32)| {
+            base.is_none_or(|base| base.created_ms / period_ms != self.time_ms / period_ms)
+        };
+        let shortest_ms = tiers.iter().map(|(period_ms, _)| *period_ms).min();
+        tiers.iter().filter(is_first).map(tier_ms).max().or(shortest_ms).unwrap_or_default()
+    }
+
+    fn begin_receipt(&mut self, mirror: &mut Mirror, step: &MirrorStep) -> Checked {
+        let MirrorStep::Begin { revision, term, from, point, sizes } = step else {
+            unreachable!("dispatched by variant");
+        };
+        let is_new =
+            mirror.state.begin((*revision, *term), (*from, *point), mirror.volumes.len())?;
+        check(Kind::Mirror, Fault::Count, sizes.len() == mirror.volumes.len())?;
+        sizes.iter().try_for_each(|size| check_size(*size))?;
+        let volumes = || mirror.volumes.iter().map(|id| &self.volumes[id]).zip(sizes);
+        self.check_quotas(|prefix| {
+            let counted = volumes().filter(|(volume, _)| volume.name.starts_with(prefix));
+            counted.map(|(volume, size)| size.saturating_sub(volume.size_bytes)).sum()
+        })?;
+        self.return_to_point(mirror, if is_new { *from } else { None })?;
+        for (id, size) in mirror.volumes.iter().zip(sizes) {
+            let volume = self.volume_mut(*id);
+            volume.size_bytes = volume.size_bytes.max(*size);
+        }
+        Ok(())
+    }
+
+    /// Fences the writers of a side that is no primary, aborts its pending snapshots, and rolls every
+    /// volume back to `point` if there is one.
+    fn return_to_point(&mut self, mirror: &Mirror, point: Option<SnapshotIdentity>) -> Checked {
+        self.check_layers_known()?;
+        let mut targets: Vec<(VolumeId, SnapshotId)> = Vec::new();
+        for (id, identity) in point.into_iter().flat_map(|point| members(mirror, point)) {
+            let missing = Rejection::NotFound { what: Kind::Snapshot, id: 0 };
+            targets.push((id, self.snapshot_with(id, identity).ok_or(missing)?.id));
+            check_room_for_layer(&self.volumes[&id])?;
+        }
+        for id in &mirror.volumes {
+            self.fence_job_exports(*id);
+            self.abort_snapshots_of(*id);
+        }
+        for (id, snapshot) in targets {
+            self.roll_back(id, snapshot).expect("every condition was checked above");
+        }
+        Ok(())
+    }
+
+    fn stop_writes(
+        &mut self,
+        mirror: &mut Mirror,
+        change: fn(&mut MirrorState) -> Checked,
+    ) -> Checked {
+        change(&mut mirror.state)?;
+        self.check_detached(mirror)?;
+        mirror.volumes.iter().for_each(|id| self.abort_snapshots_of(*id));
+        Ok(())
+    }
+
+    fn check_detached(&self, mirror: &Mirror) -> Checked {
+        let attachment = |id: &VolumeId| Some((*id, *self.volumes[id].attachments.first()?));
+        match mirror.volumes.iter().find_map(attachment) {
+            Some((volume, held)) => {
+                Err(Rejection::Attached { volume, peer: held.peer, generation: held.generation })
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn delete_mirror(&mut self, at: usize) -> Outcome {
+        let mirror = self.sites.mirrors[at].clone();
+        let is_secondary = mirror.state.role == MirrorRole::Secondary;
+        let newest = mirror.state.current.or(mirror.state.base).map(|point| point.id);
+        if is_secondary {
+            self.return_to_point(&mirror, newest)?;
+        } else if mirror.state.cutting.is_some() {
+            mirror.volumes.iter().for_each(|id| self.abort_snapshots_of(*id));
+        }
+        self.sites.mirrors.remove(at);
+        for (id, identity) in mirror.state.held().flat_map(|point| members(&mirror, point)) {
+            if is_secondary {
+                self.change_expiry(id, identity, |_| None);
+            } else {
+                self.release_snapshot(id, identity);
+            }
+        }
+        if is_secondary && newest.is_none() {
+            mirror.volumes.iter().for_each(|id| self.discard_incomplete(*id));
+        }
+        Ok(Applied::Done)
+    }
+}
+
+/// Iterates over the volumes of a mirror, each with the identity of its snapshot in a point.
+fn members(
+    mirror: &Mirror,
+    point: SnapshotIdentity,
+) -> impl Iterator<Item = (VolumeId, SnapshotIdentity)> {
+    mirror.volumes.iter().enumerate().map(move |(index, id)| (*id, member_identity(point, index)))
+}
+
+fn tier_ms((period_ms, count): &(u64, u32)) -> u64 {
+    period_ms.saturating_mul(u64::from(*count))
+}
+
+fn check_settings(settings: &MirrorSettings) -> Checked {
+    let is_tier = |(period_ms, count): &(u64, u32)| *period_ms >= SCHEDULE_MS_MIN && *count > 0;
+    let is_valid = settings.every_ms >= SCHEDULE_MS_MIN
+        && settings.limit != Some(0)
+        && (1..=SCHEDULES_MAX).contains(&settings.keep.len())
+        && settings.keep.iter().all(is_tier);
+    check(Kind::Mirror, Fault::Schedule, is_valid)
+}
