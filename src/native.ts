@@ -42,6 +42,66 @@ export interface StreamOrigin {
   blockSize: number
 }
 
+/** What a stream contains. Without an `origin`, it is a plain `rbd diff v1` stream. */
+export interface StreamSelection {
+  from?: string
+  to: string
+  origin?: StreamOrigin
+  /** The byte from which an interrupted transfer resumes. */
+  start: number
+  /** A full stream also zeroes the ranges without data. */
+  zeroesGaps: boolean
+}
+
+/** Admits one connection to a data channel, whose certificate `ca` has issued for `host`. */
+export interface ChannelOffer {
+  ticket: string
+  host: string
+  ca: string
+}
+
+/** The size and the SHA-256 of a stored object. */
+export interface ObjectContent {
+  bytes: number
+  sha256: string
+}
+
+/** The HTTP status of an operation, and the body of a reply that is not an object. */
+export interface ObjectStatus {
+  status: number
+  text: string
+}
+
+/** One object of a backup, which stays in the addon's memory. Reading its content consumes it. */
+export interface BackupObject {
+  setText(text: string): ObjectContent
+  /** Returns null if the object is no text, or cannot be decrypted. */
+  text(): string | null
+  /** Builds the part from the byte `start` on. `end` is where the next one starts. */
+  pack(
+    source: TransferExport,
+    part: { from?: string; origin: StreamOrigin; start: number; dataBytesMax: number },
+  ): Promise<{ end: number; data: number; content: ObjectContent } | Failure>
+  /** Verifies the part, and then applies it if there is a target. Damage is a `bad_request`. */
+  unpack(
+    identity: string,
+    start: number,
+    end: number,
+    target: TransferExport | null,
+  ): Promise<ObjectStatus | Failure>
+  useConnections(pool: object): void
+  /** A PUT sends the object, and a successful GET replaces it. */
+  request(
+    method: string,
+    url: string,
+    headers: Record<string, string>,
+  ): Promise<ObjectStatus | Failure>
+  readFile(path: string): Promise<ObjectStatus | Failure>
+  /** Creates the file durably and atomically, through the file name `temporary`. */
+  writeFile(root: string, key: string, temporary: string): Promise<ObjectStatus | Failure>
+  close(): void
+}
+
 interface Failure {
   code: ErrorCode
   message: string
@@ -58,19 +118,29 @@ export interface Transfer {
   ): Promise<ChangedRange[] | Failure>
   /** Hashes every byte of the export if `isRaw`, and otherwise its blocks that are not zeros. */
   digest(source: TransferExport, isRaw: boolean): Promise<{ sha256: string } | Failure>
-  /**
-   * Writes the stream from the snapshot `from` to the exported snapshot `to`. Without an `origin`,
-   * it is a plain `rbd diff v1` stream.
-   */
+  /** Adds up the changes since the snapshot `base`, from the byte `start` on. */
+  measure(
+    source: TransferExport,
+    base: string | null,
+    start: number,
+  ): Promise<StreamTotals | Failure>
+  /** Opens the channel that the methods below use if their `fd` is null. */
+  connect(address: string, offer: ChannelOffer): Promise<{ ticket: string } | Failure>
+  /** Duplicates the socket of a channel's client, for `accept`. */
+  adopt(fd: number): void
+  /** Like `connect`, for the server's end. Both arguments are in PEM format. */
+  accept(certificate: string, key: string): Promise<{ ticket: string } | Failure>
+  /** Writes a stream of the exported snapshot. */
   send(
     source: TransferExport,
-    from: string | null,
-    to: string,
-    origin: StreamOrigin | null,
-    fd: number,
+    selection: StreamSelection,
+    fd: number | null,
   ): Promise<StreamTotals | Failure>
-  /** Reads the header of a stream. `receive` continues with its records. */
-  readHeader(fd: number): Promise<StreamHeader | Failure>
+  /** Reads the header of a stream. `receive` or `forward` continues with its records. */
+  readHeader(fd: number | null): Promise<StreamHeader | Failure>
+  forward(fd: number | null): Promise<StreamTotals | Failure>
+  /** Returns the byte below which `receive` has made an ascending stream durable. */
+  position(): number
   receive(target: TransferExport): Promise<StreamTotals | Failure>
   /** Returns the progress in bytes. The total is 0 until it is known. */
   progress(): [done: number, total: number]
@@ -79,7 +149,19 @@ export interface Transfer {
 }
 
 interface Addon {
-  Transfer: new () => Transfer
+  /** With a limit in bytes per second, or 0 for none, the transfer yields to clients. */
+  Transfer: new (
+    backgroundLimit?: number,
+  ) => Transfer
+  /** `key` is an age identity of 32 bytes, and `limit` bounds `pack` in bytes per second. */
+  BackupObject: new (
+    key: Buffer | null,
+    limit: number | null,
+  ) => BackupObject
+  /** The connections to one server, whose certificate one of `ca` must have issued. */
+  HttpConnections: new (
+    ca: string,
+  ) => object
   /** The version of the Rust workspace that the addon was built from. */
   version(): string
   /**

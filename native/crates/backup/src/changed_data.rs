@@ -2,33 +2,85 @@
 //! lists the ranges, and another reads them ahead of the consumer.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use shoal_nbd::client::Client;
 
-use crate::{Change, Changes, DEPTH, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
+use crate::{Change, Changes, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 
 /// The changes of one export. It reports its progress to the job, in bytes of data.
 pub(crate) struct ChangedData<'a> {
     job: &'a Job,
     client: Client,
     changes: Changes,
+    range: Range<u64>,
     totals: Totals,
     /// The ranges to deliver, in order. Each one with data has a read in flight.
     queue: VecDeque<Change>,
 }
 
+/// The part of an export that is read.
+#[derive(Clone, Copy, Debug)]
+pub struct Window {
+    /// Its first byte, at a block boundary.
+    pub start: u64,
+    /// It ends after this much changed data, a multiple of 4 KiB. A zeroed range counts as one block.
+    pub data_bytes_max: u64,
+}
+
+impl Window {
+    /// The whole export.
+    pub const ALL: Self = Self { start: 0, data_bytes_max: u64::MAX };
+}
+
+/// Adds up the changes since the snapshot `base` within `window`, without reading them. Also returns
+/// the byte at which the window ends, unless that is the end of the export.
+///
+/// # Errors
+/// [`Error::Export`] if the export cannot be queried.
+pub fn measure(
+    job: &Job,
+    export: &Export,
+    base: Option<&str>,
+    window: Window,
+) -> Result<(Totals, Option<u64>), Error> {
+    let (mut totals, mut room) = (Totals::default(), window.data_bytes_max);
+    for change in Changes::open(job, export, base, window.start)?.in_pieces() {
+        let Change { offset, length, is_zero } = change?;
+        if is_zero && room > 0 {
+            totals.zero_bytes += length;
+            room = room.saturating_sub(4096);
+        } else if length > room {
+            totals.data_bytes += room;
+            return Ok((totals, Some(offset + room)));
+        } else {
+            totals.data_bytes += length;
+            room -= length;
+        }
+    }
+    Ok((totals, None))
+}
+
 impl<'a> ChangedData<'a> {
     /// Compares `export` with the snapshot `base`. Without one, all data counts as changed.
-    pub(crate) fn open(job: &'a Job, export: &Export, base: Option<&str>) -> Result<Self, Error> {
+    pub(crate) fn open(
+        job: &'a Job,
+        export: &Export,
+        base: Option<&str>,
+        window: Window,
+    ) -> Result<Self, Error> {
         // The ranges are listed twice, because a large volume may have too many to keep in memory.
-        let mut totals = Totals::default();
-        for change in Changes::open(job, export, base, 0)? {
-            let Change { length, is_zero, .. } = change?;
-            *(if is_zero { &mut totals.zero_bytes } else { &mut totals.data_bytes }) += length;
-        }
+        let (totals, end) = measure(job, export, base, window)?;
         job.set_progress(0, totals.data_bytes);
-        let (client, changes) = (job.open(export, None)?, Changes::open(job, export, base, 0)?);
-        Ok(Self { job, client, changes, totals, queue: VecDeque::new() })
+        let client = job.open(export, None)?;
+        let changes = Changes::open(job, export, base, window.start)?.in_pieces();
+        let range = window.start..end.unwrap_or(client.size());
+        Ok(Self { job, client, changes, range, totals, queue: VecDeque::new() })
+    }
+
+    /// Returns the bytes of the export that the window covers.
+    pub(crate) fn range(&self) -> Range<u64> {
+        self.range.clone()
     }
 
     /// Returns the size of the export, in bytes.
@@ -45,10 +97,13 @@ impl<'a> ChangedData<'a> {
         mut self,
         mut consume: impl FnMut(Change, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        while let Some(change) = self.changes.next().transpose()? {
-            let (mut offset, end) = (change.offset, change.offset + change.length);
+        while let Some(change) =
+            self.changes.next().transpose()?.filter(|one| one.offset < self.range.end)
+        {
+            let (mut offset, end) =
+                (change.offset, self.range.end.min(change.offset + change.length));
             while offset < end {
-                self.deliver_until(DEPTH - 1, &mut consume)?;
+                self.deliver_until(self.job.depth() - 1, &mut consume)?;
                 let mut length = end - offset;
                 if !change.is_zero {
                     length = length.min(REQUEST_BYTES_MAX - offset % REQUEST_BYTES_MAX);

@@ -30,6 +30,8 @@ pub struct Changes {
     /// The first byte that has not been queried.
     offset: u64,
     window: u64,
+    /// A range of this length is returned without waiting for its continuation.
+    long_bytes: u64,
     found: VecDeque<Change>,
 }
 
@@ -43,7 +45,18 @@ impl Changes {
         offset: u64,
     ) -> Result<Self, ClientError> {
         let client = job.open(export, base)?;
-        Ok(Self { client, offset, window: WINDOW_BYTES_MIN, found: VecDeque::new() })
+        Ok(Self {
+            client,
+            offset,
+            window: WINDOW_BYTES_MIN,
+            long_bytes: u64::MAX,
+            found: VecDeque::new(),
+        })
+    }
+
+    /// Lets a run of changes arrive in pieces, so that its start is known before its end was queried.
+    pub(crate) fn in_pieces(self) -> Self {
+        Self { long_bytes: WINDOW_BYTES_MIN, ..self }
     }
 
     fn query(&mut self) -> Result<(), ClientError> {
@@ -72,7 +85,9 @@ impl Iterator for Changes {
     fn next(&mut self) -> Option<Self::Item> {
         // A range that ends where the last query ended may continue in the next one.
         while self.offset < self.client.size()
-            && self.found.front().is_none_or(|first| first.offset + first.length == self.offset)
+            && self.found.front().is_none_or(|first| {
+                first.offset + first.length == self.offset && first.length < self.long_bytes
+            })
         {
             if let Err(error) = self.query() {
                 return Some(Err(error));

@@ -2,17 +2,21 @@
 //! means to cancel it. Every connection to an export is opened here.
 
 use std::io;
-use std::net::Shutdown;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use shoal_nbd::client::{Client, ClientError};
 
 /// The data process publishes an export shortly after the cluster has committed it.
 const OPEN_INTERVAL: Duration = Duration::from_millis(10);
 const OPEN_ATTEMPTS_MAX: u32 = 3_000;
+
+/// The number of requests in flight. A background job leaves most of the disks' queues to clients.
+const DEPTH: usize = 32;
+const BACKGROUND_DEPTH: usize = 4;
 
 /// An NBD export of this peer.
 #[derive(Clone, Debug)]
@@ -28,17 +32,38 @@ pub struct Export {
 pub struct Job {
     state: Mutex<State>,
     cancelled: Condvar,
+    is_background: bool,
+    /// The highest rate of compressed output, in bytes per second.
+    limit: Option<u64>,
 }
 
 #[derive(Default)]
 struct State {
     progress: (u64, u64),
+    position: u64,
+    /// The time until which the limit is used up by the output so far.
+    paced_until: Option<Instant>,
     is_cancelled: bool,
     /// Duplicates of the open connections, through which a blocked request is interrupted.
-    sockets: Vec<UnixStream>,
+    sockets: Vec<OwnedFd>,
 }
 
 impl Job {
+    /// Creates a job that yields to clients. `limit` bounds its compressed output, in bytes per second.
+    pub fn background(limit: Option<u64>) -> Self {
+        Self { is_background: true, limit: limit.filter(|rate| *rate > 0), ..Self::default() }
+    }
+
+    /// Returns whether the job yields to clients.
+    pub fn is_background(&self) -> bool {
+        self.is_background
+    }
+
+    /// Returns the byte below which a receiver has made a stream of ascending records durable.
+    pub fn position(&self) -> u64 {
+        self.state().position
+    }
+
     /// Returns the bytes done and the total, which is 0 until it is known.
     pub fn progress(&self) -> (u64, u64) {
         self.state().progress
@@ -49,12 +74,45 @@ impl Job {
     pub fn cancel(&self) {
         let mut state = self.state();
         state.is_cancelled = true;
-        state.sockets.drain(..).for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+        for socket in state.sockets.drain(..) {
+            // SAFETY: the descriptor is open, and the call takes no pointer.
+            unsafe { libc::shutdown(socket.as_raw_fd(), libc::SHUT_RDWR) };
+        }
         self.cancelled.notify_all();
     }
 
     pub(crate) fn set_progress(&self, done: u64, total: u64) {
         self.state().progress = (done, total);
+    }
+
+    pub(crate) fn set_position(&self, position: u64) {
+        self.state().position = position;
+    }
+
+    pub(crate) fn depth(&self) -> usize {
+        if self.is_background { BACKGROUND_DEPTH } else { DEPTH }
+    }
+
+    /// Waits until the limit allows for `bytes` more. Unused time is not saved up beyond 0.1 s.
+    #[allow(clippy::disallowed_methods, reason = "a transfer runs outside the simulator")]
+    pub(crate) fn pace(&self, bytes: usize) -> io::Result<()> {
+        let Some(limit) = self.limit else { return Ok(()) };
+        let (mut state, now) = (self.state(), Instant::now());
+        let start =
+            state.paced_until.map_or(now, |until| until.max(now - Duration::from_millis(100)));
+        let until = start + Duration::from_secs_f64(bytes as f64 / limit as f64);
+        state.paced_until = Some(until);
+        let wait = until.saturating_duration_since(now);
+        drop(self.cancelled.wait_timeout_while(state, wait, |state| !state.is_cancelled));
+        self.check()
+    }
+
+    /// Keeps the duplicate of a connection, in order to interrupt it if the job is cancelled.
+    pub(crate) fn watch(&self, socket: OwnedFd) -> io::Result<()> {
+        let mut state = self.state();
+        state.check()?;
+        state.sockets.push(socket);
+        Ok(())
     }
 
     /// Fails if the job was cancelled.
@@ -66,10 +124,7 @@ impl Job {
     pub(crate) fn open(&self, export: &Export, base: Option<&str>) -> Result<Client, ClientError> {
         for _ in 0..OPEN_ATTEMPTS_MAX {
             let socket = UnixStream::connect(&export.socket)?;
-            let mut state = self.state();
-            state.check()?;
-            state.sockets.push(socket.try_clone()?);
-            drop(state);
+            self.watch(socket.try_clone()?.into())?;
             match Client::open(socket, &export.name, base) {
                 Err(ClientError::NotOffered) => {
                     let mut state = self.state();

@@ -1,30 +1,39 @@
-//! Moves snapshots between NBD exports and streams, and computes their digests
+//! Moves snapshots between NBD exports and streams, computes their digests, and builds the objects of backups
 //! (docs/internals/formats/backup.md). All functions block. The addon calls them on a worker thread,
 //! so that no volume data passes through JavaScript.
 
 #![warn(missing_docs)]
 
+mod age;
 mod changed_data;
 mod changes;
+mod channel;
+mod compression;
 mod descriptor;
 mod digest;
 mod job;
+mod object_io;
+mod part;
 mod receive;
 mod send;
 pub mod stream;
 
+pub use age::Identity;
+pub use changed_data::{Window, measure};
 pub use changes::{Change, Changes};
+pub use channel::Channel;
+pub use compression::{compressed, decompressed};
 pub use descriptor::Descriptor;
 pub use digest::{Coverage, digest};
 pub use job::{Export, Job};
+pub use object_io::{HttpClient, read_file, write_file};
+pub use part::{PART_BYTES_MAX, Part, pack, unpack};
 pub use receive::receive;
-pub use send::send;
+pub use send::{Selection, forward, send};
 pub use shoal_nbd::client::ClientError;
 
 /// The largest read or write, in bytes.
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
-/// The number of requests in flight.
-const DEPTH: usize = 32;
 
 /// The reason why a transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +44,9 @@ pub enum Error {
     /// The export cannot be read or written.
     #[error(transparent)]
     Export(#[from] ClientError),
+    /// An object of a backup fails its checks.
+    #[error("the object is damaged")]
+    Damaged,
 }
 
 /// The volume data that a stream describes.

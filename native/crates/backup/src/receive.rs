@@ -7,7 +7,7 @@ use std::ops::Range;
 use shoal_nbd::client::{Client, ClientError};
 
 use crate::stream::{Reader, Record};
-use crate::{DEPTH, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
+use crate::{Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 
 /// The alignment that every export accepts.
 const BLOCK: u64 = 4096;
@@ -25,10 +25,21 @@ const ZERO_BYTES_MAX: u64 = 256 << 20;
 pub fn receive(
     job: &Job,
     export: &Export,
-    mut reader: Reader<impl Read>,
+    reader: Reader<impl Read>,
     stream_bytes: Option<u64>,
 ) -> Result<Totals, Error> {
-    let mut target = Target { client: job.open(export, None)?, written_end: 0 };
+    apply(job, export, reader, stream_bytes, true)
+}
+
+/// Like [`receive`], but zeroes the rest of the export only if `zeroes_rest` is set.
+pub(crate) fn apply(
+    job: &Job,
+    export: &Export,
+    mut reader: Reader<impl Read>,
+    stream_bytes: Option<u64>,
+    zeroes_rest: bool,
+) -> Result<Totals, Error> {
+    let mut target = Target { job, client: job.open(export, None)?, written_end: 0 };
     let (size, mut totals) = (reader.header().size, Totals::default());
     let mut buffer = vec![0; REQUEST_BYTES_MAX as usize];
     while let Some(Record { offset, length, is_zero }) = reader.next_record()? {
@@ -49,7 +60,9 @@ pub fn receive(
         }
     }
     // A volume cannot shrink. If the source grows again, it expects zeros here.
-    target.zero(size..target.client.size())?;
+    if zeroes_rest {
+        target.zero(size..target.client.size())?;
+    }
     target.wait_until(0)?;
     Ok(totals)
 }
@@ -69,13 +82,14 @@ fn pieces(range: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
     })
 }
 
-struct Target {
+struct Target<'a> {
+    job: &'a Job,
     client: Client,
     /// No request in flight extends beyond this byte.
     written_end: u64,
 }
 
-impl Target {
+impl Target<'_> {
     /// Writes one of [`pieces`].
     fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), ClientError> {
         if data.len() as u64 >= BLOCK {
@@ -105,14 +119,15 @@ impl Target {
 
     /// Waits until a request for `range` may start. NBD does not order requests that overlap.
     fn make_room(&mut self, range: Range<u64>) -> Result<(), ClientError> {
-        self.wait_until(if range.start < self.written_end { 0 } else { DEPTH - 1 })?;
+        self.wait_until(if range.start < self.written_end { 0 } else { self.job.depth() - 1 })?;
         self.written_end = range.end;
         Ok(())
     }
 
     fn wait_until(&mut self, in_flight: usize) -> Result<(), ClientError> {
         while self.client.in_flight() > in_flight {
-            self.client.complete()?;
+            let oldest = self.client.complete()?.expect("a request is in flight");
+            self.job.set_position(oldest.offset);
         }
         Ok(())
     }

@@ -1,10 +1,12 @@
 //! The Node-API addon through which TypeScript starts and runs the data plane. It exports a few
-//! plain functions and the class [`Transfer`]. `src/native.ts` is its only importer.
+//! plain functions and the classes [`Transfer`] and [`BackupObject`]. `src/native.ts` is its only importer.
 
 #![warn(missing_docs)]
 
+mod backup_object;
 mod transfer;
 
+pub use backup_object::{BackupObject, HttpConnections};
 use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result, spawn_blocking};
 use napi_derive::napi;

@@ -4,20 +4,23 @@
 // napi generates public helper items without documentation.
 #![allow(missing_docs)]
 
-use std::io::{BufReader, ErrorKind};
+use std::io::{BufReader, ErrorKind, Read, Write};
+use std::net::TcpStream;
 use std::os::fd::BorrowedFd;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use napi::bindgen_prelude::{Either, Result, spawn_blocking};
 use napi_derive::napi;
 use shoal_backup::stream::{Origin, Reader, StreamError};
 use shoal_backup::{
-    Change, Changes, ClientError, Coverage, Descriptor, Error, Export, Job, Totals,
+    Change, Changes, Channel, ClientError, Coverage, Descriptor, Error, Export, Job, Selection,
+    Totals, Window, compressed, decompressed,
 };
 
 use crate::failure;
 
 const BUFFER_BYTES: usize = 256 << 10;
+const BACKGROUND_NICENESS: i32 = 5;
 
 /// An NBD export of this peer.
 #[napi(object)]
@@ -61,6 +64,30 @@ pub struct StreamOrigin {
     pub block_size: u32,
 }
 
+/// What a stream contains; see [`Selection`].
+#[napi(object)]
+pub struct StreamSelection {
+    pub from: Option<String>,
+    pub to: String,
+    pub origin: Option<StreamOrigin>,
+    pub start: f64,
+    pub zeroes_gaps: bool,
+}
+
+/// What a daemon has announced about a channel; see [`Channel::connect`].
+#[napi(object)]
+pub struct ChannelOffer {
+    pub ticket: String,
+    pub host: String,
+    pub ca: String,
+}
+
+/// The ticket with which a channel was opened.
+#[napi(object)]
+pub struct ChannelTicket {
+    pub ticket: String,
+}
+
 /// The digest of a snapshot.
 #[napi(object)]
 pub struct ContentDigest {
@@ -89,7 +116,7 @@ pub struct StreamTotals {
 }
 
 /// A stream whose header has been read, and its length if it is a file.
-type Input = (Reader<BufReader<Descriptor>>, Option<u64>);
+type Input = (Reader<BufReader<Box<dyn Read + Send>>>, Option<u64>);
 
 /// One comparison, digest, send or receive.
 #[napi]
@@ -97,14 +124,19 @@ type Input = (Reader<BufReader<Descriptor>>, Option<u64>);
 pub struct Transfer {
     job: Arc<Job>,
     input: Arc<Mutex<Option<Input>>>,
+    adopted: Mutex<Option<TcpStream>>,
+    channel: Arc<Mutex<Option<Channel>>>,
 }
 
 #[napi]
 impl Transfer {
-    /// Creates a transfer that has not started.
+    /// Creates a transfer that has not started. With a `background_limit` it yields to clients, and
+    /// sends at most that many bytes per second unless the limit is 0.
     #[napi(constructor)]
-    pub fn new() -> Self {
-        Self::default()
+    pub fn new(background_limit: Option<f64>) -> Self {
+        let job =
+            background_limit.map_or_else(Job::default, |rate| Job::background(Some(rate as u64)));
+        Self { job: job.into(), ..Self::default() }
     }
 
     /// Returns `[done, total]` in bytes. The total is 0 until it is known.
@@ -118,6 +150,7 @@ impl Transfer {
     #[napi]
     pub fn close(&self) {
         self.job.cancel();
+        drop((lock(&self.input).take(), lock(&self.channel).take(), lock(&self.adopted).take()));
     }
 
     /// Lists at most `limit` changed ranges; see [`Changes::open`].
@@ -129,29 +162,100 @@ impl Transfer {
         offset: f64,
         limit: u32,
     ) -> Result<Either<Vec<ChangedRange>, TransferFailure>> {
-        let job = self.job.clone();
-        run(move || {
-            let changes = Changes::open(&job, &export.into(), base.as_deref(), offset as u64)?;
+        run(&self.job, move |job| {
+            let changes = Changes::open(job, &export.into(), base.as_deref(), offset as u64)?;
             changes.take(limit as usize).map(|change| Ok(change?.into())).collect()
         })
         .await
     }
 
-    /// Writes a stream to `fd`; see [`shoal_backup::send`].
+    /// Returns the byte from which an interrupted `receive` can resume.
+    #[napi]
+    pub fn position(&self) -> f64 {
+        self.job.position() as f64
+    }
+
+    /// Adds up the changes since the snapshot `base`, from the byte `start` on.
+    #[napi]
+    pub async fn measure(
+        &self,
+        export: TransferExport,
+        base: Option<String>,
+        start: f64,
+    ) -> Result<Either<StreamTotals, TransferFailure>> {
+        let window = Window { start: start as u64, ..Window::ALL };
+        run(&self.job, move |job| {
+            Ok(shoal_backup::measure(job, &export.into(), base.as_deref(), window)?.0.into())
+        })
+        .await
+    }
+
+    /// Opens the channel that `send`, `read_header` and `forward` use if they get no descriptor.
+    #[napi]
+    pub async fn connect(
+        &self,
+        address: String,
+        offer: ChannelOffer,
+    ) -> Result<Either<ChannelTicket, TransferFailure>> {
+        let slot = self.channel.clone();
+        run(&self.job, move |job| {
+            let channel = Channel::connect(job, &address, (&offer.host, &offer.ca), &offer.ticket);
+            *lock(&slot) = Some(channel.map_err(StreamError::Io)?);
+            Ok(ChannelTicket { ticket: offer.ticket })
+        })
+        .await
+    }
+
+    /// Duplicates the socket of a client for `accept`. The caller then closes its own descriptor.
+    #[napi]
+    pub fn adopt(&self, fd: i32) -> Result<()> {
+        let socket = borrow(fd)?.try_clone_to_owned().map_err(|error| failure(&error))?;
+        *lock(&self.adopted) = Some(socket.into());
+        Ok(())
+    }
+
+    /// Like `connect`, for the server's end; see [`Channel::accept`].
+    #[napi]
+    pub async fn accept(
+        &self,
+        certificate: String,
+        key: String,
+    ) -> Result<Either<ChannelTicket, TransferFailure>> {
+        let socket = lock(&self.adopted).take().ok_or_else(|| failure(&"no socket was adopted"))?;
+        let slot = self.channel.clone();
+        run(&self.job, move |job| {
+            let accepted = Channel::accept(job, socket, &certificate, &key);
+            let (channel, ticket) = accepted.map_err(StreamError::Io)?;
+            *lock(&slot) = Some(channel);
+            Ok(ChannelTicket { ticket })
+        })
+        .await
+    }
+
+    /// Writes a stream to `fd`, or compressed to the channel; see [`shoal_backup::send`].
     #[napi]
     pub async fn send(
         &self,
         export: TransferExport,
-        from: Option<String>,
-        to: String,
-        origin: Option<StreamOrigin>,
-        fd: i32,
+        selection: StreamSelection,
+        fd: Option<i32>,
     ) -> Result<Either<StreamTotals, TransferFailure>> {
-        let (job, output) = (self.job.clone(), self.duplicate(fd)?);
+        let (end, StreamSelection { from, to, origin, start, zeroes_gaps }) =
+            (self.end(fd)?, selection);
         let origin = origin.map(Origin::try_from).transpose().map_err(|error| failure(&error))?;
-        run(move || {
-            let names = (from.as_deref(), to.as_str());
-            Ok(shoal_backup::send(&job, &export.into(), names, origin, output)?.into())
+        let selection = Selection { from, to, origin, start: start as u64, zeroes_gaps };
+        run(&self.job, move |job| {
+            end.write(job, |output| shoal_backup::send(job, &export.into(), selection, output))
+        })
+        .await
+    }
+
+    /// Passes the stream of `read_header` on to `fd` or the channel; see [`shoal_backup::forward`].
+    #[napi]
+    pub async fn forward(&self, fd: Option<i32>) -> Result<Either<StreamTotals, TransferFailure>> {
+        let (end, (reader, _)) = (self.end(fd)?, self.take_input()?);
+        run(&self.job, move |job| {
+            end.write(job, |output| shoal_backup::forward(job, reader, output))
         })
         .await
     }
@@ -163,25 +267,31 @@ impl Transfer {
         export: TransferExport,
         is_raw: bool,
     ) -> Result<Either<ContentDigest, TransferFailure>> {
-        let job = self.job.clone();
         let coverage = if is_raw { Coverage::Raw } else { Coverage::Sparse };
-        run(move || {
-            let bytes = shoal_backup::digest(&job, &export.into(), coverage)?;
+        run(&self.job, move |job| {
+            let bytes = shoal_backup::digest(job, &export.into(), coverage)?;
             Ok(ContentDigest { sha256: bytes.map(|byte| format!("{byte:02x}")).concat() })
         })
         .await
     }
 
-    /// Reads the header of the stream on `fd`, and keeps the rest for `receive`.
+    /// Reads the header of the stream on `fd` or the channel, and keeps the rest for `receive` or
+    /// `forward`.
     #[napi]
-    pub async fn read_header(&self, fd: i32) -> Result<Either<StreamHeader, TransferFailure>> {
-        let (slot, input) = (self.input.clone(), self.duplicate(fd)?);
-        run(move || {
-            let length = input.remaining();
+    pub async fn read_header(
+        &self,
+        fd: Option<i32>,
+    ) -> Result<Either<StreamHeader, TransferFailure>> {
+        let (slot, end) = (self.input.clone(), self.end(fd)?);
+        run(&self.job, move |_| {
+            let (length, input) = match end {
+                End::Descriptor(file) => (file.remaining(), decompressed(file)?),
+                End::Channel(channel) => (None, decompressed(channel)?),
+            };
             let reader = Reader::new(BufReader::with_capacity(BUFFER_BYTES, input))?;
             let header = reader.header().clone();
             let origin = reader.manifest().map(|manifest| manifest.origin.into());
-            *slot.lock().expect("no holder panics") = Some((reader, length));
+            *lock(&slot) = Some((reader, length));
             Ok(StreamHeader { from: header.from, to: header.to, size: header.size as f64, origin })
         })
         .await
@@ -193,36 +303,99 @@ impl Transfer {
         &self,
         export: TransferExport,
     ) -> Result<Either<StreamTotals, TransferFailure>> {
-        let input = self.input.lock().expect("no holder panics").take();
-        let (reader, length) = input.ok_or_else(|| failure(&"no header was read"))?;
-        let job = self.job.clone();
-        run(move || Ok(shoal_backup::receive(&job, &export.into(), reader, length)?.into())).await
+        let (reader, length) = self.take_input()?;
+        run(&self.job, move |job| {
+            Ok(shoal_backup::receive(job, &export.into(), reader, length)?.into())
+        })
+        .await
     }
 }
 
 impl Transfer {
-    fn duplicate(&self, fd: i32) -> Result<Descriptor> {
-        if fd < 0 {
-            return Err(failure(&"invalid file descriptor"));
-        }
-        // SAFETY: the caller keeps the descriptor open until its call has ended.
-        let fd = unsafe { BorrowedFd::borrow_raw(fd) };
-        Descriptor::new(fd, self.job.clone()).map_err(|error| failure(&error))
+    fn end(&self, fd: Option<i32>) -> Result<End> {
+        let Some(fd) = fd else {
+            return lock(&self.channel)
+                .take()
+                .map(End::Channel)
+                .ok_or_else(|| failure(&"no channel is open"));
+        };
+        Descriptor::new(borrow(fd)?, self.job.clone())
+            .map(End::Descriptor)
+            .map_err(|error| failure(&error))
+    }
+
+    fn take_input(&self) -> Result<Input> {
+        lock(&self.input).take().ok_or_else(|| failure(&"no header was read"))
     }
 }
 
-async fn run<T: Send + 'static>(
-    work: impl FnOnce() -> std::result::Result<T, Error> + Send + 'static,
+/// What carries a stream.
+enum End {
+    Descriptor(Descriptor),
+    Channel(Channel),
+}
+
+impl End {
+    fn write(
+        self,
+        job: &Job,
+        work: impl FnOnce(&mut dyn Write) -> Outcome<Totals>,
+    ) -> Outcome<StreamTotals> {
+        match self {
+            Self::Descriptor(mut file) => Ok(work(&mut file)?.into()),
+            Self::Channel(mut channel) => {
+                let totals = compressed(job, &mut channel, work)?;
+                channel.finish().map_err(StreamError::Io)?;
+                Ok(totals.into())
+            }
+        }
+    }
+}
+
+fn borrow<'a>(fd: i32) -> Result<BorrowedFd<'a>> {
+    if fd < 0 {
+        return Err(failure(&"invalid file descriptor"));
+    }
+    // SAFETY: the caller keeps the descriptor open until its call has ended.
+    Ok(unsafe { BorrowedFd::borrow_raw(fd) })
+}
+
+pub(crate) fn lock<T>(slot: &Mutex<T>) -> MutexGuard<'_, T> {
+    slot.lock().expect("no holder panics")
+}
+
+type Outcome<T> = std::result::Result<T, Error>;
+
+/// Runs `work` on a worker thread. A background job gets a thread of its own, with a low priority.
+pub(crate) async fn run<T: Send + 'static>(
+    job: &Arc<Job>,
+    work: impl FnOnce(&Job) -> Outcome<T> + Send + 'static,
 ) -> Result<Either<T, TransferFailure>> {
-    let result = spawn_blocking(work).await.map_err(|panic| failure(&panic))?;
+    let job = job.clone();
+    let result = spawn_blocking(move || {
+        if !job.is_background() {
+            return work(&job);
+        }
+        let thread = std::thread::spawn(move || {
+            // SAFETY: the call takes no pointer. On Linux it affects only this thread.
+            unsafe { libc::nice(BACKGROUND_NICENESS) };
+            work(&job)
+        });
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    let result = result.await.map_err(|panic| failure(&panic))?;
     Ok(result.map_or_else(|error| Either::B(error.into()), Either::A))
 }
 
 impl From<Error> for TransferFailure {
     fn from(error: Error) -> Self {
         let code = match &error {
-            Error::Stream(StreamError::Io(_)) => "io",
-            Error::Stream(_) => "bad_request",
+            Error::Stream(StreamError::Io(cause)) => match cause.kind() {
+                ErrorKind::NotFound => "not_found",
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "no_space",
+                _ => "io",
+            },
+            Error::Stream(_) | Error::Damaged => "bad_request",
             Error::Export(ClientError::NoSpace) => "no_space",
             Error::Export(ClientError::Connection(cause))
                 if cause.kind() == ErrorKind::PermissionDenied =>

@@ -1,0 +1,227 @@
+//! Holds one object of a backup in memory while JavaScript decides where it goes. JavaScript can read
+//! and set only objects that are text: manifests, and the replies of a server.
+
+// napi generates public helper items without documentation.
+#![allow(missing_docs)]
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use napi::bindgen_prelude::{Buffer, Either, Result};
+use napi_derive::napi;
+use shoal_backup::stream::{Origin, StreamError};
+use shoal_backup::{Error, Export, HttpClient, Identity, Job, Window};
+
+use crate::failure;
+use crate::transfer::{StreamOrigin, TransferExport, TransferFailure, lock, run};
+
+/// The size and the digest of an object.
+#[napi(object)]
+pub struct ObjectContent {
+    pub bytes: f64,
+    /// 64 hex digits.
+    pub sha256: String,
+}
+
+/// Selects the data of a part; see [`shoal_backup::pack`].
+#[napi(object)]
+pub struct PartSelection {
+    pub from: Option<String>,
+    pub origin: StreamOrigin,
+    pub start: f64,
+    pub data_bytes_max: f64,
+}
+
+/// A part that has been built.
+#[napi(object)]
+pub struct PackedPart {
+    /// The byte of the volume at which the next part starts.
+    pub end: f64,
+    /// The bytes of volume data in it.
+    pub data: f64,
+    pub content: ObjectContent,
+}
+
+/// The HTTP status of an operation, which is 200 if it involves no server.
+#[napi(object)]
+pub struct ObjectStatus {
+    pub status: u16,
+    /// The body of a reply that is not an object.
+    pub text: String,
+}
+
+const DONE: ObjectStatus = ObjectStatus { status: 200, text: String::new() };
+
+/// The connections to one server.
+#[napi]
+pub struct HttpConnections(HttpClient);
+
+#[napi]
+impl HttpConnections {
+    /// `ca` has the certificates to trust, in PEM format.
+    #[napi(constructor)]
+    pub fn new(ca: String) -> Self {
+        Self(HttpClient::new(&ca))
+    }
+}
+
+/// One object, in the form in which it is stored.
+#[napi]
+pub struct BackupObject {
+    job: Arc<Job>,
+    key: Option<Arc<Identity>>,
+    client: Option<HttpClient>,
+    bytes: Arc<Mutex<Vec<u8>>>,
+}
+
+#[napi]
+impl BackupObject {
+    /// `key` is an age identity of 32 bytes. `limit` bounds `pack`, in bytes per second.
+    #[napi(constructor)]
+    pub fn new(key: Option<Buffer>, limit: Option<f64>) -> Result<Self> {
+        let parse =
+            |key: Buffer| Identity::new(&key).map(Arc::new).ok_or_else(|| failure(&"invalid key"));
+        let job = Job::background(limit.map(|rate| rate as u64)).into();
+        Ok(Self { job, key: key.map(parse).transpose()?, client: None, bytes: Arc::default() })
+    }
+
+    /// Sets the connections that `request` uses.
+    #[napi]
+    pub fn use_connections(&mut self, connections: &HttpConnections) {
+        self.client = Some(connections.0.clone());
+    }
+
+    /// Makes a running `pack` or `unpack` fail, and frees the object.
+    #[napi]
+    pub fn close(&self) {
+        self.job.cancel();
+        // A running request has locked the bytes, which the garbage collector then frees.
+        if let Ok(mut bytes) = self.bytes.try_lock() {
+            *bytes = Vec::new();
+        }
+    }
+
+    /// Replaces the object by a text.
+    #[napi]
+    pub fn set_text(&self, text: String) -> ObjectContent {
+        store(&self.bytes, self.key.as_deref(), text.into_bytes())
+    }
+
+    /// Returns the object as text, or `None` if it is no text or cannot be decrypted.
+    #[napi]
+    pub fn text(&self) -> Option<String> {
+        String::from_utf8(open(&self.bytes, self.key.as_deref()).ok()?).ok()
+    }
+
+    /// Replaces the object by a part of a snapshot.
+    #[napi]
+    pub async fn pack(
+        &self,
+        export: TransferExport,
+        selection: PartSelection,
+    ) -> Result<Either<PackedPart, TransferFailure>> {
+        let PartSelection { from, origin, start, data_bytes_max } = selection;
+        let origin = Origin::try_from(origin).map_err(|error| failure(&error))?;
+        let window = Window { start: start as u64, data_bytes_max: data_bytes_max as u64 };
+        let (slot, key) = (self.bytes.clone(), self.key.clone());
+        run(&self.job, move |job| {
+            let part = shoal_backup::pack(job, &export.into(), from.as_deref(), origin, window)?;
+            let content = store(&slot, key.as_deref(), part.bytes);
+            Ok(PackedPart { end: part.end as f64, data: part.totals.data_bytes as f64, content })
+        })
+        .await
+    }
+
+    /// Verifies the object as a part, and applies it to `export`; see [`shoal_backup::unpack`].
+    #[napi]
+    pub async fn unpack(
+        &self,
+        identity: String,
+        start: f64,
+        end: f64,
+        export: Option<TransferExport>,
+    ) -> Result<Either<ObjectStatus, TransferFailure>> {
+        let identity = u128::from_str_radix(&identity, 16).map_err(|error| failure(&error))?;
+        let (slot, key) = (self.bytes.clone(), self.key.clone());
+        run(&self.job, move |job| {
+            let (bytes, export) = (open(&slot, key.as_deref())?, export.map(Export::from));
+            shoal_backup::unpack(job, &bytes, (identity, start as u64..end as u64), export.as_ref())
+                .map(|()| DONE)
+        })
+        .await
+    }
+
+    /// Sends a request. A PUT sends the object, and a successful GET replaces it.
+    #[napi]
+    pub async fn request(
+        &self,
+        method: String,
+        url: String,
+        headers: HashMap<String, String>,
+    ) -> Result<Either<ObjectStatus, TransferFailure>> {
+        let client = self.client.clone().ok_or_else(|| failure(&"no connections are set"))?;
+        let (slot, headers) = (self.bytes.clone(), Vec::from_iter(headers));
+        run(&self.job, move |_| {
+            let mut bytes = lock(&slot);
+            let (status, body) =
+                client.request(&method, &url, &headers, &bytes).map_err(StreamError::Io)?;
+            if method == "GET" && status == 200 {
+                *bytes = body;
+                return Ok(DONE);
+            }
+            Ok(ObjectStatus { status, text: String::from_utf8_lossy(&body).into_owned() })
+        })
+        .await
+    }
+
+    /// Replaces the object by the content of a file.
+    #[napi]
+    pub async fn read_file(&self, path: String) -> Result<Either<ObjectStatus, TransferFailure>> {
+        let slot = self.bytes.clone();
+        run(&self.job, move |_| {
+            *lock(&slot) = shoal_backup::read_file(Path::new(&path)).map_err(StreamError::Io)?;
+            Ok(DONE)
+        })
+        .await
+    }
+
+    /// Writes the object to a file; see [`shoal_backup::write_file`].
+    #[napi]
+    pub async fn write_file(
+        &self,
+        root: String,
+        key: String,
+        temporary: String,
+    ) -> Result<Either<ObjectStatus, TransferFailure>> {
+        let slot = self.bytes.clone();
+        run(&self.job, move |_| {
+            shoal_backup::write_file(Path::new(&root), &key, &temporary, &lock(&slot))
+                .map_err(StreamError::Io)?;
+            Ok(DONE)
+        })
+        .await
+    }
+}
+
+fn store(slot: &Mutex<Vec<u8>>, key: Option<&Identity>, plaintext: Vec<u8>) -> ObjectContent {
+    let bytes = match key {
+        Some(key) => key.encrypt(&plaintext),
+        None => plaintext,
+    };
+    let sha256 =
+        digest(&SHA256, &bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let content = ObjectContent { bytes: bytes.len() as f64, sha256 };
+    *lock(slot) = bytes;
+    content
+}
+
+/// Takes the object out of its slot, and decrypts it.
+fn open(slot: &Mutex<Vec<u8>>, key: Option<&Identity>) -> std::result::Result<Vec<u8>, Error> {
+    let bytes = std::mem::take(&mut *lock(slot));
+    match key {
+        Some(key) => key.decrypt(&bytes).ok_or(Error::Damaged),
+        None => Ok(bytes),
+    }
+}
