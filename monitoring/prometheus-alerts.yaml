@@ -96,6 +96,32 @@ groups:
           summary: Policy {{ $labels.policy }} will be full within three days at the current rate.
           description: Run "shoal df". Add disks, delete and purge volumes, or run fstrim.
 
+      - alert: ShoalMirrorDiverged
+        expr: max by (mirror) (shoal_mirror_diverged) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: Both sides of mirror {{ $labels.mirror }} are primaries.
+          description: Run "shoal mirror resync {{ $labels.mirror }}" on the side whose changes are to be set aside.
+
+      - alert: ShoalMirrorLate
+        expr: max by (mirror) (shoal_mirror_late) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Mirror {{ $labels.mirror }} has missed two intervals.
+          description: Run "shoal mirror show {{ $labels.mirror }}" at the primary.
+
+      - alert: ShoalBackupFailing
+        expr: max by (volume, target) (shoal_backup_failing + shoal_backup_late) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup of {{ $labels.volume }} to {{ $labels.target }} is failing or late.
+          description: Run "shoal backup status".
+
       - alert: ShoalStoreFenced
         expr: shoal_store_fenced == 1
         labels:

@@ -147,8 +147,7 @@ tidy('only src/native.ts loads the addon, and only src/gossip imports libp2p', (
 
 tidy('type names avoid the terms that the glossary excludes', () => {
   const declared = /^(?:export )?(?:abstract )?(?:class|interface|type|enum) (\w+)/
-  const isNot =
-    /(?:^|[a-z])(Osd|Lun|Primary|Mirror|Quorum|Arbiter|Pool|Manager|Helper|Util)(?![a-z])/
+  const isNot = /(?:^|[a-z])(Osd|Lun|Primary|Quorum|Arbiter|Pool|Manager|Helper|Util)(?![a-z])/
   none(
     product.flatMap(file =>
       file.lines.flatMap(line => {

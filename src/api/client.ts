@@ -70,6 +70,11 @@ export class ApiClient {
     return addressOf(this.#server)
   }
 
+  /** The address of the remote API that runs the calls itself, or null. */
+  get url(): string | null {
+    return typeof this.#server === 'string' || this.#peer !== undefined ? null : this.#server.url
+  }
+
   /** Returns a client whose calls this daemon forwards to the peer called `name`. */
   onPeer(name: string): ApiClient {
     const client = new ApiClient(this.#server, this.#timeoutMs, this.#readTimeoutMs)

@@ -4,6 +4,7 @@
 import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { accessRoutes } from './routes/access.ts'
+import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { capacityRoutes } from './routes/capacity.ts'
 import { clusterRoutes } from './routes/cluster.ts'
@@ -11,9 +12,11 @@ import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
+import { mirrorRoutes } from './routes/mirrors.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
+import { replicaRoutes } from './routes/replicas.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
 import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
@@ -34,6 +37,9 @@ export const routes = {
   ...recycleBinRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
+  ...mirrorRoutes,
+  ...replicaRoutes,
+  ...backupRoutes,
   ...benchRoutes,
   ...deviceRoutes,
   ...statusRoutes,

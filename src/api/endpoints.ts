@@ -37,7 +37,7 @@ export function fillPath(
 /** Returns true if the endpoint is read-only and waits for nothing but the data process. */
 export function isQuickRead(name: EndpointName): boolean {
   // Scanning the machine's block devices can block on a hung disk. The others wait for the stores.
-  const slow: EndpointName[] = ['disk.scan', 'snapshot.diff', 'snapshot.digest']
+  const slow: EndpointName[] = ['disk.scan', 'snapshot.diff', 'snapshot.digest', 'backup.list']
   return endpoint(name).method === 'GET' && !slow.includes(name)
 }
 

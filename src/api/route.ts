@@ -37,6 +37,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   isReadOnly?: boolean
   /** The route is frequent and destroys nothing, so the history records it only after it has run. */
   onlyAdds?: boolean
+  /** The route decrypts credentials, so a peer that is no voter forwards it to one. */
+  needsVoter?: boolean
   params?: TSchema
   query?: TSchema
   body?: TSchema
@@ -54,6 +56,7 @@ interface Schemas<P, Q, B, R> {
   role?: Role
   isReadOnly?: boolean
   onlyAdds?: boolean
+  needsVoter?: boolean
   params?: P
   query?: Q
   body?: B
@@ -106,7 +109,12 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
     app.route({
       method,
       url: path,
-      config: { role, operation: name, ...(isChange ? { change: name } : {}) },
+      config: {
+        role,
+        operation: name,
+        needsVoter: route.needsVoter === true,
+        ...(isChange ? { change: name } : {}),
+      },
       schema: {
         operationId: name,
         summary: route.summary,

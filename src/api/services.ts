@@ -25,6 +25,7 @@ import type { Check } from '../doctor/check.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
+import type { SiteServices } from '../site/sites.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
 import type { Clones } from '../volume/clones.ts'
@@ -66,6 +67,7 @@ export interface Services {
   snapshots: Snapshots
   schedules: Schedules
   transfers: Transfers
+  sites: SiteServices
   scrubs: Scrubs
   bench: Bench
   devices: Devices

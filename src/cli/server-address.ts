@@ -42,7 +42,7 @@ export function resolveServer(flags: ServerValues, envToken: string | undefined)
 }
 
 /** The address is not repeated in the error, because it may contain a secret. */
-function serverUrl(server: string): string {
+export function serverUrl(server: string): string {
   // `URL` cannot tell whether the port 443 was given.
   const [, host, port = defaults.apiPort] =
     /^https:\/\/(\[[^\]]+\]|[^:/@?#]+)(?::(\d+))?\/?$/.exec(server) ?? []
@@ -53,7 +53,8 @@ function serverUrl(server: string): string {
   })
 }
 
-function readFlagFile(flag: string, path: string): string {
+/** @throws ShoalError `usage`, which names the flag. */
+export function readFlagFile(flag: string, path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (thrown) {

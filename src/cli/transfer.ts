@@ -1,14 +1,23 @@
 // Runs `shoal snapshot send` and `receive`. The daemon provides a temporary export, and the addon
-// moves the data between it and a file descriptor. The daemon cleans up when this process
-// disconnects, so that no signal needs a handler.
+// moves the data between it and a file descriptor; on another machine, through a data channel. The
+// daemon cleans up when this process disconnects, so that no signal needs a handler.
 import type { ApiClient } from '../api/client.ts'
 import type { Contract } from '../api/contract.ts'
+import { channelAddress, selectionOf, withServerResult } from '../common/channel-client.ts'
 import { sleep } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { parseSnapshotName } from '../common/names.ts'
 import { Progress } from '../common/text/progress.ts'
 import { formatSize } from '../common/units.ts'
-import { native, type StreamHeader, type StreamTotals, type Transfer, unwrap } from '../native.ts'
+import {
+  type ChannelOffer,
+  native,
+  type StreamHeader,
+  type StreamTotals,
+  type Transfer,
+  type TransferExport,
+  unwrap,
+} from '../native.ts'
 
 export type { StreamHeader }
 
@@ -52,14 +61,19 @@ export async function sendStream(
 ): Promise<TransferResult & { format: StreamFormat }> {
   const { volume, from, to } = body
   const transfer = new (native().Transfer)()
-  const session = await api.call('transfer.send', { body })
+  const session = await api.call('transfer.send', {
+    body: { ...body, ...(usesChannel(api) && { channel: format }) },
+  })
   const source = { socket: session.socket, name: session.export }
-  const { identities, block_size: blockSize } = session
-  const origin = { ...(identities.from && { from: identities.from }), to: identities.to, blockSize }
   const label = showsProgress ? `send of ${volume}@${to}` : null
-  const totals = await runSession(api, session, transfer, label, async () =>
-    unwrap(await transfer.send(source, from, to, format === 'shoal' ? origin : null, stdout)),
-  )
+  const totals = await runSession(api, session, transfer, label, async () => {
+    if (!session.channel)
+      return unwrap(await transfer.send(source, selectionOf(body, session, format), stdout))
+    return throughChannel(api, transfer, session.channel, async () => {
+      unwrap(await transfer.readHeader(null))
+      return unwrap(await transfer.forward(stdout))
+    })
+  })
   return { volume, from, to, format, data_bytes: totals.data, zero_bytes: totals.zeros }
 }
 
@@ -73,13 +87,59 @@ export async function receiveStream(
   const body = targetOf(unwrap(await transfer.readHeader(stdin)))
   const { volume, to, size } = body
   const format = body.identities ? 'shoal' : 'rbd'
-  const session = await api.call('transfer.receive', { body })
+  const session = await api.call('transfer.receive', {
+    body: { ...body, ...(usesChannel(api) && { channel: true }) },
+  })
   const { from } = session
   const label = showsProgress ? `receive of ${volume}@${to}` : null
   const totals = await runSession(api, session, transfer, label, async () =>
-    unwrap(await transfer.receive({ socket: session.socket, name: session.export })),
+    session.channel
+      ? throughChannel(api, transfer, session.channel, async () =>
+          unwrap(await transfer.forward(null)),
+        )
+      : unwrap(await transfer.receive({ socket: session.socket, name: session.export })),
   )
   return { volume, from, to, format, size, data_bytes: totals.data, zero_bytes: totals.zeros }
+}
+
+/** Creates a volume and its snapshot from what `write` stores in the volume's export on this machine. */
+export async function writeToExport(
+  api: ApiClient,
+  body: Contract['transfer.receive']['body'],
+  write: (target: TransferExport) => Promise<void>,
+): Promise<void> {
+  const transfer = new (native().Transfer)()
+  const session = await api.call('transfer.receive', { body })
+  const target = { socket: session.socket, name: session.export }
+  await runSession(api, session, transfer, null, async () => {
+    // Unlike other programs, the addon waits until the data process has published the export.
+    const totals = unwrap(await transfer.measure(target, null, body.size - (body.size % 4096)))
+    await write(target)
+    return totals
+  })
+}
+
+/** @throws ShoalError `usage` for a client whose calls are forwarded. */
+function usesChannel(api: ApiClient): boolean {
+  if (api.isLocal || api.url !== null) return !api.isLocal
+  throw new ShoalError('usage', 'a stream cannot be forwarded to another peer', {
+    next: 'omit --peer, and name that peer with --server https://HOST:PORT',
+  })
+}
+
+function throughChannel(
+  api: ApiClient,
+  transfer: Transfer,
+  offer: ChannelOffer,
+  work: () => Promise<StreamTotals>,
+): Promise<StreamTotals> {
+  const run = async () => {
+    unwrap(await transfer.connect(channelAddress(api.url!), offer))
+    return work()
+  }
+  const wait = (broken: boolean) =>
+    api.call('channel.wait', { body: { secret: offer.ticket, broken } })
+  return withServerResult(() => run().finally(() => transfer.close()), wait)
 }
 
 /** Describes a result, for example `db0@b since a: 4 MiB of data, 8 KiB zeroed`. */

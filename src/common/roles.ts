@@ -1,8 +1,11 @@
 // The roles of API tokens, and the identity of the caller of an API request.
 import { ShoalError } from './errors.ts'
 
-/** The roles in rising order of privilege. Each includes the ones before it. */
-export const roles = ['viewer', 'operator', 'admin'] as const
+/**
+ * The roles in rising order of privilege. Each includes the ones before it, except that only an admin
+ * may also do what `mirror` permits.
+ */
+export const roles = ['mirror', 'viewer', 'operator', 'admin'] as const
 
 /** One of `roles`. */
 export type Role = (typeof roles)[number]
@@ -25,7 +28,8 @@ export interface Caller {
  * @throws ShoalError `denied`.
  */
 export function requireRole(caller: Caller, required: Role, action: string): void {
-  if (roles.indexOf(caller.role) >= roles.indexOf(required)) return
+  const least = required === 'mirror' && caller.role !== 'mirror' ? 'admin' : required
+  if (roles.indexOf(caller.role) >= roles.indexOf(least)) return
   throw new ShoalError('denied', `${action} requires the role ${required}`, {
     why: `token ${caller.token} has the role ${caller.role}`,
     next: `ask an administrator for another token: shoal token create NAME --role ${required}`,

@@ -78,6 +78,7 @@ export class Control {
   #scheduler: SnapshotScheduler | undefined
   #binExpiry: BinExpiry | undefined
   #history: Services['history'] | undefined
+  #sites: Services['sites'] | undefined
   #feed: GossipFeed | undefined
   #relay: LogRelay | undefined
   #stopAddressWatch: () => void = () => undefined
@@ -139,7 +140,9 @@ export class Control {
     this.#feed = this.#feedGossip(cluster)
     link.start()
     this.#remote = services.remote
-    this.#remote.start(this.#app.routing, log)
+    this.#remote.start(this.#app.routing, log, (...all) => services.sites.channels.accept(...all))
+    this.#sites = services.sites
+    this.#sites.start(log)
     this.#diskHealth = services.diskHealth
     this.#diskHealth.start(log)
     this.peer.onChange(() => {
@@ -148,6 +151,7 @@ export class Control {
       this.#binExpiry?.wake()
       this.#feed?.wake()
       this.#remote?.wake()
+      this.#sites?.wake()
     })
     this.#stopAddressWatch = watchAddresses({
       clock,
@@ -188,6 +192,7 @@ export class Control {
     this.#grower?.stop()
     this.#stopAddressWatch()
     this.#remote?.stop()
+    this.#sites?.stop()
     await this.#plugin?.close()
     this.#diskHealth?.stop()
     await this.#app?.close()

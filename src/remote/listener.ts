@@ -16,6 +16,12 @@ export interface Credentials {
 /** The TLS server name with which a peer selects the certificate that the cluster issued. */
 export const peerServerName = 'peer.shoal.invalid'
 
+/** Takes over the socket of a data channel, which is served with the credentials for peers. */
+export type ChannelHandler = (socket: Socket, credentials: Credentials) => void
+
+/** The first byte of a data channel (docs/internals/formats/backup.md). */
+const channelGreeting = 0xd5
+
 /** The limits of the listener. Times are in milliseconds. */
 export const defaultLimits = {
   connections: 512,
@@ -33,8 +39,9 @@ export class TlsListener {
   readonly #server: Server
   readonly #socketsByAddress = new Map<string, Set<Socket>>()
   #peerContext: SecureContext | undefined
+  #forPeers: Credentials | undefined
 
-  constructor(handler: RequestListener, limits = defaultLimits) {
+  constructor(handler: RequestListener, limits = defaultLimits, onChannel?: ChannelHandler) {
     this.#server = createServer(
       {
         handshakeTimeout: limits.headersMs,
@@ -50,6 +57,7 @@ export class TlsListener {
     )
     this.#server.maxConnections = limits.connections
     this.#server.timeout = limits.idleMs
+    if (onChannel) this.#divertChannels(onChannel, limits.headersMs)
     this.#server.on('connection', socket =>
       this.#admit(socket as Socket, limits.connectionsPerAddress),
     )
@@ -69,6 +77,7 @@ export class TlsListener {
    */
   setCredentials(forClients: Credentials, forPeers: Credentials): void {
     this.#peerContext = createSecureContext(forPeers)
+    this.#forPeers = forPeers
     this.#server.setSecureContext(forClients)
   }
 
@@ -82,6 +91,28 @@ export class TlsListener {
     this.#server.close()
     for (const sockets of this.#socketsByAddress.values())
       for (const socket of sockets) socket.destroy()
+  }
+
+  /** Lets the server start TLS only after the first byte has shown that it is no data channel. */
+  #divertChannels(onChannel: ChannelHandler, timeoutMs: number): void {
+    const startTls = this.#server.listeners('connection')[0] as (socket: Socket) => void
+    this.#server.removeListener('connection', startTls)
+    this.#server.on('connection', connection => {
+      const socket = connection as Socket
+      const drop = () => socket.destroy()
+      socket.setTimeout(timeoutMs)
+      socket.on('timeout', drop).on('error', drop)
+      socket.once('readable', () => {
+        const first: Buffer | null = socket.read()
+        socket.setTimeout(0)
+        if (first === null) drop()
+        else if (first[0] === channelGreeting) onChannel(socket, this.#forPeers!)
+        else {
+          socket.unshift(first)
+          startTls.call(this.#server, socket)
+        }
+      })
+    })
   }
 
   #admit(socket: Socket, perAddressMax: number): void {

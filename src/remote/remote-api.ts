@@ -15,7 +15,7 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import type { CertificateRequest, ClusterState } from '../data/state.ts'
 import { loadIdentity } from '../gossip/membership/identity.ts'
 import { issueCertificates } from './issuance.ts'
-import { type Credentials, TlsListener } from './listener.ts'
+import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
 import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
 
 /** Configuration and dependencies of `RemoteApi`. */
@@ -79,8 +79,8 @@ export class RemoteApi {
   }
 
   /** Begins to pass remote requests to `handler`, which must authenticate them. */
-  start(handler: RequestListener, log: Log): void {
-    this.#running = { listener: new TlsListener(handler), log }
+  start(handler: RequestListener, log: Log, onChannel?: ChannelHandler): void {
+    this.#running = { listener: new TlsListener(handler, undefined, onChannel), log }
     this.wake()
   }
 

@@ -16,7 +16,8 @@ const allowedImports: Record<string, readonly string[]> = {
   ublk: ['data', 'mount/mount-users', 'native'],
   doctor: ['data'],
   remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
-  api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor', 'remote'],
+  site: ['data', 'volume', 'native', 'remote/listener', 'gossip/membership/identity'],
+  api: ['cluster', 'site', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor', 'remote'],
   mount: ['api/client', 'api/contract', 'native'],
   web: ['api/client', 'api/contract', 'api/endpoints'],
   docker: ['api/client', 'data', 'mount'],
@@ -37,6 +38,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'volume',
     'doctor',
     'remote',
+    'site',
   ],
 }
 

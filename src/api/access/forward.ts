@@ -5,11 +5,19 @@ import { eventStreamPath, peerHeader } from '../endpoints.ts'
 import { abortOnClose } from '../route.ts'
 import type { Services } from '../services.ts'
 
+declare module 'fastify' {
+  interface FastifyContextConfig {
+    /** See `Route`. */
+    needsVoter?: boolean
+  }
+}
+
 /** Installs the forwarding. Call it after `guardRoutes` and before registering routes. */
 export function forwardRequests(app: FastifyInstance, services: Services): void {
   app.addHook('preValidation', async (request, reply) => {
     const { headers, routeOptions, method, url, caller } = request
-    const peer = headers[peerHeader]
+    const needsVoter = routeOptions.config.needsVoter && caller.via === null
+    const peer = headers[peerHeader] ?? (needsVoter ? await services.sites.voterToAsk() : undefined)
     // All peers stream the same events, and only this one would notice a revoked token.
     const isServedHere =
       routeOptions.config.role === 'public' || routeOptions.url === eventStreamPath

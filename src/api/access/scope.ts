@@ -77,6 +77,8 @@ export function requireScopedOperation(
   operation: string | undefined,
   action: string,
 ): void {
+  // That role has only routes of its own, which apply the prefix themselves.
+  if (caller.role === 'mirror') return
   if (caller.prefix === null || Object.hasOwn(subjects, operation ?? '')) return
   throw outOfScope(caller, action)
 }

@@ -1,8 +1,11 @@
 // The API routes of `shoal snapshot diff`, `digest`, `send` and `receive`. They carry no volume
-// data: a client on the peer moves it through the NBD export that they return.
+// data: a client on the peer moves it through the NBD export that they return, and any other client
+// through a data channel.
 import { Type } from 'typebox'
+import { selectionOf } from '../../common/channel-client.ts'
 import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
+import { ChannelSchema } from './replicas.ts'
 import { Default, Name, Nullable, OrNull } from './schemas.ts'
 
 const rangesMax = 100_000
@@ -11,6 +14,7 @@ const transferFields = {
   id: Type.String({ description: 'call transfer.hold with it within 30 s' }),
   socket: Type.String({ description: 'path of the NBD socket on the peer' }),
   export: Type.String({ description: 'name of the NBD export' }),
+  channel: Type.Optional(ChannelSchema),
 }
 
 const Identity = Type.String({ pattern: '^[0-9a-f]{32}$' })
@@ -79,14 +83,30 @@ export const transferRoutes = {
     {
       endpoint: 'POST /v1/transfers/send',
       summary: 'Export a snapshot temporarily, to read a stream from it',
-      body: Type.Object({ volume: Name, from: OrNull(Name), to: Name }),
+      body: Type.Object({
+        volume: Name,
+        from: OrNull(Name),
+        to: Name,
+        channel: Type.Optional(
+          Type.Enum(['shoal', 'rbd'], {
+            description: 'offer a data channel with a stream of this format',
+          }),
+        ),
+      }),
       reply: Type.Object({
         ...transferFields,
         identities: IdentitiesSchema,
         block_size: Type.Integer(),
       }),
     },
-    ({ services, body, signal }) => services.transfers.send(body, signal),
+    async ({ services, body, signal }) => {
+      const session = await services.transfers.send(body, signal)
+      if (!body.channel) return session
+      return {
+        ...session,
+        channel: await services.sites.offerSend(session, selectionOf(body, session, body.channel)),
+      }
+    },
   ),
   'transfer.receive': define(
     {
@@ -100,13 +120,21 @@ export const transferRoutes = {
         size: Type.Integer({ minimum: 0, description: 'bytes' }),
         policy: OrNull(Name),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
+        channel: Type.Optional(
+          Type.Boolean({ description: 'offer a data channel for the stream' }),
+        ),
       }),
       reply: Type.Object({
         ...transferFields,
         from: Nullable(Type.String({ description: 'the name that the base has here' })),
       }),
     },
-    ({ services, body, signal }) => services.transfers.receive(body, signal),
+    async ({ services, body, signal }) => {
+      const session = await services.transfers.receive(body, signal)
+      return body.channel
+        ? { ...session, channel: await services.sites.offerReceive(session) }
+        : session
+    },
   ),
   'transfer.hold': define(
     {

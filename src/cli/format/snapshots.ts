@@ -67,10 +67,12 @@ export function formatSchedule(schedule: Schedule): string {
   return `every ${formatInterval(schedule.every_ms)}, keep ${formatRetention(schedule)}${lock}`
 }
 
-function formatRetention({ keep }: Schedule): string {
+/** Describes retention tiers, as in `24 x 1h, 7 x 1d`. */
+export function formatRetention({ keep }: Pick<Schedule, 'keep'>): string {
   return keep.map(({ count, period_ms }) => `${count} x ${formatInterval(period_ms)}`).join(', ')
 }
 
-function formatTime(iso: string | null): string {
+/** Formats an RFC 3339 time in whole seconds, or a dash. */
+export function formatTime(iso: string | null): string {
   return iso?.replace(/\.\d+Z$/, 'Z') ?? '-'
 }

@@ -56,6 +56,7 @@ import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
+import { siteFindings } from './site-findings.ts'
 import { type SmartData, smartFindings } from './smart-findings.ts'
 import {
   makeRoomAdvice,
@@ -170,6 +171,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),
     ...pausedTaskFindings(state),
+    ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...lostBlockFindings(state),

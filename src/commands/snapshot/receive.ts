@@ -14,7 +14,8 @@ export default class SnapshotReceive extends ShoalCommand {
     "base snapshot, and grows it if necessary. The base is found by its identity, or in Ceph's " +
     'format by its name alone. The end snapshot is created only when the stream is complete. ' +
     'After a failure or an interruption, the volume is rolled back to the base, or deleted if ' +
-    'the stream created it. The command must run on a peer.'
+    'the stream created it. The stream may be compressed with zstd. With an https server, the ' +
+    'command runs on any machine.'
   static override examples = [
     '<%= config.bin %> snapshot receive db0 < db0-monday.diff',
     '<%= config.bin %> snapshot receive db0@imported --policy fast < image.diff',
@@ -53,7 +54,7 @@ export default class SnapshotReceive extends ShoalCommand {
       })
     }
     const result = await receiveStream(
-      this.localClient(flags),
+      this.client(flags),
       header => ({
         volume,
         from: chooseBase(header, base),

@@ -12,8 +12,8 @@ export default class SnapshotSend extends ShoalCommand {
     'A full stream holds all data of the snapshot, including what a clone inherits. An ' +
     'incremental stream holds only the blocks that changed since an earlier snapshot. A stream ' +
     'carries checksums and the identities of its snapshots, so it cannot be applied to the ' +
-    'wrong base. With --format rbd it has neither, and Ceph can import it. The command must ' +
-    'run on a peer. Its summary goes to standard error, also with --json.'
+    'wrong base. With --format rbd it has neither, and Ceph can import it. With an https ' +
+    'server, the command runs on any machine. Its summary goes to standard error, also with --json.'
   static override examples = [
     '<%= config.bin %> snapshot send db0@monday > db0-monday.diff',
     '<%= config.bin %> snapshot send db0@tuesday --from monday > db0-tuesday.diff',
@@ -44,7 +44,7 @@ export default class SnapshotSend extends ShoalCommand {
       })
     }
     const result = await sendStream(
-      this.localClient(flags),
+      this.client(flags),
       { volume, from, to },
       flags.format,
       !flags.json,

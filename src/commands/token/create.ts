@@ -15,7 +15,9 @@ export default class TokenCreate extends ShoalCommand {
     'and exports, drain disks and peers, and throttle tasks. An admin can do everything, ' +
     'including overwriting any disk or file of a peer: treat that token like a root password.\n\n' +
     'With --prefix, the token can use only the volumes whose names begin with that text, and ' +
-    'their snapshots. Give each volume driver such a token.'
+    'their snapshots. Give each volume driver such a token.\n\n' +
+    'The role mirror is for another cluster. It permits only to create mirrors here, and to add ' +
+    'recovery points to them. With --prefix, their volumes get that prefix.'
   static override examples = [
     '<%= config.bin %> token create alice --role operator',
     '<%= config.bin %> token create prometheus --role viewer --ttl 365d > prometheus.token',

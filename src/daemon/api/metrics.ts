@@ -8,6 +8,7 @@ import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
+import { siteLines } from './site-metrics.ts'
 
 const healthValues = { ok: 0, warn: 1, error: 2 } as const
 const volumeValues = {
@@ -48,6 +49,8 @@ export async function controlMetrics(
     if (state) lines.push(...volumeLines(state, peer), ...recycleBinLines(state))
     const time = await cluster.time().catch(() => undefined)
     if (state && time) lines.push(...clockLines(state, time))
+    const nowMs = await cluster.nowMs().catch(() => undefined)
+    if (state && nowMs) lines.push(...siteLines(state, peer.peerId, nowMs))
   }
   const data = await cluster.data.request('metrics.get', {}).catch(() => ({ text: '' }))
   return `${lines.join('\n')}\n${data.text}`

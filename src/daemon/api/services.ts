@@ -45,6 +45,8 @@ import { whileFrozen } from '../../mount/freeze.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
 import { ApiTokens } from '../../remote/tokens.ts'
+import { Secrets } from '../../site/secrets.ts'
+import { SiteServices } from '../../site/sites.ts'
 import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
@@ -66,6 +68,7 @@ import type { PeerState } from '../peer-state.ts'
 import { addressesOf, apiListen, apiNames } from '../self.ts'
 import { LocalUsers } from './local-users.ts'
 import { controlMetrics } from './metrics.ts'
+import { dialPartner } from './partner-client.ts'
 import { findGroup, setAccess } from './socket-access.ts'
 import { topologyMap } from './topology-map.ts'
 
@@ -100,7 +103,6 @@ export function buildServices(init: ServicesInit): Services {
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
   const snapshots = new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen })
-  const exportsInit = { socketPath: paths.nbdSocket, selfId }
   const tasks = () => allTasks(cluster, peer, movement)
   const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
   return {
@@ -120,7 +122,7 @@ export function buildServices(init: ServicesInit): Services {
     snapshots,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
-    transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),
+    ...transferServices(init, volumes),
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachmentServices(init, access.forwarder),
@@ -148,6 +150,14 @@ export function buildServices(init: ServicesInit): Services {
     isReady: () => peer.isConnected,
     onChange: call => peer.onChange(call),
   }
+}
+
+function transferServices({ cluster, clock, paths, peer }: ServicesInit, volumes: Volumes) {
+  const local = { clock, socketPath: paths.nbdSocket, selfId: () => peer.peerId }
+  const transfers = new Transfers(cluster, { ...local, random: systemRandom, volumes })
+  const secrets = new Secrets(cluster, paths.authority)
+  const context = { ...local, cluster, secrets, sessions: transfers.sessions }
+  return { transfers, sites: new SiteServices(context, dialPartner) }
 }
 
 function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forwarder: Forwarder) {

@@ -4,6 +4,7 @@
 import { formatInterval } from '../../common/duration.ts'
 import { isLocked } from '../../data/locks.ts'
 import { hasKeptSnapshots } from '../../data/lookups.ts'
+import { heldSnapshots, reservedVolumes } from '../../data/sites.ts'
 import {
   type ClusterState,
   isActive,
@@ -42,7 +43,9 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   const attached = new Set(
     state.readers.filter(one => one.attachments.length > 0).map(r => r.parent?.snapshot),
   )
-  const receiving = new Set(state.exports.filter(isTransferExport).map(e => e.volume))
+  const receiving = reservedVolumes(state)
+  for (const { volume } of state.exports.filter(isTransferExport)) receiving.add(volume)
+  const held = heldSnapshots(state)
   for (const volume of state.volumes.filter(one => isActive(one) || hasKeptSnapshots(one))) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.
@@ -54,7 +57,10 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
       else if (!plan.abort.includes(pending.group)) plan.abort.push(pending.group)
     }
     const expired = state.clock.suspended_ms === null ? expiredSnapshots(volume, nowMs) : []
-    const snapshots = expired.filter(one => !isLocked(one, nowMs) && !attached.has(one.id))
+    const snapshots = expired.filter(
+      one =>
+        !isLocked(one, nowMs) && !attached.has(one.id) && !held.has(`${volume.id}/${one.identity}`),
+    )
     if (snapshots.length > 0) plan.expire.push({ volume, snapshots: snapshots.map(one => one.id) })
     plan.nextMs = Math.min(plan.nextMs, ...deadlines(volume, nowMs).filter(ms => ms > nowMs))
   }

@@ -62,6 +62,20 @@ export class Sessions {
     return id
   }
 
+  /** Runs `work` as a transfer of this process, and deletes its exports afterwards. */
+  async run<T>(signal: AbortSignal, work: (id: string) => Promise<T>): Promise<T> {
+    signal.throwIfAborted()
+    const id = this.#init.random.hex(8)
+    const result = await this.#whileBusy(id, () => work(id))
+    await this.#release(id)
+    return result
+  }
+
+  /** Resolves when a transfer has ended. */
+  async ended(id: string): Promise<void> {
+    await this.#open.get(id)?.ended.promise
+  }
+
   /**
    * Keeps a transfer alive until `signal` aborts, and resolves when it has ended.
    * @throws ShoalError `not_found` if it has ended before.
@@ -130,10 +144,10 @@ export class Sessions {
     }
   }
 
-  async #whileBusy(id: string, work: () => Promise<void>): Promise<void> {
+  async #whileBusy<T>(id: string, work: () => Promise<T>): Promise<T> {
     this.#busy.add(id)
     try {
-      await work()
+      return await work()
     } catch (thrown) {
       // A release that fails is repeated by `sweep`.
       await this.#release(id).catch(() => undefined)

@@ -55,7 +55,10 @@ test('every route admits its role and the higher ones, and nothing else', async 
     for (const role of roles) {
       // Forwarding follows the authorization, so the unknown peer keeps the request from running.
       const { status } = await p1.send(line, { ...bearer(tokens[role]), 'shoal-peer': 'none' })
-      const isAllowed = roles.indexOf(role) >= roles.indexOf(required)
+      const isAllowed =
+        required === 'mirror'
+          ? ['mirror', 'admin'].includes(role)
+          : roles.indexOf(role) >= roles.indexOf(required)
       assert.is(status, isAllowed ? 404 : 403, `${line} as ${role}`)
     }
   }

@@ -98,6 +98,19 @@ const scenarios: Record<string, Scenario> = {
     series: onPeers('shoal_policy_available_bytes', 'policy="default"', '1000000-1000x120'),
     firing: { '30m': [], '90m': ['ShoalPolicyFillingUp'] },
   },
+  'the second site is lost, and returns as a primary': {
+    series: {
+      'shoal_mirror_late{mirror="m"}': '1x60',
+      'shoal_mirror_diverged{mirror="m"}': '0x40 1x20',
+      'shoal_backup_failing{volume="db",target="t"}': '1x60',
+      'shoal_backup_late{volume="db",target="t"}': '0x60',
+    },
+    firing: {
+      '2m': [],
+      '10m': ['ShoalMirrorLate'],
+      '50m': ['ShoalBackupFailing', 'ShoalMirrorDiverged', 'ShoalMirrorLate'],
+    },
+  },
   'a disk fails': {
     series: { ...diskErrors('0 0 1x60'), 'shoal_store_fenced{disk="1"}': '0 0 1x60' },
     firing: { '1m': [], '3m': ['ShoalDiskErrors', 'ShoalStoreFenced'] },

@@ -1,0 +1,239 @@
+// The API routes for backup targets, backups and restores. The handlers delegate to src/site/backups.
+import { Type } from 'typebox'
+import { requireLocalCaller } from '../access/provisioning.ts'
+import { define } from '../route.ts'
+import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
+import { Flag, Name, Nullable, OrNull } from './schemas.ts'
+
+const monthMs = 30 * 86_400_000
+const Text = Type.String({ minLength: 1, maxLength: 255 })
+const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
+const selector = { target: Name, volume: Name, snapshot: OrNull(Name) }
+
+const TargetSchema = Type.Object({
+  name: Type.String(),
+  url: Type.String(),
+  endpoint: Nullable(Type.String()),
+  region: Nullable(Type.String()),
+  encrypted: Type.Boolean(),
+})
+
+const BackupSchema = Type.Object({
+  name: Type.String({ description: 'TARGET/VOLUME@SNAPSHOT' }),
+  target: Type.String(),
+  volume: Type.String(),
+  snapshot: Type.String(),
+  chain: Type.String(),
+  sequence: Type.Integer({ description: 'the position in the chain; 0 for a full backup' }),
+  state: Type.Enum(['ok', 'damaged'], { description: 'according to the manifests alone' }),
+  taken_at: Nullable(Type.String()),
+  size: Nullable(Type.Integer({ description: 'bytes of the volume' })),
+  stored: Nullable(Type.Integer({ description: 'bytes in the target' })),
+  identity: Nullable(Type.String()),
+})
+
+const JobSchema = Type.Object({
+  volume: Type.String(),
+  target: Type.String(),
+  state: Type.Enum(['idle', 'running', 'failed', 'suspended']),
+  schedule: Nullable(
+    Type.Object({
+      every_ms: Type.Integer(),
+      keep_ms: Type.Integer(),
+      full_every_ms: Type.Integer(),
+      limit: Nullable(Type.Integer()),
+    }),
+  ),
+  last: Nullable(
+    Type.Object(
+      { snapshot: Type.String(), started_at: Type.String() },
+      { description: 'the newest complete backup' },
+    ),
+  ),
+  next_at: Nullable(Type.String()),
+  ...jobFields,
+})
+
+const RestoreSchema = Type.Object({
+  volume: Type.String(),
+  backup: Type.String(),
+  state: Type.Enum(['running', 'failed', 'incomplete'], {
+    description: 'a restore that has succeeded completely is no longer listed',
+  }),
+  missing: Ranges,
+  ...jobFields,
+})
+
+/** The `backup.*` and `backup_target.*` routes. */
+export const backupRoutes = {
+  'backup_target.add': define(
+    {
+      endpoint: 'POST /v1/backup-targets',
+      needsVoter: true,
+      summary: 'Add a bucket or a directory for backups, after checking the access and the key',
+      body: Type.Object({
+        name: Name,
+        url: Type.String({
+          maxLength: 255,
+          description: 's3://BUCKET/PREFIX or file:///DIRECTORY',
+        }),
+        endpoint: OrNull(Text),
+        region: OrNull(Type.String({ pattern: '^[a-z0-9-]{1,63}$' })),
+        ca: OrNull(Certificates),
+        access_key_id: OrNull(Type.String({ pattern: '^[!-~]{1,255}$' })),
+        secret_access_key: OrNull(Text),
+        key: OrNull(
+          Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' }),
+        ),
+        replace: Flag('replace the target of this name'),
+      }),
+      reply: TargetSchema,
+    },
+    async input => {
+      if (input.body.url.startsWith('file:')) requireLocalCaller(input, 'adding a directory')
+      return input.services.sites.targets.add(input.body)
+    },
+  ),
+  'backup_target.list': define(
+    {
+      endpoint: 'GET /v1/backup-targets',
+      summary: 'List the backup targets',
+      reply: Type.Array(TargetSchema),
+    },
+    ({ services }) => services.sites.targets.list(),
+  ),
+  'backup_target.remove': define(
+    {
+      endpoint: 'DELETE /v1/backup-targets/:name',
+      summary: 'Forget a backup target, and leave its objects',
+      params: Type.Object({ name: Name }),
+    },
+    async ({ services, params }) => {
+      await services.sites.targets.remove(params.name)
+      return null
+    },
+  ),
+  'backup.list': define(
+    {
+      endpoint: 'GET /v1/backup-targets/:name/backups',
+      needsVoter: true,
+      summary: 'List the backups in a target, by volume and oldest first',
+      params: Type.Object({ name: Name }),
+      query: Type.Object({ volume: Type.Optional(Name) }),
+      reply: Type.Array(BackupSchema),
+    },
+    ({ services, params, query }) => services.sites.backups.list(params.name, query.volume ?? null),
+  ),
+  'backup.status': define(
+    {
+      endpoint: 'GET /v1/backup-jobs',
+      summary: 'List the backup jobs with their schedules, and the restores',
+      reply: Type.Object({ backups: Type.Array(JobSchema), restores: Type.Array(RestoreSchema) }),
+    },
+    ({ services }) => services.sites.backups.status(),
+  ),
+  'backup.create': define(
+    {
+      endpoint: 'POST /v1/backups',
+      role: 'operator',
+      summary: 'Start a backup of a volume; it is complete when its job is idle again',
+      body: Type.Object({
+        volume: Name,
+        target: Name,
+        full: Flag('start a new chain'),
+        limit: OrNull(Rate),
+      }),
+      reply: JobSchema,
+    },
+    ({ services, body }) =>
+      services.sites.backups.create(body.volume, body.target, body.full, body.limit),
+  ),
+  'backup.schedule': define(
+    {
+      endpoint: 'POST /v1/backup-schedules',
+      summary: 'Back a volume up periodically, or replace its schedule for the target',
+      body: Type.Object({
+        volume: Name,
+        target: Name,
+        every_ms: Interval('the interval between two backups'),
+        keep_ms: Interval('every backup is kept at least this long'),
+        full_every_ms: OrNull(
+          Interval('the age at which a new chain starts; default: keep_ms, at most 30 days'),
+        ),
+        limit: OrNull(Rate),
+      }),
+      reply: JobSchema,
+    },
+    ({ services, body: { volume, target, ...schedule } }) => {
+      const full_every_ms = schedule.full_every_ms ?? Math.min(schedule.keep_ms, monthMs)
+      return services.sites.backups.schedule(volume, target, { ...schedule, full_every_ms })
+    },
+  ),
+  'backup.unschedule': define(
+    {
+      endpoint: 'DELETE /v1/backup-schedules/:volume/:target',
+      summary: 'Remove a backup schedule, and keep its backups',
+      params: Type.Object({ volume: Name, target: Name }),
+    },
+    async ({ services, params }) => {
+      await services.sites.backups.unschedule(params.volume, params.target)
+      return null
+    },
+  ),
+  'backup.cancel': define(
+    {
+      endpoint: 'POST /v1/backup-jobs/cancel',
+      role: 'operator',
+      summary: 'Abandon the restore of a volume, which deletes it, or its running backups',
+      body: Type.Object({ volume: Name }),
+      reply: Type.Object({ cancelled: Type.Enum(['restore', 'notice', 'backup']) }),
+    },
+    ({ services, body }) => services.sites.backups.cancel(body.volume),
+  ),
+  'backup.verify': define(
+    {
+      endpoint: 'POST /v1/backups/verify',
+      role: 'operator',
+      isReadOnly: true,
+      needsVoter: true,
+      summary: 'Read and check the objects of one backup, without the earlier ones of its chain',
+      body: Type.Object(selector),
+      reply: Type.Object({
+        name: Type.String(),
+        ok: Type.Boolean(),
+        bytes: Type.Integer(),
+        manifest_ok: Type.Boolean(),
+        damaged: Ranges,
+      }),
+    },
+    ({ services, body, signal }) => services.sites.backups.verify(body, signal),
+  ),
+  'backup.delete': define(
+    {
+      endpoint: 'POST /v1/backups/delete',
+      needsVoter: true,
+      summary: 'Delete a backup and the later ones of its chain, or all backups of a volume',
+      body: Type.Object({ ...selector, dry_run: Flag('only list what would be deleted') }),
+      reply: Type.Object({ deleted: Type.Array(Type.String()) }),
+    },
+    async ({ services, body }) => ({
+      deleted: await services.sites.backups.delete(body, body.dry_run),
+    }),
+  ),
+  'backup.restore': define(
+    {
+      endpoint: 'POST /v1/backups/restore',
+      role: 'operator',
+      needsVoter: true,
+      summary: 'Start to restore a backup, by default the newest, into a new volume',
+      body: Type.Object({
+        ...selector,
+        name: Name,
+        policy: OrNull(Name),
+        skip_damaged: Flag('restore what is left of a damaged backup'),
+      }),
+      reply: RestoreSchema,
+    },
+    ({ services, body }) => services.sites.backups.restore(body),
+  ),
+}

@@ -1,0 +1,134 @@
+// The API routes that one side of a mirror calls at the other (docs/internals/mirrors.md). They are all
+// that a token with the role `mirror` permits. Only the creation of a secondary is recorded in the
+// history, which a point every few minutes would fill.
+import { Type } from 'typebox'
+import { define } from '../route.ts'
+import { Interval, MirrorRoleSchema } from './mirrors.ts'
+import { Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+
+const Id = Type.String({ pattern: '^[0-9a-f]{32}$' })
+const Count = Type.Integer({ minimum: 0, maximum: 2 ** 47 })
+const key = Type.String({
+  pattern: '^[0-9a-f]{32}$',
+  description: 'the secret that both sides share',
+})
+const revision = Count
+const ClusterSchema = Strict({ id: Id, name: Name })
+const SummarySchema = Strict({
+  role: MirrorRoleSchema,
+  term: Count,
+  base: Nullable(Id),
+  current: Nullable(Id),
+})
+const ReportSchema = Type.Object({ summary: SummarySchema, revision, points: Type.Array(Id) })
+
+/** Admits one connection to a data channel on the port of the remote API. */
+export const ChannelSchema = Type.Object({
+  ticket: Type.String(),
+  host: Type.String({ description: 'a name in the certificate of the channel' }),
+  ca: Type.String({ description: 'the issuer of that certificate, in PEM format' }),
+})
+
+const internal = { role: 'mirror', isReadOnly: true } as const
+
+/** The `replica.*` routes, and the one that reports the result of a data channel. */
+export const replicaRoutes = {
+  'replica.identify': define(
+    {
+      endpoint: 'GET /v1/replicas/cluster',
+      role: 'mirror',
+      summary: 'Name this cluster',
+      reply: ClusterSchema,
+    },
+    ({ services }) => services.sites.receiver.identify(),
+  ),
+  'replica.create': define(
+    {
+      endpoint: 'POST /v1/replicas',
+      role: 'mirror',
+      summary: 'Create the secondary of a mirror, with its volumes',
+      body: Type.Object({
+        key,
+        name: Name,
+        cluster: ClusterSchema,
+        volumes: Type.Array(
+          Strict({ name: Name, size: Count, block_size: Type.Enum([512, 4096]) }),
+          { minItems: 1, maxItems: 256 },
+        ),
+        policy: OrNull(Name),
+        every_ms: Interval('the interval between two recovery points'),
+      }),
+    },
+    async ({ services, body, caller }) => {
+      await services.sites.receiver.create(body, caller.prefix ?? '')
+      return null
+    },
+  ),
+  'replica.meet': define(
+    {
+      endpoint: 'POST /v1/replicas/meet',
+      ...internal,
+      summary: 'Exchange the roles and the newest points of the two sides',
+      body: Type.Object({ key, summary: SummarySchema }),
+      reply: ReportSchema,
+    },
+    ({ services, body }) => services.sites.receiver.meet(body.key, body.summary),
+  ),
+  'replica.begin': define(
+    {
+      endpoint: 'POST /v1/replicas/begin',
+      ...internal,
+      summary: 'Start or resume the transfer of a recovery point',
+      body: Type.Object({
+        key,
+        revision,
+        term: Count,
+        from: Nullable(Id),
+        point: Strict({ id: Id, taken_ms: Count, is_final: Type.Boolean() }),
+        sizes: Type.Array(Count, { maxItems: 256 }),
+      }),
+      reply: Type.Object({
+        revision,
+        overwrites: Type.Boolean(),
+        offsets: Type.Array(Nullable(Type.Integer())),
+      }),
+    },
+    ({ services, body }) => services.sites.receiver.begin(body),
+  ),
+  'replica.open': define(
+    {
+      endpoint: 'POST /v1/replicas/open',
+      ...internal,
+      summary: 'Offer the data channel for one volume of the point',
+      body: Type.Object({ key, revision, index: Type.Integer({ minimum: 0, maximum: 255 }) }),
+      reply: ChannelSchema,
+    },
+    ({ services, body }) => services.sites.receiver.open(body),
+  ),
+  'replica.commit': define(
+    {
+      endpoint: 'POST /v1/replicas/commit',
+      ...internal,
+      summary: 'Take the snapshots of a point that has arrived completely',
+      body: Type.Object({ key, revision }),
+      reply: ReportSchema,
+    },
+    ({ services, body, signal }) => services.sites.receiver.commit(body.key, body.revision, signal),
+  ),
+  'channel.wait': define(
+    {
+      endpoint: 'POST /v1/channels/wait',
+      ...internal,
+      summary:
+        'Wait until the stream of a data channel has been processed, and fail if it has failed',
+      body: Type.Object({
+        secret: Type.String({ maxLength: 64, description: 'the ticket' }),
+        broken: Flag('the client has given up'),
+      }),
+    },
+    async ({ services, body }) => {
+      await services.sites.channels.wait(body.secret, body.broken)
+      return null
+    },
+  ),
+}

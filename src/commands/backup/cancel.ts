@@ -1,0 +1,23 @@
+import { Args } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+
+export default class BackupCancel extends ShoalCommand {
+  static override summary = 'Abandon the running backup or restore of a volume'
+  static override description =
+    'A cancelled restore deletes its incomplete volume. For a restore that has skipped ' +
+    'damaged ranges, the command only dismisses the warning. A schedule stays, and starts its ' +
+    'backup again.'
+  static override examples = ['<%= config.bin %> backup cancel db0']
+  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(BackupCancel)
+    const result = await this.client(flags).call('backup.cancel', { body: args })
+    const texts = {
+      backup: `cancelled the backup of ${args.volume}`,
+      restore: `cancelled the restore, and deleted ${args.volume}`,
+      notice: `dismissed the warning about ${args.volume}`,
+    }
+    this.print(flags.json, result, () => texts[result.cancelled])
+  }
+}

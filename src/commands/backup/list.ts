@@ -1,0 +1,34 @@
+import { Args } from '@oclif/core'
+import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { renderList } from '../../cli/format/output.ts'
+import { backupColumns } from '../../cli/format/sites.ts'
+
+export default class BackupList extends ShoalCommand {
+  static override summary = 'List the backups in a target'
+  static override description =
+    'The list comes from the target, and includes the backups of other clusters. It reads ' +
+    'only the manifests; "shoal backup verify" reads the data.'
+  static override examples = [
+    '<%= config.bin %> backup list',
+    '<%= config.bin %> backup list offsite/db0',
+  ]
+  static override args = {
+    where: Args.string({ description: 'TARGET or TARGET/VOLUME (default: all targets)' }),
+  }
+  static override flags = listFlags
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(BackupList)
+    const api = this.client(flags)
+    const [target, volume] = args.where?.split('/') ?? []
+    const names = target ? [target] : (await api.call('backup_target.list')).map(one => one.name)
+    const query = volume ? { volume } : {}
+    const all = (
+      await Promise.all(names.map(name => api.call('backup.list', { params: { name }, query })))
+    ).flat()
+    const options = this.listOptions(flags)
+    this.print(false, all, () =>
+      renderList(all, backupColumns(options.isExact), one => one.name, options),
+    )
+  }
+}

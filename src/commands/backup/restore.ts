@@ -1,0 +1,84 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { followJob } from '../../cli/follow-job.ts'
+import { formatRanges } from '../../cli/format/sites.ts'
+import { parseBackupName } from '../../cli/parse/site-flags.ts'
+import { ShoalError } from '../../common/errors.ts'
+
+export default class BackupRestore extends ShoalCommand {
+  static override summary = 'Restore a backup into a new volume'
+  static override description =
+    'The volume cannot be used until the restore is complete. The restore continues in the ' +
+    'background, and resumes after any failure. With --skip-damaged it passes over missing ' +
+    'and damaged objects, and reports their ranges, which keep older data or zeros.'
+  static override examples = [
+    '<%= config.bin %> backup restore offsite/db0 db0-restored --wait',
+    '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
+  ]
+  static override args = {
+    backup: Args.string({
+      required: true,
+      description: 'TARGET/VOLUME for its newest backup, or TARGET/VOLUME@SNAPSHOT',
+    }),
+    name: Args.string({ required: true, description: 'name of the new volume' }),
+  }
+  static override flags = {
+    policy: Flags.string({
+      description: 'policy of the new volume (default: the policy named default)',
+      helpValue: 'NAME',
+    }),
+    'skip-damaged': Flags.boolean({
+      description: 'restore what is left of a damaged backup',
+      default: false,
+    }),
+    wait: Flags.boolean({
+      char: 'w',
+      description: 'wait until the restore is complete',
+      default: false,
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(BackupRestore)
+    const api = this.client(flags)
+    const { name } = args
+    const body = {
+      ...parseBackupName(args.backup),
+      name,
+      policy: flags.policy ?? null,
+      skip_damaged: flags['skip-damaged'],
+    }
+    const begun = await api.call('backup.restore', { body })
+    if (!flags.wait)
+      return this.print(
+        flags.json,
+        begun,
+        () => `restoring ${begun.backup} into ${name}: shoal backup status`,
+      )
+    // The request may have run on a voter, whose state can be ahead. A lookup that misses catches up.
+    await api.call('volume.show', { params: { name } })
+    const read = async () =>
+      (await api.call('backup.status')).restores.find(one => one.volume === name)
+    const left = await followJob(
+      flags.json ? null : `restore of ${name}`,
+      read,
+      one => !one || one.state === 'incomplete',
+    )
+    if (left)
+      throw new ShoalError(
+        'would_lose_data',
+        `${name} was restored without ${formatRanges(left.missing)}`,
+        {
+          next: `check its content before you rely on it; to dismiss the warning: shoal backup cancel ${name}`,
+          data: { missing: left.missing },
+        },
+      )
+    // A cancelled restore has deleted its volume.
+    await api.call('volume.show', { params: { name } })
+    this.print(
+      flags.json,
+      { volume: name, backup: begun.backup },
+      () => `restored ${begun.backup} into ${name}`,
+    )
+  }
+}

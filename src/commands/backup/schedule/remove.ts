@@ -1,0 +1,22 @@
+import { Args } from '@oclif/core'
+import { ShoalCommand } from '../../../cli/base-command.ts'
+import { targetFlag } from '../../../cli/parse/site-flags.ts'
+
+export default class BackupScheduleRemove extends ShoalCommand {
+  static override summary = 'Remove a backup schedule'
+  static override description = 'Its backups are kept, and no longer expire.'
+  static override examples = ['<%= config.bin %> backup schedule remove db0 --to offsite']
+  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
+  static override flags = { to: targetFlag }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(BackupScheduleRemove)
+    const params = { volume: args.volume, target: flags.to }
+    await this.client(flags).call('backup.unschedule', { params })
+    this.print(
+      flags.json,
+      { removed: params },
+      () => `removed the schedule of ${args.volume} to ${flags.to}`,
+    )
+  }
+}

@@ -1,0 +1,66 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../../cli/base-command.ts'
+import { parseCredentials } from '../../../cli/parse/site-flags.ts'
+import { readFlagFile } from '../../../cli/server-address.ts'
+
+export default class BackupTargetAdd extends ShoalCommand {
+  static override summary = 'Add a bucket or a directory that stores backups'
+  static override description =
+    'The access and the key are checked now. A place that already has backups keeps them, so ' +
+    'this is also the first step of a restore in a new cluster. A directory must be mounted at ' +
+    'the same path on every voter.\n\n' +
+    'The credentials for S3 come from --credentials-file, or else from AWS_ACCESS_KEY_ID and ' +
+    'AWS_SECRET_ACCESS_KEY. They and the key are stored in encrypted form, and are never shown. ' +
+    'Keep copies outside the cluster: nothing can be restored without the key.'
+  static override examples = [
+    '<%= config.bin %> backup target add offsite s3://backups/site-a --region eu-central-1 --key-file backup.key',
+    '<%= config.bin %> backup target add nas file:///mnt/nas/shoal',
+  ]
+  static override args = {
+    name: Args.string({ required: true, description: 'name of the target' }),
+    url: Args.string({ required: true, description: 's3://BUCKET/PREFIX or file:///DIRECTORY' }),
+  }
+  static override flags = {
+    endpoint: Flags.string({
+      description: 'address of the S3 service (default: Amazon S3)',
+      helpValue: 'URL',
+    }),
+    region: Flags.string({
+      description: 'region of the bucket (default: us-east-1)',
+      helpValue: 'NAME',
+    }),
+    'endpoint-ca-file': Flags.string({
+      description: 'CA certificate of the S3 service (default: the public authorities)',
+      helpValue: 'PATH',
+    }),
+    'credentials-file': Flags.string({
+      description: 'file in the format of ~/.aws/credentials, whose profile "default" is used',
+      helpValue: 'PATH',
+    }),
+    'key-file': Flags.string({
+      description: 'encrypt with the identity in this file, which "age-keygen" creates',
+      helpValue: 'PATH',
+    }),
+    replace: Flags.boolean({ description: 'replace the target of this name', default: false }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(BackupTargetAdd)
+    const read = (flag: 'endpoint-ca-file' | 'credentials-file' | 'key-file') =>
+      flags[flag] === undefined ? null : readFlagFile(`--${flag}`, flags[flag])
+    const body = {
+      ...args,
+      endpoint: flags.endpoint ?? null,
+      region: flags.region ?? null,
+      ca: read('endpoint-ca-file'),
+      ...(args.url.startsWith('s3:')
+        ? parseCredentials(read('credentials-file'), process.env)
+        : { access_key_id: null, secret_access_key: null }),
+      key: read('key-file'),
+      replace: flags.replace,
+    }
+    const added = await this.client(flags).call('backup_target.add', { body })
+    const kind = added.encrypted ? 'encrypted' : 'not encrypted'
+    this.print(flags.json, added, () => `added backup target ${added.name} (${kind})`)
+  }
+}

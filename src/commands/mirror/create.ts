@@ -1,0 +1,61 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { followMirror } from '../../cli/follow-job.ts'
+import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
+import { parsePositiveDuration } from '../../common/duration.ts'
+
+export default class MirrorCreate extends ShoalCommand {
+  static override summary = 'Mirror volumes to another cluster'
+  static override description =
+    'At each interval, the cluster takes a snapshot of all the volumes at one instant, and ' +
+    'sends what has changed. The other cluster creates the volumes, and shows each recovery ' +
+    'point only when all of it has arrived. A transfer resumes after any failure. The other ' +
+    'cluster decides how long it keeps the points.'
+  static override examples = [
+    '<%= config.bin %> mirror create shop db0 db0-log --to site-b --every 5m --limit 100MiB',
+  ]
+  static override strict = false
+  static override args = {
+    name: Args.string({ required: true, description: 'mirror name' }),
+    volume: Args.string({ required: true, description: 'one or more volumes' }),
+  }
+  static override flags = {
+    to: Flags.string({ required: true, description: 'name of the remote', helpValue: 'REMOTE' }),
+    every: Flags.string({
+      default: '5m',
+      description: 'interval between recovery points',
+      helpValue: 'DURATION',
+    }),
+    limit: limitFlag,
+    'remote-policy': Flags.string({
+      description: 'policy of the copies, at the remote (default: the policy named default)',
+      helpValue: 'NAME',
+    }),
+    wait: Flags.boolean({
+      char: 'w',
+      description: 'wait until the first copy is complete',
+      default: false,
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, argv, flags } = await this.parse(MirrorCreate)
+    const api = this.client(flags)
+    const { name } = args
+    const body = {
+      name,
+      volumes: argv.slice(1) as string[],
+      remote: flags.to,
+      every_ms: parsePositiveDuration(flags.every),
+      limit: parseLimit(flags.limit),
+      policy: flags['remote-policy'] ?? null,
+    }
+    const created = await api.call('mirror.create', { body })
+    const mirror = flags.wait
+      ? await followMirror(api, name, flags.json, one => one.last_point !== null)
+      : created
+    this.print(flags.json, mirror, () => `created mirror ${name}`)
+    if (!flags.wait && !flags.json)
+      this.note(`the first copy has started: shoal mirror show ${name}`)
+  }
+}

@@ -1,0 +1,47 @@
+import { Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatMirror } from '../../cli/format/sites.ts'
+import { parseRetention } from '../../cli/parse/retention.ts'
+import { mirrorArgs, parseLimit } from '../../cli/parse/site-flags.ts'
+import { parsePositiveDuration } from '../../common/duration.ts'
+
+export default class MirrorSet extends ShoalCommand {
+  static override summary = 'Change the settings of this side of a mirror'
+  static override description =
+    'A secondary uses --every to judge whether it is late, so change it on both sides. --keep ' +
+    'applies to the points that this side receives from now on: its shortest duration keeps ' +
+    'every point, and each longer one a point per unit, so 6h,14d keeps all of 6 hours and ' +
+    'one for each of 14 days.'
+  static override examples = [
+    '<%= config.bin %> mirror set shop --every 1m --limit none',
+    '<%= config.bin %> mirror set shop --keep 6h,14d',
+  ]
+  static override args = mirrorArgs
+  static override flags = {
+    every: Flags.string({ description: 'interval between recovery points', helpValue: 'DURATION' }),
+    limit: Flags.string({
+      description: 'highest rate of compressed data per second, or none',
+      helpValue: 'SIZE',
+    }),
+    keep: Flags.string({
+      description: 'comma-separated retention times, in the units s, m, h, d and w',
+      helpValue: 'DURATIONS',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(MirrorSet)
+    const api = this.client(flags)
+    const every_ms =
+      flags.every === undefined
+        ? (await api.call('mirror.show', { params: args })).every_ms
+        : parsePositiveDuration(flags.every)
+    const body = {
+      every_ms,
+      ...(flags.limit !== undefined && { limit: parseLimit(flags.limit) ?? 0 }),
+      ...(flags.keep !== undefined && { keep: parseRetention(flags.keep, every_ms) }),
+    }
+    const mirror = await api.call('mirror.set', { params: args, body })
+    this.print(flags.json, mirror, () => formatMirror(mirror))
+  }
+}

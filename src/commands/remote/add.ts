@@ -1,0 +1,51 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { readFlagFile, serverUrl } from '../../cli/server-address.ts'
+
+export default class RemoteAdd extends ShoalCommand {
+  static override summary = 'Add another cluster to which mirrors can send'
+  static override description =
+    'The token comes from "shoal token create NAME --role mirror" at the other cluster, and ' +
+    'the certificate from "shoal cluster ca". Both are checked now. The token is stored in ' +
+    'encrypted form, and is never shown. Give the addresses of several peers, so that a ' +
+    'mirror survives the loss of one.'
+  static override examples = [
+    '<%= config.bin %> remote add site-b --url https://b1:8440 --url https://b2:8440 --remote-token-file b.token --remote-ca-file b.pem',
+  ]
+  static override args = {
+    name: Args.string({ required: true, description: 'name of the remote' }),
+  }
+  static override flags = {
+    url: Flags.string({
+      required: true,
+      multiple: true,
+      multipleNonGreedy: true,
+      description: 'remote API of one of its peers; may be repeated',
+      helpValue: 'https://HOST:PORT',
+    }),
+    'remote-token-file': Flags.string({
+      required: true,
+      description: 'file with a token of the other cluster',
+      helpValue: 'PATH',
+    }),
+    'remote-ca-file': Flags.string({
+      description: 'CA certificate of the other cluster (default: the public authorities)',
+      helpValue: 'PATH',
+    }),
+    replace: Flags.boolean({ description: 'replace the remote of this name', default: false }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(RemoteAdd)
+    const caFile = flags['remote-ca-file']
+    const body = {
+      name: args.name,
+      urls: flags.url.map(serverUrl),
+      token: readFlagFile('--remote-token-file', flags['remote-token-file']).trim(),
+      ca: caFile === undefined ? null : readFlagFile('--remote-ca-file', caFile),
+      replace: flags.replace,
+    }
+    const added = await this.client(flags).call('remote.add', { body })
+    this.print(flags.json, added, () => `added remote ${added.name}`)
+  }
+}

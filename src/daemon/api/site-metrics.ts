@@ -1,0 +1,76 @@
+// Renders the metrics of mirrors and backups. Each job's series come from the peer that runs it, or
+// would, so that a scrape of all peers has each of them once.
+import {
+  backupJobId,
+  isBackupLate,
+  isMirrorLate,
+  mirrorJobId,
+  mirrorLagMs,
+  runnerOf,
+  volumeById,
+} from '../../data/sites.ts'
+import { type ClusterState, isActive } from '../../data/state.ts'
+
+type Sample = [labels: string, value: number | boolean | null]
+
+/** Returns the lines for the peer `self` at the cluster time `nowMs`. */
+export function siteLines(state: ClusterState, self: number, nowMs: number): string[] {
+  const mirrors = state.sites.mirrors.filter(one => runnerOf(state, mirrorJobId(one)) === self)
+  const backups = state.sites.backups.filter(
+    one => isActive(volumeById(state, one.volume)) && runnerOf(state, backupJobId(one)) === self,
+  )
+  const ofMirrors = (value: (one: (typeof mirrors)[number]) => Sample[1]) =>
+    mirrors.map((one): Sample => [`mirror="${one.name}",role="${one.state.role}"`, value(one)])
+  const ofBackups = (value: (one: (typeof backups)[number]) => Sample[1]) =>
+    backups.map(
+      (one): Sample => [
+        `volume="${volumeById(state, one.volume).name}",target="${one.target}"`,
+        value(one),
+      ],
+    )
+  const seconds = (ms: number | null) => (ms === null ? null : ms / 1000)
+  return [
+    gauge(
+      'shoal_mirror_lag_seconds',
+      'Age of the newest recovery point that both sides have.',
+      ofMirrors(one => seconds(mirrorLagMs(one, nowMs))),
+    ),
+    gauge(
+      'shoal_mirror_late',
+      'Whether the mirror has missed two intervals.',
+      ofMirrors(one => isMirrorLate(one, nowMs)),
+    ),
+    gauge(
+      'shoal_mirror_failing',
+      'Whether its latest attempt has failed.',
+      ofMirrors(one => one.status.error !== null && !one.settings.is_paused),
+    ),
+    gauge(
+      'shoal_mirror_diverged',
+      'Whether both sides are primaries.',
+      ofMirrors(one => one.state.is_diverged),
+    ),
+    gauge(
+      'shoal_backup_age_seconds',
+      'Age of the newest complete backup.',
+      ofBackups(one => seconds(one.base && nowMs - one.base.started_ms)),
+    ),
+    gauge(
+      'shoal_backup_late',
+      'Whether the schedule has missed two intervals.',
+      ofBackups(one => isBackupLate(one, nowMs)),
+    ),
+    gauge(
+      'shoal_backup_failing',
+      'Whether the latest attempt has failed.',
+      ofBackups(one => one.status.error !== null),
+    ),
+  ].flat()
+}
+
+function gauge(name: string, help: string, samples: Sample[]): string[] {
+  const lines = samples
+    .filter(([, value]) => value !== null)
+    .map(([labels, value]) => `${name}{${labels}} ${Number(value)}`)
+  return lines.length > 0 ? [`# HELP ${name} ${help}`, `# TYPE ${name} gauge`, ...lines] : []
+}

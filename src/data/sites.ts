@@ -1,0 +1,107 @@
+// Lookups in the records of mirrors and backups (docs/internals/mirrors.md), as pure functions of the
+// cluster state. The jobs, the health findings and the expiry of snapshots share them.
+import { createHash } from 'node:crypto'
+import {
+  type BackupJobRecord,
+  type ClusterState,
+  type MirrorRecord,
+  type RestoreJobRecord,
+  type SnapshotRecord,
+  snapshotsOf,
+  type VolumeRecord,
+} from './state.ts'
+
+/** A job is late after two intervals and this time. */
+const graceMs = 60_000
+
+/** Returns the identity of the snapshot that the volume at `index` has in a recovery point. */
+export function memberIdentity(point: string, index: number): string {
+  return (BigInt(`0x${point}`) ^ BigInt(index)).toString(16).padStart(32, '0')
+}
+
+/** Returns the volume with this ID, which must exist, as that of any job does. */
+export function volumeById(state: ClusterState, id: number): VolumeRecord {
+  let index = volumeIndexes.get(state.volumes)
+  if (!index) {
+    index = new Map(state.volumes.map(one => [one.id, one]))
+    volumeIndexes.set(state.volumes, index)
+  }
+  return index.get(id) ?? state.volumes.find(one => one.id === id)!
+}
+
+const volumeIndexes = new WeakMap<VolumeRecord[], Map<number, VolumeRecord>>()
+
+/** Returns the volume's usable snapshot with this identity, if it has one. */
+export function snapshotWith(
+  volume: VolumeRecord,
+  identity: string | undefined,
+): SnapshotRecord | undefined {
+  return snapshotsOf(volume).find(one => one.identity === identity)
+}
+
+/** Returns `VOLUME_ID/IDENTITY` for each snapshot that a mirror or a backup job keeps from deletion. */
+export function heldSnapshots({ sites }: ClusterState): Set<string> {
+  const held = new Set<string>()
+  for (const { volumes, state } of sites.mirrors)
+    for (const point of [state.base, state.current].filter(one => one !== null))
+      for (const [index, id] of volumes.entries())
+        held.add(`${id}/${memberIdentity(point.id, index)}`)
+  for (const { volume, base, current } of sites.backups.filter(job => job.schedule || job.current))
+    for (const run of [base, current].filter(one => one !== null))
+      held.add(`${volume}/${run.identity}`)
+  return held
+}
+
+/** Returns the IDs of the volumes that only a mirror or a restore may change. */
+export function reservedVolumes({ sites }: ClusterState): Set<number> {
+  return new Set([
+    ...sites.mirrors.filter(one => one.state.role !== 'primary').flatMap(one => one.volumes),
+    ...sites.restores.filter(one => !one.is_done).map(one => one.volume),
+  ])
+}
+
+/**
+ * Returns the peer that runs a job: one of the voters that are up, because only they can decrypt
+ * credentials. Rendezvous hashing moves only the jobs of a peer that fails or returns.
+ */
+export function runnerOf(state: ClusterState, job: string): number | null {
+  const up = state.peers.filter(peer => state.voters.includes(peer.id) && peer.state !== 'down')
+  const preferred = up.filter(peer => !peer.witness && peer.state === 'in')
+  const score = (id: number) => createHash('sha256').update(`${job}/${id}`).digest().readUInt32BE()
+  const ids = (preferred.length > 0 ? preferred : up).map(peer => peer.id)
+  return ids.map(id => [score(id), id] as const).sort((a, b) => b[0] - a[0])[0]?.[1] ?? null
+}
+
+/** Returns the ID of a mirror's job. */
+export function mirrorJobId({ name }: MirrorRecord): string {
+  return `mirror-${name}`
+}
+
+/** Returns the ID of a backup job. */
+export function backupJobId({ volume, target }: BackupJobRecord): string {
+  return `backup-${volume}-${target}`
+}
+
+/** Returns the ID of the job that restores a volume. */
+export function restoreJobId({ volume }: RestoreJobRecord): string {
+  return `restore-${volume}`
+}
+
+/** Returns the age in ms of the newest point that the secondary has, or null before the first. */
+export function mirrorLagMs({ state }: MirrorRecord, nowMs: number): number | null {
+  return state.base && Math.max(0, nowMs - state.base.taken_ms)
+}
+
+/** Whether a mirror has missed two intervals. One whose primary was demoted is never late. */
+export function isMirrorLate(mirror: MirrorRecord, nowMs: number): boolean {
+  const { role, base } = mirror.state
+  if (role === 'secondary' && base?.is_final) return false
+  return (mirrorLagMs(mirror, nowMs) ?? 0) > 2 * mirror.settings.every_ms + graceMs
+}
+
+/** Whether a scheduled backup has missed two intervals. */
+export function isBackupLate({ schedule, base }: BackupJobRecord, nowMs: number): boolean {
+  return (
+    schedule !== null && base !== null && nowMs - base.started_ms > 2 * schedule.every_ms + graceMs
+  )
+}

@@ -1,0 +1,348 @@
+// The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
+// only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
+import { ShoalError } from '../../common/errors.ts'
+import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import type { BackupStep } from '../../data/command.ts'
+import { findVolume } from '../../data/lookups.ts'
+import { backupJobId, reservedVolumes, restoreJobId, volumeById } from '../../data/sites.ts'
+import type {
+  BackupJobRecord,
+  BackupSchedule,
+  ClusterState,
+  RestoreJobRecord,
+} from '../../data/state.ts'
+import { choosePolicy, refuseTaken } from '../../volume/volumes.ts'
+import type { SiteContext } from '../job.ts'
+import { type JobView, jobView } from '../mirrors/mirror-view.ts'
+import { type Archive, unpackPart } from './archive.ts'
+import { backupDueMs, backupStep } from './backup-writer.ts'
+import { type BackupId, mergeRanges, type Range, timeIn } from './layout.ts'
+import { damagedError, describeDamage, restoreStep } from './restorer.ts'
+import { findTarget, type Targets } from './targets.ts'
+
+/** Selects the backups of a volume in a target, or one of them. */
+export interface BackupSelector {
+  target: string
+  volume: string
+  snapshot: string | null
+}
+
+/** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
+export interface BackupView extends BackupId {
+  /** `TARGET/VOLUME@SNAPSHOT`. */
+  name: string
+  target: string
+  /** `damaged` if its manifest or that of a backup before it in its chain is missing or unreadable. */
+  state: 'ok' | 'damaged'
+  taken_at: string | null
+  size: number | null
+  stored: number | null
+  identity: string | null
+}
+
+/** The backups of one volume to one target. */
+export interface BackupJobView extends JobView {
+  volume: string
+  target: string
+  state: 'idle' | 'running' | 'failed' | 'suspended'
+  schedule: BackupSchedule | null
+  last: { snapshot: string; started_at: string } | null
+  next_at: string | null
+}
+
+/** A restore. One that is `incomplete` has ended, and has skipped the `missing` ranges. */
+export interface RestoreView extends JobView {
+  volume: string
+  backup: string
+  state: 'running' | 'failed' | 'incomplete'
+  missing: { offset: number; length: number }[]
+}
+
+/** The result of reading the objects of one backup, without those before it in its chain. */
+export interface VerifyView {
+  name: string
+  ok: boolean
+  bytes: number
+  manifest_ok: boolean
+  damaged: { offset: number; length: number }[]
+}
+
+/** A restore to start. */
+export interface NewRestore extends BackupSelector {
+  name: string
+  policy: string | null
+  skip_damaged: boolean
+}
+
+/** The backup service. Its methods throw `not_found` for an unknown volume, target or backup. */
+export class Backups {
+  readonly #context: SiteContext
+  readonly #targets: Targets
+
+  constructor(context: SiteContext, targets: Targets) {
+    this.#context = context
+    this.#targets = targets
+  }
+
+  /** Asks for a backup now. It follows the one that is running, if any. */
+  create(
+    volume: string,
+    target: string,
+    full: boolean,
+    limit: number | null,
+  ): Promise<BackupJobView> {
+    return this.#change(volume, target, { step: 'request', request: { is_full: full, limit } })
+  }
+
+  /** Adds or replaces the schedule of a volume and a target. */
+  schedule(volume: string, target: string, schedule: BackupSchedule): Promise<BackupJobView> {
+    return this.#change(volume, target, { step: 'schedule', schedule })
+  }
+
+  /** Removes a schedule, and keeps its backups. */
+  async unschedule(name: string, target: string): Promise<void> {
+    const state = await this.#context.cluster.state()
+    const { id } = findVolume(state, name)
+    const job = state.sites.backups.find(one => one.volume === id && one.target === target)
+    if (!job?.schedule) {
+      throw new ShoalError('not_found', `${name} has no backup schedule for ${target}`, {
+        next: 'list the schedules: shoal backup schedule list',
+      })
+    }
+    await this.#context.cluster.propose(backupStep(job, { step: 'schedule', schedule: null }))
+  }
+
+  async status(): Promise<{ backups: BackupJobView[]; restores: RestoreView[] }> {
+    const state = await this.#context.cluster.state()
+    const reserved = reservedVolumes(state)
+    return {
+      backups: state.sites.backups.map(job => backupJobView(state, job, reserved)),
+      restores: state.sites.restores.map(job => restoreView(state, job)),
+    }
+  }
+
+  /** Abandons the restore of a volume, or else its running backups. Returns what it has ended. */
+  async cancel(name: string): Promise<{ cancelled: 'restore' | 'notice' | 'backup' }> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    const { id } = findVolume(state, name)
+    const restore = state.sites.restores.find(one => one.volume === id)
+    if (restore) {
+      await cluster.propose(restoreStep(id, { step: 'cancel' }))
+      return { cancelled: restore.is_done ? 'notice' : 'restore' }
+    }
+    const jobs = state.sites.backups.filter(
+      one => one.volume === id && (one.current || one.request),
+    )
+    if (jobs.length === 0)
+      throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
+        next: 'shoal backup status',
+      })
+    for (const job of jobs) await cluster.propose(backupStep(job, { step: 'cancel' }))
+    return { cancelled: 'backup' }
+  }
+
+  /** Lists the backups in a target, by volume and oldest first. It reads only their manifests. */
+  async list(target: string, volume: string | null): Promise<BackupView[]> {
+    const archive = await this.#targets.open(target)
+    const ids = await archive.backups(volume && checkName('volume', volume))
+    const manifests = await archive.manifests(ids)
+    const intact = new Set<string | undefined>()
+    return ids.map((id, index) => {
+      const manifest = manifests[index]
+      const isIntact =
+        Boolean(manifest) && (id.sequence === 0 || intact.has(`${id.chain}/${manifest?.from}`))
+      if (isIntact) intact.add(`${id.chain}/${manifest?.identity}`)
+      return {
+        name: fullName(target, id),
+        target,
+        ...id,
+        state: isIntact ? 'ok' : 'damaged',
+        taken_at: manifest?.taken_at ?? null,
+        size: manifest?.size ?? null,
+        stored: manifest?.stored_bytes ?? null,
+        identity: manifest?.identity ?? null,
+      }
+    })
+  }
+
+  /** Reads and checks every object of one backup. Damage makes the next backup start a new chain. */
+  async verify(selector: BackupSelector, signal: AbortSignal): Promise<VerifyView> {
+    const { archive, all, id } = await this.#find(selector)
+    const link = (await archive.chain(id, all)).links.at(-1)!
+    const damaged = [...link.gaps]
+    for (const part of link.parts)
+      if (!(await unpackPart(await archive.load(part), link, part, null, signal)))
+        damaged.push([part.start, part.end - part.start])
+    const ok = link.manifest !== null && damaged.length === 0
+    // The credentials may only permit reading.
+    if (!ok) await archive.markDamaged(id).catch(() => undefined)
+    const bytes = link.parts.reduce((sum, part) => sum + part.bytes, 0)
+    return {
+      name: fullName(selector.target, id),
+      ok,
+      bytes,
+      manifest_ok: link.manifest !== null,
+      damaged: mergeRanges(damaged).map(rangeView),
+    }
+  }
+
+  /**
+   * Deletes a backup with those that build on it, or all of a volume. Returns their names.
+   * @throws ShoalError `busy` while one of the volume's backups is being written or restored.
+   */
+  async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
+    const { target, volume, snapshot } = selector
+    const archive = await this.#targets.open(target)
+    const all = await archive.backups(checkName('volume', volume))
+    // An abandoned attempt has left data without a manifest.
+    const chains = new Set([
+      ...all.map(one => one.chain),
+      ...(await archive.bucket.folders(`data/${volume}/`)),
+    ])
+    const starts =
+      snapshot === null && chains.size > 0
+        ? [...chains].map(chain => ({ volume, chain, sequence: 0 }))
+        : [select(selector, all)]
+    refuseInUse(await this.#context.cluster.state(), selector)
+    if (!isDryRun) for (const start of starts) await archive.deleteFrom(start, all)
+    const isDeleted = (id: BackupId) =>
+      starts.some(one => one.chain === id.chain && one.sequence <= id.sequence)
+    return all.filter(isDeleted).map(id => fullName(target, id))
+  }
+
+  /**
+   * Creates a volume, which cannot be used until the backup has been restored into it.
+   * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped.
+   */
+  async restore({ name, policy, skip_damaged, ...selector }: NewRestore): Promise<RestoreView> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    refuseTaken(state, checkNewVolumeName(name))
+    const { archive, all, id } = await this.#find(selector)
+    const chain = await archive.chain(id, all)
+    if (!chain.isComplete && (!skip_damaged || chain.size === 0))
+      throw damagedError(fullName(selector.target, id), describeDamage(chain))
+    const block_size = chain.links.findLast(link => link.manifest)?.manifest?.block_size ?? 512
+    const volume = {
+      name,
+      size_bytes: chain.size,
+      block_size,
+      policy: choosePolicy(state, policy).id,
+    }
+    const source = { target: selector.target, ...id, skips_damage: skip_damaged }
+    await cluster.propose({ type: 'start_restore', volume, source })
+    const backup = fullName(selector.target, id)
+    return {
+      volume: name,
+      backup,
+      state: 'running',
+      missing: [],
+      peer: null,
+      progress: null,
+      error: null,
+    }
+  }
+
+  async #find(
+    selector: BackupSelector,
+  ): Promise<{ archive: Archive; all: BackupId[]; id: BackupId }> {
+    const archive = await this.#targets.open(selector.target)
+    const all = await archive.backups(checkName('volume', selector.volume))
+    return { archive, all, id: select(selector, all) }
+  }
+
+  async #change(name: string, target: string, step: BackupStep): Promise<BackupJobView> {
+    const { cluster } = this.#context
+    const before = await cluster.state()
+    const { id } = findVolume(before, name)
+    findTarget(before, target)
+    if (step.step === 'request' && reservedVolumes(before).has(id)) {
+      throw new ShoalError('busy', `${name} is being restored, or is the secondary of a mirror`, {
+        next: 'back up the primary, or a clone of one of its snapshots',
+      })
+    }
+    await cluster.propose(backupStep({ volume: id, target }, step))
+    const state = await cluster.state()
+    return backupJobView(
+      state,
+      state.sites.backups.find(one => one.volume === id && one.target === target)!,
+      reservedVolumes(state),
+    )
+  }
+}
+
+/** Returns the named backup, or else the newest. */
+function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): BackupId {
+  const byAge = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
+  const found = byAge.findLast(one => snapshot === null || one.snapshot === snapshot)
+  if (found) return found
+  throw new ShoalError(
+    'not_found',
+    `${target} has no backup of ${volume}${snapshot ? `@${snapshot}` : ''}`,
+    {
+      next: `list the backups: shoal backup list ${target}`,
+    },
+  )
+}
+
+function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): void {
+  const { backups, restores } = state.sites
+  const writer = backups.find(
+    one => one.target === target && one.current && volumeById(state, one.volume).name === volume,
+  )
+  const user =
+    writer ??
+    restores.find(
+      ({ source, is_done }) => !is_done && source.target === target && source.volume === volume,
+    )
+  if (!user) return
+  throw new ShoalError(
+    'busy',
+    `a backup of ${volume} is being ${writer ? 'written' : 'restored'}`,
+    {
+      next: `wait for it, or abandon it: shoal backup cancel ${volumeById(state, user.volume).name}`,
+    },
+  )
+}
+
+function fullName(
+  target: string,
+  { volume, snapshot }: Pick<BackupId, 'volume' | 'snapshot'>,
+): string {
+  return `${target}/${volume}@${snapshot}`
+}
+
+function rangeView([offset, length]: Range) {
+  return { offset, length }
+}
+
+function backupJobView(
+  state: ClusterState,
+  job: BackupJobRecord,
+  reserved: Set<number>,
+): BackupJobView {
+  const { name, recycled } = volumeById(state, job.volume)
+  const { target, schedule, base, status } = job
+  const dueMs = backupDueMs(job)
+  const activity = status.error ? 'failed' : dueMs === 0 ? 'running' : 'idle'
+  return {
+    volume: name,
+    target,
+    state: recycled || reserved.has(job.volume) ? 'suspended' : activity,
+    schedule,
+    last: base && { snapshot: base.name, started_at: new Date(base.started_ms).toISOString() },
+    next_at: dueMs > 0 && dueMs < Infinity ? new Date(dueMs).toISOString() : null,
+    ...jobView(state, dueMs < Infinity ? backupJobId(job) : null, status),
+  }
+}
+
+function restoreView(state: ClusterState, job: RestoreJobRecord): RestoreView {
+  return {
+    volume: volumeById(state, job.volume).name,
+    backup: fullName(job.source.target, job.source),
+    state: job.is_done ? 'incomplete' : job.status.error ? 'failed' : 'running',
+    missing: job.missing.map(rangeView),
+    ...jobView(state, job.is_done ? null : restoreJobId(job), job.status),
+  }
+}

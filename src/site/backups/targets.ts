@@ -1,0 +1,179 @@
+// Manages the buckets and directories that store backups, and opens them.
+import { normalize } from 'node:path'
+import { ShoalError } from '../../common/errors.ts'
+import { checkName } from '../../common/names.ts'
+import type { BackupPlace, BackupTargetRecord, ClusterState } from '../../data/state.ts'
+import type { SiteContext } from '../job.ts'
+import { parseAgeKey } from './age-key.ts'
+import { Archive } from './archive.ts'
+import { DirectoryBucket } from './bucket.ts'
+import type { S3Credentials } from './s3.ts'
+
+/** A target without its secrets. */
+export interface TargetView {
+  name: string
+  url: string
+  endpoint: string | null
+  region: string | null
+  encrypted: boolean
+}
+
+/** A target to add. `key` is the content of an age identity file. */
+export interface NewTarget {
+  name: string
+  url: string
+  endpoint: string | null
+  region: string | null
+  ca: string | null
+  access_key_id: string | null
+  secret_access_key: string | null
+  key: string | null
+  replace: boolean
+}
+
+/** The content of a record's `sealed`. The key is in hex. */
+interface TargetSecrets {
+  s3: S3Credentials | null
+  key: string | null
+}
+
+/** The target service. */
+export class Targets {
+  readonly #context: SiteContext
+
+  constructor(context: SiteContext) {
+    this.#context = context
+  }
+
+  /**
+   * Checks the access and the key, marks an unused place as a target, and stores the record.
+   * @throws ShoalError `exists`; `usage`; `refused` for wrong credentials or a wrong key; `not_found`.
+   */
+  async add(wanted: NewTarget): Promise<TargetView> {
+    const { cluster, secrets } = this.#context
+    const name = checkName('target', wanted.name)
+    const place = parsePlace(wanted)
+    const { targets } = (await cluster.state()).sites
+    if (!wanted.replace && targets.some(one => one.name === name)) {
+      throw new ShoalError('exists', `backup target ${name} already exists`, {
+        next: 'to change its address or its credentials, repeat the command with --replace',
+      })
+    }
+    const twin = targets.find(
+      one =>
+        one.name !== name &&
+        urlOf(one.place) === urlOf(place) &&
+        endpointOf(one.place) === endpointOf(place),
+    )
+    if (twin)
+      throw new ShoalError('exists', `${wanted.url} is backup target ${twin.name}`, {
+        next: 'use that one, or choose another prefix',
+      })
+    const own = {
+      s3: credentialsOf(place, wanted),
+      key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
+    }
+    await (await connect(name, place, own)).checkMarker(true)
+    const target = { name, place, is_encrypted: own.key !== null, sealed: await secrets.seal(own) }
+    await cluster.propose({ type: 'set_backup_target', target })
+    return targetView(target)
+  }
+
+  async list(): Promise<TargetView[]> {
+    return (await this.#context.cluster.state()).sites.targets.map(targetView)
+  }
+
+  /** Forgets a target, and leaves its objects. @throws ShoalError `not_found`; `busy`. */
+  async remove(name: string): Promise<void> {
+    findTarget(await this.#context.cluster.state(), name)
+    await this.#context.cluster.propose({ type: 'remove_backup_target', name })
+  }
+
+  /** @throws ShoalError `not_found`; the errors of `Archive.checkMarker`. */
+  async open(name: string): Promise<Archive> {
+    const { place, sealed } = findTarget(await this.#context.cluster.state(), name)
+    const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
+    const archive = await connect(
+      name,
+      place,
+      await this.#context.secrets.open<TargetSecrets>(sealed, renewal),
+    )
+    await archive.checkMarker(false)
+    return archive
+  }
+}
+
+/** @throws ShoalError `not_found`. */
+export function findTarget({ sites }: ClusterState, name: string): BackupTargetRecord {
+  const target = sites.targets.find(one => one.name === name)
+  if (target) return target
+  throw new ShoalError('not_found', `backup target ${name} does not exist`, {
+    next: 'list the targets: shoal backup target list',
+  })
+}
+
+async function connect(
+  name: string,
+  place: BackupPlace,
+  { s3, key }: TargetSecrets,
+): Promise<Archive> {
+  const bucket =
+    place.type === 'directory'
+      ? new DirectoryBucket(place.path)
+      : new (await import('./s3.ts')).S3Bucket(place, s3!)
+  return new Archive(name, bucket, key === null ? null : Buffer.from(key, 'hex'))
+}
+
+function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {
+  const path = /^file:\/\/(\/.*[^/])\/*$/.exec(url)?.[1]
+  if (path) return { type: 'directory', path: normalize(path) }
+  const [, bucket, prefix] =
+    /^s3:\/\/([a-z0-9][a-z0-9.-]{1,62})((?:\/\w[\w.-]*)*)\/?$/.exec(url) ?? []
+  if (!bucket) {
+    // The URL is not repeated, because it may contain credentials.
+    throw new ShoalError('usage', 'invalid address of a backup target', {
+      next: 'use s3://BUCKET/PREFIX with a prefix of letters, digits and . _ - /, or file:///DIRECTORY',
+    })
+  }
+  if (
+    endpoint !== null &&
+    !(/^https?:\/\/(\[[\da-f:.]+\]|[\w.-]+)(:\d+)?\/?$/i.test(endpoint) && URL.canParse(endpoint))
+  )
+    throw new ShoalError('usage', 'invalid endpoint', {
+      next: 'use https://HOST or https://HOST:PORT',
+    })
+  return {
+    type: 's3',
+    bucket,
+    prefix: prefix ? `${prefix.slice(1)}/` : '',
+    endpoint: endpoint && new URL(endpoint).origin,
+    region: region ?? 'us-east-1',
+    ca,
+  }
+}
+
+function credentialsOf(
+  place: BackupPlace,
+  { access_key_id, secret_access_key }: NewTarget,
+): S3Credentials | null {
+  if (place.type === 'directory') return null
+  if (access_key_id && secret_access_key) return { access_key_id, secret_access_key }
+  throw new ShoalError('usage', 'an S3 target needs credentials', {
+    next: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --credentials-file',
+  })
+}
+
+function urlOf(place: BackupPlace): string {
+  return place.type === 'directory'
+    ? `file://${place.path}`
+    : `s3://${place.bucket}/${place.prefix}`.slice(0, -1)
+}
+
+function endpointOf(place: BackupPlace): string | null {
+  return place.type === 's3' ? place.endpoint : null
+}
+
+function targetView({ name, place, is_encrypted }: BackupTargetRecord): TargetView {
+  const region = place.type === 's3' ? place.region : null
+  return { name, url: urlOf(place), endpoint: endpointOf(place), region, encrypted: is_encrypted }
+}

@@ -1,0 +1,91 @@
+// Tests when mirrors and backups are reported as late or failing, in the health findings and in the metrics.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { siteFindings } from '../../../src/cluster/health/site-findings.ts'
+import { siteLines } from '../../../src/daemon/api/site-metrics.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('health of the second site')
+const minuteMs = 60_000
+const id = '1'.repeat(32)
+
+/** A mirror and a backup schedule, each with an interval of 5 minutes and a success at time 0. */
+function withJobs(): ClusterState {
+  const state = threePeers()
+  const every_ms = 5 * minuteMs
+  state.volumes.push(makeVolume(9, 'db'))
+  state.sites.mirrors.push({
+    name: 'm',
+    key: id,
+    partner: id,
+    partner_name: 'far',
+    volumes: [9],
+    settings: { every_ms, limit: null, keep: [], is_paused: false },
+    created_ms: 0,
+    requested_ms: 0,
+    state: {
+      role: 'primary',
+      term: 0,
+      revision: 0,
+      base: { id, taken_ms: 0, is_final: false },
+      current: null,
+      cutting: null,
+      incoming: null,
+      is_handed_over: false,
+      is_diverged: false,
+    },
+    status: { progress: null, error: null },
+  })
+  state.sites.backups.push({
+    volume: 9,
+    target: 't',
+    schedule: { every_ms, keep_ms: every_ms, full_every_ms: every_ms, limit: null },
+    request: null,
+    base: { identity: id, name: 'b', started_ms: 0, request: { is_full: false, limit: null } },
+    current: null,
+    status: { progress: null, error: null },
+  })
+  return state
+}
+
+const codes = (state: ClusterState, nowMs: number) =>
+  siteFindings(state, nowMs).map(one => one.code)
+
+/** Returns the samples of all peers that are not 0. */
+const samples = (state: ClusterState, nowMs: number) =>
+  state.peers
+    .flatMap(peer => siteLines(state, peer.id, nowMs))
+    .filter(line => !/^#| 0$/.test(line))
+    .sort()
+
+test('a job is late after two intervals and a minute, and one peer reports it', () => {
+  const state = withJobs()
+  assert.equal(codes(state, 11 * minuteMs), [])
+  assert.equal(codes(state, 12 * minuteMs), ['mirror_late', 'backup_late'])
+  assert.equal(samples(state, 12 * minuteMs), [
+    'shoal_backup_age_seconds{volume="db",target="t"} 720',
+    'shoal_backup_late{volume="db",target="t"} 1',
+    'shoal_mirror_lag_seconds{mirror="m",role="primary"} 720',
+    'shoal_mirror_late{mirror="m",role="primary"} 1',
+  ])
+})
+
+test('a failed attempt is reported at once, with its next step', () => {
+  const state = withJobs()
+  for (const job of [...state.sites.mirrors, ...state.sites.backups])
+    job.status.error = { code: 'unavailable', message: 'no link', next: 'check it' }
+  assert.equal(
+    siteFindings(state, 0).map(one => [one.code, one.next]),
+    [
+      ['mirror_failed', 'check it'],
+      ['backup_failed', 'check it'],
+    ],
+  )
+  assert.equal(samples(state, 0), [
+    'shoal_backup_failing{volume="db",target="t"} 1',
+    'shoal_mirror_failing{mirror="m",role="primary"} 1',
+  ])
+})
+
+test.run()

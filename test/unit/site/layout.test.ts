@@ -1,0 +1,108 @@
+// Tests the pure decisions about the objects of a backup target, and the parsing of its secrets.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { parseCredentials } from '../../../src/cli/parse/site-flags.ts'
+import { parseAgeKey } from '../../../src/site/backups/age-key.ts'
+import {
+  cover,
+  expiredChains,
+  mergeRanges,
+  partKey,
+  partsIn,
+  timeIn,
+} from '../../../src/site/backups/layout.ts'
+
+const test = suite('backup layout')
+const entry = (start: number, end: number, bytes = 9) => ({
+  key: partKey('p/', { start, end, bytes: 9 }),
+  bytes,
+})
+
+test('overlapping parts cover a volume, and one of the wrong size is a gap', () => {
+  const entries = [entry(40, 60, 8), entry(0, 10), entry(0, 20), entry(10, 40), entry(60, 70)]
+  const { parts, gaps } = cover(partsIn(entries, 'p/'), 100)
+  assert.equal(
+    parts.map(one => one.end),
+    [20, 40, 70],
+  )
+  assert.equal(gaps, [
+    [40, 20],
+    [70, 30],
+  ])
+})
+
+test('too many missing ranges are reported as a larger one, never as fewer bytes', () => {
+  assert.equal(
+    mergeRanges(
+      [
+        [50, 5],
+        [0, 10],
+        [5, 10],
+        [30, 5],
+      ],
+      2,
+    ),
+    [
+      [0, 15],
+      [30, 25],
+    ],
+  )
+})
+
+test('retention deletes only own, older chains whose newest backup has expired', () => {
+  const chain = (day: number, cluster = 'aaaaaaaa') => `2030010${day}-000000-${cluster}-0000`
+  const backup = (chain: string, day: number) => ({
+    volume: 'db',
+    chain,
+    sequence: 0,
+    snapshot: `backup-2030010${day}-000000-0000`,
+  })
+  const [expired, abandoned, mixed, foreign, newest] = [
+    chain(1),
+    chain(2),
+    chain(3),
+    chain(1, 'bbbbbbbb'),
+    chain(7),
+  ]
+  const backups = [
+    backup(expired, 1),
+    backup(mixed, 3),
+    backup(mixed, 6),
+    backup(foreign, 1),
+    backup(newest, 7),
+  ]
+  const chains = [expired, abandoned, mixed, foreign, newest, chain(8)]
+  const at = (day: number) =>
+    expiredChains({
+      chains,
+      backups,
+      newest,
+      clusterId: 'a'.repeat(32),
+      cutoffMs: timeIn(chain(day)),
+    })
+  assert.equal(at(6), [expired, abandoned])
+  assert.equal(at(9), [expired, abandoned, mixed])
+})
+
+test('an age identity is decoded, and a mistyped one is refused', () => {
+  // The example of the age specification, whose 32 bytes are all 0x42.
+  const key = 'AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX'
+  assert.ok(parseAgeKey(`# comment\n${key}\n`).equals(Buffer.alloc(32, 0x42)))
+  for (const text of ['', key.replace('GFPY', 'GFPP'), `${key}\n${key}`])
+    assert.throws(() => parseAgeKey(text), /age identity/)
+})
+
+test('S3 credentials come from the default profile of a file, or else from the environment', () => {
+  const env = { AWS_ACCESS_KEY_ID: 'a', AWS_SECRET_ACCESS_KEY: 'b' }
+  const profile = (name: string) =>
+    `[${name}]\naws_access_key_id = ${name}\naws_secret_access_key=s/+\n`
+  assert.equal(Object.values(parseCredentials(null, env)), ['a', 'b'])
+  assert.equal(Object.values(parseCredentials(profile('other') + profile('default'), env)), [
+    'default',
+    's/+',
+  ])
+  assert.equal(Object.values(parseCredentials(profile('other'), env)), [null, null])
+  assert.throws(() => parseCredentials(null, { ...env, AWS_SESSION_TOKEN: 'c' }), /temporary/)
+})
+
+test.run()
