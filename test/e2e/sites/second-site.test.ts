@@ -1,0 +1,108 @@
+// Copies volumes between two real clusters of one peer each: by a mirror, by a backup to a directory,
+// and by streams over the remote API. The long tests in this folder add faults and bad input.
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { createVolume } from '../../helpers/cluster/api.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { noise, Site } from '../../helpers/cluster/site.ts'
+import { shoalPath } from '../../helpers/run-shoal.ts'
+
+const test = suite('second site')
+const [a, b] = [new Site(), new Site()]
+const MiB = 2 ** 20
+const image = Buffer.alloc(8 * MiB)
+const params = { name: 'm' }
+
+before(test, async () => {
+  for (const site of [a, b]) await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
+  await a.addRemote(b)
+  await b.addRemote(a)
+})
+test.after(async () => {
+  await Promise.all([a.down(), b.down()])
+})
+
+test('an imported image has its content, and its zeros take no space', async () => {
+  noise(1, 2 * MiB).copy(image, MiB)
+  const [raw, qcow2] = [join(a.dir, 'image.raw'), join(a.dir, 'image.qcow2')]
+  writeFileSync(raw, image)
+  await tool('qemu-img', 'convert', '-S', '0', '-O', 'qcow2', raw, qcow2)
+  await a.run(`volume import db ${qcow2} --snapshot base`)
+  await a.assertContent('db', image)
+  const { ranges } = await a.api.call('snapshot.diff', {
+    params: { name: 'db' },
+    query: { to: 'base' },
+  })
+  assert.equal(ranges, [{ offset: MiB, length: 2 * MiB, zero: false }])
+})
+
+test('a mirror sends a group, and then only its changes', async () => {
+  await createVolume(a.api, 'log', MiB)
+  await a.run('mirror create m db log --to far --every 1d --wait')
+  const sent = a.sentBytes
+  await a.write('db', image, 6 * MiB, noise(2, 64 << 10))
+  const point = await a.sync('m')
+  assert.ok(a.sentBytes - sent < MiB)
+  await b.assertContent(`db@${point}`, image)
+  assert.ok((await b.snapshotsOf('log')).includes(point))
+  const refusal = await b.api
+    .call('export.create', { body: { volume: 'db', kind: 'nbd' } })
+    .catch(String)
+  assert.match(String(refusal), 'volume db is reserved by mirror m')
+})
+
+test('a planned switch-over loses nothing, and reverses the direction', async () => {
+  await a.write('db', image, 0, noise(3, 4096))
+  await a.api.call('mirror.demote', { params })
+  await a.untilMirror('m', 'the hand-over', one => one.role === 'secondary')
+  await b.api.call('mirror.promote', { params, body: { force: false } })
+  await b.write('db', image, 7 * MiB, noise(4, 4096))
+  await a.assertContent(`db@${await b.sync('m')}`, image)
+  assert.ok(b.sentBytes < MiB)
+})
+
+test('another cluster restores an incremental backup from the directory alone', async () => {
+  const directory = join(b.dir, 'backups')
+  mkdirSync(directory)
+  const unset = {
+    endpoint: null,
+    region: null,
+    ca: null,
+    access_key_id: null,
+    secret_access_key: null,
+  }
+  const body = { name: 'nas', url: `file://${directory}`, key: null, replace: false, ...unset }
+  for (const site of [a, b]) await site.api.call('backup_target.add', { body })
+  await b.backUp('db', 'nas')
+  await b.write('db', image, MiB, Buffer.concat([noise(5, 4096), Buffer.alloc(8192)]))
+  const newest = await b.backUp('db', 'nas')
+  const all = await a.api.call('backup.list', { params: { name: 'nas' } })
+  assert.equal(
+    all.map(one => [one.sequence, one.stored! < MiB]),
+    [
+      [0, false],
+      [1, true],
+    ],
+  )
+  await a.restore('nas', 'db', newest, 'restored')
+  await a.assertContent('restored', image)
+})
+
+test('send and receive work through the remote API', async () => {
+  const access = async (site: Site) => {
+    const body = { name: 'admin', role: 'admin', ttl_ms: 3_600_000 } as const
+    writeFileSync(join(site.dir, 'token'), (await site.api.call('token.create', { body })).token)
+    const { url, ca_file } = site.peer('p1')
+    return `--server ${url} --ca-file ${ca_file} --token-file ${site.dir}/token`
+  }
+  const point = await b.sync('m')
+  const send = `"$0" snapshot send db@${point} ${await access(a)}`
+  const receive = `"$0" snapshot receive piped ${await access(b)}`
+  await tool('bash', '-o', 'pipefail', '-c', `${send} | ${receive}`, shoalPath)
+  await b.assertContent(`piped@${point}`, image)
+})
+
+test.run()
