@@ -243,7 +243,7 @@ impl Repairs {
     /// that was stored as lost may have none, and then needs a row that no write has changed meanwhile.
     pub fn on_gathered(&mut self, gather: &Gather, replica: &Replica, outbox: &mut Outbox) {
         let at = gather.run.at(gather.run.block);
-        let is_view_current = gather.epoch == replica.epoch() && replica.is_in_sync();
+        let is_view_current = gather.epoch >= replica.epoch().max(replica.view_epoch());
         let source = if is_view_current && gather.is_settled(at.block) {
             RepairSource::Decoded(gather.watermark)
         } else {
