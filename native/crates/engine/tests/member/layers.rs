@@ -1,6 +1,7 @@
-//! Tests of volumes that the cluster has forgotten while a disk still holds state for them.
+//! Tests of reads through layers, and of volumes that the cluster has forgotten while a disk still holds state for them.
 
 use shoal_engine::member::*;
+use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::*;
 
 use super::harness::{Harness, LAYER, PG, S, V};
@@ -103,4 +104,28 @@ fn a_layer_that_the_cluster_no_longer_lists_is_forgotten_with_its_volume() {
     let mut harness = Harness::new(true);
     harness.event(MemberEvent::ForgetVolume { volume: V });
     assert_eq!(harness.store(Ok(StoreReply::Done)), StoreOp::ForgetLayer { layer: LAYER });
+}
+
+#[test]
+fn a_corrupt_block_fails_a_read_through_layers() {
+    let mut harness = Harness::new(true);
+    harness.request(Request::Chain(ChainRequest {
+        volume: V,
+        pg: PG,
+        pg_epoch: PgEpoch(5),
+        access: Access::Head(HeadEpoch(3)),
+        layers: LayerSet::single(LAYER),
+        query: ChainQuery::Read { block: 0, blocks: 1 },
+    }));
+    harness.store(Ok(StoreReply::Resolved(vec![(LAYER, Presence::Data)])));
+    harness.store(Err(StoreError::BadBlock { block: 0 }));
+    assert_eq!(harness.replies, [Reply::Refused(Refusal::BadBlock)]);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+#[should_panic]
+fn a_corrupt_block_that_reads_as_absent_is_detected() {
+    shoal_engine::mutants::enable(Some(shoal_engine::mutants::Mutant::BadFallsThrough));
+    a_corrupt_block_fails_a_read_through_layers();
 }
