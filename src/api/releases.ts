@@ -73,7 +73,7 @@ export class Releases {
         if (isAttached) return 'detached'
       } catch (thrown) {
         const isUnreachable = peer.id !== self && isOutage(thrown)
-        // A device that is already fenced harms nobody, and stays until its users have gone.
+        // A device that is already fenced cannot write, and stays until its users have gone.
         if (signal.aborted || (isAttached && !force && !isUnreachable)) throw thrown
       }
     }
