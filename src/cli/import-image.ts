@@ -2,6 +2,7 @@
 // the transfer completes. qemu-img writes the image's data to its temporary export.
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { open } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { promisify } from 'node:util'
 import type { ApiClient } from '../api/client.ts'
@@ -12,6 +13,20 @@ import { writeToExport } from './transfer.ts'
 
 /** The formats that can be imported. */
 export const imageFormats = ['raw', 'qcow2', 'vmdk'] as const
+
+/** The signatures of compressed files and archives, which qemu-img takes for raw images. */
+const containers = [
+  { name: 'gzip', offset: 0, hex: '1f8b08' },
+  { name: 'xz', offset: 0, hex: 'fd377a585a00' },
+  { name: 'zstd', offset: 0, hex: '28b52ffd' },
+  { name: 'bzip2', offset: 4, hex: '314159265359' },
+  { name: 'zip', offset: 0, hex: '504b0304' },
+  { name: '7z', offset: 0, hex: '377abcaf271c' },
+  { name: 'tar or OVA', offset: 257, hex: '7573746172' },
+]
+
+/** The exit status of `qemu-img check` for an image that only wastes space. */
+const leaksOnlyStatus = 3
 
 /** An image file. `size` is its virtual size in bytes. */
 export interface Image {
@@ -30,7 +45,8 @@ interface ImageInfo {
 /**
  * Inspects an image. One that names other files could copy any file of this machine into the volume,
  * so it is refused unless `isTrusted`.
- * @throws ShoalError `unsupported` without qemu-img; `bad_request`; `refused`.
+ * @throws ShoalError `unsupported` without qemu-img; `refused`; `bad_request`, also for an image that
+ *   is packed or damaged.
  */
 export async function inspectImage(
   file: string,
@@ -69,7 +85,31 @@ export async function inspectImage(
       next: 'if you trust the image, add --follow-references',
     })
   }
+  if (info.format !== 'raw') await refuseDamaged(path, info.format)
+  else if (format === undefined) await refusePacked(path)
   return { path, format: info.format, size: info['virtual-size'] }
+}
+
+/** `qemu-img convert` reads the missing part of a truncated image as zeros, and succeeds. */
+async function refuseDamaged(path: string, format: string): Promise<void> {
+  const child = spawn('qemu-img', ['check', '-f', format, path], { stdio: 'ignore' })
+  const [status] = await once(child, 'close')
+  if (status === 0 || status === leaksOnlyStatus) return
+  throw new ShoalError('bad_request', `${path} is truncated or damaged`, {
+    why: '"qemu-img check" has found errors in it',
+    next: 'copy or download it again; to import what is left, first run "qemu-img convert -O raw"',
+  })
+}
+
+async function refusePacked(path: string): Promise<void> {
+  const start = Buffer.alloc(512)
+  const file = await open(path)
+  await file.read(start, 0, start.length, 0).finally(() => file.close())
+  const found = containers.find(({ offset, hex }) => start.toString('hex', offset).startsWith(hex))
+  if (!found) return
+  throw new ShoalError('bad_request', `${path} is a ${found.name} file, not a disk image`, {
+    next: 'unpack it and import the image inside; to import these bytes as they are, add --format raw',
+  })
 }
 
 /** Creates the volume and its snapshot `target.to` from an image. Zeros take no space. */

@@ -183,8 +183,8 @@ export class Transfers {
     const { volume: name, size, policy, block_size, to } = target
     if ((await this.#cluster.state()).volumes.some(one => isActive(one) && one.name === name)) {
       throw new ShoalError('exists', `volume ${name} already exists`, {
-        why: 'this is a full stream, which creates its volume',
-        next: 'receive it under another name, or send an incremental stream with --from',
+        why: 'this is a full stream or an import, which creates its volume',
+        next: 'choose another name; to update a received copy, send an incremental stream with --from',
       })
     }
     const volume = await this.#init.volumes.create({ name, size, policy, block_size })

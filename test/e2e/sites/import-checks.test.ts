@@ -1,0 +1,44 @@
+// Tests which files `volume import` refuses before it creates a volume. It needs qemu-img, and no cluster.
+import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { gzipSync, zstdCompressSync } from 'node:zlib'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { inspectImage } from '../../../src/cli/import-image.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { noise } from '../../helpers/cluster/site.ts'
+
+const test = suite('import checks')
+const dir = mkdtempSync(join(tmpdir(), 'shoal-import-'))
+const raw = join(dir, 'image.raw')
+writeFileSync(raw, noise(1, 2 ** 20))
+
+/** Returns the format of a file, or the error that refuses it. */
+const inspect = (file: string, format?: string) =>
+  inspectImage(file, format, false).then(image => image.format, String)
+
+test.after(() => rmSync(dir, { recursive: true }))
+
+test('a truncated image is refused', async () => {
+  for (const format of ['qcow2', 'vmdk']) {
+    const file = join(dir, `image.${format}`)
+    await tool('qemu-img', 'convert', '-O', format, raw, file)
+    assert.is(await inspect(file), format)
+    truncateSync(file, 700_000)
+    assert.match(await inspect(file), 'is truncated or damaged')
+  }
+})
+
+test('a compressed file or an archive is a raw image only on request', async () => {
+  writeFileSync(`${raw}.gz`, gzipSync(readFileSync(raw)))
+  writeFileSync(`${raw}.zst`, zstdCompressSync(readFileSync(raw)))
+  await tool('tar', '-C', dir, '-cf', `${raw}.ova`, 'image.raw')
+  assert.is(await inspect(raw), 'raw')
+  for (const file of [`${raw}.gz`, `${raw}.zst`, `${raw}.ova`]) {
+    assert.match(await inspect(file), 'not a disk image')
+    assert.is(await inspect(file, 'raw'), 'raw')
+  }
+})
+
+test.run()
