@@ -30,6 +30,8 @@ const BackupSchema = Type.Object({
   size: Nullable(Type.Integer({ description: 'bytes of the volume' })),
   stored: Nullable(Type.Integer({ description: 'bytes in the target' })),
   identity: Nullable(Type.String()),
+  cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
+  own: Type.Boolean({ description: 'whether this cluster has written it' }),
 })
 
 const JobSchema = Type.Object({

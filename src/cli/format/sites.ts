@@ -75,6 +75,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
     { header: 'stored', value: row => formatSizeCell(row.stored, isExact), align: 'right' },
     { header: 'state', value: row => row.state },
+    { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
     { header: 'chain', value: row => row.chain, isWide: true },
     { header: 'identity', value: row => row.identity ?? '', isWide: true },
   ]

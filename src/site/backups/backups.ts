@@ -16,7 +16,14 @@ import type { SiteContext } from '../job.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { type Archive, unpackPart } from './archive.ts'
 import { backupDueMs, backupStep } from './backup-writer.ts'
-import { type BackupId, mergeRanges, type Range, timeIn } from './layout.ts'
+import {
+  type BackupId,
+  clusterTag,
+  hasSeveralWriters,
+  mergeRanges,
+  type Range,
+  timeIn,
+} from './layout.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import { findTarget, type Targets } from './targets.ts'
 
@@ -38,6 +45,10 @@ export interface BackupView extends BackupId {
   size: number | null
   stored: number | null
   identity: string | null
+  /** The name of the cluster that has written it. */
+  cluster: string | null
+  /** Whether that is this cluster. */
+  own: boolean
 }
 
 /** The backups of one volume to one target. */
@@ -147,6 +158,7 @@ export class Backups {
     const archive = await this.#targets.open(target)
     const ids = await archive.backups(volume && checkName('volume', volume))
     const manifests = await archive.manifests(ids)
+    const ownTag = clusterTag((await this.#context.cluster.state()).cluster_id)
     const intact = new Set<string | undefined>()
     return ids.map((id, index) => {
       const manifest = manifests[index]
@@ -162,6 +174,8 @@ export class Backups {
         size: manifest?.size ?? null,
         stored: manifest?.stored_bytes ?? null,
         identity: manifest?.identity ?? null,
+        cluster: manifest?.cluster ?? null,
+        own: id.chain.includes(ownTag),
       }
     })
   }
@@ -189,12 +203,18 @@ export class Backups {
 
   /**
    * Deletes a backup with those that build on it, or all of a volume. Returns their names.
-   * @throws ShoalError `busy` while one of the volume's backups is being written or restored.
+   * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
+   *   `conflict` for all backups of a name that several clusters have used.
    */
   async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
     const { target, volume, snapshot } = selector
     const archive = await this.#targets.open(target)
     const all = await archive.backups(checkName('volume', volume))
+    if (snapshot === null && hasSeveralWriters(all)) {
+      throw new ShoalError('conflict', `${target} has backups of ${volume} from several clusters`, {
+        next: `find the unwanted full backups with "shoal backup list ${target}/${volume}", and delete each with its chain: shoal backup delete ${target}/${volume}@SNAPSHOT`,
+      })
+    }
     // An abandoned attempt has left data without a manifest.
     const chains = new Set([
       ...all.map(one => one.chain),
@@ -213,13 +233,22 @@ export class Backups {
 
   /**
    * Creates a volume, which cannot be used until the backup has been restored into it.
-   * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped.
+   * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped;
+   *   `conflict` if no backup is named, and the newest may be that of an unrelated volume.
    */
   async restore({ name, policy, skip_damaged, ...selector }: NewRestore): Promise<RestoreView> {
     const { cluster } = this.#context
     const state = await cluster.state()
     refuseTaken(state, checkNewVolumeName(name))
     const { archive, all, id } = await this.#find(selector)
+    const isOwn = id.chain.includes(clusterTag(state.cluster_id))
+    if (selector.snapshot === null && !isOwn && hasSeveralWriters(all)) {
+      const where = `${selector.target}/${selector.volume}`
+      throw new ShoalError('conflict', `the newest backup of ${where} is from another cluster`, {
+        why: 'several clusters have backed up a volume of this name',
+        next: `choose one from "shoal backup list ${where}", and name it: shoal backup restore ${where}@SNAPSHOT ${name}`,
+      })
+    }
     const chain = await archive.chain(id, all)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
       throw damagedError(fullName(selector.target, id), describeDamage(chain))

@@ -143,6 +143,11 @@ export function clusterTag(clusterId: string): string {
   return `-${clusterId.slice(0, 8)}-`
 }
 
+/** Returns whether more than one cluster has written these backups. */
+export function hasSeveralWriters(backups: readonly BackupId[]): boolean {
+  return new Set(backups.map(one => one.chain.split('-')[2])).size > 1
+}
+
 /** The input of `expiredChains`. */
 export interface Retention {
   /** All chains of one volume, including those without a manifest. */

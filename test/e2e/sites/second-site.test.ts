@@ -4,11 +4,13 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { timeIn } from '../../../src/site/backups/layout.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('second site')
 const [a, b] = [new Site(), new Site()]
@@ -89,6 +91,27 @@ test('another cluster restores an incremental backup from the directory alone', 
   )
   await a.restore('nas', 'db', newest, 'restored')
   await a.assertContent('restored', image)
+})
+
+test('the backups of two clusters under one name are not confused', async () => {
+  await createVolume(b.api, 'restored', MiB)
+  const own = await a.backUp('restored', 'nas')
+  // The name of a backup states its time in whole seconds.
+  await until('a newer backup', async () => timeIn(await b.backUp('restored', 'nas')) > timeIn(own))
+  const selector = { target: 'nas', volume: 'restored', snapshot: null }
+  const restore = { body: { ...selector, name: 'x', policy: null, skip_damaged: false } }
+  assert.match(await a.api.call('backup.restore', restore).then(String, String), 'another cluster')
+  const deletion = a.api.call('backup.delete', { body: { ...selector, dry_run: false } })
+  assert.match(await deletion.then(String, String), 'several clusters')
+  const all = await a.api.call('backup.list', {
+    params: { name: 'nas' },
+    query: { volume: 'restored' },
+  })
+  assert.equal(
+    all.filter(one => one.own).map(one => one.snapshot),
+    [own],
+  )
+  await b.api.call('backup.restore', restore)
 })
 
 test('send and receive work through the remote API', async () => {
