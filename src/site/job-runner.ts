@@ -129,7 +129,7 @@ export class JobRunner {
   async #attempt(job: Job): Promise<void> {
     const stop = new AbortController()
     this.#running.set(job.id, { job, stop })
-    const attempt: Attempt = { signal: stop.signal, progress: () => null }
+    const attempt: Attempt = { signal: stop.signal, progress: () => null, hasAdvanced: false }
     let recorded = job.status
     const record = async (status: JobStatus) => {
       if (stop.signal.aborted || JSON.stringify(status) === JSON.stringify(recorded)) return
@@ -146,7 +146,8 @@ export class JobRunner {
       this.#failures.delete(job.id)
       await record({ progress: null, error: null }).catch(() => undefined)
     } catch (thrown) {
-      const count = (recorded.error ? (this.#failures.get(job.id)?.count ?? 0) : 0) + 1
+      const isStuck = recorded.error && !attempt.hasAdvanced
+      const count = (isStuck ? (this.#failures.get(job.id)?.count ?? 0) : 0) + 1
       const error = toJobError(thrown)
       if (!stop.signal.aborted && error.message !== recorded.error?.message)
         this.#log?.warn(

@@ -29,6 +29,8 @@ export interface Attempt {
   signal: AbortSignal
   /** Returns the bytes done and the total. The job replaces it while it moves data. */
   progress: () => [done: number, total: number] | null
+  /** Set by the job if the previous attempt has made durable progress, which restarts the backoff. */
+  hasAdvanced: boolean
 }
 
 /** The dependencies of all jobs and their services. */

@@ -1,6 +1,7 @@
 // The job of a mirror's side that is no secondary (docs/internals/mirrors.md). One attempt meets the
 // other side, takes a recovery point unless one is unconfirmed, and sends it from where the receiver
 // has come to. It also saves the diverged data of a side that yields.
+import { isDeepStrictEqual } from 'node:util'
 import { channelAddress, withServerResult } from '../../common/channel-client.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -52,6 +53,8 @@ export class Sender {
   readonly #remotes: Remotes
   /** For each mirror, the base since which this peer has found its volumes written. */
   readonly #written = new Map<string, string>()
+  /** For each mirror, the receiver's offsets at the start of this peer's last attempt. */
+  readonly #offsets = new Map<string, BeginReply['offsets']>()
 
   constructor(context: SiteContext, remotes: Remotes) {
     this.#context = context
@@ -139,6 +142,8 @@ export class Sender {
     const { from, spans } = planSpans(state, mirror, point.id, report.points)
     const sizes = spans.map(span => span.to.size_bytes)
     const begun = await partner.begin({ key, revision: report.revision, term, from, point, sizes })
+    attempt.hasAdvanced = !isDeepStrictEqual(begun.offsets, this.#offsets.get(key))
+    this.#offsets.set(key, begun.offsets)
     const done = { bytes: 0 }
     for (const [index, span] of spans.entries()) {
       if (begun.offsets[index] === null) continue
