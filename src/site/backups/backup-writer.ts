@@ -30,6 +30,7 @@ import {
   whileOpen,
   withSnapshot,
 } from '../job.ts'
+import { explainLostData } from '../lost-data.ts'
 import type { Archive } from './archive.ts'
 import { type BackupId, clusterTag, expiredChains, partKey, partPrefix, timeIn } from './layout.ts'
 import type { Targets } from './targets.ts'
@@ -107,13 +108,16 @@ export class BackupWriter {
     let id = all.find(one => one.snapshot === run.name)
     if (!id) {
       const planned = await planBackup(state, job, archive, all)
+      const { volume, from, to } = planned.span
       const stored_bytes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload(
           { archive, source, limit: run.request.limit ?? job.schedule?.limit ?? null, ...planned },
           attempt,
         ),
-      )
-      const { volume, from, to } = planned.span
+      ).catch(async thrown => {
+        const restart = `run "shoal backup cancel ${volume.name}", and back it up again`
+        throw await explainLostData(cluster, volume, thrown, restart)
+      })
       id = planned.id
       await checkStored(archive, id, to)
       attempt.signal.throwIfAborted()

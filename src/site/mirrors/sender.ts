@@ -24,6 +24,7 @@ import {
   timeStamp,
   withSnapshot,
 } from '../job.ts'
+import { explainLostData } from '../lost-data.ts'
 import {
   type BeginReply,
   mayLearnFrom,
@@ -149,7 +150,10 @@ export class Sender {
       if (begun.offsets[index] === null) continue
       await withSnapshot(this.#context, span, attempt.signal, source =>
         this.#sendVolume({ mirror, partner, begun, index, span, source, done }, attempt),
-      )
+      ).catch(async thrown => {
+        const restart = `run "shoal mirror delete ${mirror.name}" here, and create the mirror again`
+        throw await explainLostData(this.#context.cluster, span.volume, thrown, restart)
+      })
     }
     attempt.signal.throwIfAborted()
     return partner.commit({ key, revision: begun.revision })
