@@ -1,14 +1,20 @@
 // Copies volumes between two real clusters of one peer each: by a mirror, by a backup to a directory,
 // and by streams over the remote API. The long tests in this folder add faults and bad input.
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { timeIn } from '../../../src/site/backups/layout.ts'
+import { manifestKey, timeIn } from '../../../src/site/backups/layout.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
+import {
+  goldenImage,
+  goldenKey,
+  goldenTargets,
+  unpackGoldenTarget,
+} from '../../helpers/fixtures/golden-backups.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -17,6 +23,13 @@ const [a, b] = [new Site(), new Site()]
 const MiB = 2 ** 20
 const image = Buffer.alloc(8 * MiB)
 const params = { name: 'm' }
+const unset = {
+  endpoint: null,
+  region: null,
+  ca: null,
+  access_key_id: null,
+  secret_access_key: null,
+}
 
 before(test, async () => {
   for (const site of [a, b]) await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
@@ -69,13 +82,6 @@ test('a planned switch-over loses nothing, and reverses the direction', async ()
 test('another cluster restores an incremental backup from the directory alone', async () => {
   const directory = join(b.dir, 'backups')
   mkdirSync(directory)
-  const unset = {
-    endpoint: null,
-    region: null,
-    ca: null,
-    access_key_id: null,
-    secret_access_key: null,
-  }
   const body = { name: 'nas', url: `file://${directory}`, key: null, replace: false, ...unset }
   for (const site of [a, b]) await site.api.call('backup_target.add', { body })
   await b.backUp('db', 'nas')
@@ -91,6 +97,24 @@ test('another cluster restores an incremental backup from the directory alone', 
   )
   await a.restore('nas', 'db', newest, 'restored')
   await a.assertContent('restored', image)
+})
+
+test('the golden backup is restored, and a new manifest has the golden layout', async () => {
+  const directory = join(a.dir, 'golden')
+  unpackGoldenTarget('encrypted', directory)
+  const body = { name: 'old', url: `file://${directory}`, key: goldenKey, replace: false, ...unset }
+  await a.api.call('backup_target.add', { body })
+  const newest = (await a.api.call('backup.list', { params: { name: 'old' } })).at(-1)!
+  await a.restore('old', 'gold', newest.snapshot, 'gold')
+  await a.assertContent('gold', goldenImage())
+  const [written] = await a.api.call('backup.list', { params: { name: 'nas' } })
+  const [, golden] = Object.entries(goldenTargets.plain).find(([key]) =>
+    key.startsWith('manifests/'),
+  )!
+  const layoutOf = (text: string) =>
+    text.replace(/: "[^"]*"/g, ': TEXT').replace(/: \d+/g, ': NUMBER')
+  const text = readFileSync(join(b.dir, 'backups', manifestKey(written!)), 'utf8')
+  assert.is(layoutOf(text), layoutOf(golden))
 })
 
 test('the backups of two clusters under one name are not confused', async () => {

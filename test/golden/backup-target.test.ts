@@ -1,0 +1,41 @@
+// Checks that this version reads the golden backup targets, and gives their objects the same names
+// (docs/internals/formats/backup-target.md). test/e2e/sites/second-site.test.ts restores one of them,
+// and compares a new backup with the other.
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { parseAgeKey } from '../../src/site/backups/age-key.ts'
+import { Archive, unpackPart } from '../../src/site/backups/archive.ts'
+import { DirectoryBucket } from '../../src/site/backups/bucket.ts'
+import { manifestKey, partKey, partPrefix } from '../../src/site/backups/layout.ts'
+import { goldenKey, goldenTargets, unpackGoldenTarget } from '../helpers/fixtures/golden-backups.ts'
+
+const test = suite('golden backup targets')
+const dir = mkdtempSync(join(tmpdir(), 'shoal-golden-'))
+test.after(() => rmSync(dir, { recursive: true }))
+
+for (const kind of ['plain', 'encrypted'] as const) {
+  test(`every object of the ${kind} target is found and passes its checks`, async () => {
+    unpackGoldenTarget(kind, join(dir, kind))
+    const key = kind === 'plain' ? null : parseAgeKey(goldenKey)
+    const archive = new Archive(kind, new DirectoryBucket(join(dir, kind)), key)
+    await archive.checkMarker(false)
+    const all = await archive.backups('gold')
+    const { links, size, isComplete } = await archive.chain(all.at(-1)!, all)
+    assert.equal([isComplete, size], [true, 6 * 2 ** 20])
+    const names = all.map(manifestKey)
+    const { signal } = new AbortController()
+    for (const link of links) {
+      for (const part of link.parts) {
+        assert.ok(await unpackPart(await archive.load(part), link, part, null, signal), part.key)
+        names.push(partKey(partPrefix(link.manifest!, link.identity!), part))
+      }
+    }
+    const keys = [...names.map(name => (key ? `${name}.age` : name)), 'shoal-target.json']
+    assert.equal(keys.sort(), Object.keys(goldenTargets[kind]).sort())
+  })
+}
+
+test.run()
