@@ -2,7 +2,7 @@
 //! deposed ones. This module checks each reply and records the histories for the linearizability
 //! check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::{ClientError, ClientOp, ClientReply, HeadEvent, Segment};
 use shoal_types::{BLOCK_BYTES, HeadEpoch, VolumeId};
@@ -17,6 +17,9 @@ pub type Timeline = (VolumeId, usize);
 
 pub struct Clients {
     in_flight: BTreeMap<u64, PendingOp>,
+    /// The requests that were in flight when the histories were checked, and whose outcome counted as
+    /// unknown. Their heads may still answer them during the liveness check.
+    written_off: BTreeSet<u64>,
     next_op: u64,
     next_value: u64,
     /// A logical clock that gives each start and end of a request a distinct time.
@@ -79,6 +82,7 @@ impl Clients {
     pub fn new() -> Self {
         Self {
             in_flight: BTreeMap::new(),
+            written_off: BTreeSet::new(),
             next_op: 1,
             next_value: 1,
             clock: 1,
@@ -309,8 +313,16 @@ impl SimCluster {
         self.schedule(1, Event::Client { volume, client });
     }
 
+    /// Lets each request in flight be answered once after the histories have ended.
+    pub fn write_off_requests(&mut self) {
+        self.clients.written_off = self.clients.in_flight.keys().copied().collect();
+    }
+
     /// Checks the reply to a request and records it in the histories.
     pub fn on_completed(&mut self, op_id: u64, result: Result<ClientReply, ClientError>) {
+        if self.clients.written_off.remove(&op_id) {
+            return;
+        }
         let pending = self.clients.in_flight.remove(&op_id).expect("each request ends once");
         let end = self.clients.tick();
         self.trace.mix((op_id, result.is_ok()));

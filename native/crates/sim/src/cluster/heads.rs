@@ -172,7 +172,10 @@ impl SimCluster {
                 self.send_to_cluster(peer, ToCluster::Refresh { head: id, pg, refresh_id });
             }
             HeadCommand::BadBlock { disk, block, .. } => {
-                if !self.plan.corruption {
+                // A flatten stores the blocks that an ancestor has lost as lost (rule S19).
+                let follows_loss =
+                    self.is_checking_liveness() && self.disks[&disk].store.has_lost_blocks();
+                if !self.plan.corruption && !follows_loss {
                     let reason =
                         format!("{disk} returned corrupt block {block} without a disk fault");
                     self.fail(reason);

@@ -169,6 +169,7 @@ impl SimCluster {
 
     /// Checks every history. Requests that are still in flight count as having an unknown outcome.
     pub fn check_histories(&mut self) {
+        self.write_off_requests();
         for head in self.heads.keys().copied().collect::<Vec<_>>() {
             self.abort_requests_of(head);
         }

@@ -161,6 +161,7 @@ impl SimCluster {
         op: &ClientOp,
     ) -> Option<Result<ClientReply, ClientError>> {
         let deadline_us = self.now_us + STAGE_US;
+        let mut placement_due_us = self.now_us + super::CHECK_US;
         while self.failure.is_none() && self.now_us < deadline_us {
             let Some(head) = self.targets_of(volume).last().copied() else {
                 self.pass(super::CHECK_US);
@@ -174,6 +175,11 @@ impl SimCluster {
                 && self.failure.is_none()
                 && self.now_us < deadline_us
             {
+                // A write waits for `min_in_sync` replicas, and their disks may only now be reformatted.
+                if self.now_us >= placement_due_us {
+                    placement_due_us = self.now_us + super::CHECK_US;
+                    self.complete_restarted_pgs();
+                }
                 self.pass(1_000);
             }
             match self.liveness().reply.take() {
