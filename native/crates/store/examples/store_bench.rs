@@ -44,7 +44,7 @@ impl MemoryDisk {
                 }
                 None
             }
-            IoKind::Sync | IoKind::Discard { .. } => None,
+            IoKind::Sync(_) | IoKind::Discard { .. } => None,
         }
     }
 }
@@ -54,8 +54,12 @@ fn identity() -> Identity {
 }
 
 fn format(disk: &mut MemoryDisk) {
-    let params =
-        FormatParams { identity: identity(), device_bytes: DISK_BYTES, previous_log_position: 0 };
+    let params = FormatParams {
+        identity: identity(),
+        device_bytes: DISK_BYTES,
+        previous_log_position: 0,
+        log: None,
+    };
     let mut format = Format::new(params).expect("large enough");
     while let Some(io) = format.poll() {
         let result = disk.execute(io.kind);
@@ -67,7 +71,14 @@ fn format(disk: &mut MemoryDisk) {
 fn open(disk: &mut MemoryDisk) -> Box<Store> {
     let budget = Budget { dirty_bytes: 256 << 20, ..Budget::default() };
     let cluster_id = identity().cluster_id;
-    let params = Params { cluster_id, disk: None, device_bytes: DISK_BYTES, start_id: 1, budget };
+    let params = Params {
+        cluster_id,
+        disk: None,
+        device_bytes: DISK_BYTES,
+        log_bytes: None,
+        start_id: 1,
+        budget,
+    };
     let mut recovery = Recovery::new(params);
     while let Some(io) = recovery.poll() {
         let result = disk.execute(io.kind);

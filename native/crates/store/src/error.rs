@@ -22,6 +22,12 @@ pub enum FormatError {
         /// The maximum disk size.
         max_bytes: u64,
     },
+    /// The log device cannot hold the roots, the logs and the checksums of the disk.
+    #[error("its log device is too small: this disk needs at least {}MiB", .min_bytes.div_ceil(1 << 20))]
+    LogTooSmall {
+        /// The minimum size of the log device.
+        min_bytes: u64,
+    },
     /// A write or sync failed.
     #[error(transparent)]
     Io(IoError),
@@ -95,6 +101,12 @@ pub enum RecoveryError {
         /// The size for which the store was formatted.
         need_bytes: u64,
     },
+    /// The store has a log device, but the driver has passed none.
+    #[error("its log device is missing")]
+    LogMissing,
+    /// The log device belongs to another store, has no label, or has shrunk.
+    #[error("its log device holds something other than the log of this store")]
+    ForeignLog,
     /// Metadata is corrupt or missing. The store must be reformatted and rebuilt.
     #[error("the store is damaged: {what}")]
     Damaged {
@@ -136,7 +148,7 @@ pub enum Damage {
         /// The end that the other log recorded.
         seen: u64,
     },
-    /// The metadata log is shorter than the data log recorded.
+    /// The metadata log is shorter than the data log or the root recorded.
     #[error("the metadata log ends at LSN {end}, but had reached {seen}")]
     MetaLogShort {
         /// Where the log ends.
@@ -149,18 +161,6 @@ pub enum Damage {
     Record {
         /// Where the batch starts.
         lsn: u64,
-    },
-    /// An index page is unreadable, corrupt, or not the one that the root references.
-    #[error("the index page in cell {cell} is corrupt")]
-    IndexPage {
-        /// The page's cell.
-        cell: u64,
-    },
-    /// The index pages of a PG do not cover the hash range exactly once.
-    #[error("the index of local PG {pg} has gaps")]
-    IndexTiling {
-        /// The PG's local number in this store.
-        pg: u32,
     },
     /// A cell is referenced twice.
     #[error("cell {cell} is referenced twice")]

@@ -6,17 +6,19 @@
 use bytes::Bytes;
 
 use crate::error::FormatError;
-use crate::io::{DiskIo, IoError, IoId};
+use crate::io::{Device, DiskIo, IoError, IoId};
 use crate::ondisk::codec::Seal;
-use crate::ondisk::layout::{CELL_BYTES, Layout, Region};
+use crate::ondisk::layout::{CELL_BYTES, Layout, ROOT_COPIES, Region};
 use crate::ondisk::ring::Ring;
-use crate::ondisk::root::Root;
-use crate::ondisk::superblock::{FORMATTING, Superblock};
+use crate::ondisk::root::RootHeader;
+use crate::ondisk::superblock::{FORMATTING, Superblock, encode_label};
 use crate::params::FormatParams;
 use crate::task::{Disk, DiskTask};
 
 /// Length of one zeroing write, in cells.
 const ZERO_CELLS: u64 = 256;
+/// Only the start of each root is zeroed, in cells. They take gigabytes on a large disk.
+const ROOT_CELLS_ZEROED: u64 = 2048;
 
 /// A format in progress. Call [`Self::poll`] and [`Self::on_io`] until [`Self::take`] returns the
 /// result.
@@ -27,14 +29,15 @@ impl Format {
     ///
     /// # Errors
     /// [`FormatError::TooSmall`] or [`FormatError::TooLarge`] if the disk is not between 8 MiB and
-    /// 16 TiB.
+    /// 256 TiB, or [`FormatError::LogTooSmall`].
     pub fn new(params: FormatParams) -> Result<Self, FormatError> {
-        let layout = Layout::choose(params.device_bytes)?;
+        let mut layout = Layout::choose(params.device_bytes)?;
+        if let Some(log) = &params.log {
+            layout = layout.with_log_device(log.bytes)?;
+        }
         let superblock = Superblock::new(params.identity, layout);
         Ok(Self(DiskTask::new(|disk| async move {
-            write_all(&disk, &superblock, params.previous_log_position)
-                .await
-                .map_err(FormatError::Io)
+            write_all(&disk, &superblock, &params).await.map_err(FormatError::Io)
         })))
     }
 
@@ -58,7 +61,7 @@ impl Format {
 async fn write_all(
     disk: &Disk,
     superblock: &Superblock,
-    previous_log_position: u64,
+    params: &FormatParams,
 ) -> Result<(), IoError> {
     let layout = &superblock.layout;
     let blank = Bytes::from(vec![0; CELL_BYTES as usize]);
@@ -67,29 +70,37 @@ async fn write_all(
     let mut marker = vec![0; CELL_BYTES as usize];
     marker[..FORMATTING.len()].copy_from_slice(&FORMATTING);
     disk.write(0, vec![Bytes::from(marker)], false).await?;
-    disk.sync().await?;
+    disk.sync(Device::Data).await?;
+    // The label comes first, so that the device is recognized if the format has to be repeated.
+    for offset in layout.label_offsets().into_iter().flatten() {
+        disk.write(offset, vec![encode_label(&superblock.identity)], true).await?;
+    }
     // Write real zeros rather than holes, so that a log append never makes the underlying file
     // system allocate.
-    for region in [layout.roots, layout.data_log, layout.meta_log, layout.map] {
+    let roots = (0..ROOT_COPIES).map(|i| layout.root_copy(i / 2, i % 2));
+    let roots = roots.map(|root| Region { cells: root.cells.min(ROOT_CELLS_ZEROED), ..root });
+    for region in roots.chain([layout.data_log, layout.meta_log, layout.map]) {
         zero(disk, region).await?;
     }
     let seal = Seal::new(&superblock.identity.store_uuid);
-    let root = Root {
+    let root = RootHeader {
         generation: 1,
         meta: Ring::first_point(layout.meta_log, 0),
-        data: Ring::first_point(layout.data_log, previous_log_position),
-        ..Root::default()
+        data: Ring::first_point(layout.data_log, params.previous_log_position),
+        ..RootHeader::default()
     };
     let root = root.encode(seal);
     for copy in 0..2 {
         disk.write(layout.root_copy(1, copy).offset(), vec![root.clone()], false).await?;
     }
-    disk.sync().await?;
-    let superblock = superblock.encode();
+    for device in layout.devices() {
+        disk.sync(*device).await?;
+    }
+    let superblock = superblock.encode(params.log.as_ref().map(|log| log.path.as_path()));
     disk.write(0, vec![superblock.clone()], false).await?;
-    disk.sync().await?;
+    disk.sync(Device::Data).await?;
     disk.write(layout.last_superblock_offset(), vec![superblock], false).await?;
-    disk.sync().await
+    disk.sync(Device::Data).await
 }
 
 async fn zero(disk: &Disk, region: Region) -> Result<(), IoError> {

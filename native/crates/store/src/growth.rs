@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::error::GrowError;
 use crate::io::IoKind;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
-use crate::ondisk::root::CRC_REF_BYTES;
+use crate::ondisk::root;
 use crate::ondisk::superblock::Superblock;
 use crate::store::{IoUse, Store};
 
@@ -41,7 +41,7 @@ impl Store {
             return Ok(());
         }
         let layout = self.layout.grown(device_bytes / CELL_BYTES);
-        let added = (layout.crc_pages() - self.layout.crc_pages()) * CRC_REF_BYTES;
+        let added = root::bytes_for_disk(&layout) - root::bytes_for_disk(&self.layout);
         if self.root_bytes() + added > self.root_bytes_max() {
             return Err(GrowError::TablesFull);
         }
@@ -68,7 +68,7 @@ impl Store {
             self.growth = Some(Growth { is_last_copy_durable: true, ..growth });
             return;
         }
-        self.state.space.grow(self.layout.cells, growth.layout.cells);
+        self.state.space.grow(growth.layout.cells);
         self.layout = growth.layout;
         self.superblock = growth.superblock;
     }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use shoal_types::{StoreError, StoreReply};
 
-use crate::ondisk::layout::CELL_BYTES;
+use crate::ondisk::layout::{CELL_BYTES, LOG_DEVICE_OFFSET};
 
 /// Identifies one disk command. A store never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -16,7 +16,27 @@ pub struct IoId(pub u64);
 /// disk from being treated as damaged.
 pub(crate) const READ_RETRY_MS: [u64; 4] = [0, 100, 500, 1500];
 
-/// One disk command. Offsets and lengths are multiples of 4096 bytes.
+/// One of the two devices that a store may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Device {
+    /// The disk itself, which holds the blocks.
+    Data,
+    /// A faster device for the roots, the logs and the pages.
+    Log,
+}
+
+impl Device {
+    /// Returns the device of a command's offset, and the position on that device in bytes.
+    pub fn locate(offset: u64) -> (Self, u64) {
+        match offset.checked_sub(LOG_DEVICE_OFFSET) {
+            Some(position) => (Self::Log, position),
+            None => (Self::Data, offset),
+        }
+    }
+}
+
+/// One disk command. Offsets and lengths are multiples of 4096 bytes. An offset also selects the
+/// device; see [`Device::locate`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskIo {
     /// The ID to pass to `on_io` on completion.
@@ -45,9 +65,10 @@ pub enum IoKind {
         /// non-volatile cache). Otherwise the next `Sync` makes it stable.
         durable: bool,
     },
-    /// Completes when every write that completed before it was issued is on stable media.
-    Sync,
-    /// A hint that a range is unused. The driver may ignore it.
+    /// Completes when every write to the device that completed before it was issued is on stable
+    /// media.
+    Sync(Device),
+    /// A hint that a range is unused. The driver may ignore it, and its result does not matter.
     Discard {
         /// Position on the disk, in bytes.
         offset: u64,
@@ -57,6 +78,16 @@ pub enum IoKind {
 }
 
 impl IoKind {
+    /// Returns the device that executes the command.
+    pub fn device(&self) -> Device {
+        match self {
+            Self::Read { offset, .. }
+            | Self::Write { offset, .. }
+            | Self::Discard { offset, .. } => Device::locate(*offset).0,
+            Self::Sync(device) => *device,
+        }
+    }
+
     /// Returns whether the offset and all lengths are multiples of the cell size.
     pub(crate) fn is_aligned(&self) -> bool {
         let is_aligned = |bytes: u64| bytes.is_multiple_of(CELL_BYTES);
@@ -67,7 +98,7 @@ impl IoKind {
             Self::Write { offset, bufs, .. } => {
                 is_aligned(*offset) && bufs.iter().all(|buf| is_aligned(buf.len() as u64))
             }
-            Self::Sync => true,
+            Self::Sync(_) => true,
         }
     }
 }

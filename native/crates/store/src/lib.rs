@@ -15,6 +15,7 @@
 
 mod background;
 mod error;
+mod fixture;
 mod format;
 mod growth;
 mod index;
@@ -39,10 +40,10 @@ mod write;
 pub use error::{Damage, FormatError, GrowError, RecoveryError};
 pub use format::Format;
 pub use integrity::scrub::{BadBlock, Scrub, ScrubStats, ScrubStep};
-pub use io::{DiskIo, IoError, IoId, IoKind, Output};
+pub use io::{Device, DiskIo, IoError, IoId, IoKind, Output};
 pub use ondisk::layout;
 pub use ondisk::superblock::Superblock;
-pub use params::{Budget, FormatParams, Identity, Params};
+pub use params::{Budget, FormatParams, Identity, LogDevice, Params};
 pub use probe::{PROBE_BYTES, Probe, probe};
 pub use read::{CellRead, ReadPlan};
 pub use recovery::{Opening, RecoveredStore, Recovery};

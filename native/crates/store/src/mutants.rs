@@ -36,8 +36,22 @@ pub enum Mutant {
     TailUnwaiting,
     /// A fold merges the versions of blocks above the watermark.
     FoldAboveWatermark,
-    /// A page that absorbed its sibling is not marked dirty.
-    JoinUnwritten,
+    /// A lookup ignores a removal in the overlay, and finds the entry in its page.
+    OverlaySkipped,
+    /// A checkpoint drops changes from the overlay that it has not merged.
+    UnmergedChangeDropped,
+    /// A root names the metadata log's position at the checkpoint's end instead of its start.
+    RootNamesLaterPosition,
+    /// A freed cell stays in the stored free map.
+    FreedCellNotLogged,
+    /// The range of an unreadable index page reads as unwritten.
+    BadPageReadsAbsent,
+    /// A fold syncs the log device instead of the disk that it has written.
+    SyncOnWrongDevice,
+    /// Cells are allocated while their discard is in flight.
+    DiscardedCellsAllocated,
+    /// A late write is applied without its index page, and replaces newer data.
+    LateWriteSkipsPage,
     /// An overwrite reserves no cell even if an earlier op is about to release the block's cell.
     OverCommit,
     /// A pending shard's cell is released although its commit has taken it over.

@@ -1,5 +1,7 @@
 //! The parameters that the driver passes when it formats or opens a store.
 
+use std::path::PathBuf;
+
 use shoal_types::DiskId;
 
 /// Identifies a store, its disk and its cluster. Recorded in the superblock at format time.
@@ -15,8 +17,17 @@ pub struct Identity {
     pub incarnation: u64,
 }
 
+/// A faster device that is to hold the roots, the logs and the pages of a store.
+#[derive(Clone, Debug)]
+pub struct LogDevice {
+    /// Its size. A remainder of less than 4096 bytes is not used.
+    pub bytes: u64,
+    /// Where to look for it first. The superblock records this, unless it exceeds 1,024 bytes.
+    pub path: PathBuf,
+}
+
 /// The parameters of [`Format`](crate::Format).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct FormatParams {
     /// The identity of the new store.
     pub identity: Identity,
@@ -29,6 +40,8 @@ pub struct FormatParams {
     /// store therefore never looks like a rollback of the old one, and the old disk never looks
     /// newer if it returns.
     pub previous_log_position: u64,
+    /// The log device; `None` keeps everything on the disk.
+    pub log: Option<LogDevice>,
 }
 
 /// The parameters of [`Recovery`](crate::Recovery).
@@ -40,6 +53,8 @@ pub struct Params {
     pub disk: Option<DiskId>,
     /// Current size of the disk.
     pub device_bytes: u64,
+    /// Current size of the log device, if the driver has found one.
+    pub log_bytes: Option<u64>,
     /// Random for every start, and written into every batch header.
     pub start_id: u64,
     /// Applies until [`Store::set_budget`](crate::Store::set_budget) replaces it.
@@ -53,12 +68,15 @@ pub struct Budget {
     pub dirty_bytes: u64,
     /// Memory for cached checksum pages.
     pub crc_cache_bytes: u64,
-    /// Memory for index pages. At the limit, writes that need new entries fail with `NoSpace`.
+    /// Memory for the index: its directory, its overlay and cached pages. It limits only speed; a
+    /// directory that needs more gets it.
     pub index_bytes: u64,
     /// Maximum number of fold or checkpoint writes in flight.
     pub background_depth: u32,
     /// The same limit while the log and memory are less than 5/8 full.
     pub gentle_depth: u32,
+    /// The rate at which free space is discarded, in bytes per second; 0 for never.
+    pub discard_rate: u64,
 }
 
 impl Default for Budget {
@@ -69,6 +87,7 @@ impl Default for Budget {
             index_bytes: 512 << 20,
             background_depth: 16,
             gentle_depth: 2,
+            discard_rate: 0,
         }
     }
 }

@@ -24,6 +24,10 @@ pub struct Stats {
     pub meta_log_bytes: u64,
     /// Bytes of the metadata log that no checkpoint covers yet.
     pub meta_log_used: u64,
+    /// The part of the log device that the store uses; 0 if it has none.
+    pub log_device_bytes: u64,
+    /// The room that is left there for index and checksum pages. Further pages go to the disk.
+    pub log_device_free_bytes: u64,
     /// Mutating ops that wait for the batch in flight, for log space or for a fold.
     pub queued_ops: u64,
     /// Batches written to the data log.
@@ -42,6 +46,8 @@ pub struct Stats {
     pub checkpoint_bytes: u64,
     /// Data written directly to cells, bypassing the log.
     pub direct_bytes: u64,
+    /// Free space that was discarded.
+    pub discarded_bytes: u64,
     /// Distinct cells whose block was corrupt, excluding blocks that were stored as lost.
     pub bad_blocks: u64,
     /// Distinct cells for which the disk returned a read error.
@@ -52,15 +58,19 @@ pub struct Stats {
     pub bad_metadata: u64,
     /// Ops rejected with `NoSpace`.
     pub refused_no_space: u64,
-    /// Current size of the root's page references and tables.
+    /// Expected size of the next root.
     pub root_bytes: u64,
     /// The root size above which new blocks are rejected.
     pub root_bytes_max: u64,
-    /// Current size of the index pages.
+    /// Current size of the index pages on the disk.
     pub index_bytes: u64,
-    /// The index size above which new blocks are rejected.
-    pub index_bytes_max: u64,
-    /// Whether the root or the index has reached its limit.
+    /// Index pages read, because they were not cached.
+    pub index_reads: u64,
+    /// Checksum pages that reads had to fetch.
+    pub crc_reads: u64,
+    /// Key ranges that were lost with their index page, and whose PG is not rebuilt yet.
+    pub lost_ranges: u64,
+    /// Whether the root has reached its limit.
     pub tables_full: bool,
     /// Whether the store is fenced.
     pub fenced: bool,
@@ -71,8 +81,10 @@ pub struct Stats {
 /// Memory in use by component, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Index pages.
+    /// The directories of the index and checksum pages, and entries that are newer than their pages.
     pub index: u64,
+    /// Cached index pages.
+    pub index_cache: u64,
     /// Blocks that are logged but not folded.
     pub dirty: u64,
     /// Checksums that are newer than their pages.
@@ -90,14 +102,12 @@ pub struct Memory {
 pub struct RecoveryStats {
     /// Size of the roots read.
     pub root_bytes: u64,
-    /// Size of the index pages loaded.
-    pub index_bytes: u64,
     /// Length of the metadata log that was replayed.
     pub meta_log_bytes: u64,
     /// Length of the data log that was replayed.
     pub data_log_bytes: u64,
-    /// Entries in the loaded index pages.
-    pub index_entries: u64,
+    /// Index pages that the root lists.
+    pub index_pages: u64,
     /// Batches replayed from both logs.
     pub replayed_batches: u64,
     /// Blocks that are dirty after replay.

@@ -13,14 +13,20 @@ use shoal_types::{
 };
 
 use crate::background::Background;
+use crate::background::checkpoint::CheckpointIo;
+use crate::background::discard::Discards;
 use crate::growth::Growth;
+use crate::index::{Key, KeyRange};
 use crate::integrity::metadata_check::{MetadataCheck, MetadataPart};
 use crate::integrity::repair::Replacement;
 use crate::io::{DiskIo, IoError, IoId, IoKind, Output};
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
 use crate::ondisk::ring::Ring;
+use crate::ondisk::root::RootHeader;
 use crate::params::{Budget, Identity};
+use crate::read::index_pages::IndexReads;
+use crate::read::resolve::Resolve;
 use crate::read::{ReadMode, Reads};
 use crate::state::tables::{LayerState, WatermarkRow};
 use crate::state::{BlockAt, State};
@@ -39,16 +45,20 @@ pub(crate) enum IoUse {
     Direct(u64),
     /// Part of the metadata log batch in flight.
     Meta,
-    /// A write or sync of the background job.
+    /// A write or sync of the fold.
     Job,
-    /// A checksum page that the checkpoint merges.
-    JobCrcPage(u64),
+    /// A command of the checkpoint.
+    Checkpoint(CheckpointIo),
+    /// A read of the index page in this cell.
+    IndexPage(u64),
     /// A command of the metadata check.
     Check(MetadataPart),
     /// Part of the cluster state.
     Map,
     /// A superblock copy of a growth.
     Growth,
+    /// A discard of free cells.
+    Discard,
     /// One part of a read.
     Data { read: u64, part: usize },
     /// A checksum page that reads are waiting for.
@@ -74,13 +84,14 @@ pub struct Store {
     pub(crate) lost_blocks: HashSet<BlockAt>,
     pub(crate) data_log: Ring,
     pub(crate) meta_log: Ring,
-    pub(crate) root_generation: u64,
-    /// Size of the newest root in bytes, including its header.
-    pub(crate) root_len: u64,
+    /// The header of the newest durable root.
+    pub(crate) root: RootHeader,
     pub(crate) commits: Commits,
     pub(crate) direct: DirectWrites,
     pub(crate) reads: Reads,
+    pub(crate) index_reads: IndexReads,
     pub(crate) background: Background,
+    pub(crate) discards: Discards,
     pub(crate) check: Option<MetadataCheck>,
     pub(crate) growth: Option<Growth>,
     pub(crate) map: StateBackup,
@@ -102,8 +113,7 @@ pub(crate) struct StoreParts {
     pub state: State,
     pub data_log: Ring,
     pub meta_log: Ring,
-    pub root_generation: u64,
-    pub root_len: u64,
+    pub root: RootHeader,
     pub map: StateBackup,
     pub next_io: u64,
 }
@@ -121,12 +131,13 @@ impl Store {
             lost_blocks: HashSet::new(),
             data_log: parts.data_log,
             meta_log: parts.meta_log,
-            root_generation: parts.root_generation,
-            root_len: parts.root_len,
+            root: parts.root,
             commits: Commits::default(),
             direct: DirectWrites::default(),
             reads: Reads::default(),
+            index_reads: IndexReads::default(),
             background: Background::default(),
+            discards: Discards::default(),
             check: None,
             growth: None,
             map: parts.map,
@@ -137,7 +148,6 @@ impl Store {
             next_io: parts.next_io,
             now_ms: 0,
         };
-        store.state.rebuild_overlays();
         store.schedule_unfinished_jobs();
         store
     }
@@ -162,11 +172,11 @@ impl Store {
                 return self.submit_read(token, (pg, layer, block, 1), ReadMode::Description);
             }
             StoreOp::Resolve { volume, pg, layers, block, blocks } => {
-                let resolve = |()| {
-                    self.state.resolve((volume, pg), &layers, block..block + u64::from(blocks))
+                let resolve = Resolve { token, volume, pg, layers, block, blocks: blocks.into() };
+                return match check_range(block, resolve.blocks) {
+                    Ok(()) => self.start_resolve(resolve, self.commits.next_op()),
+                    Err(error) => self.done(token, Err(error)),
                 };
-                let found = check_range(block, blocks.into()).map(resolve);
-                return self.done(token, found.map(StoreReply::Resolved));
             }
             StoreOp::Repair { pg, layer, block, data, crc, source } => {
                 let bytes = Replacement { data, crc, source };
@@ -208,9 +218,11 @@ impl Store {
             (IoUse::Data { read, part }, result) => self.on_data(read, part, result.ok().flatten()),
             (IoUse::Check(part), result) => self.on_check_io(part, result),
             (IoUse::CrcPage(number), result) => self.on_crc_page(number, result.ok().flatten()),
-            (IoUse::JobCrcPage(number), result) => {
-                self.on_job_crc_page(number, result.ok().flatten());
+            (IoUse::IndexPage(cell), result) => self.on_index_page(cell, result.ok().flatten()),
+            (IoUse::Checkpoint(io @ CheckpointIo::CrcRead { .. }), result) => {
+                self.on_checkpoint_io(io, result.ok().flatten());
             }
+            (IoUse::Discard, _) => self.release_discarded(),
             // A failed write or sync is never retried, because it is unknown what reached the
             // media.
             (_, Err(_)) => self.fence(),
@@ -218,6 +230,7 @@ impl Store {
             (IoUse::Direct(cell), Ok(_)) => self.on_direct_io(cell),
             (IoUse::Meta, Ok(_)) => self.on_meta_io(),
             (IoUse::Job, Ok(_)) => self.on_job_io(),
+            (IoUse::Checkpoint(io), Ok(_)) => self.on_checkpoint_io(io, None),
             (IoUse::Map, Ok(_)) => self.on_map_io(),
             (IoUse::Growth, Ok(_)) => self.on_growth_io(),
         }
@@ -237,7 +250,9 @@ impl Store {
         let deadlines = [
             self.idle_deadline(self.now_ms),
             self.pacing_deadline(),
-            background.deadline(),
+            background.deadline().filter(|at| self.now_ms < *at),
+            self.index_reads.retry_at(),
+            self.discard_deadline(),
             closing,
         ];
         if self.fenced { None } else { deadlines.into_iter().flatten().min() }
@@ -248,10 +263,15 @@ impl Store {
         self.fenced
     }
 
-    /// Replaces the budget. Dirty data and index pages above the new limits are kept, but cannot
-    /// grow.
+    /// Returns the current budget.
+    pub fn budget(&self) -> Budget {
+        self.budget
+    }
+
+    /// Replaces the budget. Dirty data above the new limit is kept, but cannot grow.
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
+        self.state.index.set_budget(budget.index_bytes);
         self.state.crcs.set_cache_bytes(budget.crc_cache_bytes);
     }
 
@@ -277,7 +297,9 @@ impl Store {
             && self.reads.is_empty()
             && self.check.is_none()
             && self.map.is_idle()
-            && !self.job_is_active()
+            && self.index_reads.len() == 0
+            && (!self.job_is_active() || self.is_stuck())
+            && !self.checkpoint_is_active()
     }
 
     /// Returns the highest head epoch submitted for the volume. It is durable once its op has
@@ -327,10 +349,8 @@ impl Store {
     /// block; `PgEpoch::ZERO` if there are none.
     pub fn newest_stamp(&self, pg: PgId) -> PgEpoch {
         let Some(pg) = self.state.tables.pg_number(pg) else { return PgEpoch::ZERO };
-        let folded = self.state.index.pages_of(pg).map(|page| page.epoch_max());
-        let dirty = self.state.dirty.chunks_of_pg(pg).flat_map(|(_, chunk)| chunk.iter());
-        let stamps = folded.chain(dirty.map(|(_, block)| block.stamp.epoch));
-        stamps.max().unwrap_or_default()
+        let dirty = self.state.dirty.range(KeyRange::of_pg(pg)).flat_map(|(_, chunk)| chunk.iter());
+        dirty.map(|(_, block)| block.stamp.epoch).fold(self.state.index.epoch_max(pg), PgEpoch::max)
     }
 
     /// Returns every layer that has not been forgotten, with its volume and state.
@@ -340,7 +360,7 @@ impl Store {
         rows.map(|(_, row)| (row.layer, row.volume, state(row.deleted))).collect()
     }
 
-    /// Returns the number of data blocks in a layer, including dirty ones.
+    /// Returns the number of data blocks in a layer. Dirty ones count if their index page is cached.
     pub fn layer_usage(&self, layer: LayerId) -> u64 {
         self.layer_usages(&[layer])[0].1
     }
@@ -352,13 +372,13 @@ impl Store {
         let mut counts: BTreeMap<u32, u64> =
             layers.iter().filter_map(|layer| state.tables.live_layer(*layer)).map(stored).collect();
         if !counts.is_empty() {
-            for (key, chunk) in state.dirty.chunks() {
+            for (key, chunk) in state.dirty.from(Key::MIN) {
                 let Some(count) = counts.get_mut(&key.chunk.layer) else { continue };
-                let entry = state.index.entry(key.pg, key.chunk);
+                let Ok(cells) = state.cell_mask(key) else { continue };
                 *count = chunk.iter().fold(*count, |sum, (bit, block)| {
-                    let had = entry.as_ref().is_some_and(|e| e.has_cell(bit));
+                    let had = cells >> bit & 1 == 1;
                     let has = block.content.is_data();
-                    sum + u64::from(has && !had) - u64::from(had && !has)
+                    (sum + u64::from(has && !had)).saturating_sub(u64::from(had && !has))
                 });
             }
         }
@@ -396,15 +416,18 @@ impl Store {
             data_log_used: self.data_log.used() * 4096,
             meta_log_bytes: self.meta_log.cells() * 4096,
             meta_log_used: self.meta_log.used() * 4096,
+            log_device_bytes: self.layout.log_bytes().unwrap_or(0),
+            log_device_free_bytes: state.space.free_on_log() * CELL_BYTES,
             queued_ops: self.commits.queued() as u64,
             root_bytes: self.root_bytes(),
             root_bytes_max: self.root_bytes_max(),
             index_bytes: state.index.page_count() * CELL_BYTES,
-            index_bytes_max: self.budget.index_bytes,
+            lost_ranges: state.tables.lost().len() as u64,
             tables_full: self.metadata_full(),
             fenced: self.fenced,
             memory: Memory {
-                index: state.index.page_count() * 4096 + state.overlays.bytes(),
+                index: state.index.fixed_bytes() + state.crcs.directory_bytes(),
+                index_cache: state.index.cache_bytes(),
                 dirty: state.dirty.bytes(),
                 crc_overlay: state.crcs.overlay_bytes(),
                 crc_cache: state.crcs.cache_bytes(),
@@ -448,18 +471,23 @@ impl Store {
                 // this store.
                 return self.fence();
             }
-            let job = !self.fenced && self.pump_job();
-            if !queue && !job {
-                return;
+            let list = self.pump_lists();
+            let checkpoint = self.pump_checkpoint();
+            let job = self.pump_job();
+            self.start_index_reads();
+            if !(queue || list || checkpoint || job) {
+                break;
             }
-            // Yield after each time slice. The next disk completion resumes the job, or
-            // `Output::More` if there is none.
-            if self.job_has_slices() {
-                if self.ios.is_empty() && self.out.is_empty() {
+            // Yield after each time slice. The next disk completion resumes a job, or `Output::More`
+            // if there is none. A list has a caller that waits, so it does not depend on the disk.
+            if list || checkpoint || self.job_has_slices() {
+                if self.out.is_empty() && (list || self.ios.is_empty()) {
                     self.out.push_back(Output::More);
                 }
-                return;
+                break;
             }
         }
+        self.pump_discards();
+        self.state.index.evict();
     }
 }

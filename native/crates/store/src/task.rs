@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
-use crate::io::{DiskIo, IoError, IoId, IoKind, READ_RETRY_MS};
+use crate::io::{Device, DiskIo, IoError, IoId, IoKind, READ_RETRY_MS};
 
 type Completion = Result<Option<Bytes>, IoError>;
 
@@ -92,8 +92,8 @@ impl Disk {
         self.run(IoKind::Write { offset, bufs, durable }).await.map(|_| ())
     }
 
-    pub async fn sync(&self) -> Result<(), IoError> {
-        self.run(IoKind::Sync).await.map(|_| ())
+    pub async fn sync(&self, device: Device) -> Result<(), IoError> {
+        self.run(IoKind::Sync(device)).await.map(|_| ())
     }
 
     /// Returns the first unused command ID.

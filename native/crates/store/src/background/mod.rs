@@ -1,10 +1,10 @@
 //! Schedules the background jobs: fold, purge and checkpoint.
 //!
-//! One job runs at a time. Folds and purges append to the metadata log and are suspended for a
-//! checkpoint when it is full. Nothing else modifies the index, so it is stable during a
-//! checkpoint.
+//! One fold or purge runs at a time, and appends to the metadata log. A checkpoint runs beside it,
+//! and the job waits for that if the log is full.
 
-mod checkpoint;
+pub mod checkpoint;
+pub mod discard;
 mod fold;
 pub mod purge;
 mod throttle;
@@ -12,11 +12,12 @@ mod throttle;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use shoal_types::mutant;
 
 use crate::background::checkpoint::Checkpoint;
 use crate::background::fold::Fold;
 use crate::background::purge::Purge;
-use crate::io::IoKind;
+use crate::io::{Device, IoKind};
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint};
 use crate::ondisk::layout::CELL_BYTES;
 use crate::store::{IoUse, Store};
@@ -28,21 +29,25 @@ const IDLE_FOLD_MS: u64 = 2_000;
 const CLOSING_FOLD_MS: u64 = 2_000;
 
 /// A checkpoint starts when the checksum overlay exceeds this multiple of the checksum cache
-/// budget.
-const OVERLAY_SHARE: u64 = 4;
-const OVERLAY_MIN_BYTES: u64 = 16 << 10;
+/// budget, or the index overlay this fraction of the index budget.
+const CRC_OVERLAY_FACTOR: u64 = 4;
+const INDEX_OVERLAY_DIVISOR: u64 = 2;
+const OVERLAY_MIN_BYTES: u64 = 64 << 10;
+/// A checkpoint that ran out of cells is tried again when this many are free.
+const CHECKPOINT_CELLS_MIN: u64 = 128;
 
 pub(crate) enum Job {
     Fold(Fold),
     Purge(Purge),
-    Checkpoint(Checkpoint),
 }
 
 #[derive(Default)]
 pub(crate) struct Background {
     pub job: Option<Job>,
-    /// The job that resumes after the running checkpoint.
-    suspended: Option<Job>,
+    pub checkpoint: Option<Checkpoint>,
+    checkpoints_begun: u64,
+    /// The cells of replaced pages, which the newest root may still reference.
+    pub retired: Vec<u64>,
     /// The purge that resumes after the running fold.
     purge: Option<Purge>,
     want_fold: bool,
@@ -58,7 +63,7 @@ pub(crate) struct Background {
     /// Whether to start a purge after the next fold.
     purge_after_fold: bool,
     want_checkpoint: bool,
-    /// The root did not fit in its region. No checkpoint starts until it does.
+    /// The root or the pages did not fit. No checkpoint starts until they do.
     checkpoints_blocked: bool,
     /// An op is waiting for log space that can never be freed.
     pub starved: bool,
@@ -117,36 +122,20 @@ impl Background {
 
     /// Returns whether a purge is running or requested.
     pub fn purge_is_pending(&self) -> bool {
-        let purges = |job: &Option<Job>| matches!(job, Some(Job::Purge(_)));
-        let runs = self.purge.is_some() || purges(&self.job) || purges(&self.suspended);
-        self.want_purge || runs
+        self.want_purge || self.purge.is_some() || matches!(self.job, Some(Job::Purge(_)))
     }
 
-    /// Returns the current fold, even if it is suspended for a checkpoint.
+    /// Returns the running fold.
     pub fn fold(&self) -> Option<&Fold> {
-        [&self.job, &self.suspended].into_iter().find_map(|job| match job {
+        match &self.job {
             Some(Job::Fold(fold)) => Some(fold),
             _ => None,
-        })
-    }
-
-    /// Ends the running checkpoint and blocks further ones. A suspended job stays suspended.
-    pub fn block_checkpoints(&mut self) {
-        self.job = None;
-        self.checkpoints_blocked = true;
-    }
-
-    /// Returns whether a job needs metadata log space that no checkpoint can free.
-    pub fn is_stuck(&self) -> bool {
-        self.checkpoints_blocked && self.suspended.is_some()
-    }
-
-    /// Returns the time at which the job's retry timer expires, in milliseconds.
-    pub fn deadline(&self) -> Option<u64> {
-        match &self.job {
-            Some(Job::Checkpoint(checkpoint)) => checkpoint.retry_at(),
-            _ => None,
         }
+    }
+
+    /// Returns the time at which the checkpoint's retry timer expires, in milliseconds.
+    pub fn deadline(&self) -> Option<u64> {
+        self.checkpoint.as_ref()?.retry_at()
     }
 
     /// Returns whether all writes of the current phase have completed.
@@ -180,12 +169,25 @@ impl Store {
     pub(crate) fn job_is_active(&self) -> bool {
         let is_late = self.background.closing.is_some_and(|until| self.now_ms() >= until);
         match &self.background.job {
-            Some(Job::Checkpoint(_)) => !self.is_abandoning_jobs(),
-            Some(Job::Fold(_)) => !(self.is_abandoning_jobs() && is_late),
+            // A fold that has filled the metadata log would wait for an abandoned checkpoint.
+            Some(Job::Fold(_)) => {
+                !(self.is_abandoning_jobs() && (is_late || !self.meta_has_room()))
+            }
             // A purge stops itself at its next step.
             Some(Job::Purge(_)) => true,
             None => false,
         }
+    }
+
+    /// Returns whether a checkpoint is running and has not been abandoned by `close`.
+    pub(crate) fn checkpoint_is_active(&self) -> bool {
+        let checkpoint = self.background.checkpoint.as_ref();
+        checkpoint.is_some_and(|job| job.is_listing_tables() || !self.is_abandoning_jobs())
+    }
+
+    /// Returns whether a job needs metadata log space that no checkpoint can free.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.background.checkpoints_blocked && self.background.is_running() && !self.meta_has_room()
     }
 
     /// Stops the purge but keeps it requested, because a later op may need the space.
@@ -194,7 +196,7 @@ impl Store {
         self.end_job();
     }
 
-    /// Requests a checkpoint, which starts after the running job.
+    /// Requests a checkpoint, which starts after the running one.
     pub fn checkpoint(&mut self) {
         self.background.want_checkpoint = true;
     }
@@ -239,6 +241,9 @@ impl Store {
 
     /// Starts or advances a job. Returns whether it made progress.
     pub(crate) fn pump_job(&mut self) -> bool {
+        if self.background.checkpoint.as_ref().is_some_and(Checkpoint::is_listing_tables) {
+            return false;
+        }
         if self.background.job.is_none() {
             return self.start_job();
         }
@@ -249,10 +254,63 @@ impl Store {
         let stepped = match self.background.job.take() {
             Some(Job::Fold(fold)) => self.step_fold(fold),
             Some(Job::Purge(purge)) => self.step_purge(purge),
-            Some(Job::Checkpoint(checkpoint)) => self.step_checkpoint(checkpoint),
             None => false,
         };
         wrote || stepped
+    }
+
+    /// Starts or advances a checkpoint. Returns whether it made progress.
+    pub(crate) fn pump_checkpoint(&mut self) -> bool {
+        if self.background.checkpoints_blocked {
+            self.background.checkpoints_blocked = self.root_bytes() + CELL_BYTES
+                > self.layout.root_bytes()
+                || self.state.space.free_for_pages() < CHECKPOINT_CELLS_MIN;
+        }
+        // After a large purge, a checkpoint frees the index pages.
+        if !self.background.is_running() && self.state.index.is_mostly_removed() {
+            self.background.want_checkpoint |= self.background.checkpoint.is_none();
+        }
+        if self.checkpoint_is_due() && self.is_log_applied() {
+            self.background.want_checkpoint = std::mem::take(&mut self.background.checkpoint_again);
+            self.background.checkpoint = Some(self.begin_checkpoint());
+        }
+        if !self.checkpoint_is_active() {
+            return false;
+        }
+        let checkpoint = self.background.checkpoint.take().expect("it is active");
+        self.step_checkpoint(checkpoint)
+    }
+
+    /// Returns whether a checkpoint should start as soon as the metadata log is applied.
+    fn checkpoint_is_due(&self) -> bool {
+        let Self { background, state, budget, .. } = self;
+        if background.checkpoint.is_some()
+            || background.checkpoints_blocked
+            || self.is_abandoning_jobs()
+        {
+            return false;
+        }
+        let crc_limit = (budget.crc_cache_bytes * CRC_OVERLAY_FACTOR).max(OVERLAY_MIN_BYTES);
+        let index_limit = (budget.index_bytes / INDEX_OVERLAY_DIVISOR).max(OVERLAY_MIN_BYTES);
+        background.want_checkpoint
+            || self.meta_log.used() * 2 > self.meta_log.cells()
+            || state.crcs.overlay_bytes() > crc_limit
+            || state.index.overlay_bytes() > index_limit
+    }
+
+    /// Returns whether memory reflects every record of the metadata log (rule 6).
+    fn is_log_applied(&self) -> bool {
+        let has_unapplied = match &self.background.job {
+            Some(Job::Fold(fold)) => fold.has_unapplied_records(),
+            Some(Job::Purge(purge)) => !purge.logged.is_empty(),
+            None => false,
+        };
+        !has_unapplied && !self.meta_is_in_flight()
+    }
+
+    /// Returns whether a job may append a batch now. It lets a due checkpoint start first.
+    pub(crate) fn may_append_meta(&self) -> bool {
+        self.meta_has_room() && !self.checkpoint_is_due()
     }
 
     /// Returns whether the job is in a CPU-bound phase that runs in time slices.
@@ -260,7 +318,6 @@ impl Store {
         match &self.background.job {
             Some(Job::Fold(fold)) => fold.has_slices(),
             Some(Job::Purge(_)) => true,
-            Some(Job::Checkpoint(checkpoint)) => checkpoint.has_slices(),
             None => false,
         }
     }
@@ -282,10 +339,9 @@ impl Store {
         self.background.meta_left > 0
     }
 
-    /// Ends the running job and resumes the suspended one, if any.
+    /// Ends the running job and resumes the suspended purge, if any.
     pub(crate) fn end_job(&mut self) {
-        let Background { job, suspended, purge, .. } = &mut self.background;
-        *job = suspended.take().or_else(|| purge.take().map(Job::Purge));
+        self.background.job = self.background.purge.take().map(Job::Purge);
     }
 
     pub(crate) fn suspend_purge_for_fold(&mut self, purge: Purge) {
@@ -296,20 +352,12 @@ impl Store {
         }
     }
 
-    /// Suspends `job` for a checkpoint, which empties the metadata log.
-    pub(crate) fn suspend_for_checkpoint(&mut self, job: Job) {
-        assert!(self.background.suspended.is_none(), "a checkpoint needs no room in the log");
-        self.background.suspended = Some(job);
-        if !self.background.checkpoints_blocked {
-            self.background.want_checkpoint = false;
-            self.background.job = Some(Job::Checkpoint(self.begin_checkpoint()));
-        }
-    }
-
     pub(crate) fn issue_sync(&mut self) {
         assert!(self.background.is_drained(), "a sync covers only the writes that have completed");
         self.background.in_flight += 1;
-        self.issue(IoUse::Job, IoKind::Sync);
+        let device = Device::Data;
+        mutant!(SyncOnWrongDevice => let device = *self.layout.devices().last().expect("not empty"));
+        self.issue(IoUse::Job, IoKind::Sync(device));
     }
 
     /// Returns the maximum size of the records in one metadata batch, in bytes.
@@ -325,7 +373,7 @@ impl Store {
     /// Appends one batch to the metadata log. It is durable when `meta_is_in_flight` becomes false.
     pub(crate) fn append_meta(&mut self, records: &[u8], count: u32) {
         assert!(!self.meta_is_in_flight(), "one metadata batch is in flight at a time");
-        assert!(self.meta_has_room(), "a job checkpoints before it appends to a full log");
+        assert!(self.meta_has_room(), "a job waits for a checkpoint if the log is full");
         let at = self.meta_log.head;
         let batch = BatchDraft {
             kind: LogKind::Meta,
@@ -357,27 +405,11 @@ impl Store {
     }
 
     fn start_job(&mut self) -> bool {
-        let root_bytes = self.root_bytes() + CELL_BYTES;
         let fold_is_due = self.fold_is_due();
-        let is_abandoning_jobs = self.is_abandoning_jobs();
+        let may_purge = self.background.want_purge && !self.is_abandoning_jobs();
         let background = &mut self.background;
         background.want_fold = fold_is_due;
-        let overlay = self.state.crcs.overlay_bytes();
-        background.want_checkpoint |= self.meta_log.used() * 2 > self.meta_log.cells()
-            || overlay > OVERLAY_SHARE * self.budget.crc_cache_bytes.max(OVERLAY_MIN_BYTES);
-        if background.checkpoints_blocked {
-            background.checkpoints_blocked = root_bytes > self.layout.root_bytes();
-        }
-        if background.is_stuck() {
-            return false;
-        }
-        let may_purge = background.want_purge && !is_abandoning_jobs;
-        let may_checkpoint = !background.checkpoints_blocked && !is_abandoning_jobs;
-        if may_checkpoint && std::mem::take(&mut background.want_checkpoint) {
-            background.want_checkpoint = std::mem::take(&mut background.checkpoint_again);
-            let checkpoint = self.begin_checkpoint();
-            self.background.job = Some(Job::Checkpoint(checkpoint));
-        } else if may_purge && self.data_log.head.lsn > background.purge_after {
+        if may_purge && self.data_log.head.lsn > background.purge_after {
             background.want_purge = false;
             self.background.job = Some(Job::Purge(self.begin_purge()));
         } else if std::mem::take(&mut background.want_fold) {
@@ -412,9 +444,10 @@ pub(crate) struct RecordQueue {
 }
 
 impl RecordQueue {
-    pub fn push(&mut self, record: &crate::ondisk::meta_record::MetaRecord) {
+    /// Appends the record that `encode` writes.
+    pub fn push(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::new();
-        record.encode(&mut bytes);
+        encode(&mut bytes);
         self.records.push_back(bytes);
     }
 

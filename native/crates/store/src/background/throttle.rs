@@ -69,7 +69,6 @@ impl Store {
         let is_urgent = !self.commits.is_empty()
             || background.closing.is_some()
             || background.want_fold
-            || background.want_checkpoint
             || background.purge_is_pending();
         !is_urgent && self.now_ms() < background.paced_until_ms
     }
@@ -96,6 +95,14 @@ impl Store {
             return max_depth;
         }
         depth_at(self.fill(), self.budget.gentle_depth.clamp(1, max_depth), max_depth)
+    }
+
+    /// Returns the number of commands that a checkpoint may have in flight. It rises as folds fill the
+    /// metadata log, so that the checkpoint ends before they have to wait.
+    pub(super) fn checkpoint_depth(&self) -> u32 {
+        let max_depth = (self.budget.background_depth / 2).max(1);
+        let fill = self.meta_log.used() * 1000 / self.meta_log.cells();
+        depth_at(fill, self.budget.gentle_depth.clamp(1, max_depth), max_depth)
     }
 
     /// Returns the fill level of the data log or of dirty memory, whichever is higher, per mille.

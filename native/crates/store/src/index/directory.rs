@@ -1,281 +1,384 @@
-//! The index directory, an extendible hash table per PG whose pages partition the 64-bit hash
-//! range.
+//! The directory of the index: the key range, summary and location of every page, in memory.
 //!
-//! It owns all index pages, which are always in memory, and tracks which of them the next
-//! checkpoint has to write.
+//! It owns the overlays and the page cache, and answers lookups from them. It performs no I/O: a
+//! caller first asks it to `load` a range, and the store reads the pages that it lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::sync::Arc;
 
-use super::entry::{ChunkKey, Entry, IndexedBlock, find_encoded};
-use super::page::{EncodedEntry, EntrySummary, Page};
+use shoal_types::{PgEpoch, mutant};
+
+use super::cache::{FRAME_BYTES, Frame, PageRead, Pins};
+use super::entry::{Encoded, HEAD_BYTES};
+use super::key::{ChunkKey, Key, KeyRange};
+use super::overlay::{Overlay, apply_changes};
+use super::page::{FULL_BYTES_MIN, Image, PageSummary};
 use crate::state::ordered_map::OrderedMap;
 
-/// An in-memory page and the location of its last durable image.
-pub struct PageRef {
-    pub page: Page,
-    /// Cell and checksum of the image that the newest root references.
-    pub stored: Option<(u64, u32)>,
-    pub dirty: bool,
+/// Estimated memory per page in the directory, in bytes.
+const SLOT_BYTES: u64 = 170;
+/// The most cached pages that one call of `evict` examines, which takes about 0.1 ms.
+const EVICTION_STEPS: usize = 256;
+/// The number of pages that a scan reads at once.
+const READ_AHEAD_PAGES: usize = 8;
+/// The most pages that a scan passes over in its search for those to read ahead.
+const READ_AHEAD_DISTANCE: usize = 64;
+
+/// The entry is in a page that is not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotCached;
+
+/// A page's place in the directory.
+pub(super) struct Slot {
+    pub summary: PageSummary,
+    pub image: Image,
+    pub frame: Option<Arc<Frame>>,
 }
 
-/// Maps (PG, layer, chunk) to an entry. The hash is keyed by the store's UUID, so clients cannot
-/// provoke collisions.
+/// The index of one PG. A page never holds entries of two.
+#[derive(Default)]
+pub(super) struct PgIndex {
+    /// Each page under its last key. Their ranges do not overlap.
+    pub pages: BTreeMap<ChunkKey, Slot>,
+    pub overlay: Overlay,
+}
+
+impl PgIndex {
+    fn page_of(&self, key: ChunkKey) -> Option<&Slot> {
+        self.pages_in(key, key).next()
+    }
+
+    fn pages_in(&self, first: ChunkKey, last: ChunkKey) -> impl Iterator<Item = &Slot> {
+        let from = self.pages.range(first..).map(|(_, slot)| slot);
+        from.take_while(move |slot| slot.summary.first <= last)
+    }
+}
+
+#[derive(Default)]
 pub struct Index {
-    key: u64,
-    /// For each PG, maps the first hash of each page's range to the page ID.
-    pub(super) pgs: OrderedMap<u32, BTreeMap<u64, u32>>,
-    pub(super) pages: Vec<Option<PageRef>>,
-    vacant: Vec<u32>,
-    dirty: BTreeSet<u32>,
-    /// Cells of dropped pages that the newest root still references. The next checkpoint frees
-    /// them.
-    pub retired: Vec<u64>,
-    scratch: Vec<u8>,
+    /// The PGs that have a page or a change.
+    pub(super) pgs: OrderedMap<u32, PgIndex>,
+    pub(super) page_count: u64,
+    pub(super) overlay_bytes: u64,
+    /// The size of all current entries, in bytes.
+    entry_bytes: u64,
+    /// The last key of each page that has a frame.
+    pub(super) cached: BTreeSet<Key>,
+    /// The page that the eviction examined last.
+    hand: Option<Key>,
+    /// The limit of the directory, the overlays and the cache together, in bytes.
+    budget_bytes: u64,
+    /// The pages whose image is corrupt, until a checkpoint has replaced them.
+    pub(super) rewrites: BTreeMap<Key, Pins>,
+    reads: Vec<PageRead>,
 }
 
-/// 2^2 adjacent chunks share a hash, and therefore a page. More entries of the maximum length would
-/// not fit in one page.
-const NEIGHBOUR_BITS: u32 = 2;
-
+/// Lookups and changes.
 impl Index {
-    pub fn new(store_uuid: &[u8; 16]) -> Self {
-        let key = u64::from_le_bytes(std::array::from_fn(|i| store_uuid[i] ^ store_uuid[i + 8]));
-        Self {
-            key,
-            pgs: OrderedMap::default(),
-            pages: Vec::new(),
-            vacant: Vec::new(),
-            dirty: BTreeSet::new(),
-            retired: Vec::new(),
-            scratch: Vec::new(),
+    /// Returns a chunk's entry, or `None` if it has none.
+    pub fn get(&self, key: Key) -> Result<Option<Encoded<'_>>, NotCached> {
+        let Some(pg) = self.pgs.get(&key.pg) else { return Ok(None) };
+        let changed = pg.overlay.get(key.chunk);
+        mutant!(OverlaySkipped => let changed = changed.filter(|entry| !entry.is_empty()));
+        if let Some(entry) = changed {
+            return Ok((!entry.is_empty()).then_some(entry));
         }
+        let Some(slot) = pg.page_of(key.chunk) else { return Ok(None) };
+        let run = slot.frame.as_ref().and_then(|frame| frame.get());
+        Ok(run.ok_or(NotCached)?.get(key.chunk))
     }
 
-    pub fn find(&self, pg: u32, layer: u32, block: u64) -> Option<IndexedBlock> {
-        let key = ChunkKey { layer, chunk: (block / 32) as u32 };
-        Some(find_encoded(self.encoded(pg, key)?, (block % 32) as usize))
+    /// Returns whether all pages of the range are in memory.
+    pub fn is_cached(&self, keys: KeyRange) -> bool {
+        let is_read = |slot: &Slot| slot.frame.as_ref().is_some_and(|frame| frame.peek().is_some());
+        self.pgs.get(&keys.pg).is_none_or(|pg| pg.pages_in(keys.first, keys.last).all(is_read))
     }
 
-    /// Returns a chunk's entry in the form that `find_encoded` reads.
-    pub fn encoded(&self, pg: u32, key: ChunkKey) -> Option<&[u8]> {
-        let hash = self.hash(key);
-        self.page_of(pg, hash)?.encoded(key, fingerprint(hash, key))
-    }
-
-    pub fn entry(&self, pg: u32, key: ChunkKey) -> Option<Entry> {
-        let hash = self.hash(key);
-        self.page_of(pg, hash)?.entry(key, fingerprint(hash, key))
-    }
-
-    /// Inserts or replaces a chunk's entry, or removes it if it is empty.
-    pub fn set(&mut self, pg: u32, entry: &Entry) {
-        if entry.is_empty() {
-            self.remove(pg, entry.key);
-            return;
-        }
-        let mut record = std::mem::take(&mut self.scratch);
-        record.clear();
-        entry.encode(&mut record);
-        self.set_encoded(
-            pg,
-            entry.key,
-            EncodedEntry { bytes: &record, summary: EntrySummary::of(entry) },
-        );
-        self.scratch = record;
-    }
-
-    /// Inserts or replaces a chunk's entry.
-    pub fn set_encoded(&mut self, pg: u32, key: ChunkKey, entry: EncodedEntry<'_>) {
-        let hash = self.hash(key);
-        let print = fingerprint(hash, key);
-        loop {
-            let id = self.page_id_or_first(pg, hash);
-            self.mark_dirty(id);
-            let page = self.page_mut(id);
-            let before = page.used();
-            if page.set(key, print, entry.bytes, entry.summary).is_ok() {
-                if page.used() < before {
-                    self.merge(id);
-                }
-                break;
-            }
-            self.split(id);
-        }
-    }
-
-    pub fn remove(&mut self, pg: u32, key: ChunkKey) {
-        let hash = self.hash(key);
-        // A PG has no page until its first entry is set.
-        let Some(id) = self.page_id(pg, hash) else { return };
-        if self.page_mut(id).remove(key, fingerprint(hash, key)) {
-            self.mark_dirty(id);
-            self.merge(id);
-        }
-    }
-
-    /// Drops all pages of a PG.
-    pub fn drop_pg(&mut self, pg: u32) {
-        let ids = self.pgs.remove(&pg).unwrap_or_default();
-        ids.into_values().for_each(|id| {
-            self.drop_page(id);
+    /// Iterates over the entries of a range in order, leaving out the pages that `is_wanted` rejects.
+    ///
+    /// # Panics
+    /// If a wanted page was not loaded.
+    pub fn entries(
+        &self,
+        keys: KeyRange,
+        is_wanted: impl Fn(&PageSummary) -> bool,
+    ) -> impl Iterator<Item = Encoded<'_>> {
+        let KeyRange { first, last, .. } = keys;
+        let pg = self.pgs.get(&keys.pg);
+        let pages = pg.into_iter().flat_map(move |pg| pg.pages_in(first, last));
+        let stored = pages.filter(move |slot| is_wanted(&slot.summary)).flat_map(move |slot| {
+            let run = slot.frame.as_ref().and_then(|frame| frame.get());
+            run.expect("the page was loaded").from(first)
         });
+        let changed = pg.into_iter().flat_map(move |pg| pg.overlay.from(first));
+        let is_within = move |entry: &Encoded<'_>| entry.key() <= last;
+        apply_changes(stored.take_while(is_within), changed.take_while(is_within))
     }
 
-    /// Removes a page and retires its cell, which the newest root still references.
-    pub(super) fn drop_page(&mut self, id: u32) -> Page {
-        let gone =
-            self.pages[id as usize].take().expect("the directory references only live pages");
-        self.retired.extend(gone.stored.map(|(cell, _)| cell));
-        self.dirty.remove(&id);
-        self.vacant.push(id);
-        gone.page
-    }
-
-    pub fn pgs(&self) -> impl Iterator<Item = u32> + '_ {
-        self.pgs.keys().copied()
-    }
-
-    /// Returns the pages of one PG, in hash order.
-    pub fn pages_of(&self, pg: u32) -> impl Iterator<Item = &Page> + '_ {
-        let ids = self.pgs.get(&pg);
-        ids.into_iter().flatten().map(|(_, id)| &self.page_ref(*id).page)
-    }
-
-    /// Returns the page that holds the hash following the cursor `after` = (PG, hash), or the first
-    /// page of the next PG.
-    pub fn page_after(&self, after: Option<(u32, u64)>) -> Option<&Page> {
-        let same = after.and_then(|(pg, hash)| {
-            let next = hash.checked_add(1)?;
-            self.pgs.get(&pg)?.range(..=next).next_back().map(|(_, id)| id)
-        });
-        let id = same.or_else(|| {
-            let behind = after.map_or(Bound::Unbounded, |(pg, _)| Bound::Excluded(pg));
-            let mut later = self.pgs.range((behind, Bound::Unbounded));
-            later.find_map(|(_, pages)| pages.values().next())
-        });
-        id.map(|id| &self.page_ref(*id).page)
-    }
-
-    /// Returns the number of pages that a `page_after` walk has visited at this cursor.
-    pub fn pages_until(&self, (pg, hash): (u32, u64)) -> u64 {
-        let before: usize = self.pgs.range(..pg).map(|(_, pages)| pages.len()).sum();
-        (before + self.pgs.get(&pg).map_or(0, |pages| pages.range(..=hash).count())) as u64
-    }
-
-    /// Returns every page with its ID, in ID order.
-    pub fn all(&self) -> impl Iterator<Item = (u32, &PageRef)> + '_ {
-        self.pages.iter().enumerate().filter_map(|(i, p)| Some((i as u32, p.as_ref()?)))
-    }
-
-    /// Returns the cell and checksum of the page's durable image, if the page still exists and has
-    /// one.
-    pub fn image_of(&self, id: u32) -> Option<(u64, u32)> {
-        self.pages.get(id as usize)?.as_ref()?.stored
-    }
-
-    pub fn page_ref(&self, id: u32) -> &PageRef {
-        self.pages[id as usize].as_ref().expect("the directory references only live pages")
-    }
-
-    pub fn page_count(&self) -> u64 {
-        (self.pages.len() - self.vacant.len()) as u64
-    }
-
-    pub fn dirty_pages(&self) -> Vec<u32> {
-        self.dirty.iter().copied().collect()
-    }
-
-    /// Records that the newest root references this image. Returns the previous image's cell.
-    pub fn stored(&mut self, id: u32, cell: u64, crc: u32) -> Option<u64> {
-        self.dirty.remove(&id);
-        let page = self.pages[id as usize].as_mut().expect("pages live through a checkpoint");
-        page.dirty = false;
-        page.stored.replace((cell, crc)).map(|s| s.0)
-    }
-
-    /// Adds a page that was read from disk.
-    pub fn load(&mut self, page: Page, cell: u64, crc: u32) {
-        let pg = page.pg();
-        let start = page.start();
-        let id = self.add(PageRef { page, stored: Some((cell, crc)), dirty: false });
-        self.pgs.get_or_insert(pg, BTreeMap::new()).insert(start, id);
-    }
-
-    /// Returns a PG whose pages overlap or leave a gap in the hash range, if any.
-    pub fn untiled_pg(&self) -> Option<u32> {
-        self.pgs.iter().find(|(_, pages)| !self.tiles(pages)).map(|(pg, _)| *pg)
-    }
-
-    fn tiles(&self, pages: &BTreeMap<u64, u32>) -> bool {
-        let mut next = 0u128;
-        for (start, id) in pages {
-            let page = &self.page_ref(*id).page;
-            if u128::from(*start) != next || page.depth() > 64 {
-                return false;
-            }
-            next += 1u128 << (64 - page.depth());
-            let here = |key| u128::from(self.hash(key));
-            if page.entries().any(|e| here(e.key) < u128::from(*start) || here(e.key) >= next) {
-                return false;
-            }
+    /// Inserts or replaces an entry, or removes it if it is empty. The sizes of the entries change by
+    /// `added_bytes`.
+    pub fn set(&mut self, pg: u32, entry: Encoded<'_>, added_bytes: i64) {
+        self.entry_bytes = self.entry_bytes.saturating_add_signed(added_bytes);
+        let of_pg = self.pgs.get_or_insert(pg, PgIndex::default());
+        self.overlay_bytes -= of_pg.overlay.memory();
+        if entry.is_empty() && of_pg.page_of(entry.key()).is_none() {
+            of_pg.overlay.remove(entry.key());
+        } else {
+            of_pg.overlay.set(entry);
         }
-        next == 1 << 64
+        self.overlay_bytes += of_pg.overlay.memory();
+        self.remove_pg_if_empty(pg);
     }
 
-    pub(super) fn hash(&self, key: ChunkKey) -> u64 {
-        let group = u64::from(key.layer) << 32 | u64::from(key.chunk >> NEIGHBOUR_BITS);
-        let mut h = group ^ self.key;
-        for _ in 0..2 {
-            h = (h ^ (h >> 32)).wrapping_mul(0x9E37_79B9_7F4A_7C15 ^ (self.key | 1));
-            h ^= h >> 29;
+    pub(super) fn remove_pg_if_empty(&mut self, pg: u32) {
+        let of_pg = &self.pgs[&pg];
+        if of_pg.pages.is_empty() && of_pg.overlay.is_empty() {
+            self.pgs.remove(&pg);
         }
-        (h ^ (h >> 32)).wrapping_mul(0xD6E8_FEB8_6659_FD93)
     }
 
-    fn page_id(&self, pg: u32, hash: u64) -> Option<u32> {
-        self.pgs.get(&pg)?.range(..=hash).next_back().map(|(_, id)| *id)
+    /// Returns the PGs that may have entries, from `first` on.
+    pub fn pgs_from(&self, first: u32) -> impl Iterator<Item = u32> + '_ {
+        self.pgs.range(first..).map(|(pg, _)| *pg)
     }
 
-    fn page_of(&self, pg: u32, hash: u64) -> Option<&Page> {
-        self.page_id(pg, hash).map(|id| &self.page_ref(id).page)
-    }
-
-    fn page_id_or_first(&mut self, pg: u32, hash: u64) -> u32 {
-        self.page_id(pg, hash).unwrap_or_else(|| {
-            let page = Page::new(pg, 0, 0);
-            let id = self.add(PageRef { page, stored: None, dirty: true });
-            self.pgs.get_or_insert(pg, BTreeMap::new()).insert(0, id);
-            id
+    /// Returns the first range at or after `from` that a scan has to visit, with the bits of its layers
+    /// for [`PageSummary::may_hold`]. `trees_of` gives those bits by tree for a PG, or `None` if the
+    /// scan covers all of it.
+    pub fn next_range<'a>(
+        &self,
+        from: Key,
+        trees_of: impl Fn(u32) -> Option<&'a BTreeMap<u32, u64>>,
+    ) -> Option<(KeyRange, u64)> {
+        self.pgs_from(from.pg).find_map(|pg| {
+            let first = if pg == from.pg { from.chunk } else { ChunkKey::MIN };
+            let Some(trees) = trees_of(pg) else {
+                return Some((KeyRange { first, ..KeyRange::of_pg(pg) }, u64::MAX));
+            };
+            let (&tree, &layers) = trees.range(first.tree..).next()?;
+            let keys = KeyRange::of_chunks(pg, tree, 0, u32::MAX);
+            Some((KeyRange { first: first.max(keys.first), ..keys }, layers))
         })
     }
 
-    pub(super) fn page_mut(&mut self, id: u32) -> &mut Page {
-        &mut self.pages[id as usize]
-            .as_mut()
-            .expect("the directory references only live pages")
-            .page
+    pub fn has_pg(&self, pg: u32) -> bool {
+        self.pgs.contains_key(&pg)
     }
 
-    pub(super) fn add(&mut self, page: PageRef) -> u32 {
-        if let Some(id) = self.vacant.pop() {
-            self.pages[id as usize] = Some(page);
-            return id;
+    /// Returns an upper bound of the epochs in the stamps of a PG.
+    pub fn epoch_max(&self, pg: u32) -> PgEpoch {
+        let Some(pg) = self.pgs.get(&pg) else { return PgEpoch::ZERO };
+        let stored = pg.pages.values().map(|slot| slot.summary.epoch_max);
+        let changed = pg.overlay.from(ChunkKey::MIN).flat_map(Encoded::stamps);
+        stored.chain(changed.map(|stamp| stamp.epoch)).max().unwrap_or_default()
+    }
+}
+
+/// The page cache.
+impl Index {
+    /// Returns whether every page is in memory and stays there, so that nothing needs loading.
+    pub fn is_all_cached(&self, reads_in_flight: usize) -> bool {
+        self.cached.len() as u64 == self.page_count
+            && self.reads.len() + reads_in_flight == 0
+            && self.page_count <= self.frames_max()
+    }
+
+    /// Pins the pages of a range that `is_wanted` accepts, and requests those that are missing.
+    pub fn load(
+        &mut self,
+        keys: KeyRange,
+        is_wanted: impl Fn(&PageSummary) -> bool,
+        pins: &mut Pins,
+    ) {
+        // A PG without entries has no pages.
+        let Some(pg) = self.pgs.get_mut(&keys.pg) else { return };
+        let pages = pg.pages.range_mut(keys.first..).map(|(_, slot)| slot);
+        let within = pages.take_while(|slot| slot.summary.first <= keys.last);
+        for slot in within.filter(|slot| is_wanted(&slot.summary)) {
+            let page = Key { pg: keys.pg, chunk: slot.summary.last };
+            pins.add(slot.frame.get_or_insert_with(|| {
+                let frame = Arc::new(Frame::default());
+                self.cached.insert(page);
+                self.reads.push(PageRead { page, image: slot.image, frame: frame.clone() });
+                frame
+            }));
         }
-        self.pages.push(Some(page));
-        (self.pages.len() - 1) as u32
     }
 
-    /// Makes the next checkpoint write the page.
-    pub fn mark_dirty(&mut self, id: u32) {
-        let page =
-            self.pages[id as usize].as_mut().expect("the directory references only live pages");
-        if !std::mem::replace(&mut page.dirty, true) || page.stored.is_none() {
-            self.dirty.insert(id);
+    /// Like [`Self::load`] for one key, which needs no page if it is in the overlay.
+    pub fn load_key(
+        &mut self,
+        key: Key,
+        is_wanted: impl Fn(&PageSummary) -> bool,
+        pins: &mut Pins,
+    ) {
+        if self.pgs.get(&key.pg).is_some_and(|pg| pg.overlay.get(key.chunk).is_none()) {
+            self.load(KeyRange::of_key(key), is_wanted, pins);
+        }
+    }
+
+    /// Prepares the next step of a scan. Returns the start of the range that lies within one page
+    /// and one leaf of the overlay, or `None` until `pins` are ready.
+    pub fn next_segment(
+        &mut self,
+        keys: KeyRange,
+        is_wanted: impl Fn(&PageSummary) -> bool,
+        pins: &mut Pins,
+    ) -> Option<KeyRange> {
+        let Some(pg) = self.pgs.get(&keys.pg) else { return Some(keys) };
+        let segment = keys.until(pg.overlay.end_of_leaves(keys.first, 1));
+        let Some(page) = pg.pages_in(keys.first, segment.last).next() else { return Some(segment) };
+        let segment = segment.until(page.summary.last);
+        if !is_wanted(&page.summary) || self.is_cached(segment) {
+            return Some(segment);
+        }
+        let ahead = pg.pages_in(keys.first, keys.last).take(READ_AHEAD_DISTANCE);
+        let wanted = ahead.filter(|slot| is_wanted(&slot.summary)).take(READ_AHEAD_PAGES);
+        let last = wanted.last().expect("the first page is wanted").summary.last;
+        *pins = Pins::default();
+        self.load(keys.until(last), is_wanted, pins);
+        None
+    }
+
+    /// Takes the pages that were requested since the last call.
+    pub fn take_reads(&mut self) -> Vec<PageRead> {
+        std::mem::take(&mut self.reads)
+    }
+
+    pub fn set_budget(&mut self, bytes: u64) {
+        self.budget_bytes = bytes;
+    }
+
+    /// Returns the capacity of the cache in pages. It gets what the directory and the overlays
+    /// leave of the budget, but at least a quarter.
+    fn frames_max(&self) -> u64 {
+        let rest = self.budget_bytes.saturating_sub(self.fixed_bytes());
+        rest.max(self.budget_bytes / 4) / FRAME_BYTES
+    }
+
+    /// Evicts some pages if the cache exceeds its capacity, by the clock algorithm.
+    pub fn evict(&mut self) {
+        for _ in 0..EVICTION_STEPS.min(2 * self.cached.len()) {
+            if self.cached.len() as u64 <= self.frames_max() {
+                return;
+            }
+            let ahead = self.hand.and_then(|hand| self.cached.range(hand.next()..).next());
+            let page = *ahead.or(self.cached.first()).expect("the cache is not empty");
+            self.hand = Some(page);
+            let slot = self.pgs.get_mut(&page.pg).and_then(|pg| pg.pages.get_mut(&page.chunk));
+            let frame = &mut slot.expect("a cached page is in the directory").frame;
+            if frame.take_if(|frame| frame.is_evictable()).is_some() {
+                self.cached.remove(&page);
+            }
         }
     }
 }
 
-pub(super) fn fingerprint(hash: u64, key: ChunkKey) -> u8 {
-    (hash as u8).rotate_left(2) ^ key.chunk as u8
+/// The pages on the disk.
+impl Index {
+    /// Adds a page that the root lists. Returns `false` unless it follows all pages of its PG.
+    pub fn add_page(&mut self, pg: u32, summary: PageSummary, image: Image) -> bool {
+        let pages = &mut self.pgs.get_or_insert(pg, PgIndex::default()).pages;
+        if pages.last_key_value().is_some_and(|(last, _)| *last >= summary.first) {
+            return false;
+        }
+        pages.insert(summary.last, Slot { summary, image, frame: None });
+        self.page_count += 1;
+        true
+    }
+
+    /// Iterates over the pages that end at or after `first`, with their PG numbers.
+    pub fn pages_from(&self, first: Key) -> impl Iterator<Item = (u32, &PageSummary, Image)> {
+        self.pgs.range(first.pg..).flat_map(move |(&pg, of_pg)| {
+            let from = if pg == first.pg { first.chunk } else { ChunkKey::MIN };
+            of_pg.pages.range(from..).map(move |(_, slot)| (pg, &slot.summary, slot.image))
+        })
+    }
+
+    /// Returns the key range and the image of the page with this last key.
+    pub fn page(&self, page: Key) -> Option<(KeyRange, Image)> {
+        let slot = self.pgs.get(&page.pg)?.pages.get(&page.chunk)?;
+        Some((KeyRange { pg: page.pg, first: slot.summary.first, last: page.chunk }, slot.image))
+    }
+
+    /// Has the next checkpoint replace a page whose image is corrupt. The page is read first if it
+    /// is not cached.
+    pub fn rewrite(&mut self, page: Key) {
+        let mut pins = Pins::default();
+        self.load(KeyRange::of_key(page), |_| true, &mut pins);
+        self.rewrites.insert(page, pins);
+    }
+
+    /// Returns the approximate number of pages that precede `key`.
+    pub fn pages_before(&self, key: Key) -> u64 {
+        let before: usize = self.pgs.range(..key.pg).map(|(_, pg)| pg.pages.len()).sum();
+        (before + self.pgs.get(&key.pg).map_or(0, |pg| pg.pages.range(..key.chunk).count())) as u64
+    }
+}
+
+/// Sizes.
+impl Index {
+    pub fn page_count(&self) -> u64 {
+        self.page_count
+    }
+
+    /// Returns an estimate of the number of pages after the next checkpoint that errs upwards.
+    pub fn pages_expected(&self) -> u64 {
+        self.page_count.max(self.pages_needed())
+    }
+
+    fn pages_needed(&self) -> u64 {
+        self.entry_bytes / FULL_BYTES_MIN as u64 + self.pgs.len() as u64
+    }
+
+    /// Returns whether so many entries were removed that a checkpoint would free most pages.
+    pub fn is_mostly_removed(&self) -> bool {
+        self.overlay_bytes >= HEAD_BYTES as u64 && self.page_count > 3 * self.pages_needed()
+    }
+
+    pub fn entry_bytes(&self) -> u64 {
+        self.entry_bytes
+    }
+
+    /// Sets the size of all entries to the one that the root recorded.
+    pub fn set_entry_bytes(&mut self, bytes: u64) {
+        self.entry_bytes = bytes;
+    }
+
+    pub fn overlay_bytes(&self) -> u64 {
+        self.overlay_bytes
+    }
+
+    /// Returns the memory that cannot be evicted, in bytes.
+    pub fn fixed_bytes(&self) -> u64 {
+        self.page_count * SLOT_BYTES + self.overlay_bytes
+    }
+
+    pub fn cache_bytes(&self) -> u64 {
+        self.cached.len() as u64 * FRAME_BYTES
+    }
+}
+
+#[cfg(test)]
+impl Index {
+    /// Returns every entry. `read` fetches a page of a PG that is not cached.
+    pub fn all_entries(
+        &self,
+        read: impl Fn(u32, Image) -> super::page::Run,
+    ) -> BTreeMap<Key, super::Entry> {
+        let mut all = BTreeMap::new();
+        for (&pg, of_pg) in self.pgs.iter() {
+            let run = |slot: &Slot| {
+                let cached = slot.frame.as_ref().and_then(|frame| frame.peek()).cloned();
+                cached.unwrap_or_else(|| read(pg, slot.image))
+            };
+            let runs: Vec<_> = of_pg.pages.values().map(run).collect();
+            let entries = apply_changes(
+                runs.iter().flat_map(|run| run.iter()),
+                of_pg.overlay.from(ChunkKey::MIN),
+            );
+            all.extend(entries.map(|entry| (Key { pg, chunk: entry.key() }, entry.decode())));
+        }
+        all
+    }
 }

@@ -8,16 +8,23 @@
 use bytes::BufMut;
 use shoal_types::{PgEpoch, Version};
 
+use super::key::ChunkKey;
 use crate::ondisk::codec::{GetLe, PutLe, Reader};
 
 /// Blocks per chunk.
 pub const BLOCKS: usize = crate::ondisk::superblock::CHUNK_BLOCKS as usize;
 /// Size of an encoded entry without pieces and groups, in bytes.
-pub const HEAD_BYTES: usize = 25;
+pub const HEAD_BYTES: usize = 29;
 /// Size of a piece: mask u32, cell u40, encoding u8.
 pub const PIECE_BYTES: usize = 10;
 /// Size of a group: mask u32, version (10 bytes), PG epoch u32.
 pub const GROUP_BYTES: usize = 18;
+/// Maximum size of an encoded entry.
+pub const RECORD_BYTES_MAX: usize = HEAD_BYTES + (BLOCKS + 1) * PIECE_BYTES + BLOCKS * GROUP_BYTES;
+/// Offsets of the flags and of the numbers of pieces and groups.
+const FLAGS_AT: usize = 26;
+const PIECES_AT: usize = 27;
+const GROUPS_AT: usize = 28;
 /// Piece encoding: the blocks are in consecutive cells.
 const ENC_PLAIN: u8 = 0;
 /// Piece encoding: each block is as far from the first one on disk as it is in the chunk.
@@ -27,13 +34,6 @@ const ENC_ZERO: u8 = 255;
 /// Piece encoding: the blocks have no cells and read as the layer below.
 const ENC_PASS: u8 = 253;
 const FLAG_EXACT: u8 = 1;
-
-/// Identifies a chunk, by the layer's local number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ChunkKey {
-    pub layer: u32,
-    pub chunk: u32,
-}
 
 /// The version of a block's last write, and the PG epoch under which it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, PartialOrd, Ord)]
@@ -128,16 +128,9 @@ impl Entry {
         })
     }
 
-    /// Returns the newest PG epoch of any stamp in the entry.
-    pub fn epoch_max(&self) -> PgEpoch {
-        self.groups.iter().map(|g| g.stamp.epoch).fold(self.base.epoch, PgEpoch::max)
-    }
-
-    /// layer u32 | chunk u32 | version 10 | stamp u32 | flags u8 | pieces u8 | groups u8 |
-    /// pieces | groups
+    /// key | version 10 | stamp u32 | flags u8 | pieces u8 | groups u8 | pieces | groups
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u32_le(self.key.layer);
-        out.put_u32_le(self.key.chunk);
+        self.key.encode(out);
         out.put_version(self.base.version);
         out.put_u32_le(self.base.epoch.0);
         out.put_u8(if self.exact { FLAG_EXACT } else { 0 });
@@ -155,7 +148,7 @@ impl Entry {
 
     /// Returns `None` if the bytes are not a valid entry.
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        let mut entry = Self::new(ChunkKey { layer: r.u32().ok()?, chunk: r.u32().ok()? });
+        let mut entry = Self::new(ChunkKey::decode(r)?);
         entry.base = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
         let flags = r.u8().ok()?;
         entry.exact = flags == FLAG_EXACT;
@@ -283,30 +276,81 @@ pub fn bits(mask: u32) -> impl Iterator<Item = usize> + Clone {
     })
 }
 
-/// Looks up one block in an encoded entry without decoding the rest. The bytes must have been
-/// validated.
-pub fn find_encoded(entry: &[u8], bit: usize) -> IndexedBlock {
-    let (pieces, groups) = (usize::from(entry[23]), usize::from(entry[24]));
-    let mut stamp_at = 8;
-    let mut exact = entry[22] & FLAG_EXACT != 0;
-    let pieces_end = HEAD_BYTES + pieces * PIECE_BYTES;
-    for g in 0..groups {
-        let at = pieces_end + g * GROUP_BYTES;
-        if le(entry, at, 4) >> bit & 1 == 1 {
-            stamp_at = at + 4;
-            exact = true;
+/// An entry in its encoded form, whose length matches its numbers of pieces and groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoded<'a>(&'a [u8]);
+
+impl<'a> Encoded<'a> {
+    /// Wraps the output of [`Entry::encode`].
+    pub fn new(bytes: &'a [u8]) -> Self {
+        debug_assert_eq!(Self::first_of(bytes), Some(Self(bytes)), "the bytes are one entry");
+        Self(bytes)
+    }
+
+    /// Returns the entry at the start of `bytes`, or `None` if they end before it does.
+    pub fn first_of(bytes: &'a [u8]) -> Option<Self> {
+        let head = Self(bytes.get(..HEAD_BYTES)?);
+        let len = head.pieces_end() + usize::from(head.0[GROUPS_AT]) * GROUP_BYTES;
+        bytes.get(..len).map(Self)
+    }
+
+    /// Returns the key of the entry at the start of `bytes`.
+    #[inline]
+    pub fn key_of(bytes: &[u8]) -> ChunkKey {
+        let bytes = &bytes[..ChunkKey::BYTES];
+        let word = |at| le(bytes, at, 4) as u32;
+        ChunkKey { tree: word(0), chunk: word(4), layer: word(8) }
+    }
+
+    pub fn key(self) -> ChunkKey {
+        Self::key_of(self.0)
+    }
+
+    pub fn bytes(self) -> &'a [u8] {
+        self.0
+    }
+
+    /// Returns whether all blocks are absent. In the overlay, such an entry records a removal.
+    pub fn is_empty(self) -> bool {
+        self.0[PIECES_AT] == 0
+    }
+
+    pub fn decode(self) -> Entry {
+        Entry::decode(&mut Reader::new(self.0)).expect("a checksum has covered the entry")
+    }
+
+    /// Looks up one block without decoding the rest.
+    pub fn find(self, bit: usize) -> IndexedBlock {
+        let group = self.group_offsets().find(|at| le(self.0, *at, 4) >> bit & 1 == 1);
+        let stamp = stamp_encoded(self.0, group.map_or(ChunkKey::BYTES, |at| at + 4));
+        let exact = group.is_some() || self.0[FLAGS_AT] & FLAG_EXACT != 0;
+        IndexedBlock {
+            place: find_place(&self.0[HEAD_BYTES..self.pieces_end()], bit),
+            stamp,
+            exact,
         }
     }
-    let place = find_place(&entry[HEAD_BYTES..pieces_end], bit);
-    IndexedBlock { place, stamp: stamp_encoded(entry, stamp_at), exact }
-}
 
-/// Returns the stamps of an encoded entry: the base, then each group's.
-pub fn stamps_encoded(entry: &[u8]) -> impl Iterator<Item = Stamp> + '_ {
-    let (pieces, groups) = (usize::from(entry[23]), usize::from(entry[24]));
-    let first = HEAD_BYTES + pieces * PIECE_BYTES + 4;
-    let of_groups = (0..groups).map(move |g| first + g * GROUP_BYTES);
-    std::iter::once(8).chain(of_groups).map(|at| stamp_encoded(entry, at))
+    /// Returns the mask of the blocks that have a cell.
+    pub fn cell_mask(self) -> u32 {
+        let pieces = self.0[HEAD_BYTES..self.pieces_end()].chunks_exact(PIECE_BYTES);
+        let with_cells = pieces.filter(|piece| !matches!(piece[9], ENC_ZERO | ENC_PASS));
+        with_cells.fold(0, |mask, piece| mask | le(piece, 0, 4) as u32)
+    }
+
+    /// Returns the base stamp, then each group's.
+    pub fn stamps(self) -> impl Iterator<Item = Stamp> + 'a {
+        let offsets = std::iter::once(ChunkKey::BYTES).chain(self.group_offsets().map(|at| at + 4));
+        offsets.map(move |at| stamp_encoded(self.0, at))
+    }
+
+    fn pieces_end(self) -> usize {
+        HEAD_BYTES + usize::from(self.0[PIECES_AT]) * PIECE_BYTES
+    }
+
+    fn group_offsets(self) -> impl Iterator<Item = usize> + use<> {
+        (self.pieces_end()..self.0.len()).step_by(GROUP_BYTES)
+    }
 }
 
 fn stamp_encoded(entry: &[u8], at: usize) -> Stamp {
@@ -331,7 +375,7 @@ fn find_place(pieces: &[u8], bit: usize) -> Place {
 }
 
 #[inline(always)]
-pub(super) fn le(bytes: &[u8], at: usize, len: usize) -> u64 {
+fn le(bytes: &[u8], at: usize, len: usize) -> u64 {
     let mut wide = [0u8; 8];
     wide[..len].copy_from_slice(&bytes[at..at + len]);
     u64::from_le_bytes(wide)

@@ -1,14 +1,20 @@
-//! The block index, which maps (PG, layer, chunk) to the cells and versions of the chunk's blocks.
+//! The block index, which maps (PG, tree, chunk, layer) to the cells and versions of the chunk's
+//! blocks (docs/internals/store.md, "The index").
 //!
-//! The whole index is in memory. Folds and purges modify it, and checkpoints write its pages to
-//! disk.
+//! Entries are kept in key order in immutable pages, of which only a bounded cache is in memory.
+//! Folds and purges put their changes in an overlay, and a checkpoint merges it into new pages.
 
-pub mod directory;
+mod cache;
+mod directory;
 pub mod entry;
+mod key;
+mod merge;
+mod overlay;
 pub mod page;
-mod page_split;
 
-pub use directory::Index;
-pub use entry::{ChunkKey, Entry, Group, IndexedBlock, Place, Stamp};
-pub use page::Page;
-pub use page::{EncodedEntry, EntrySummary};
+pub use cache::{PageRead, Pins};
+pub use directory::{Index, NotCached};
+pub use entry::{Encoded, Entry, Group, IndexedBlock, Place, Stamp};
+pub use key::{ChunkKey, Key, KeyRange};
+pub use merge::MergeStep;
+pub use page::{Image, PageSummary};

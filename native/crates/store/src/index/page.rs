@@ -1,331 +1,235 @@
-//! One index page: a 4 KiB slotted page with the same bytes in memory and on disk
+//! A sorted run of encoded entries, and its on-disk form as an index page
 //! (docs/internals/formats/store.md, "Index page").
 //!
-//! ```text
-//! header (64) | fingerprints (1 per entry) | slots | free | records, growing downwards
-//! ```
-//!
-//! Each slot holds a record's offset and length as `u16`. A lookup touches the fingerprints, one
-//! slot and one record.
+//! The cache holds one run for each page, and the overlay uses runs as its leaves.
 
-use shoal_types::PgEpoch;
+use bytes::BufMut;
+use shoal_types::{PgEpoch, Version};
 
-use super::entry::{ChunkKey, Entry, GROUP_BYTES, HEAD_BYTES, Stamp, le, stamps_encoded};
-use crate::ondisk::codec::{Reader, Seal};
+use super::entry::{Encoded, RECORD_BYTES_MAX};
+use super::key::ChunkKey;
+use crate::ondisk::codec::{GetLe, PutLe, Reader};
 
 pub const PAGE_BYTES: usize = 4096;
-pub const MAGIC: [u8; 4] = *b"SHIX";
-/// Maximum number of entries per page.
-pub const ENTRIES_MAX: usize = 112;
-const HEADER: usize = 64;
-const SLOTS: usize = HEADER + ENTRIES_MAX;
-const SLOT: usize = 4;
-const CRC_AT: usize = 4;
+const MAGIC: [u8; 4] = *b"SHIX";
+/// Size of the header: the magic, the PG number and the length of the entries.
+const HEADER_BYTES: usize = 12;
+/// The bytes of entries that fit in a page.
+pub const CAPACITY: usize = PAGE_BYTES - HEADER_BYTES;
+/// A page that has no room for the next entry holds at least this many bytes.
+pub const FULL_BYTES_MIN: usize = CAPACITY - RECORD_BYTES_MAX;
 
-/// Byte offsets of the header fields.
-mod at {
-    pub const PG: usize = 8;
-    pub const DEPTH: usize = 12;
-    pub const COUNT: usize = 14;
-    pub const START: usize = 16;
-    pub const HEAP: usize = 24;
-    pub const LIVE: usize = 26;
-    pub const EPOCH_MAX: usize = 28;
-    pub const UNSETTLED: usize = 32;
+/// The location of a page on the disk, and its checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Image {
+    pub cell: u64,
+    pub crc: u32,
 }
 
-/// The entry does not fit, and the page must be split.
-#[derive(Debug, PartialEq, Eq)]
-pub struct PageFull;
+impl Image {
+    pub fn encode(self, out: &mut Vec<u8>) {
+        out.put_u40(self.cell);
+        out.put_u32_le(self.crc);
+    }
 
-pub struct Page {
-    bytes: Box<[u8; PAGE_BYTES]>,
+    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        Some(Self { cell: r.u40().ok()?, crc: r.u32().ok()? })
+    }
 }
 
-impl Page {
-    /// Creates an empty page for the hashes whose first `depth` bits equal those of `start`.
-    pub fn new(pg: u32, start: u64, depth: u8) -> Self {
-        let mut page = Self { bytes: Box::new([0; PAGE_BYTES]) };
-        page.bytes[..4].copy_from_slice(&MAGIC);
-        page.put(at::PG, 4, u64::from(pg));
-        page.put(at::DEPTH, 2, u64::from(depth));
-        page.put(at::START, 8, start);
-        page.put(at::HEAP, 2, PAGE_BYTES as u64);
-        page
-    }
+/// Entries in ascending key order, of at most 64 KiB in all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Run {
+    bytes: Vec<u8>,
+    /// The offset of each entry.
+    starts: Vec<u16>,
+}
 
-    pub fn pg(&self) -> u32 {
-        self.get(at::PG, 4) as u32
-    }
-
-    pub fn depth(&self) -> u8 {
-        self.get(at::DEPTH, 2) as u8
-    }
-
-    pub fn start(&self) -> u64 {
-        self.get(at::START, 8)
-    }
-
+impl Run {
     pub fn len(&self) -> usize {
-        self.get(at::COUNT, 2) as usize
+        self.starts.len()
     }
 
-    /// Returns the last hash of the page's range.
-    pub fn last(&self) -> u64 {
-        self.start() | u64::MAX.checked_shr(u32::from(self.depth())).unwrap_or(0)
+    pub fn is_empty(&self) -> bool {
+        self.starts.is_empty()
     }
 
-    /// Returns the bytes used by slots and live records.
-    pub fn used(&self) -> usize {
-        self.len() * SLOT + self.get(at::LIVE, 2) as usize
+    /// Returns the size of the entries, in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
     }
 
-    /// Returns whether `more` bytes would still leave room for an entry of the maximum length. This
-    /// hysteresis prevents a page from being split and merged alternately.
-    pub fn has_room_for(&self, more: usize) -> bool {
-        SLOTS + self.used() + more + SLOT + RECORD_BYTES_MAX <= PAGE_BYTES
+    /// Returns the heap memory in use, in bytes.
+    pub fn memory(&self) -> u64 {
+        (self.bytes.capacity() + 2 * self.starts.capacity()) as u64
     }
 
-    /// Returns the newest PG epoch that any entry of this page has ever had.
-    pub fn epoch_max(&self) -> PgEpoch {
-        PgEpoch(self.get(at::EPOCH_MAX, 4) as u32)
+    pub fn at(&self, position: usize) -> Encoded<'_> {
+        Encoded::new(&self.bytes[self.start(position)..self.start(position + 1)])
     }
 
-    /// Returns whether an entry of this page may hold blocks above the watermark.
-    pub fn maybe_unsettled(&self) -> bool {
-        self.get(at::UNSETTLED, 1) != 0
+    fn start(&self, position: usize) -> usize {
+        self.starts.get(position).map_or(self.bytes.len(), |start| usize::from(*start))
     }
 
-    /// Returns a chunk's entry in its encoded form.
-    pub fn encoded(&self, key: ChunkKey, fingerprint: u8) -> Option<&[u8]> {
-        self.position(key, fingerprint).map(|i| self.record(i))
+    fn search(&self, key: ChunkKey) -> Result<usize, usize> {
+        let key_at = |start: &u16| Encoded::key_of(&self.bytes[usize::from(*start)..]);
+        self.starts.binary_search_by_key(&key, key_at)
     }
 
-    pub fn entry(&self, key: ChunkKey, fingerprint: u8) -> Option<Entry> {
-        self.position(key, fingerprint).map(|i| self.entry_at(i))
+    pub fn get(&self, key: ChunkKey) -> Option<Encoded<'_>> {
+        self.search(key).ok().map(|position| self.at(position))
     }
 
-    pub fn entry_at(&self, i: usize) -> Entry {
-        Entry::decode(&mut Reader::new(self.record(i))).expect("a page holds validated entries")
+    /// Iterates over the entries from `first` on.
+    pub fn from(&self, first: ChunkKey) -> impl Iterator<Item = Encoded<'_>> {
+        let (Ok(start) | Err(start)) = self.search(first);
+        (start..self.len()).map(|position| self.at(position))
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
-        (0..self.len()).map(|i| self.entry_at(i))
+    pub fn iter(&self) -> impl Iterator<Item = Encoded<'_>> + Clone {
+        (0..self.len()).map(|position| self.at(position))
     }
 
-    pub fn keys(&self) -> impl Iterator<Item = ChunkKey> + '_ {
-        (0..self.len()).map(|i| self.key_at(i))
+    /// Appends an entry whose key is greater than all others.
+    pub fn push(&mut self, entry: Encoded<'_>) {
+        self.starts.push(self.bytes.len().try_into().expect("a run has at most 64 KiB"));
+        self.bytes.extend_from_slice(entry.bytes());
     }
 
-    pub fn key_at(&self, i: usize) -> ChunkKey {
-        let record = self.record(i);
-        ChunkKey { layer: le(record, 0, 4) as u32, chunk: le(record, 4, 4) as u32 }
-    }
-
-    pub fn stamps_at(&self, i: usize) -> impl Iterator<Item = Stamp> + '_ {
-        stamps_encoded(self.record(i))
-    }
-
-    /// Inserts an encoded entry, or replaces the one with the same key.
-    pub fn set(
-        &mut self,
-        key: ChunkKey,
-        fingerprint: u8,
-        record: &[u8],
-        summary: EntrySummary,
-    ) -> Result<(), PageFull> {
-        let old = self.position(key, fingerprint);
-        let old_len = old.map_or(0, |i| self.slot(i).1);
-        let count = self.len() + usize::from(old.is_none());
-        let used = SLOTS + count * SLOT + self.get(at::LIVE, 2) as usize - old_len;
-        if count > ENTRIES_MAX || used + record.len() > PAGE_BYTES {
-            return Err(PageFull);
-        }
-        if old.is_some() && old_len == record.len() {
-            let start = self.slot(old.unwrap_or_default()).0;
-            self.bytes[start..start + record.len()].copy_from_slice(record);
-        } else {
-            self.place_record(old, fingerprint, record);
-        }
-        self.update_summary(summary);
-        Ok(())
-    }
-
-    fn update_summary(&mut self, summary: EntrySummary) {
-        self.put(at::EPOCH_MAX, 4, u64::from(self.epoch_max().max(summary.epoch_max).0));
-        if summary.unsettled {
-            self.put(at::UNSETTLED, 1, 1);
-        }
-    }
-
-    pub fn remove(&mut self, key: ChunkKey, fingerprint: u8) -> bool {
-        let Some(i) = self.position(key, fingerprint) else { return false };
-        let (_, len) = self.slot(i);
-        let last = self.len() - 1;
-        self.bytes[HEADER + i] = self.bytes[HEADER + last];
-        let slot = self.slot(last);
-        self.put_slot(i, slot);
-        self.bytes[HEADER + last] = 0;
-        self.put_slot(last, (0, 0));
-        self.put(at::COUNT, 2, last as u64);
-        self.put(at::LIVE, 2, self.get(at::LIVE, 2) - len as u64);
-        true
-    }
-
-    /// Absorbs the entries and hash range of the upper sibling. The caller has checked that they
-    /// fit.
-    pub fn merge(&mut self, high: &Self) {
-        for i in 0..high.len() {
-            self.place_record(None, high.bytes[HEADER + i], high.record(i));
-        }
-        self.put(at::DEPTH, 2, u64::from(self.depth()) - 1);
-        self.update_summary(EntrySummary {
-            epoch_max: high.epoch_max(),
-            unsettled: high.maybe_unsettled(),
+    /// Inserts an entry, or replaces the one with the same key.
+    pub fn set(&mut self, entry: Encoded<'_>) {
+        let position = self.search(entry.key()).unwrap_or_else(|position| {
+            let start = self.start(position) as u16;
+            self.starts.insert(position, start);
+            position
         });
+        self.replace(position, entry.bytes());
     }
 
-    /// Returns the on-disk image and its checksum.
-    pub fn image(&self, seal: Seal) -> (Vec<u8>, u32) {
-        let mut image = self.bytes.to_vec();
-        let crc = seal.sum(&image);
-        image[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
-        (image, crc)
-    }
-
-    /// Parses an on-disk image. Returns `None` unless its checksum, bounds and entries are all
-    /// valid.
-    pub fn load(image: &[u8], seal: Seal) -> Option<Self> {
-        let mut bytes: Box<[u8; PAGE_BYTES]> = Box::new(image.try_into().ok()?);
-        let stored = le(&bytes[..], CRC_AT, 4) as u32;
-        bytes[CRC_AT..CRC_AT + 4].fill(0);
-        let page = Self { bytes };
-        (page.bytes[..4] == MAGIC && seal.sum(&page.bytes[..]) == stored && page.is_valid())
-            .then_some(page)
-    }
-
-    fn is_valid(&self) -> bool {
-        let count = self.len();
-        let heap = self.get(at::HEAP, 2) as usize;
-        if count > ENTRIES_MAX || heap > PAGE_BYTES || heap < SLOTS + count * SLOT {
-            return false;
+    pub fn remove(&mut self, key: ChunkKey) {
+        if let Ok(position) = self.search(key) {
+            self.replace(position, &[]);
+            self.starts.remove(position);
         }
-        let mut live = 0;
-        for i in 0..count {
-            let (start, len) = self.slot(i);
-            if start < heap || start + len > PAGE_BYTES || len < HEAD_BYTES {
-                return false;
+    }
+
+    fn replace(&mut self, position: usize, new: &[u8]) {
+        let (start, end) = (self.start(position), self.start(position + 1));
+        let before = self.bytes.len();
+        let after = before - (end - start) + new.len();
+        if after > self.bytes.capacity() {
+            // Doubling would waste a third of an overlay's memory.
+            self.bytes.reserve_exact(after + after / 8 - before);
+        }
+        self.bytes.resize(before.max(after), 0);
+        self.bytes.copy_within(end..before, start + new.len());
+        self.bytes[start..start + new.len()].copy_from_slice(new);
+        self.bytes.truncate(after);
+        let growth = after.wrapping_sub(before) as u16;
+        for later in &mut self.starts[position + 1..] {
+            *later = later.wrapping_add(growth);
+        }
+    }
+
+    /// Returns the on-disk image of a page with these entries.
+    pub fn encode_page(&self, pg: u32) -> Vec<u8> {
+        assert!(!self.is_empty() && self.size() <= CAPACITY, "the entries fill one page");
+        let mut image = Vec::with_capacity(PAGE_BYTES);
+        image.put_slice(&MAGIC);
+        image.put_u32_le(pg);
+        image.put_u32_le(self.size() as u32);
+        image.put_slice(&self.bytes);
+        image.resize(PAGE_BYTES, 0);
+        image
+    }
+
+    /// Parses a page of `pg` whose checksum was verified. Returns `None` unless its entries are
+    /// within bounds and in order.
+    pub fn decode_page(image: &[u8], pg: u32) -> Option<Self> {
+        let mut r = Reader::new(image);
+        if r.array().ok()? != MAGIC || r.u32().ok()? != pg {
+            return None;
+        }
+        let size = r.u32().ok()? as usize;
+        let bytes = r.bytes(size).ok()?;
+        let mut starts = Vec::with_capacity(size / super::entry::HEAD_BYTES);
+        let mut previous = None;
+        let mut at = 0;
+        while at < size {
+            let entry = Encoded::first_of(&bytes[at..])?;
+            if previous.replace(entry.key()) >= Some(entry.key()) {
+                return None;
             }
-            let mut r = Reader::new(self.record(i));
-            if Entry::decode(&mut r).is_none() || !r.is_empty() {
-                return false;
-            }
-            live += len;
+            starts.push(at as u16);
+            at += entry.bytes().len();
         }
-        live == self.get(at::LIVE, 2) as usize
-    }
-
-    fn place_record(&mut self, old: Option<usize>, fingerprint: u8, record: &[u8]) {
-        if let Some(i) = old {
-            let live = self.get(at::LIVE, 2) - self.slot(i).1 as u64;
-            self.put(at::LIVE, 2, live);
-            self.put_slot(i, (PAGE_BYTES, 0));
-        }
-        let i = old.unwrap_or(self.len());
-        let count = self.len().max(i + 1);
-        // Compact before the slot table grows, because it grows towards the records.
-        let floor = SLOTS + count * SLOT;
-        if (self.get(at::HEAP, 2) as usize) < floor + record.len() {
-            self.compact();
-        }
-        let start = self.get(at::HEAP, 2) as usize - record.len();
-        self.bytes[start..start + record.len()].copy_from_slice(record);
-        self.bytes[HEADER + i] = fingerprint;
-        self.put(at::COUNT, 2, count as u64);
-        self.put_slot(i, (start, record.len()));
-        self.put(at::HEAP, 2, start as u64);
-        self.put(at::LIVE, 2, self.get(at::LIVE, 2) + record.len() as u64);
-    }
-
-    /// Removes the gaps between records.
-    fn compact(&mut self) {
-        let old = self.bytes.clone();
-        let mut heap = PAGE_BYTES;
-        for i in 0..self.len() {
-            let (start, len) = self.slot(i);
-            heap -= len;
-            self.bytes[heap..heap + len].copy_from_slice(&old[start..start + len]);
-            self.put_slot(i, (heap, len));
-        }
-        let slots_end = SLOTS + self.len() * SLOT;
-        self.bytes[slots_end..heap].fill(0);
-        self.put(at::HEAP, 2, heap as u64);
-    }
-
-    fn position(&self, key: ChunkKey, fingerprint: u8) -> Option<usize> {
-        let prints = &self.bytes[HEADER..HEADER + self.len()];
-        let mut from = 0;
-        while let Some(hit) = prints[from..].iter().position(|f| *f == fingerprint) {
-            let i = from + hit;
-            let start = self.slot(i).0;
-            if le(&self.bytes[..], start, 4) as u32 == key.layer
-                && le(&self.bytes[..], start + 4, 4) as u32 == key.chunk
-            {
-                return Some(i);
-            }
-            from = i + 1;
-        }
-        None
-    }
-
-    fn record(&self, i: usize) -> &[u8] {
-        let (start, len) = self.slot(i);
-        &self.bytes[start..start + len]
-    }
-
-    fn slot(&self, i: usize) -> (usize, usize) {
-        let at = SLOTS + i * SLOT;
-        (self.get(at, 2) as usize, self.get(at + 2, 2) as usize)
-    }
-
-    fn put_slot(&mut self, i: usize, slot: (usize, usize)) {
-        let at = SLOTS + i * SLOT;
-        self.put(at, 2, slot.0 as u64);
-        self.put(at + 2, 2, slot.1 as u64);
-    }
-
-    /// Inlining makes `len` a constant, which turns the copy into a single load.
-    #[inline(always)]
-    fn get(&self, at: usize, len: usize) -> u64 {
-        le(&self.bytes[..], at, len)
-    }
-
-    fn put(&mut self, at: usize, len: usize, value: u64) {
-        self.bytes[at..at + len].copy_from_slice(&value.to_le_bytes()[..len]);
+        Some(Self { bytes: bytes.to_vec(), starts })
     }
 }
 
-/// A non-empty entry in the form in which a page stores it.
-#[derive(Clone, Copy)]
-pub struct EncodedEntry<'a> {
-    pub bytes: &'a [u8],
-    pub summary: EntrySummary,
+impl<'a> FromIterator<Encoded<'a>> for Run {
+    /// Collects entries that are in ascending order.
+    fn from_iter<T: IntoIterator<Item = Encoded<'a>>>(entries: T) -> Self {
+        let mut run = Self::default();
+        entries.into_iter().for_each(|entry| run.push(entry));
+        run.bytes.shrink_to_fit();
+        run.starts.shrink_to_fit();
+        run
+    }
 }
 
-/// An entry's contribution to the summary fields in the page header.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct EntrySummary {
+/// What the directory knows about a page, so that most requests need not read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageSummary {
+    pub first: ChunkKey,
+    pub last: ChunkKey,
+    /// The newest PG epoch of any stamp.
     pub epoch_max: PgEpoch,
-    pub unsettled: bool,
+    /// The greatest version of any stamp.
+    pub version_max: Version,
+    /// For each entry, the bit that its layer number modulo 64 selects.
+    layers: u64,
 }
 
-impl EntrySummary {
-    pub fn of(entry: &Entry) -> Self {
-        let unsettled = entry.exact || !entry.groups.is_empty();
-        Self { epoch_max: entry.epoch_max(), unsettled }
+impl PageSummary {
+    /// Size of an encoded summary, in bytes.
+    pub const BYTES: usize = 2 * ChunkKey::BYTES + 22;
+
+    /// Summarizes a run that is not empty.
+    pub fn of(run: &Run) -> Self {
+        let (first, last) = (run.at(0).key(), run.at(run.len() - 1).key());
+        let mut newest = super::Stamp::default();
+        let mut layers = 0;
+        for entry in run.iter() {
+            newest = entry.stamps().fold(newest, super::Stamp::join);
+            layers |= Self::layer_bit(entry.key().layer);
+        }
+        Self { first, last, epoch_max: newest.epoch, version_max: newest.version, layers }
+    }
+
+    /// Returns the bit of a layer, for [`Self::may_hold`].
+    pub fn layer_bit(layer: u32) -> u64 {
+        1 << (layer % u64::BITS)
+    }
+
+    /// Returns `false` if the page certainly has no entry of the layers with these bits.
+    pub fn may_hold(&self, layer_bits: u64) -> bool {
+        self.layers & layer_bits != 0
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.first.encode(out);
+        self.last.encode(out);
+        out.put_u32_le(self.epoch_max.0);
+        out.put_version(self.version_max);
+        out.put_u64_le(self.layers);
+    }
+
+    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        let (first, last) = (ChunkKey::decode(r)?, ChunkKey::decode(r)?);
+        let (epoch_max, version_max) = (r.pg_epoch().ok()?, r.version().ok()?);
+        let layers = r.u64().ok()?;
+        (first <= last).then_some(Self { first, last, epoch_max, version_max, layers })
     }
 }
-
-/// Maximum size of an encoded entry. Four chunks that share a hash must fit in an empty page.
-pub const RECORD_BYTES_MAX: usize = HEAD_BYTES + 33 * super::entry::PIECE_BYTES + 32 * GROUP_BYTES;
-const _: () = assert!(4 * (RECORD_BYTES_MAX + SLOT) + SLOTS <= PAGE_BYTES);

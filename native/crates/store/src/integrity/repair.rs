@@ -120,6 +120,7 @@ impl Store {
             }
             Newest::Indexed(found) => found.place == Place::Cell(cell),
             Newest::Nothing => false,
+            Newest::NotCached => unreachable!("a repair loads its page"),
         }
     }
 }

@@ -4,24 +4,22 @@
 //! A scrub first checks the metadata. It then empties both logs with a fold and a checkpoint, so
 //! that corruption in them can do no harm. Finally it reads the data: first the unfolded blocks,
 //! because direct writes are in cells before they are in the index, then the index page by page.
+//! It fences the store if the free map lacks a cell that an entry references.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_types::{LayerId, PgId, StoreError, StoreOp, StoreReply};
 
-use crate::index::entry::{BLOCKS, bits};
-use crate::index::{Entry, Place};
+use crate::index::entry::bits;
+use crate::index::{ChunkKey, Key, KeyRange, PageSummary, Pins};
 use crate::ondisk::layout::CELL_BYTES;
-use crate::state::CHUNK;
-use crate::state::dirty::DirtyKey;
 use crate::store::Store;
 
 /// Maximum number of reads in flight. Each covers at most one chunk.
 const READS_MAX: usize = 4;
 /// The same limit at full speed.
 const FULL_SPEED_READS_MAX: usize = 16;
-/// Maximum number of index pages scanned per step. Millions of pages may hold nothing of the
-/// selected layers.
+/// Maximum number of index pages scanned per step. Millions of pages may hold only tombstones.
 pub(crate) const PAGES_PER_STEP: u64 = 16;
 
 /// The address of a corrupt block.
@@ -81,7 +79,7 @@ struct Run {
     block: u64,
     blocks: u32,
     /// The scrub's cursor before this run was listed.
-    after: Option<(u32, u64)>,
+    from: Key,
 }
 
 #[derive(PartialEq, Eq)]
@@ -101,11 +99,14 @@ pub struct Scrub {
     phase: Phase,
     first_token: u64,
     next_token: u64,
-    /// PG number and last hash of the index page that was listed last.
-    cursor: Option<(u32, u64)>,
+    /// The first key of the index that is not listed yet.
+    next: Key,
+    /// If only some layers are checked: their trees, each with the layers' bits for [`PageSummary`].
+    trees: Option<BTreeMap<u32, u64>>,
+    pins: Pins,
     listed: bool,
     /// Masks of the dirty blocks that were listed before the index; `None` until that has happened.
-    unfolded: Option<BTreeMap<DirtyKey, u32>>,
+    unfolded: Option<BTreeMap<Key, u32>>,
     queue: VecDeque<Run>,
     reads: BTreeMap<u64, Run>,
     next_at_us: u64,
@@ -126,7 +127,9 @@ impl Scrub {
             phase: Phase::Start,
             first_token,
             next_token: first_token,
-            cursor: None,
+            next: Key::MIN,
+            trees: None,
+            pins: Pins::default(),
             listed: false,
             unfolded: None,
             queue: VecDeque::new(),
@@ -139,15 +142,17 @@ impl Scrub {
 
     /// Continues from the [`Self::cursor`] of an earlier scrub of the same layers. The metadata
     /// check is skipped.
-    pub fn resume(&mut self, cursor: (u32, u64)) {
-        self.cursor = Some(cursor);
+    pub fn resume(&mut self, (pg, position): (u32, u64)) {
+        let chunk = ChunkKey { tree: (position >> 32) as u32, chunk: position as u32, layer: 0 };
+        self.next = Key { pg, chunk };
     }
 
-    /// Returns the index position (local PG number, hash) up to which all reads have completed, for
+    /// Returns the index position (local PG number, tree and chunk) up to which all reads have completed, for
     /// [`Self::resume`].
     pub fn cursor(&self) -> Option<(u32, u64)> {
         let unread = self.queue.iter().chain(self.reads.values());
-        unread.map(|run| run.after).min().unwrap_or(self.cursor)
+        let Key { pg, chunk } = unread.map(|run| run.from).min().unwrap_or(self.next);
+        Some((pg, u64::from(chunk.tree) << 32 | u64::from(chunk.chunk))).filter(|at| *at != (0, 0))
     }
 
     /// Sets whether the scrub ignores its rate limit and keeps more reads in flight.
@@ -177,6 +182,9 @@ impl Scrub {
         if !self.queue.is_empty() {
             return self.read(now_us);
         }
+        if !self.pins.is_ready() {
+            return ScrubStep::Wait { until_us: None };
+        }
         if !self.listed {
             self.pause_for(now_us, PAGES_PER_STEP * CELL_BYTES);
             return ScrubStep::Wait { until_us: Some(self.next_at_us) };
@@ -184,12 +192,12 @@ impl Scrub {
         if self.reads.is_empty() { ScrubStep::Done } else { ScrubStep::Wait { until_us: None } }
     }
 
-    fn fill_queue(&mut self, store: &Store) {
+    fn fill_queue(&mut self, store: &mut Store) {
         if self.unfolded.is_none() {
             self.list_unfolded(store);
         }
         for _ in 0..PAGES_PER_STEP {
-            if self.queue.is_empty() && !self.listed {
+            if self.queue.is_empty() && !self.listed && self.pins.is_ready() {
                 self.list_page(store);
             }
         }
@@ -206,13 +214,12 @@ impl Scrub {
             None => store.stats().blocks_stored,
             Some(layers) => layers.iter().map(|layer| store.layer_usage(*layer)).sum(),
         };
-        if let Some(cursor) = self.cursor {
-            let index = &store.state.index;
-            let passed = index.pages_until(cursor);
-            let all = index.page_count().max(1);
-            self.stats.blocks_passed = self.stats.blocks_total * passed / all;
-        }
-        if self.layers.is_some() || self.cursor.is_some() {
+        let index = &store.state.index;
+        let passed =
+            u128::from(self.stats.blocks_total) * u128::from(index.pages_before(self.next));
+        self.stats.blocks_passed = (passed / u128::from(index.page_count().max(1))) as u64;
+        self.trees = self.layers.as_ref().map(|layers| trees_of(layers, store));
+        if self.layers.is_some() || self.next != Key::MIN {
             self.phase = Phase::Data;
             return ScrubStep::Wait { until_us: Some(0) };
         }
@@ -270,34 +277,54 @@ impl Scrub {
 
     fn list_unfolded(&mut self, store: &Store) {
         let mut listed = BTreeMap::new();
-        for (key, chunk) in store.state.dirty.chunks() {
+        for (key, chunk) in store.state.dirty.from(Key::MIN) {
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             let data = chunk.iter().filter(|(_, block)| block.content.is_data());
             let mask = data.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
-            self.queue.extend(runs_of(mask, key, (pg, layer), self.cursor));
+            self.queue.extend(runs_of(mask, key, (pg, layer), self.next));
             listed.insert(key, mask);
         }
         self.unfolded = Some(listed);
     }
 
     /// Queues the runs of the next index page.
-    fn list_page(&mut self, store: &Store) {
-        let Some(page) = store.state.index.page_after(self.cursor) else {
+    fn list_page(&mut self, store: &mut Store) {
+        let Some((keys, layers)) = store.state.index.next_range(self.next, |_| self.trees.as_ref())
+        else {
             self.listed = true;
             return;
         };
-        let after = self.cursor.replace((page.pg(), page.last()));
-        for at in 0..page.len() {
-            let key = DirtyKey { pg: page.pg(), chunk: page.key_at(at) };
+        let is_wanted = |page: &PageSummary| page.may_hold(layers);
+        // The store reads the page when it is polled.
+        let Some(segment) = store.state.index.next_segment(keys, is_wanted, &mut self.pins) else {
+            return;
+        };
+        let from =
+            std::mem::replace(&mut self.next, Key { pg: keys.pg, chunk: segment.last }.next());
+        let mut is_allocated = true;
+        for entry in store.state.index.entries(segment, is_wanted) {
+            let key = Key { pg: keys.pg, chunk: entry.key() };
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
+            is_allocated &= entry.decode().cells().all(|cell| store.state.space.is_indexed(cell));
             let dirty_mask = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
-            let mask = cells_of(&page.entry_at(at)) & !dirty_mask.copied().unwrap_or(0);
-            self.queue.extend(runs_of(mask, key, (pg, layer), after));
+            let mask = entry.cell_mask() & !dirty_mask.copied().unwrap_or(0);
+            if !store.state.tables.is_lost(KeyRange::of_chunks(
+                key.pg,
+                key.chunk.tree,
+                key.chunk.chunk,
+                key.chunk.chunk,
+            )) {
+                self.queue.extend(runs_of(mask, key, (pg, layer), from));
+            }
+        }
+        if !is_allocated {
+            // The allocator could give such a cell to another block.
+            store.fence();
         }
     }
 
     /// Returns the PG and layer of a chunk, if both still exist and the layer is in scope.
-    fn wanted(&self, key: DirtyKey, store: &Store) -> Option<(PgId, LayerId)> {
+    fn wanted(&self, key: Key, store: &Store) -> Option<(PgId, LayerId)> {
         let tables = &store.state.tables;
         let pg = tables.live_pg(key.pg)?.pg;
         let layer = tables.layer(key.chunk.layer).filter(|layer| !layer.deleted)?.layer;
@@ -306,25 +333,26 @@ impl Scrub {
     }
 }
 
-fn cells_of(entry: &Entry) -> u32 {
-    let has_cell = |bit: &usize| matches!(entry.places[*bit], Place::Cell(_));
-    (0..BLOCKS).filter(has_cell).fold(0, |mask, bit| mask | 1 << bit)
+/// Returns the trees of these layers, each with their bits for [`PageSummary`].
+fn trees_of(layers: &BTreeSet<LayerId>, store: &Store) -> BTreeMap<u32, u64> {
+    let tables = &store.state.tables;
+    let mut trees = BTreeMap::new();
+    for number in layers.iter().filter_map(|layer| tables.live_layer(*layer)) {
+        let row = tables.layer(number).expect("numbered layers have rows");
+        *trees.entry(row.tree).or_default() |= PageSummary::layer_bit(number);
+    }
+    trees
 }
 
 /// Groups the blocks in `mask` into runs of consecutive blocks.
-fn runs_of(
-    mask: u32,
-    key: DirtyKey,
-    (pg, layer): (PgId, LayerId),
-    after: Option<(u32, u64)>,
-) -> Vec<Run> {
-    let first = u64::from(key.chunk.chunk) * CHUNK;
+fn runs_of(mask: u32, key: Key, (pg, layer): (PgId, LayerId), from: Key) -> Vec<Run> {
+    let first = key.first_block();
     let mut runs: Vec<Run> = Vec::new();
     for bit in bits(mask) {
         let block = first + bit as u64;
         match runs.last_mut().filter(|run| run.block + u64::from(run.blocks) == block) {
             Some(run) => run.blocks += 1,
-            None => runs.push(Run { pg, layer, block, blocks: 1, after }),
+            None => runs.push(Run { pg, layer, block, blocks: 1, from }),
         }
     }
     runs

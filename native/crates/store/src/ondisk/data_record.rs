@@ -66,6 +66,7 @@ pub enum DataRecord {
     },
     NewLayer {
         local: u32,
+        tree: u32,
         layer: LayerId,
         volume: VolumeId,
     },
@@ -125,9 +126,10 @@ impl DataRecord {
                 out.put_u32_le(*pg);
                 out.put_version(*newest);
             }
-            Self::NewLayer { local, layer, volume } => {
+            Self::NewLayer { local, tree, layer, volume } => {
                 out.put_u8(tag::NEW_LAYER);
                 out.put_u32_le(*local);
+                out.put_u32_le(*tree);
                 out.put_u64_le(layer.0);
                 out.put_u64_le(volume.0);
             }
@@ -169,6 +171,7 @@ impl DataRecord {
             },
             tag::NEW_LAYER => Self::NewLayer {
                 local: r.u32().ok()?,
+                tree: r.u32().ok()?,
                 layer: LayerId(r.u64().ok()?),
                 volume: VolumeId(r.u64().ok()?),
             },

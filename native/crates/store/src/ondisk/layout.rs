@@ -4,19 +4,36 @@
 //! ```text
 //! superblock | roots A A' B B' | data log | metadata log | cluster state 0 1 | cells | superblock
 //! ```
+//!
+//! With a log device, whose cells are numbered from [`LOG_DEVICE_OFFSET`] on:
+//!
+//! ```text
+//! disk:       superblock | cluster state 0 1 | cells | superblock
+//! log device: label | roots A A' B B' | data log | metadata log | pages | label
+//! ```
 
 use crate::error::FormatError;
+use crate::io::Device;
 
 /// Size of a cell, the unit of disk space, in bytes. A cell holds exactly one block.
 pub const CELL_BYTES: u64 = 4096;
 /// Cells per slot. Slots are aligned to their size.
 pub const SLOT_CELLS: u64 = 32;
+/// Slots per zone, the unit in which the free map is kept and stored (128 MiB).
+pub const ZONE_SLOTS: usize = 1024;
+/// Cells per zone.
+pub const ZONE_CELLS: u64 = ZONE_SLOTS as u64 * SLOT_CELLS;
 /// Number of cells that one checksum page covers.
 pub const CRC_PAGE_CELLS: u64 = 1024;
 /// Size of the smallest disk that can hold a store.
 pub const DEVICE_BYTES_MIN: u64 = 8 << 20;
-/// Size of the largest supported disk. The index, free map and roots are sized and tested up to it.
-pub const DEVICE_BYTES_MAX: u64 = 16 << 40;
+/// Size of the largest supported disk.
+pub const DEVICE_BYTES_MAX: u64 = 256 << 40;
+/// The offset that stands for the start of the log device, in bytes. It lies beyond every disk.
+pub const LOG_DEVICE_OFFSET: u64 = DEVICE_BYTES_MAX;
+const LOG_FIRST_CELL: u64 = LOG_DEVICE_OFFSET / CELL_BYTES;
+/// A store uses at most this much of its log device, in cells (2 TiB).
+const LOG_CELLS_MAX: u64 = 1 << 29;
 /// Maximum length of a batch in either log, in cells. A batch is also limited to a quarter of its
 /// ring.
 pub const BATCH_CELLS_MAX: u64 = 512;
@@ -30,9 +47,9 @@ pub const MAP_DEVICE_BYTES_MIN: u64 = 64 << 20;
 const MAP_SLOT_CELLS_MIN: u64 = 16;
 const MAP_SLOT_CELLS_MAX: u64 = 16 << 10;
 
-/// A root copy has room for the page references of a disk this many times its size. This is the
-/// ratio on the largest supported disk.
-const DEVICE_BYTES_PER_ROOT_BYTE: u64 = 128 << 10;
+/// A root copy has room for the free map and the page references of a disk this many times its
+/// size, unless much of its data is scattered.
+const DEVICE_BYTES_PER_ROOT_BYTE: u64 = 16 << 10;
 
 /// A contiguous range of cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +64,11 @@ impl Region {
     /// Returns the number of the first cell after the region.
     pub fn end(&self) -> u64 {
         self.first + self.cells
+    }
+
+    /// Returns whether the cell lies in the region.
+    pub fn contains(&self, cell: u64) -> bool {
+        (self.first..self.end()).contains(&cell)
     }
 
     /// Returns the region's position on the disk, in bytes.
@@ -70,6 +92,9 @@ pub struct Layout {
     pub map: Region,
     /// The allocator's cells, which hold data, index pages and checksum pages.
     pub cells: Region,
+    /// The cells of the log device that pages use before they spill to the disk; `None` if there is
+    /// no log device.
+    pub pages: Option<Region>,
 }
 
 impl Layout {
@@ -99,11 +124,51 @@ impl Layout {
         };
         let first = meta_log.end().max(map.end()).next_multiple_of(SLOT_CELLS);
         let cells = Region { first, cells: device_cells - 1 - first };
-        Ok(Self { device_cells, roots, data_log, meta_log, map, cells })
+        Ok(Self { device_cells, roots, data_log, meta_log, map, cells, pages: None })
+    }
+
+    /// Moves the roots, the logs and the pages of a new layout to a log device of `log_bytes`.
+    ///
+    /// # Errors
+    /// [`FormatError::LogTooSmall`] unless it also has room for two images of each checksum page.
+    pub fn with_log_device(self, log_bytes: u64) -> Result<Self, FormatError> {
+        let moved = |region: Region| Region { first: LOG_FIRST_CELL + region.first, ..region };
+        let first_page = self.meta_log.end().next_multiple_of(SLOT_CELLS);
+        let min_bytes = (first_page + 2 * self.crc_pages() + 1) * CELL_BYTES;
+        if log_bytes < min_bytes {
+            return Err(FormatError::LogTooSmall { min_bytes });
+        }
+        let log_cells = (log_bytes / CELL_BYTES).min(LOG_CELLS_MAX);
+        let map = Region { first: self.map.cells.min(1), ..self.map };
+        let first = map.end().max(1).next_multiple_of(SLOT_CELLS);
+        Ok(Self {
+            device_cells: self.device_cells,
+            roots: moved(self.roots),
+            data_log: moved(self.data_log),
+            meta_log: moved(self.meta_log),
+            map,
+            cells: Region { first, cells: self.device_cells - 1 - first },
+            pages: Some(moved(Region { first: first_page, cells: log_cells - 1 - first_page })),
+        })
+    }
+
+    /// Returns the part of the log device that the store uses, in bytes; `None` if it has none.
+    pub fn log_bytes(&self) -> Option<u64> {
+        self.pages.map(|pages| (pages.end() + 1) * CELL_BYTES - LOG_DEVICE_OFFSET)
+    }
+
+    /// Returns the offsets of both copies of the log device's label; `None` if there is no log device.
+    pub(crate) fn label_offsets(&self) -> Option<[u64; 2]> {
+        self.pages.map(|pages| [LOG_DEVICE_OFFSET, pages.end() * CELL_BYTES])
+    }
+
+    /// Returns the devices of the store.
+    pub(crate) fn devices(&self) -> &'static [Device] {
+        if self.pages.is_some() { &[Device::Data, Device::Log] } else { &[Device::Data] }
     }
 
     /// Returns the size in bytes to which the disk can grow. The roots keep their size, which allows
-    /// at least 16 times the size at format time.
+    /// about 8 times the size at format time.
     pub fn device_bytes_max(&self) -> u64 {
         self.root_bytes().saturating_mul(DEVICE_BYTES_PER_ROOT_BYTE).min(DEVICE_BYTES_MAX)
     }
@@ -143,6 +208,11 @@ impl Layout {
         (self.device_cells - 1) * CELL_BYTES
     }
 
+    /// Returns the offset of the first cell of the device that has this cell.
+    pub(crate) fn superblock_near(&self, cell: u64) -> u64 {
+        if cell < LOG_FIRST_CELL { 0 } else { LOG_DEVICE_OFFSET }
+    }
+
     /// Returns the number of checksum pages that cover the whole disk.
     pub fn crc_pages(&self) -> u64 {
         self.device_cells.div_ceil(CRC_PAGE_CELLS)
@@ -153,9 +223,11 @@ impl Layout {
     pub fn is_valid(&self) -> bool {
         let limit = DEVICE_BYTES_MAX / CELL_BYTES;
         let regions = [self.roots, self.data_log, self.meta_log, self.cells];
-        let small = regions.iter().all(|r| r.first < limit && r.cells < limit && r.cells > 0);
+        let is_small = |r: &Region| r.first < 2 * limit && (1..limit).contains(&r.cells);
+        let small = regions.iter().chain(&self.pages).all(is_small);
         small
             && self.device_cells <= limit
+            && self.has_valid_log_device()
             && self.roots.first >= 1
             && self.roots.cells.is_multiple_of(ROOT_COPIES)
             && self.roots.cells >= 2 * ROOT_COPIES
@@ -164,9 +236,20 @@ impl Layout {
             && self.meta_log.first >= self.data_log.end()
             && self.meta_log.cells >= 64
             && self.has_valid_map()
-            && self.cells.first >= self.meta_log.end().max(self.map.end())
+            && self.cells.first >= self.logs_end().max(self.map.end())
             && self.cells.first.is_multiple_of(SLOT_CELLS)
             && self.cells.end() < self.device_cells
+    }
+
+    /// Returns the first cell of the disk itself that follows the superblock and any logs.
+    fn logs_end(&self) -> u64 {
+        if self.pages.is_some() { 1 } else { self.meta_log.end() }
+    }
+
+    fn has_valid_log_device(&self) -> bool {
+        self.pages.is_none_or(|pages| {
+            self.roots.first > LOG_FIRST_CELL && pages.first >= self.meta_log.end()
+        })
     }
 
     fn has_valid_map(&self) -> bool {
@@ -174,16 +257,16 @@ impl Layout {
         let slots = MAP_SLOTS * 2..=MAP_SLOTS * MAP_SLOT_CELLS_MAX;
         let none = first == 0 && cells == 0;
         let fits = slots.contains(&cells) && cells.is_multiple_of(MAP_SLOTS);
-        none || (fits && first >= self.meta_log.end() && first < DEVICE_BYTES_MAX / CELL_BYTES)
+        none || (fits && first >= self.logs_end() && first < DEVICE_BYTES_MAX / CELL_BYTES)
     }
 }
 
-/// Returns the size of one root copy in cells: 1/8,192 of the disk for page references, or more on
-/// small disks, because the tables do not scale with disk size. 8 MiB holds 190,000 (volume, PG)
-/// pairs.
+/// Returns the size of one root copy in cells: 1/2,048 of the disk, which holds the references of an
+/// index with one entry for every block. Small disks get more, because the tables do not scale with
+/// disk size. 8 MiB holds 180,000 (volume, PG) pairs.
 fn root_cells(device_cells: u64) -> u64 {
-    let for_tables = (device_cells / 512).min((8 << 20) / CELL_BYTES);
-    (device_cells / 8192).max(for_tables).clamp(16, 32 << 10)
+    let for_tables = (device_cells / 512).min((64 << 20) / CELL_BYTES);
+    (device_cells / 2048).max(for_tables).max(16)
 }
 
 /// Returns the maximum length of a batch in a ring of `cells`, in cells.
@@ -197,15 +280,21 @@ mod tests {
 
     #[test]
     fn every_size_gives_a_valid_layout() {
-        for shift in 23..45 {
+        for shift in 23..49 {
             for extra in [0, 1, 4096, (1u64 << shift) / 3] {
                 let bytes = ((1u64 << shift) + extra).min(DEVICE_BYTES_MAX);
                 let layout = Layout::choose(bytes).unwrap();
                 assert!(layout.is_valid(), "{bytes}: {layout:?}");
                 assert!(layout.cells.cells * 2 > layout.device_cells, "{bytes}: mostly overhead");
                 let limit = layout.device_bytes_max();
-                assert!(limit >= (bytes / 17 * 256).min(DEVICE_BYTES_MAX), "{bytes}: {limit}");
+                assert!(limit >= (bytes / 17 * 128).min(DEVICE_BYTES_MAX), "{bytes}: {limit}");
                 assert!(layout.grown(limit / CELL_BYTES).is_valid());
+                let Err(FormatError::LogTooSmall { min_bytes }) = layout.with_log_device(0) else {
+                    panic!("{bytes}: an empty log device was accepted")
+                };
+                assert!(min_bytes < bytes / 200 + (8 << 30), "{bytes}: {min_bytes}");
+                let split = layout.with_log_device(min_bytes).unwrap();
+                assert!(split.is_valid() && split.log_bytes() == Some(min_bytes), "{split:?}");
             }
         }
         assert!(Layout::choose(DEVICE_BYTES_MIN - 1).is_err());

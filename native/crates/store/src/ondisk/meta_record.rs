@@ -1,35 +1,113 @@
 //! The records of the metadata log (docs/internals/formats/store.md, "Records of the metadata
 //! log").
 //!
-//! Each is the complete new value of an index entry, a table row or the data log's tail, so replay
-//! is idempotent. The root stores table rows in the same encoding.
-
-use std::ops::Range;
+//! Each has the complete new value of an index entry, a table row or the data log's tail, so it can
+//! be replayed over pages that already reflect it. The root stores table rows in the same encoding.
 
 use bytes::BufMut;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
 
-use crate::index::{ChunkKey, Entry};
+use crate::index::{ChunkKey, Encoded, Entry, KeyRange};
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::state::tables::LayerRow;
 
-// Records are decoded one at a time and never collected, so boxing would only add an allocation.
-#[allow(clippy::large_enum_variant)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MetaRecord {
-    /// A chunk's complete entry, and the checksums of the cells that were written for it.
-    Set {
-        pg: u32,
-        entry: Entry,
-        crcs: Vec<(u64, u32)>,
-    },
-    Delete {
-        pg: u32,
-        key: ChunkKey,
-    },
+/// Size of a written cell (cell u40, checksum u32) and of a freed run (cell u40, length u8).
+const WRITTEN_BYTES: usize = 9;
+const FREED_BYTES: usize = 6;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetaRecord<'a> {
+    Entry(EntryChange<'a>),
     /// The data log before this position has been folded into the index and tables.
     Tail(LogPoint),
     Table(TableItem),
+}
+
+/// A chunk's new entry, which is empty if the chunk is removed, and the cells that it gains and loses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryChange<'a> {
+    pub pg: u32,
+    pub entry: Encoded<'a>,
+    /// The change in the number of the chunk's cells.
+    pub added_cells: i8,
+    /// The change in the size of the entry, in bytes.
+    pub added_bytes: i16,
+    written: &'a [u8],
+    freed: &'a [u8],
+}
+
+impl<'a> EntryChange<'a> {
+    /// Appends the record that replaces `before` by `entry`. `written` has the cell and the checksum
+    /// of each block with new content, and `freed` the cells that `entry` no longer references.
+    pub fn encode(
+        pg: u32,
+        (before, entry): (Option<Encoded<'_>>, &Entry),
+        added_cells: i8,
+        written: &[(u64, u32)],
+        freed: &[u64],
+        out: &mut Vec<u8>,
+    ) {
+        out.put_u8(tag::ENTRY);
+        out.put_u32_le(pg);
+        out.put_u16_le(0);
+        let start = out.len();
+        entry.encode(out);
+        let len = (out.len() - start) as u16;
+        out[start - 2..start].copy_from_slice(&len.to_le_bytes());
+        let bytes = if entry.is_empty() { 0 } else { len };
+        out.put_i8(added_cells);
+        out.put_i16_le(bytes as i16 - before.map_or(0, |before| before.bytes().len() as i16));
+        out.put_u8(written.len() as u8);
+        for (cell, crc) in written {
+            out.put_u40(*cell);
+            out.put_u32_le(*crc);
+        }
+        let runs = || freed.chunk_by(|one, next| one + 1 == *next);
+        out.put_u8(runs().count() as u8);
+        for run in runs() {
+            out.put_u40(run[0]);
+            out.put_u8(run.len() as u8);
+        }
+    }
+
+    fn decode(r: &mut Reader<'a>) -> Option<Self> {
+        let pg = r.u32().ok()?;
+        let len = usize::from(r.u16().ok()?);
+        let entry =
+            Encoded::first_of(r.bytes(len).ok()?).filter(|entry| entry.bytes().len() == len)?;
+        let (added_cells, added_bytes) = (r.u8().ok()? as i8, r.u16().ok()? as i16);
+        let count = usize::from(r.u8().ok()?);
+        let written = r.bytes(count * WRITTEN_BYTES).ok()?;
+        let count = usize::from(r.u8().ok()?);
+        let freed = r.bytes(count * FREED_BYTES).ok()?;
+        Some(Self { pg, entry, added_cells, added_bytes, written, freed })
+    }
+
+    /// Decodes records that this process has encoded with [`Self::encode`].
+    pub fn decode_all(records: &'a [u8]) -> impl Iterator<Item = Self> {
+        let mut r = Reader::new(records);
+        std::iter::from_fn(move || {
+            assert_eq!(r.u8().ok()?, tag::ENTRY, "the records change entries");
+            Some(Self::decode(&mut r).expect("the record is complete"))
+        })
+    }
+
+    /// Returns (cell, checksum) of each block with new content.
+    pub fn written(self) -> impl Iterator<Item = (u64, u32)> + 'a {
+        let items = self.written.as_chunks::<WRITTEN_BYTES>().0.iter();
+        items.map(|item| (cell_at(item), u32::from_le_bytes([item[5], item[6], item[7], item[8]])))
+    }
+
+    /// Returns the cells that the entry no longer references.
+    pub fn freed(self) -> impl Iterator<Item = u64> + 'a {
+        let runs = self.freed.as_chunks::<FREED_BYTES>().0.iter();
+        runs.flat_map(|run| cell_at(run)..cell_at(run) + u64::from(run[5]))
+    }
+}
+
+fn cell_at(bytes: &[u8]) -> u64 {
+    u64::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], 0, 0, 0])
 }
 
 /// One table row, or its removal.
@@ -50,10 +128,7 @@ pub enum TableItem {
     },
     Layer {
         local: u32,
-        layer: LayerId,
-        volume: VolumeId,
-        deleted: bool,
-        forget: bool,
+        row: LayerRow,
     },
     LayerGone {
         local: u32,
@@ -72,6 +147,8 @@ pub enum TableItem {
         watermark: Version,
         newest: Version,
     },
+    /// The entries in this range are unknown, because their page was unreadable.
+    Lost(KeyRange),
     /// The next unused local numbers.
     Next {
         layer: u32,
@@ -80,8 +157,7 @@ pub enum TableItem {
 }
 
 mod tag {
-    pub const SET: u8 = 1;
-    pub const DELETE: u8 = 2;
+    pub const ENTRY: u8 = 1;
     pub const TAIL: u8 = 4;
     pub const VOLUME: u8 = 5;
     pub const PG: u8 = 6;
@@ -92,61 +168,20 @@ mod tag {
     pub const NEXT: u8 = 11;
     pub const VOLUME_GONE: u8 = 12;
     pub const WATERMARKS_GONE: u8 = 13;
+    pub const LOST: u8 = 14;
 }
 
-impl MetaRecord {
-    /// Appends a `Set` record. Returns the position of the encoded entry within `out`.
-    pub fn encode_set(
-        pg: u32,
-        entry: &Entry,
-        crcs: &[(u64, u32)],
-        out: &mut Vec<u8>,
-    ) -> Range<usize> {
-        out.put_u8(tag::SET);
-        out.put_u32_le(pg);
-        let start = out.len();
-        entry.encode(out);
-        let encoded = start..out.len();
-        out.put_u8(crcs.len() as u8);
-        for (cell, crc) in crcs {
-            out.put_u40(*cell);
-            out.put_u32_le(*crc);
-        }
-        encoded
+impl<'a> MetaRecord<'a> {
+    /// Appends a `Tail` record.
+    pub fn encode_tail(point: LogPoint, out: &mut Vec<u8>) {
+        out.put_u8(tag::TAIL);
+        out.put_u64_le(point.lsn);
+        out.put_u32_le(point.chain);
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Set { pg, entry, crcs } => _ = Self::encode_set(*pg, entry, crcs, out),
-            Self::Delete { pg, key } => {
-                out.put_u8(tag::DELETE);
-                out.put_u32_le(*pg);
-                out.put_u32_le(key.layer);
-                out.put_u32_le(key.chunk);
-            }
-            Self::Tail(point) => {
-                out.put_u8(tag::TAIL);
-                out.put_u64_le(point.lsn);
-                out.put_u32_le(point.chain);
-            }
-            Self::Table(item) => item.encode(out),
-        }
-    }
-
-    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
+    pub fn decode(r: &mut Reader<'a>) -> Option<Self> {
         Some(match r.u8().ok()? {
-            tag::SET => {
-                let (pg, entry) = (r.u32().ok()?, Entry::decode(r)?);
-                let crcs = r.u8().ok()?;
-                let crcs = (0..crcs)
-                    .map(|_| Some((r.u40().ok()?, r.u32().ok()?)))
-                    .collect::<Option<_>>()?;
-                Self::Set { pg, entry, crcs }
-            }
-            tag::DELETE => Self::Delete {
-                pg: r.u32().ok()?,
-                key: ChunkKey { layer: r.u32().ok()?, chunk: r.u32().ok()? },
-            },
+            tag::ENTRY => Self::Entry(EntryChange::decode(r)?),
             tag::TAIL => Self::Tail(LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? }),
             other => Self::Table(TableItem::decode(other, r)?),
         })
@@ -172,12 +207,20 @@ impl TableItem {
                 out.put_u8(tag::PG_GONE);
                 out.put_u32_le(local);
             }
-            Self::Layer { local, layer, volume, deleted, forget } => {
+            Self::Layer { local, row } => {
                 out.put_u8(tag::LAYER);
                 out.put_u32_le(local);
-                out.put_u64_le(layer.0);
-                out.put_u64_le(volume.0);
-                out.put_u8(u8::from(deleted) | u8::from(forget) << 1);
+                out.put_u32_le(row.tree);
+                out.put_u64_le(row.layer.0);
+                out.put_u64_le(row.volume.0);
+                let LayerRow { deleted, forget, purged, .. } = row;
+                out.put_u8(u8::from(deleted) | u8::from(forget) << 1 | u8::from(purged) << 2);
+            }
+            Self::Lost(keys) => {
+                out.put_u8(tag::LOST);
+                out.put_u32_le(keys.pg);
+                keys.first.encode(out);
+                keys.last.encode(out);
             }
             Self::LayerGone { local } => {
                 out.put_u8(tag::LAYER_GONE);
@@ -206,7 +249,7 @@ impl TableItem {
         }
     }
 
-    fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
+    pub fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
         Some(match kind {
             tag::VOLUME => {
                 Self::Volume { volume: VolumeId(r.u64().ok()?), epoch: HeadEpoch(r.u32().ok()?) }
@@ -218,12 +261,20 @@ impl TableItem {
             },
             tag::PG_GONE => Self::PgGone { local: r.u32().ok()? },
             tag::LAYER => {
-                let (local, layer, volume) =
-                    (r.u32().ok()?, LayerId(r.u64().ok()?), VolumeId(r.u64().ok()?));
+                let (local, tree) = (r.u32().ok()?, r.u32().ok()?);
+                let (layer, volume) = (LayerId(r.u64().ok()?), VolumeId(r.u64().ok()?));
                 let flags = r.u8().ok()?;
-                let (deleted, forget) = (flags & 1 != 0, flags & 2 != 0);
-                Self::Layer { local, layer, volume, deleted, forget }
+                let (deleted, forget, purged) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
+                Self::Layer {
+                    local,
+                    row: LayerRow { layer, volume, tree, deleted, forget, purged },
+                }
             }
+            tag::LOST => Self::Lost(KeyRange {
+                pg: r.u32().ok()?,
+                first: ChunkKey::decode(r)?,
+                last: ChunkKey::decode(r)?,
+            }),
             tag::LAYER_GONE => Self::LayerGone { local: r.u32().ok()? },
             tag::VOLUME_GONE => Self::VolumeGone { volume: VolumeId(r.u64().ok()?) },
             tag::WATERMARKS_GONE => Self::WatermarksGone { volume: VolumeId(r.u64().ok()?) },

@@ -1,145 +1,177 @@
 //! The format of the root, which a checkpoint writes and recovery starts from
 //! (docs/internals/formats/store.md, "Root").
 //!
-//! It lists the index and checksum pages, the table rows and the replay positions of both logs.
-//! Each generation has two copies, and the previous generation is kept until the new one is
-//! durable.
+//! Its body lists the table rows, the index and checksum pages and the cells that entries reference.
+//! It may have gigabytes, so it is written and read in pieces. The header is written last.
+
+use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes};
 
+use crate::index::{Image, PageSummary};
 use crate::ondisk::batch::LogPoint;
-use crate::ondisk::codec::{GetLe, PutLe, Reader, Seal};
-use crate::ondisk::layout::CELL_BYTES;
-use crate::ondisk::meta_record::{MetaRecord, TableItem};
+use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::layout::{CELL_BYTES, Layout, ZONE_CELLS, ZONE_SLOTS};
+use crate::ondisk::meta_record::TableItem;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01RT";
-/// The body has one checksum per this many bytes.
-const PIECE_BYTES: usize = 512 << 10;
 const CRC_AT: usize = 8;
-/// Size of the header before the body checksums, in bytes.
-const FIXED_BYTES: usize = 64;
-/// Size of an index page reference: pg u32, start u64, depth u8, cell u40, crc u32.
-pub const INDEX_REF_BYTES: u64 = 22;
-/// Size of a checksum page reference: number u32, cell u40, crc u32.
-pub const CRC_REF_BYTES: u64 = 13;
+/// Size of each piece of the body but the last, in bytes.
+pub const PIECE_BYTES: usize = 128 << 10;
+/// Size of the end of a piece: root ID u64, number u32, checksum u32.
+const TRAILER_BYTES: usize = 16;
+/// The size of each kind of record, in bytes.
+pub const INDEX_REF_BYTES: u64 = 14 + PageSummary::BYTES as u64;
+pub const CRC_REF_BYTES: u64 = 14;
+pub const LAYER_BLOCKS_BYTES: u64 = 13;
+const ZONE_HEAD_BYTES: u64 = 7;
+const RECORD_BYTES_MAX: usize = ZONE_HEAD_BYTES as usize + 4 * ZONE_SLOTS;
 
-/// The hash range of an index page and the location of its image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IndexRef {
-    pub pg: u32,
-    pub start: u64,
-    pub depth: u8,
-    pub cell: u64,
-    pub crc: u32,
+/// Table rows have the tags of the metadata log.
+mod tag {
+    pub const PADDING: u8 = 0;
+    pub const INDEX_PAGE: u8 = 32;
+    pub const CRC_PAGE: u8 = 33;
+    pub const ZONE: u8 = 34;
+    pub const FULL_ZONE: u8 = 35;
+    pub const LAYER_BLOCKS: u8 = 36;
 }
 
-/// The location of a checksum page's image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CrcRef {
-    pub number: u64,
-    pub cell: u64,
-    pub crc: u32,
+/// Returns the most bytes that the checksum pages and the zones of a disk take in a root, with the
+/// trailers of a root that fills its region.
+pub fn bytes_for_disk(layout: &Layout) -> u64 {
+    let cells = layout.cells.cells;
+    let zones = cells.div_ceil(ZONE_CELLS) * ZONE_HEAD_BYTES + cells.div_ceil(32) * 4;
+    let trailers = layout.root_bytes().div_ceil(PIECE_BYTES as u64) * TRAILER_BYTES as u64;
+    layout.crc_pages() * CRC_REF_BYTES + zones + trailers
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Root {
-    pub generation: u64,
-    pub meta: LogPoint,
-    pub data: LogPoint,
-    pub index: Vec<IndexRef>,
-    pub crcs: Vec<CrcRef>,
-    pub tables: Vec<TableItem>,
-}
-
-/// A verified header, whose body has not been read yet.
+/// One record of the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RootRecord {
+    Table(TableItem),
+    /// The number of data cells that the entries of a layer reference.
+    LayerBlocks {
+        layer: u32,
+        blocks: u64,
+    },
+    IndexPage {
+        pg: u32,
+        summary: PageSummary,
+        image: Image,
+    },
+    CrcPage {
+        number: u64,
+        image: Image,
+    },
+    /// The cells of a zone that entries reference, as one word per slot. Missing words are zero.
+    Zone {
+        number: u32,
+        words: Vec<u32>,
+    },
+    /// Entries reference every cell of the zone.
+    FullZone {
+        number: u32,
+    },
+}
+
+impl RootRecord {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Table(item) => item.encode(out),
+            Self::LayerBlocks { layer, blocks } => {
+                out.put_u8(tag::LAYER_BLOCKS);
+                out.put_u32_le(*layer);
+                out.put_u64_le(*blocks);
+            }
+            Self::IndexPage { pg, summary, image } => {
+                out.put_u8(tag::INDEX_PAGE);
+                out.put_u32_le(*pg);
+                summary.encode(out);
+                image.encode(out);
+            }
+            Self::CrcPage { number, image } => {
+                out.put_u8(tag::CRC_PAGE);
+                out.put_u32_le(*number as u32);
+                image.encode(out);
+            }
+            Self::Zone { number, words } => {
+                out.put_u8(tag::ZONE);
+                out.put_u32_le(*number);
+                out.put_u16_le(words.len() as u16);
+                out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+            }
+            Self::FullZone { number } => {
+                out.put_u8(tag::FULL_ZONE);
+                out.put_u32_le(*number);
+            }
+        }
+    }
+
+    fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
+        Some(match kind {
+            tag::LAYER_BLOCKS => Self::LayerBlocks { layer: r.u32().ok()?, blocks: r.u64().ok()? },
+            tag::INDEX_PAGE => Self::IndexPage {
+                pg: r.u32().ok()?,
+                summary: PageSummary::decode(r)?,
+                image: Image::decode(r)?,
+            },
+            tag::CRC_PAGE => {
+                Self::CrcPage { number: r.u32().ok()?.into(), image: Image::decode(r)? }
+            }
+            tag::ZONE => {
+                let number = r.u32().ok()?;
+                let count =
+                    Some(usize::from(r.u16().ok()?)).filter(|count| *count <= ZONE_SLOTS)?;
+                let words = r.bytes(4 * count).ok()?.as_chunks().0;
+                Self::Zone {
+                    number,
+                    words: words.iter().copied().map(u32::from_le_bytes).collect(),
+                }
+            }
+            tag::FULL_ZONE => Self::FullZone { number: r.u32().ok()? },
+            other => Self::Table(TableItem::decode(other, r)?),
+        })
+    }
+}
+
+/// The first cell of a root.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RootHeader {
     pub generation: u64,
+    /// Differs between all attempts to write a root, and is repeated in each piece.
+    pub id: u64,
+    /// The positions from which the logs are replayed.
     pub meta: LogPoint,
     pub data: LogPoint,
-    pub body_bytes: usize,
-    index: usize,
-    crcs: usize,
-    piece_crcs: Vec<u32>,
+    /// The end of the metadata log when the body was complete. The body may reflect records up to here.
+    pub meta_end: u64,
+    /// The size of all index entries at the position `meta`, in bytes.
+    pub entry_bytes: u64,
+    /// Size of the body in bytes, a multiple of the cell size.
+    pub body_bytes: u64,
 }
 
-impl Root {
-    /// Encodes the header cell and the body, padded to whole cells.
+impl RootHeader {
     pub fn encode(&self, seal: Seal) -> Bytes {
-        let body = self.encode_body();
-        let pieces: Vec<u32> = body.chunks(PIECE_BYTES).map(|p| seal.sum(p)).collect();
-        let mut out = Vec::with_capacity(CELL_BYTES as usize + body.len() + CELL_BYTES as usize);
+        let mut out = Vec::with_capacity(CELL_BYTES as usize);
         out.put_slice(&MAGIC);
         out.put_u32_le(0);
-        out.put_u32_le(pieces.len() as u32);
         out.put_u64_le(self.generation);
+        out.put_u64_le(self.id);
         for point in [self.meta, self.data] {
             out.put_u64_le(point.lsn);
             out.put_u32_le(point.chain);
         }
-        out.put_u64_le(body.len() as u64);
-        out.put_u32_le(self.index.len() as u32);
-        out.put_u32_le(self.crcs.len() as u32);
-        debug_assert_eq!(out.len(), FIXED_BYTES);
-        pieces.iter().for_each(|crc| out.put_u32_le(*crc));
-        assert!(out.len() <= CELL_BYTES as usize, "the header is one cell");
+        for field in [self.meta_end, self.entry_bytes, self.body_bytes] {
+            out.put_u64_le(field);
+        }
         out.resize(CELL_BYTES as usize, 0);
         let crc = seal.sum(&out);
         out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
-        out.extend_from_slice(&body);
-        out.resize(out.len().next_multiple_of(CELL_BYTES as usize), 0);
         Bytes::from(out)
     }
 
-    /// Returns `None` if the body does not match the header or is malformed.
-    pub fn decode(header: &RootHeader, body: &[u8], seal: Seal) -> Option<Self> {
-        let body = body.get(..header.body_bytes)?;
-        let crcs = body.chunks(PIECE_BYTES).map(|p| seal.sum(p));
-        if !crcs.eq(header.piece_crcs.iter().copied()) {
-            return None;
-        }
-        let mut r = Reader::new(body);
-        let mut root = Self {
-            generation: header.generation,
-            meta: header.meta,
-            data: header.data,
-            ..Self::default()
-        };
-        for _ in 0..header.index {
-            let (pg, start, depth) = (r.u32().ok()?, r.u64().ok()?, r.u8().ok()?);
-            root.index.push(IndexRef { pg, start, depth, cell: r.u40().ok()?, crc: r.u32().ok()? });
-        }
-        for _ in 0..header.crcs {
-            let number = u64::from(r.u32().ok()?);
-            root.crcs.push(CrcRef { number, cell: r.u40().ok()?, crc: r.u32().ok()? });
-        }
-        while !r.is_empty() {
-            let MetaRecord::Table(item) = MetaRecord::decode(&mut r)? else { return None };
-            root.tables.push(item);
-        }
-        Some(root)
-    }
-
-    fn encode_body(&self) -> Vec<u8> {
-        let mut body = Vec::new();
-        for page in &self.index {
-            body.put_u32_le(page.pg);
-            body.put_u64_le(page.start);
-            body.put_u8(page.depth);
-            body.put_u40(page.cell);
-            body.put_u32_le(page.crc);
-        }
-        for page in &self.crcs {
-            body.put_u32_le(page.number as u32);
-            body.put_u40(page.cell);
-            body.put_u32_le(page.crc);
-        }
-        self.tables.iter().for_each(|item| item.encode(&mut body));
-        body
-    }
-}
-
-impl RootHeader {
     /// Parses and verifies a header cell. `room` is the copy's capacity after the header, in bytes.
     pub fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<Self> {
         let cell = cell.get(..CELL_BYTES as usize)?;
@@ -152,16 +184,120 @@ impl RootHeader {
             return None;
         }
         let mut r = Reader::new(&cell[CRC_AT + 4..]);
-        let pieces = r.u32().ok()? as usize;
-        let generation = r.u64().ok()?;
-        let meta = LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? };
-        let data = LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? };
-        let body_bytes = r.u64().ok()?;
-        let (index, crcs) = (r.u32().ok()? as usize, r.u32().ok()? as usize);
-        let body_bytes = usize::try_from(body_bytes).ok().filter(|b| *b as u64 <= room)?;
-        let refs = index as u64 * INDEX_REF_BYTES + crcs as u64 * CRC_REF_BYTES;
-        let fits = pieces == body_bytes.div_ceil(PIECE_BYTES) && refs <= body_bytes as u64;
-        let piece_crcs = (0..pieces).map(|_| r.u32().ok()).collect::<Option<Vec<u32>>>()?;
-        fits.then_some(Self { generation, meta, data, body_bytes, index, crcs, piece_crcs })
+        let header = Self {
+            generation: r.u64().ok()?,
+            id: r.u64().ok()?,
+            meta: LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? },
+            data: LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? },
+            meta_end: r.u64().ok()?,
+            entry_bytes: r.u64().ok()?,
+            body_bytes: r.u64().ok()?,
+        };
+        (header.body_bytes <= room && header.body_bytes.is_multiple_of(CELL_BYTES))
+            .then_some(header)
+    }
+
+    pub fn pieces(&self) -> u64 {
+        self.body_bytes.div_ceil(PIECE_BYTES as u64)
+    }
+
+    /// Returns the offset of a piece within the root, and its length, in bytes.
+    pub fn piece_range(&self, number: u64) -> (u64, u64) {
+        let start = number * PIECE_BYTES as u64;
+        (CELL_BYTES + start, (self.body_bytes - start).min(PIECE_BYTES as u64))
+    }
+
+    /// Returns the content of a piece, if it is intact and belongs in this place.
+    pub fn open_piece<'a>(&self, number: u64, piece: &'a [u8], seal: Seal) -> Option<&'a [u8]> {
+        let (summed, crc) = piece.split_last_chunk()?;
+        let (content, trailer) =
+            summed.split_at_checked(piece.len().checked_sub(TRAILER_BYTES)?)?;
+        let mut r = Reader::new(trailer);
+        let is_in_place = r.u64().ok()? == self.id && u64::from(r.u32().ok()?) == number;
+        (is_in_place && seal.sum(summed) == u32::from_le_bytes(*crc)).then_some(content)
+    }
+}
+
+/// Encodes a body record by record, and cuts it into pieces.
+pub struct BodyWriter {
+    id: u64,
+    seal: Seal,
+    /// The bytes that follow the last complete piece.
+    rest: Vec<u8>,
+    /// The complete pieces that were not taken yet, each with its offset within the root.
+    pieces: VecDeque<(u64, Bytes)>,
+    body_bytes: u64,
+}
+
+impl BodyWriter {
+    /// Starts the body of the root with this ID.
+    pub fn new(id: u64, seal: Seal) -> Self {
+        Self { id, seal, rest: Vec::new(), pieces: VecDeque::new(), body_bytes: 0 }
+    }
+
+    pub fn push(&mut self, record: &RootRecord) {
+        record.encode(&mut self.rest);
+        if self.rest.len() >= PIECE_BYTES - TRAILER_BYTES {
+            let rest = self.rest.split_off(PIECE_BYTES - TRAILER_BYTES);
+            self.end_piece();
+            self.rest = rest;
+        }
+    }
+
+    /// Completes the last piece, and returns the size of the body in bytes.
+    pub fn finish(&mut self) -> u64 {
+        if !self.rest.is_empty() {
+            self.end_piece();
+        }
+        self.body_bytes
+    }
+
+    fn end_piece(&mut self) {
+        let mut piece = std::mem::take(&mut self.rest);
+        let len = (piece.len() + TRAILER_BYTES).next_multiple_of(CELL_BYTES as usize);
+        piece.resize(len - TRAILER_BYTES, tag::PADDING);
+        piece.put_u64_le(self.id);
+        piece.put_u32_le((self.body_bytes / PIECE_BYTES as u64) as u32);
+        piece.put_u32_le(self.seal.sum(&piece));
+        self.pieces.push_back((CELL_BYTES + self.body_bytes, Bytes::from(piece)));
+        self.body_bytes += len as u64;
+    }
+
+    /// Takes the next complete piece, with its offset within the root.
+    pub fn take_piece(&mut self) -> Option<(u64, Bytes)> {
+        self.pieces.pop_front()
+    }
+
+    pub fn has_piece(&self) -> bool {
+        !self.pieces.is_empty()
+    }
+}
+
+/// Decodes the records of a body, which may span its pieces.
+#[derive(Default)]
+pub struct BodyReader {
+    rest: Vec<u8>,
+}
+
+impl BodyReader {
+    /// Adds the content of the next piece, and passes the records that are complete to `apply`.
+    /// Returns `None` if one is malformed, or if `apply` does.
+    pub fn feed(
+        &mut self,
+        content: &[u8],
+        is_last: bool,
+        mut apply: impl FnMut(RootRecord) -> Option<()>,
+    ) -> Option<()> {
+        self.rest.extend_from_slice(content);
+        let kept = if is_last { 0 } else { RECORD_BYTES_MAX };
+        let mut r = Reader::new(&self.rest);
+        while r.remaining() > kept {
+            match r.u8().ok()? {
+                tag::PADDING => {}
+                kind => apply(RootRecord::decode(kind, &mut r)?)?,
+            }
+        }
+        self.rest.drain(..self.rest.len() - r.remaining());
+        Some(())
     }
 }

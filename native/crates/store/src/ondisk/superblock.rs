@@ -1,7 +1,12 @@
 //! The format of the superblock, which occupies the first and the last cell of the disk
 //! (docs/internals/formats/store.md, "Superblock").
 //!
-//! Only formatting and growth write it, apart from the repair of a corrupt copy.
+//! Only formatting and growth write it, apart from the repair of a corrupt copy. A log device has a
+//! label instead, which names its store.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes};
 use shoal_types::{DiskId, checksum::crc32c};
@@ -11,12 +16,14 @@ use crate::ondisk::layout::{CELL_BYTES, Layout, Region};
 use crate::params::Identity;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01SB";
+/// The magic number of a log device's label.
+const LABEL_MAGIC: [u8; 8] = *b"SHOAL\x01LG";
 /// The marker in cell 0 while a format is in progress. It declares the rest of the disk invalid.
 pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
 pub const FORMAT_MAJOR: u16 = 1;
-pub const FORMAT_MINOR: u16 = 4;
-/// The oldest supported minor version. Versions 1.0 to 1.3 were never released.
-const FORMAT_MINOR_MIN: u16 = 4;
+pub const FORMAT_MINOR: u16 = 5;
+/// The oldest supported minor version. Versions 1.0 to 1.4 were never released.
+const FORMAT_MINOR_MIN: u16 = 5;
 /// Blocks per chunk. This version supports only 32, the width of its block masks.
 pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
 /// CRC-32/AUTOSAR over the stored bytes, then layer and block.
@@ -38,6 +45,9 @@ const DEVICE_CELLS_AT: usize = 96;
 const CELLS_LENGTH_AT: usize = 172;
 /// The offset of the partition table in a master boot record.
 const MBR_TABLE_AT: usize = 446;
+/// The offset and the maximum length of the log device's path, which ends with a zero byte.
+const LOG_PATH_AT: usize = 2048;
+const LOG_PATH_BYTES_MAX: usize = 1024;
 
 /// The decoded superblock of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +88,13 @@ impl Superblock {
         Self { identity, generation: 1, compat_features, layout }
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    /// Returns the path of the log device at format time, as recorded in the superblock `image`.
+    pub fn log_path(image: &[u8]) -> Option<PathBuf> {
+        let path = image.get(LOG_PATH_AT..)?.split(|byte| *byte == 0).next()?;
+        (!path.is_empty()).then(|| OsStr::from_bytes(path).into())
+    }
+
+    pub(crate) fn encode(&self, log_path: Option<&Path>) -> Bytes {
         let mut out = Vec::with_capacity(CELL_BYTES as usize);
         out.put_slice(&MAGIC);
         out.put_u32_le(0);
@@ -102,15 +118,16 @@ impl Superblock {
             out.put_u64_le(region.first);
             out.put_u64_le(region.cells);
         }
-        // The log device; zeros mean this disk.
-        out.put_bytes(0, 16);
+        let pages = self.layout.pages.unwrap_or(Region { first: 0, cells: 0 });
+        out.put_u64_le(pages.first);
+        out.put_u64_le(pages.cells);
         out.put_u64_le(self.layout.map.first);
         out.put_u64_le(self.layout.map.cells);
         put_protective_mbr(&mut out);
-        out.resize(CELL_BYTES as usize, 0);
-        let crc = crc32c(&out);
-        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
-        Bytes::from(out)
+        out.resize(LOG_PATH_AT, 0);
+        let path = log_path.map(|path| path.as_os_str().as_bytes());
+        out.put_slice(path.filter(|path| path.len() <= LOG_PATH_BYTES_MAX).unwrap_or_default());
+        sealed(out)
     }
 
     /// Returns the valid superblock `image` with the sizes of the grown `layout`. It preserves the
@@ -119,22 +136,16 @@ impl Superblock {
         let mut out = image.to_vec();
         out[DEVICE_CELLS_AT..][..8].copy_from_slice(&layout.device_cells.to_le_bytes());
         out[CELLS_LENGTH_AT..][..8].copy_from_slice(&layout.cells.cells.to_le_bytes());
-        out[CRC_AT..CRC_AT + 4].fill(0);
-        let crc = crc32c(&out);
-        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
-        Bytes::from(out)
+        sealed(out)
     }
 
     /// Encodes the superblock as a store of format 1.`minor` without incompatible features.
     #[cfg(test)]
     pub(crate) fn encode_with_minor(&self, minor: u16) -> Vec<u8> {
-        let mut out = self.encode().to_vec();
+        let mut out = self.encode(None).to_vec();
         out[14..16].copy_from_slice(&minor.to_le_bytes());
         out[16..24].fill(0);
-        out[CRC_AT..CRC_AT + 4].fill(0);
-        let crc = crc32c(&out);
-        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
-        out
+        sealed(out).to_vec()
     }
 
     pub(crate) fn parse(cell: &[u8]) -> Parsed {
@@ -149,6 +160,38 @@ impl Superblock {
         }
         parse_fields(&cell[CRC_AT + 4..]).unwrap_or(Parsed::Damaged)
     }
+}
+
+/// Returns the label that marks a log device as that of this store.
+pub(crate) fn encode_label(identity: &Identity) -> Bytes {
+    let mut out = Vec::with_capacity(CELL_BYTES as usize);
+    out.put_slice(&LABEL_MAGIC);
+    out.put_u32_le(0);
+    out.put_slice(&identity.cluster_id);
+    out.put_slice(&identity.store_uuid);
+    out.put_u64_le(identity.disk.0);
+    out.put_u64_le(identity.incarnation);
+    put_protective_mbr(&mut out);
+    sealed(out)
+}
+
+/// Returns the store that a log device belongs to, if `bytes` start with a valid label.
+pub(crate) fn parse_label(bytes: &[u8]) -> Option<Identity> {
+    let cell = bytes.get(..CELL_BYTES as usize)?;
+    let mut r = Reader::new(&cell[CRC_AT + 4..]);
+    let (cluster_id, store_uuid) = (r.array().ok()?, r.array().ok()?);
+    let (disk, incarnation) = (DiskId(r.u64().ok()?), r.u64().ok()?);
+    let identity = Identity { cluster_id, disk, store_uuid, incarnation };
+    (encode_label(&identity) == cell).then_some(identity)
+}
+
+/// Pads a superblock or a label to one cell, and sets its checksum.
+fn sealed(mut out: Vec<u8>) -> Bytes {
+    out.resize(CELL_BYTES as usize, 0);
+    out[CRC_AT..CRC_AT + 4].fill(0);
+    let crc = crc32c(&out);
+    out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+    Bytes::from(out)
 }
 
 /// Completes the first sector as a protective MBR (UEFI specification, section 5.2.3). Tools that do
@@ -189,13 +232,13 @@ fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
         && r.u16().ok()? == 4;
     let (roots, data_log) = (region(&mut r)?, region(&mut r)?);
     let (meta_log, cells) = (region(&mut r)?, region(&mut r)?);
-    let log_device_is_this = r.array().ok()? == [0; 16];
+    let pages = Some(region(&mut r)?).filter(|pages| pages.cells > 0);
     let map = match compat_features & COMPAT_MAP {
         0 => Region { first: 0, cells: 0 },
         _ => region(&mut r)?,
     };
-    let layout = Layout { device_cells, roots, data_log, meta_log, map, cells };
-    if !supported || !log_device_is_this || !layout.is_valid() {
+    let layout = Layout { device_cells, roots, data_log, meta_log, map, cells, pages };
+    if !supported || !layout.is_valid() {
         return Some(Parsed::Damaged);
     }
     let identity = Identity { cluster_id, disk, store_uuid, incarnation };

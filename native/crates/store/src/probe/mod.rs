@@ -3,7 +3,8 @@
 //! The caller does the reads. The runtime formats a disk that holds any data only if the operator
 //! confirms it.
 
-use crate::ondisk::superblock::{FORMATTING, Parsed, Superblock};
+use crate::ondisk::superblock::{FORMATTING, Parsed, Superblock, parse_label};
+use crate::params::Identity;
 
 /// Number of bytes that [`probe`] needs from each end of the disk, or the whole disk if it is
 /// smaller.
@@ -18,6 +19,8 @@ pub enum Probe {
     Unfinished,
     /// A Shoal store, with its newest valid superblock.
     Shoal(Box<Superblock>),
+    /// The log device of a Shoal store.
+    Log(Identity),
     /// A file system, a partition table, an array member or unrecognized data.
     Foreign {
         /// A description for messages, such as "XFS".
@@ -100,6 +103,9 @@ pub fn probe(first: &[u8], last: &[u8]) -> Probe {
     let tail = last.len().saturating_sub(last.len() % 4096);
     let tail = last.get(tail.saturating_sub(4096)..tail).unwrap_or_default();
     let copies = [Superblock::parse(first), Superblock::parse(tail)];
+    if let Some(identity) = parse_label(first) {
+        return Probe::Log(identity);
+    }
     // A superblock only at the end may be a leftover beneath a newer foreign file system.
     if copies[0] == Parsed::None
         && let Some(what) = foreign(first, last)
@@ -108,6 +114,9 @@ pub fn probe(first: &[u8], last: &[u8]) -> Probe {
     }
     if let Some(store) = classify_superblocks(&copies) {
         return store;
+    }
+    if let Some(identity) = parse_label(tail) {
+        return Probe::Log(identity);
     }
     if copies.contains(&Parsed::Damaged) {
         return Probe::Damaged;

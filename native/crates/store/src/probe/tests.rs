@@ -56,7 +56,7 @@ fn recognizes_ext_mbr_and_signatures_at_the_end() {
 #[test]
 fn one_valid_superblock_is_enough() {
     let expected = superblock();
-    let encoded = expected.encode();
+    let encoded = expected.encode(None);
     let (first, last) = (with(0, &encoded), with(PROBE_BYTES - 4096, &encoded));
     let found = Probe::Shoal(Box::new(expected));
     assert_eq!(probe(&first, &last), found);
@@ -84,7 +84,7 @@ fn unrecognized_data_is_foreign() {
 fn a_newer_format_is_not_reported_as_damage() {
     let newer = |major, incompat| Probe::Newer { major, incompat };
     for (at, newer) in [(12, newer(5, 0)), (16, newer(1, 4)), (24, newer(1, 4))] {
-        let mut bytes = superblock().encode().to_vec();
+        let mut bytes = superblock().encode(None).to_vec();
         bytes[at] ^= 4;
         bytes[8..12].fill(0);
         let crc = shoal_types::checksum::crc32c(&bytes);
@@ -104,7 +104,7 @@ fn pre_release_formats_are_reported_as_obsolete() {
 /// A superblock with a single flipped bit is never valid.
 #[test]
 fn every_flipped_bit_is_detected() {
-    let encoded = superblock().encode();
+    let encoded = superblock().encode(None);
     for bit in 0..encoded.len() * 8 {
         let mut bytes = encoded.to_vec();
         bytes[bit / 8] ^= 1 << (bit % 8);

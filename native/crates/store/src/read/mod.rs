@@ -6,16 +6,18 @@
 //! lookup has changed, and the read restarts. The first mismatch always restarts it, because a
 //! checksum that arrived after the data may belong to newer data without the lookup appearing
 //! changed.
+//!
+//! A lookup may have to wait for an index page. Later ops on its blocks then wait for it.
 
 mod failed_cells;
+pub(crate) mod index_pages;
 mod list;
-pub(crate) mod lookahead;
 mod plan;
-mod resolve;
+pub(crate) mod resolve;
 
 pub use plan::{CellRead, ReadPlan};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
@@ -23,23 +25,25 @@ use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
-use crate::index::entry::find_encoded;
-use crate::index::{Place, Stamp};
+use crate::index::{Image, IndexedBlock, NotCached, Pins, Place, Stamp};
 use crate::integrity::repair::{CorruptBlock, Replacement};
 use crate::io::IoKind;
-use crate::ondisk::layout::{CELL_BYTES, SLOT_CELLS};
+use crate::ondisk::layout::CELL_BYTES;
 use crate::read::failed_cells::FailedCells;
+use crate::read::list::List;
+use crate::read::resolve::Resolve;
 use crate::state::crc_table::{CrcTable, UNKNOWN};
-use crate::state::dirty::Content;
-use crate::state::{BlockAt, Newest, State};
+use crate::state::dirty::{Content, DirtyBlock};
+use crate::state::{BlockAt, State};
 use crate::store::{IoUse, Store};
-use crate::write::change::{LOST_MARKER, check_range};
+use crate::write::change::{Change, DIRECT_BLOCKS_MIN, LOST_MARKER, check_range};
+use crate::write::commit::PendingOp;
 
 /// Maximum number of restarts of one read.
 const RESTARTS_MAX: u32 = 8;
 
 #[derive(Clone, Copy)]
-struct Request {
+pub(crate) struct Request {
     token: u64,
     pg: PgId,
     layer: LayerId,
@@ -91,11 +95,42 @@ struct Read {
     left: u32,
     /// The first block whose cell or checksum page could not be read.
     bad: Option<u64>,
+    /// Its index pages, if it has waited for them or restarted.
+    _pins: Pins,
 }
 
 enum Waiting {
+    /// With the number of the first op that follows it.
+    Read(Request, u64),
+    List(Box<List>),
+    Reply(u64, Result<StoreReply, StoreError>),
+}
+
+/// A request that looks up a run of blocks.
+pub(crate) enum Lookup {
     Read(Request),
-    List(u64, StoreOp),
+    Resolve(Resolve),
+}
+
+/// A lookup that waits for index pages.
+struct Loading {
+    pins: Pins,
+    /// The number of the first op that follows it.
+    next_op: u64,
+    lookup: Lookup,
+}
+
+impl Lookup {
+    fn depends_on(&self, change: &Change) -> bool {
+        match (self, change) {
+            (Self::Read(read), _) => change.touches(read.pg, read.layer, read.block, read.blocks),
+            (Self::Resolve(run), Change::Assign(assign)) => {
+                assign.volume == run.volume
+                    && change.touches(run.pg, assign.layer, run.block, run.blocks)
+            }
+            (Self::Resolve(_), change) => !matches!(change, Change::Raise(_)),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -104,9 +139,11 @@ pub(crate) struct Reads {
     next: u64,
     /// Requests that wait for the op with this number to become durable.
     waiting: Vec<(u64, Waiting)>,
-    /// Checksum pages in flight: the (cell, checksum) of the requested image, and the reads that
-    /// need it.
-    pages: BTreeMap<u64, ((u64, u32), Vec<u64>)>,
+    loading: Vec<Loading>,
+    /// The lists that need more time slices.
+    lists: VecDeque<List>,
+    /// Checksum pages in flight: the requested image, and the reads that need it.
+    pages: BTreeMap<u64, (Image, Vec<u64>)>,
     /// The replacement data of each repair whose read is in flight, by token.
     pub(crate) repairs: BTreeMap<u64, Replacement>,
     /// Cells for which the disk returned an error.
@@ -117,17 +154,38 @@ pub(crate) struct Reads {
 
 impl Reads {
     pub fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.waiting.is_empty()
+        self.running.is_empty()
+            && self.waiting.is_empty()
+            && self.loading.is_empty()
+            && self.lists.is_empty()
     }
 
     pub fn drain_tokens(&mut self) -> Vec<u64> {
         self.repairs.clear();
-        let waiting = std::mem::take(&mut self.waiting).into_iter().map(|(_, w)| match w {
-            Waiting::Read(request) => request.token,
-            Waiting::List(token, _) => token,
+        let waiting = self.waiting.drain(..).map(|(_, waiting)| match waiting {
+            Waiting::Read(request, _) => request.token,
+            Waiting::List(list) => list.token,
+            Waiting::Reply(token, _) => token,
         });
-        let running = std::mem::take(&mut self.running);
-        waiting.chain(running.into_values().map(|r| r.request.token)).collect()
+        let loading = self.loading.drain(..).map(|loading| match loading.lookup {
+            Lookup::Read(request) => request.token,
+            Lookup::Resolve(resolve) => resolve.token,
+        });
+        let lists = self.lists.drain(..).map(|list| list.token);
+        let running =
+            std::mem::take(&mut self.running).into_values().map(|read| read.request.token);
+        waiting.chain(loading).chain(lists).chain(running).collect()
+    }
+
+    fn wait_for_pages(&mut self, pins: Pins, next_op: u64, lookup: Lookup) {
+        self.loading.push(Loading { pins, next_op, lookup });
+    }
+
+    /// Returns whether an op has to wait for a lookup or a list that was submitted before it.
+    pub fn must_precede(&self, op: &PendingOp) -> bool {
+        let drops = |list: &List| matches!(op.change, Change::DropPg { pg } if pg == list.pg);
+        self.loading.iter().any(|one| one.next_op <= op.number && one.lookup.depends_on(&op.change))
+            || self.lists.iter().any(|list| list.next_op <= op.number && drops(list))
     }
 }
 
@@ -148,9 +206,29 @@ impl Store {
 
     /// Submits a listing op, which waits for all earlier ops.
     pub(crate) fn submit_list(&mut self, token: u64, op: StoreOp) {
+        let list = List::new(token, op, self.commits.next_op());
         match self.commits.last() {
-            Some(after) => self.reads.waiting.push((after, Waiting::List(token, op))),
-            None => self.answer_list(token, op),
+            Some(after) => self.reads.waiting.push((after, Waiting::List(Box::new(list)))),
+            None => self.step_list(list),
+        }
+    }
+
+    /// Completes a list once the batch in flight, which it may reflect, is durable.
+    fn reply_when_durable(&mut self, token: u64, result: Result<StoreReply, StoreError>) {
+        match self.commits.last_in_flight() {
+            Some(after) => self.reads.waiting.push((after, Waiting::Reply(token, result))),
+            None => self.done(token, result),
+        }
+    }
+
+    /// Continues the lookups whose index pages have arrived.
+    fn start_loaded_reads(&mut self) {
+        let ready = self.reads.loading.extract_if(.., |loading| loading.pins.is_ready());
+        for Loading { pins, next_op, lookup } in ready.collect::<Vec<_>>() {
+            match lookup {
+                Lookup::Read(request) => self.start_read(request, next_op, pins),
+                Lookup::Resolve(resolve) => self.start_resolve(resolve, next_op),
+            }
         }
     }
 
@@ -160,8 +238,11 @@ impl Store {
         let ready = self.reads.waiting.extract_if(.., |(after, _)| *after < durable);
         for (_, waiting) in ready.collect::<Vec<_>>() {
             match waiting {
-                Waiting::Read(request) => self.start_read(request),
-                Waiting::List(token, op) => self.answer_list(token, op),
+                Waiting::Read(request, next_op) => {
+                    self.start_read(request, next_op, Pins::default())
+                }
+                Waiting::List(list) => self.step_list(*list),
+                Waiting::Reply(token, result) => self.done(token, result),
             }
         }
     }
@@ -191,7 +272,7 @@ impl Store {
             // A checkpoint moved the page during the read.
             return self.fetch_crc_page(page, readers);
         }
-        let image = image.filter(|i| self.seal.sum(i) == requested.1);
+        let image = image.filter(|i| self.seal.sum(i) == requested.crc);
         for number in readers {
             self.take_crcs(number, page, image.as_deref());
             self.finish_read_if_done(number);
@@ -219,21 +300,24 @@ impl Store {
 
     fn start_or_wait(&mut self, request: Request) {
         let Request { pg, layer, block, blocks, .. } = request;
+        let next_op = self.commits.next_op();
         match self.commits.last_touching(pg, layer, block, blocks) {
-            Some(after) => self.reads.waiting.push((after, Waiting::Read(request))),
-            None => self.start_read(request),
+            Some(after) => self.reads.waiting.push((after, Waiting::Read(request, next_op))),
+            None => self.start_read(request, next_op, Pins::default()),
         }
     }
 
-    fn start_read(&mut self, request: Request) {
+    fn start_read(&mut self, request: Request, next_op: u64, pins: Pins) {
+        let Request { pg, layer, block, blocks, .. } = request;
         let tables = &self.state.tables;
-        let Some(layer) = tables.live_layer(request.layer) else {
-            self.reads.repairs.remove(&request.token);
-            return self.done(request.token, Err(StoreError::NoLayer));
-        };
-        let pg = tables.pg_number(request.pg);
-
-        let count = request.blocks as usize;
+        let first = tables.locate(pg, layer, block);
+        if first.is_none() && tables.live_layer(layer).is_none() {
+            return self.fail_read(request, StoreError::NoLayer);
+        }
+        if first.is_some_and(|first| tables.is_lost(first.keys_of_all_layers(blocks))) {
+            return self.fail_read(request, StoreError::BadBlock { block });
+        }
+        let count = blocks as usize;
         let mut read = Read {
             request,
             stamps: Vec::with_capacity(if request.is_versioned() { count } else { 0 }),
@@ -241,41 +325,61 @@ impl Store {
             parts: Vec::new(),
             left: 0,
             bad: None,
+            _pins: pins,
         };
         let mut add = |stamp, fetch| {
             read.blocks.push(fetch);
             read.stamps.extend(request.is_versioned().then_some(stamp));
         };
-        match pg {
-            Some(pg) => {
-                self.look_up_run(BlockAt { pg, layer, block: request.block }, request.blocks, add)
-            }
-            None => {
-                (0..count).for_each(|_| add(Stamp::default(), Fetch::State(BlockState::Absent)))
-            }
+        let Some(first) = first else {
+            (0..count).for_each(|_| add(Stamp::default(), Fetch::State(BlockState::Absent)));
+            return self.fetch(read);
+        };
+        if self.look_up_run(first, blocks, add).is_err() {
+            let pins = self.pin_run(first, blocks);
+            return self.reads.wait_for_pages(pins, next_op, Lookup::Read(request));
+        }
+        if request.restarts > 0 {
+            // After another mismatch, `has_moved` must be able to repeat the lookup.
+            read._pins = self.pin_run(first, blocks);
         }
         self.fetch(read);
     }
 
-    /// Passes the stamp and the location of `count` consecutive blocks to `found`, in order.
-    fn look_up_run(&mut self, first: BlockAt, count: u64, mut found: impl FnMut(Stamp, Fetch)) {
-        let State { dirty, index, crcs, .. } = &mut self.state;
+    fn fail_read(&mut self, request: Request, error: StoreError) {
+        self.reads.repairs.remove(&request.token);
+        self.done(request.token, Err(error));
+    }
+
+    fn pin_run(&mut self, first: BlockAt, count: u64) -> Pins {
+        let mut pins = Pins::default();
+        first.keys(count).for_each(|key| self.state.index.load_key(key, |_| true, &mut pins));
+        pins
+    }
+
+    /// Passes the stamp and the location of `count` consecutive blocks to `found`, in order. It stops
+    /// at a block whose index page is not in memory.
+    fn look_up_run(
+        &self,
+        first: BlockAt,
+        count: u64,
+        mut found: impl FnMut(Stamp, Fetch),
+    ) -> Result<(), NotCached> {
+        let State { dirty, index, crcs, .. } = &self.state;
         let mut chunk = None;
-        let mut entry = None;
-        for at in (first.block..first.block + count).map(|block| BlockAt { block, ..first }) {
+        let mut entry = Ok(None);
+        for at in (first.block..first.block + count).map(|block| first.with(block)) {
             if at == first || at.bit() == 0 {
                 chunk = dirty.chunk(at.key());
-                entry = index.encoded(at.pg, at.key().chunk);
+                entry = index.get(at.key());
             }
-            let indexed = || {
-                entry
-                    .map_or(Newest::Nothing, |entry| Newest::Indexed(find_encoded(entry, at.bit())))
+            let (stamp, fetch) = match chunk.and_then(|chunk| chunk.get(at.bit())) {
+                Some(block) => locate_dirty(block),
+                None => locate_indexed(entry?.map(|entry| entry.find(at.bit())), crcs),
             };
-            let newest =
-                chunk.and_then(|chunk| chunk.get(at.bit())).map_or_else(indexed, Newest::Dirty);
-            let (stamp, fetch) = locate(newest, crcs);
             found(stamp, fetch);
         }
+        Ok(())
     }
 
     /// Issues one read per range of consecutive cells, and one per checksum page that is needed.
@@ -320,8 +424,9 @@ impl Store {
             return waiting.extend(readers);
         }
         let image = self.state.crcs.page(page).expect("only stored pages are read");
+        self.counters.crc_reads += 1;
         self.reads.pages.insert(page, (image, readers));
-        let kind = IoKind::Read { offset: image.0 * CELL_BYTES, len: CELL_BYTES };
+        let kind = IoKind::Read { offset: image.cell * CELL_BYTES, len: CELL_BYTES };
         self.issue(IoUse::CrcPage(page), kind);
     }
 
@@ -338,10 +443,8 @@ impl Store {
                 read.bad.get_or_insert(read.request.block + i as u64);
                 continue;
             };
-            if self.state.crcs.get(*cell).is_none() {
-                self.state.crcs.fill(page, image, *cell / SLOT_CELLS);
-            }
-            *crc = self.state.crcs.get(*cell);
+            self.state.crcs.fill(*cell, image, read.request.blocks >= DIRECT_BLOCKS_MIN);
+            *crc = Some(self.state.crcs.get_with(*cell, image));
         }
     }
 
@@ -387,7 +490,7 @@ impl Store {
     }
 
     /// Returns whether a pending op touches the block, or the block has changed since the lookup.
-    fn is_written(&mut self, read: &Read, block: u64) -> bool {
+    fn is_written(&self, read: &Read, block: u64) -> bool {
         let Request { pg, layer, .. } = read.request;
         self.commits.last_touching(pg, layer, block, 1).is_some() || self.has_moved(read, block)
     }
@@ -404,22 +507,21 @@ impl Store {
     }
 
     /// Returns whether a new lookup of the block gives a different result.
-    fn has_moved(&mut self, read: &Read, block: u64) -> bool {
-        let tables = &self.state.tables;
-        let numbers = tables.pg_number(read.request.pg).zip(tables.live_layer(read.request.layer));
-        let Some((pg, layer)) = numbers else { return true };
+    fn has_moved(&self, read: &Read, block: u64) -> bool {
+        let Request { pg, layer, .. } = read.request;
+        let Some(at) = self.state.tables.locate(pg, layer, block) else { return true };
         let used = &read.blocks[(block - read.request.block) as usize];
         let Fetch::Cell { cell, crc } = *used else { return true };
 
         let mut moved = true;
-        self.look_up_run(BlockAt { pg, layer, block }, 1, |_, fetch| {
+        let looked_up = self.look_up_run(at, 1, |_, fetch| {
             moved = match fetch {
                 // A checksum that was unavailable may have been set since by a newer write.
                 Fetch::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
                 Fetch::State(_) => true,
             }
         });
-        moved
+        moved || looked_up.is_err()
     }
 }
 
@@ -439,29 +541,28 @@ impl Read {
     }
 }
 
-/// Returns the stamp of a block and where its content is.
-fn locate(newest: Newest<'_>, crcs: &mut CrcTable) -> (Stamp, Fetch) {
-    let (stamp, cell, crc) = match newest {
-        Newest::Dirty(block) => match &block.content {
-            Content::Inline { data, crc } => {
-                let state = BlockState::Data { data: data.clone(), crc: *crc };
-                return (block.stamp, Fetch::State(state));
-            }
-            Content::Direct { cell, crc } => (block.stamp, *cell, Some(*crc)),
-            Content::Zero => return (block.stamp, Fetch::State(BlockState::Zero)),
-            Content::Pass => return (block.stamp, Fetch::State(BlockState::Pass)),
-            Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
-        },
-        Newest::Indexed(found) => match found.place {
-            Place::Cell(cell) => (found.stamp, cell, None),
-            Place::Zero => return (found.stamp, Fetch::State(BlockState::Zero)),
-            Place::Pass => return (found.stamp, Fetch::State(BlockState::Pass)),
-            Place::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
-        },
-        Newest::Nothing => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+/// Returns the stamp of a dirty block and where its content is.
+fn locate_dirty(block: &DirtyBlock) -> (Stamp, Fetch) {
+    let fetch = match &block.content {
+        Content::Inline { data, crc } => {
+            Fetch::State(BlockState::Data { data: data.clone(), crc: *crc })
+        }
+        Content::Direct { cell, crc } => Fetch::Cell { cell: *cell, crc: Some(*crc) },
+        Content::Zero => Fetch::State(BlockState::Zero),
+        Content::Pass => Fetch::State(BlockState::Pass),
+        Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
     };
-    let crc = crc.or_else(|| crcs.get(cell));
-    (stamp, Fetch::Cell { cell, crc })
+    (block.stamp, fetch)
+}
+
+/// Returns the stamp of a block that is not dirty, and where its content is.
+fn locate_indexed(found: Option<IndexedBlock>, crcs: &CrcTable) -> (Stamp, Fetch) {
+    match found.map(|found| (found.stamp, found.place)) {
+        Some((stamp, Place::Cell(cell))) => (stamp, Fetch::Cell { cell, crc: crcs.get(cell) }),
+        Some((stamp, Place::Zero)) => (stamp, Fetch::State(BlockState::Zero)),
+        Some((stamp, Place::Pass)) => (stamp, Fetch::State(BlockState::Pass)),
+        Some((_, Place::Absent)) | None => (Stamp::default(), Fetch::State(BlockState::Absent)),
+    }
 }
 
 /// Describes the corrupt block that a repair's read found.

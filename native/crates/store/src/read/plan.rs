@@ -10,7 +10,6 @@ use shoal_types::{BLOCK_BYTES, BlockState, LayerId, LayerSet, PgId, Presence, Vo
 
 use super::Fetch;
 use crate::ondisk::layout::CELL_BYTES;
-use crate::state::BlockAt;
 use crate::store::Store;
 use crate::write::change::check_range;
 
@@ -59,8 +58,8 @@ impl CellRead {
 impl Store {
     /// Plans the equivalent of `StoreOp::Read`.
     ///
-    /// Returns `None` if that op is needed: it would fail or wait for a write, a checksum is not
-    /// cached, or the blocks are neither all in memory nor all in consecutive cells.
+    /// Returns `None` if that op is needed: it would fail or wait for a write, a checksum or an
+    /// index page is not cached, or the blocks are neither all in memory nor all in consecutive cells.
     pub fn plan_read(
         &mut self,
         pg: PgId,
@@ -76,12 +75,14 @@ impl Store {
             return None;
         }
         let tables = &self.state.tables;
-        let (pg, number) = tables.pg_number(pg).zip(tables.live_layer(layer))?;
+        let at = tables
+            .locate(pg, layer, block)
+            .filter(|at| !tables.is_lost(at.keys_of_all_layers(count)))?;
         let mut states = Vec::new();
         let mut crcs = Vec::new();
         let mut first = None;
         let mut is_plain = true;
-        self.look_up_run(BlockAt { pg, layer: number, block }, count, |_, fetch| match fetch {
+        self.look_up_run(at, count, |_, fetch| match fetch {
             Fetch::State(BlockState::Pass) => states.push(BlockState::Absent),
             Fetch::State(state) => states.push(state),
             Fetch::Cell { cell, crc: Some(crc) }
@@ -90,7 +91,8 @@ impl Store {
                 crcs.push(crc)
             }
             Fetch::Cell { .. } => is_plain = false,
-        });
+        })
+        .ok()?;
         match first {
             _ if !is_plain => None,
             None => Some(ReadPlan::InMemory(states)),
@@ -101,7 +103,7 @@ impl Store {
     }
 
     /// Returns the layer to which `StoreOp::Resolve` would resolve all of these blocks, if there is
-    /// one and it holds data for each.
+    /// one, it holds data for each, and the index pages are cached.
     pub fn data_layer(
         &self,
         (volume, pg): (VolumeId, PgId),
@@ -110,7 +112,11 @@ impl Store {
         blocks: u32,
     ) -> Option<LayerId> {
         check_range(block, blocks.into()).ok()?;
-        let found = self.state.resolve((volume, pg), layers, block..block + u64::from(blocks));
+        let keys = self.state.chain_keys((volume, pg), block, blocks.into())?;
+        if !self.state.index.is_cached(keys) || self.state.tables.is_lost(keys) {
+            return None;
+        }
+        let found = self.state.resolve(keys, layers, block..block + u64::from(blocks));
         let (layer, _) = found[0];
         found.iter().all(|one| *one == (layer, Presence::Data)).then_some(layer)
     }

@@ -1,79 +1,130 @@
 //! Answers `StoreOp::Resolve`: finds the highest of several layers that holds each block of a run.
 //!
-//! It uses only the dirty map and the index, and does not wait for ops in the queue.
+//! The layers of a chunk are adjacent in the dirty map and in the index, so the cost does not depend
+//! on the number of layers that lack the chunk. It does not wait for ops in the queue.
 
-use shoal_types::{LayerId, LayerSet, PgId, Presence, VolumeId};
+use shoal_types::{LayerId, LayerSet, PgId, Presence, StoreError, StoreReply, VolumeId};
 
-use crate::index::Place;
-use crate::state::dirty::Content;
-use crate::state::{BlockAt, CHUNK, Newest, State};
+use crate::index::{Encoded, KeyRange, Pins, Place};
+use crate::read::Lookup;
+use crate::state::dirty::{Content, DirtyChunk};
+use crate::state::{BlockAt, CHUNK, State};
+use crate::store::Store;
+
+const ABSENT: (LayerId, Presence) = (LayerId(0), Presence::Absent);
+
+/// A run to resolve.
+pub(crate) struct Resolve {
+    pub token: u64,
+    pub volume: VolumeId,
+    pub pg: PgId,
+    pub layers: LayerSet,
+    pub block: u64,
+    pub blocks: u64,
+}
+
+/// What one layer holds of a chunk.
+struct Candidate<'a> {
+    layer: LayerId,
+    dirty: Option<&'a DirtyChunk>,
+    entry: Option<Encoded<'a>>,
+}
+
+impl Store {
+    /// Answers the op, or makes it wait for its pages. `next_op` is the first op that follows it.
+    pub(crate) fn start_resolve(&mut self, resolve: Resolve, next_op: u64) {
+        let Resolve { token, volume, pg, block, blocks, .. } = resolve;
+        let Some(keys) = self.state.chain_keys((volume, pg), block, blocks) else {
+            return self.done(token, Ok(StoreReply::Resolved(vec![ABSENT; blocks as usize])));
+        };
+        if self.state.tables.is_lost(keys) {
+            return self.done(token, Err(StoreError::BadBlock { block }));
+        }
+        if !self.state.index.is_cached(keys) {
+            let mut pins = Pins::default();
+            self.state.index.load(keys, |_| true, &mut pins);
+            return self.reads.wait_for_pages(pins, next_op, Lookup::Resolve(resolve));
+        }
+        let found = self.state.resolve(keys, &resolve.layers, block..block + blocks);
+        self.done(token, Ok(StoreReply::Resolved(found)));
+    }
+}
 
 impl State {
-    /// Returns the layer and the presence of each block. The layer of an absent block is 0.
-    pub(crate) fn resolve(
+    /// Returns the keys of a run in all layers of a volume, unless the store has none of them.
+    pub(crate) fn chain_keys(
         &self,
         (volume, pg): (VolumeId, PgId),
+        block: u64,
+        blocks: u64,
+    ) -> Option<KeyRange> {
+        let (pg, tree) = self.tables.pg_number(pg).zip(self.tables.tree_of(volume))?;
+        Some(BlockAt { pg, tree, layer: 0, block }.keys_of_all_layers(blocks))
+    }
+
+    /// Returns the layer and the presence of each block. The layer of an absent block is 0. The pages
+    /// of `keys` must be in memory.
+    pub(crate) fn resolve(
+        &self,
+        keys: KeyRange,
         layers: &LayerSet,
         blocks: std::ops::Range<u64>,
     ) -> Vec<(LayerId, Presence)> {
-        let absent = (LayerId::default(), Presence::Absent);
-        let Some(pg) = self.tables.pg_number(pg) else { return blocks.map(|_| absent).collect() };
         let first = blocks.start;
         let mut candidates = Vec::new();
         let resolve = |block: u64| {
             if block == first || block.is_multiple_of(CHUNK) {
-                let numbers = self.overlays.layers(volume, pg, (block / CHUNK) as u32);
-                let rows = numbers.filter_map(|number| Some((self.tables.layer(number)?, number)));
-                let selected = rows.filter(|(row, _)| !row.deleted && layers.contains(row.layer));
-                candidates.clear();
-                candidates.extend(selected.map(|(row, number)| (row.layer, number)));
-                candidates.sort_unstable();
+                let chunk = (block / CHUNK) as u32;
+                let keys = KeyRange::of_chunks(keys.pg, keys.first.tree, chunk, chunk);
+                self.find_candidates(keys, layers, &mut candidates);
             }
-            let mut found = candidates
-                .iter()
-                .rev()
-                .map(|&(id, layer)| (id, self.presence(BlockAt { pg, layer, block })));
-            found.find(|(_, presence)| *presence != Presence::Absent).unwrap_or(absent)
+            let bit = (block % CHUNK) as usize;
+            let mut found = candidates.iter().rev().map(|one| (one.layer, one.presence(bit)));
+            found.find(|(_, presence)| *presence != Presence::Absent).unwrap_or(ABSENT)
         };
         blocks.map(resolve).collect()
     }
 
-    fn presence(&self, at: BlockAt) -> Presence {
-        match self.newest(at) {
-            Newest::Dirty(block) => match block.content {
+    /// Lists the selected layers that hold a chunk, lowest first.
+    fn find_candidates<'a>(
+        &'a self,
+        keys: KeyRange,
+        layers: &LayerSet,
+        found: &mut Vec<Candidate<'a>>,
+    ) {
+        let selected = |number| {
+            let row = self.tables.layer(number).filter(|row| !row.deleted)?;
+            layers.contains(row.layer).then_some(row.layer)
+        };
+        found.clear();
+        for entry in self.index.entries(keys, |_| true) {
+            let layer = selected(entry.key().layer);
+            found.extend(layer.map(|layer| Candidate { layer, dirty: None, entry: Some(entry) }));
+        }
+        for (key, chunk) in self.dirty.range(keys) {
+            let Some(layer) = selected(key.chunk.layer) else { continue };
+            match found.iter_mut().find(|one| one.layer == layer) {
+                Some(one) => one.dirty = Some(chunk),
+                None => found.push(Candidate { layer, dirty: Some(chunk), entry: None }),
+            }
+        }
+        found.sort_unstable_by_key(|one| one.layer);
+    }
+}
+
+impl Candidate<'_> {
+    fn presence(&self, bit: usize) -> Presence {
+        if let Some(block) = self.dirty.and_then(|chunk| chunk.get(bit)) {
+            return match block.content {
                 Content::Inline { .. } | Content::Direct { .. } => Presence::Data,
                 Content::Zero => Presence::Zero,
                 Content::Pass | Content::Absent => Presence::Absent,
-            },
-            Newest::Indexed(found) => match found.place {
-                Place::Cell(_) => Presence::Data,
-                Place::Zero => Presence::Zero,
-                Place::Pass | Place::Absent => Presence::Absent,
-            },
-            Newest::Nothing => Presence::Absent,
+            };
         }
-    }
-
-    /// Builds the map of overlays, once recovery has restored the index and the dirty blocks.
-    pub(crate) fn rebuild_overlays(&mut self) {
-        let Self { tables, index, dirty, overlays, .. } = self;
-        let mut volumes = std::collections::BTreeSet::new();
-        let mut is_layered = false;
-        for (number, row) in tables.layers().filter(|(_, row)| !row.deleted) {
-            overlays.add_layer(row.volume, number);
-            is_layered |= !volumes.insert(row.volume);
-        }
-        if !is_layered {
-            return;
-        }
-        let pages = index.all().map(|(_, stored)| &stored.page);
-        let indexed = pages.flat_map(|page| {
-            page.keys().map(|chunk| crate::state::dirty::DirtyKey { pg: page.pg(), chunk })
-        });
-        for key in indexed.chain(dirty.chunks().map(|(key, _)| key)) {
-            if let Some(row) = tables.layer(key.chunk.layer).filter(|row| !row.deleted) {
-                overlays.insert(row.volume, key);
-            }
+        match self.entry.map_or(Place::Absent, |entry| entry.find(bit).place) {
+            Place::Cell(_) => Presence::Data,
+            Place::Zero => Presence::Zero,
+            Place::Pass | Place::Absent => Presence::Absent,
         }
     }
 }

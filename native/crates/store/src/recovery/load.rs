@@ -1,32 +1,28 @@
-//! The first phase of recovery: finds the newest valid root and loads its index pages and tables.
+//! The first phase of recovery: finds the newest valid root and loads its tables, its directories
+//! and its free map. Index and checksum pages are read later, on demand.
 
 use crate::error::{Damage, RecoveryError};
-use crate::index::{Index, Page};
 use crate::ondisk::codec::Seal;
-use crate::ondisk::layout::{CELL_BYTES, Layout};
-use crate::ondisk::root::{IndexRef, Root, RootHeader};
-use crate::ondisk::superblock::Superblock;
-use crate::params::Params;
-use crate::recovery::replay::Replay;
-use crate::space::Space;
+use crate::ondisk::layout::{CELL_BYTES, Layout, ZONE_SLOTS};
+use crate::ondisk::root::{BodyReader, RootHeader, RootRecord};
+use crate::params::Budget;
 use crate::state::State;
-use crate::state::crc_table::CrcTable;
-use crate::state::dirty::Dirty;
-use crate::state::tables::Tables;
 use crate::stats::RecoveryStats;
 use crate::task::Disk;
 
-/// Number of index pages read concurrently.
-const PAGE_READS: usize = 64;
+/// Number of pieces of a root that are read concurrently.
+const PIECE_READS: usize = 16;
 
-/// Returns the newest valid root. Falling back to the previous generation is safe after an
-/// interrupted checkpoint, because its cells are not reused until the next root is durable.
-pub(super) async fn find_root(
+/// Returns the newest valid root and the state that it describes. Falling back to the previous
+/// generation is safe after an interrupted checkpoint, because its cells are not reused until the
+/// next root is durable.
+pub(super) async fn load_root(
     disk: &Disk,
     layout: &Layout,
     seal: Seal,
+    budget: Budget,
     stats: &mut RecoveryStats,
-) -> Result<Root, RecoveryError> {
+) -> Result<(RootHeader, State), RecoveryError> {
     let room = layout.root_bytes() - CELL_BYTES;
     let places: Vec<u64> = (0..4).map(|i| layout.root_copy(i / 2, i % 2).offset()).collect();
     let wanted: Vec<(u64, u64)> = places.iter().map(|offset| (*offset, CELL_BYTES)).collect();
@@ -38,78 +34,57 @@ pub(super) async fn find_root(
         .collect();
     found.sort_by_key(|(header, _)| std::cmp::Reverse(header.generation));
     for (header, place) in found {
-        let len = (header.body_bytes as u64).next_multiple_of(CELL_BYTES);
-        let body = match len {
-            0 => bytes::Bytes::new(),
-            _ => match disk.read(place + CELL_BYTES, len).await {
-                Ok(body) => body,
-                Err(_) => continue,
-            },
-        };
-        stats.root_bytes += CELL_BYTES + len;
-        if let Some(root) = Root::decode(&header, &body, seal) {
-            return Ok(root);
+        stats.root_bytes += CELL_BYTES + header.body_bytes;
+        let mut state = State::new(layout, budget);
+        if load_body(disk, &header, place, seal, &mut state).await.is_some() {
+            state.tables.clear_changes();
+            state.index.set_entry_bytes(header.entry_bytes);
+            stats.index_pages = state.index.page_count();
+            return Ok((header, state));
         }
     }
-    Err(RecoveryError::Damaged { what: Damage::Root })
+    Err(damaged(Damage::Root))
 }
 
-/// Loads the index pages and tables. Checksum pages are read later, on demand.
-pub(super) async fn load_pages(
+/// Loads the root at the byte offset `place`. Returns `None` if it is unreadable or corrupt.
+async fn load_body(
     disk: &Disk,
-    superblock: &Superblock,
-    params: &Params,
-    root: &Root,
-    stats: &mut RecoveryStats,
-) -> Result<Replay, RecoveryError> {
-    let seal = Seal::new(&superblock.identity.store_uuid);
-    let space = Space::new(superblock.layout.cells);
-    let mut index = Index::new(&superblock.identity.store_uuid);
-    for refs in root.index.chunks(PAGE_READS) {
-        if let Some(bad) = refs.iter().find(|r| !space.contains(r.cell)) {
-            return Err(damaged(Damage::CellRange { cell: bad.cell }));
-        }
-        let wanted: Vec<(u64, u64)> =
-            refs.iter().map(|r| (r.cell * CELL_BYTES, CELL_BYTES)).collect();
-        let images = disk.read_all(&wanted).await;
-        for (page, image) in refs.iter().zip(images) {
-            let loaded = image.ok().and_then(|i| load_page(page, &i, seal));
-            let loaded = loaded.ok_or(damaged(Damage::IndexPage { cell: page.cell }))?;
-            stats.index_entries += loaded.len() as u64;
-            stats.index_bytes += CELL_BYTES;
-            index.load(loaded, page.cell, page.crc);
+    header: &RootHeader,
+    place: u64,
+    seal: Seal,
+    state: &mut State,
+) -> Option<()> {
+    let mut body = BodyReader::default();
+    for first in (0..header.pieces()).step_by(PIECE_READS) {
+        let ranges =
+            (first..header.pieces()).take(PIECE_READS).map(|number| header.piece_range(number));
+        let wanted: Vec<(u64, u64)> = ranges.map(|(offset, len)| (place + offset, len)).collect();
+        for (number, piece) in (first..).zip(disk.read_all(&wanted).await) {
+            let piece = piece.ok()?;
+            let is_last = number + 1 == header.pieces();
+            body.feed(header.open_piece(number, &piece, seal)?, is_last, |record| {
+                apply(record, state)
+            })?;
         }
     }
-    if let Some(pg) = index.untiled_pg() {
-        return Err(damaged(Damage::IndexTiling { pg }));
-    }
-    let mut crcs = CrcTable::new(params.budget.crc_cache_bytes);
-    for page in &root.crcs {
-        crcs.load(page.number, page.cell, page.crc);
-    }
-    let mut tables = Tables::default();
-    root.tables.iter().for_each(|item| tables.apply(*item));
-    tables.clear_changes();
-    let state = State {
-        tables,
-        index,
-        crcs,
-        space,
-        dirty: Dirty::default(),
-        layer_blocks: Default::default(),
-        overlays: Default::default(),
-        lookaheads: Default::default(),
-    };
-    Ok(Replay::new(state, root.data))
+    Some(())
 }
 
-fn load_page(expected: &IndexRef, image: &[u8], seal: Seal) -> Option<Page> {
-    let page = Page::load(image, seal)?;
-    let same = page.pg() == expected.pg
-        && page.start() == expected.start
-        && page.depth() == expected.depth
-        && page.image(seal).1 == expected.crc;
-    same.then_some(page)
+/// Returns `None` if the record contradicts the layout or an earlier record.
+fn apply(record: RootRecord, state: &mut State) -> Option<()> {
+    match record {
+        RootRecord::Table(item) => state.tables.apply(item),
+        RootRecord::LayerBlocks { layer, blocks } => _ = state.layer_blocks.insert(layer, blocks),
+        RootRecord::IndexPage { pg, summary, image } => {
+            state.index.add_page(pg, summary, image).then_some(())?
+        }
+        RootRecord::CrcPage { number, image } => _ = state.crcs.set_image(number, image),
+        RootRecord::Zone { number, words } => state.space.load_zone(number, &words)?,
+        RootRecord::FullZone { number } => {
+            state.space.load_zone(number, &[u32::MAX; ZONE_SLOTS])?
+        }
+    }
+    Some(())
 }
 
 pub(super) fn damaged(what: Damage) -> RecoveryError {

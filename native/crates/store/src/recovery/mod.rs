@@ -13,12 +13,12 @@ use bytes::Bytes;
 use shoal_types::mutant;
 
 use crate::error::{Damage, RecoveryError};
-use crate::io::{DiskIo, IoError, IoId};
+use crate::io::{Device, DiskIo, IoError, IoId};
 use crate::ondisk::batch::{LogKind, LogPoint};
 use crate::ondisk::codec::Seal;
-use crate::ondisk::layout::CELL_BYTES;
+use crate::ondisk::layout::{CELL_BYTES, LOG_DEVICE_OFFSET};
 use crate::ondisk::ring::Ring;
-use crate::ondisk::superblock::{Parsed, Superblock};
+use crate::ondisk::superblock::{Parsed, Superblock, parse_label};
 use crate::params::Params;
 use crate::state_backup::StateBackup;
 use crate::stats::RecoveryStats;
@@ -63,37 +63,43 @@ impl Recovery {
     }
 }
 
-/// Reports an I/O error rather than damage if both superblocks have become unreadable. An
+/// Reports an I/O error rather than damage if both ends of a device have become unreadable. An
 /// unresponsive disk may return intact, whereas a damaged store is reformatted.
 async fn recover(disk: &Disk, params: &Params) -> Outcome {
     let outcome = load_store(disk, params).await;
-    if let Err(RecoveryError::Damaged { .. } | RecoveryError::DamagedSuperblock) = outcome
-        && let [Err(error), Err(_)] = disk.read_all(&superblocks(params)).await[..]
-    {
-        return Err(error.into());
+    if let Err(RecoveryError::Damaged { .. } | RecoveryError::DamagedSuperblock) = outcome {
+        let log = params.log_bytes.map(|bytes| both_ends(LOG_DEVICE_OFFSET, bytes));
+        for ends in [both_ends(0, params.device_bytes)].into_iter().chain(log) {
+            if let [Err(error), Err(_)] = disk.read_all(&ends).await[..] {
+                return Err(error.into());
+            }
+        }
     }
     outcome
 }
 
 /// Makes the writes that a killed process left in the disk's cache stable, so that this start and
 /// the next one read the same bytes.
-async fn sync_before_reading(disk: &Disk) -> Result<(), IoError> {
+async fn sync_before_reading(disk: &Disk, device: Device) -> Result<(), IoError> {
     mutant!(NoSyncAtStart => return Ok(()));
-    disk.sync().await
+    disk.sync(device).await
 }
 
 async fn load_store(disk: &Disk, params: &Params) -> Outcome {
     shoal_types::checksum::self_test().map_err(|_| RecoveryError::SelfTest)?;
-    sync_before_reading(disk).await?;
+    sync_before_reading(disk, Device::Data).await?;
     let (superblock, superblock_image) = find_superblock(disk, params).await?;
+    check_log_device(disk, &superblock, params).await?;
     let seal = Seal::new(&superblock.identity.store_uuid);
     let mut stats = RecoveryStats::default();
-    let root = load::find_root(disk, &superblock.layout, seal, &mut stats).await?;
-    let mut replay = load::load_pages(disk, &superblock, params, &root, &mut stats).await?;
-    let meta = scan_meta(disk, &superblock, &root, &mut replay).await?;
+    let (root, state) =
+        load::load_root(disk, &superblock.layout, seal, params.budget, &mut stats).await?;
+    let mut replay = replay::Replay::new(state, root.data);
+    let meta = scan_meta(disk, &superblock, root.meta, &mut replay).await?;
+    replay.claim_stored()?;
     let data_tail = replay.data_tail;
     let data = scan_data(disk, &superblock, data_tail, &mut replay).await?;
-    check_other_ends(&meta, &data)?;
+    check_other_ends(&meta, &data, root.meta_end)?;
     stats.meta_log_bytes = (meta.end.lsn - root.meta.lsn) * CELL_BYTES;
     stats.data_log_bytes = (data.end.lsn - data_tail.lsn) * CELL_BYTES;
     stats.replayed_batches = meta.batches + data.batches;
@@ -110,18 +116,40 @@ async fn load_store(disk: &Disk, params: &Params) -> Outcome {
         state,
         data_log,
         meta_log,
-        root_generation: root.generation,
-        root_len: root.encode(seal).len() as u64,
+        root,
         map,
         next_io: disk.next_id(),
     });
     Ok((RecoveredStore { store: Box::new(store), ends_in_open: data.ends_in_open }, stats))
 }
 
-/// Returns the (offset, length) of both superblock copies.
-fn superblocks(params: &Params) -> [(u64, u64); 2] {
-    let last = (params.device_bytes / CELL_BYTES).saturating_sub(1) * CELL_BYTES;
-    [(0, CELL_BYTES), (last, CELL_BYTES)]
+/// Returns the (offset, length) of the first and the last cell of a device that starts at `offset`.
+fn both_ends(offset: u64, bytes: u64) -> [(u64, u64); 2] {
+    let last = (bytes / CELL_BYTES).saturating_sub(1) * CELL_BYTES;
+    [(offset, CELL_BYTES), (offset + last, CELL_BYTES)]
+}
+
+/// Checks that the log device, if the store has one, is its own. Any other would look like damage,
+/// for which the store is reformatted.
+async fn check_log_device(
+    disk: &Disk,
+    superblock: &Superblock,
+    params: &Params,
+) -> Result<(), RecoveryError> {
+    let Some(offsets) = superblock.layout.label_offsets() else { return Ok(()) };
+    if params.log_bytes.is_none() {
+        return Err(RecoveryError::LogMissing);
+    }
+    if params.log_bytes < superblock.layout.log_bytes() {
+        return Err(RecoveryError::ForeignLog);
+    }
+    sync_before_reading(disk, Device::Log).await?;
+    let labels = disk.read_all(&offsets.map(|offset| (offset, CELL_BYTES))).await;
+    if let [Err(error), Err(_)] = labels[..] {
+        return Err(error.into());
+    }
+    let owner = labels.iter().flatten().find_map(|label| parse_label(label));
+    if owner == Some(superblock.identity) { Ok(()) } else { Err(RecoveryError::ForeignLog) }
 }
 
 /// Returns the newest valid superblock and its raw bytes, after checking it against `params`.
@@ -129,7 +157,7 @@ async fn find_superblock(
     disk: &Disk,
     params: &Params,
 ) -> Result<(Superblock, Bytes), RecoveryError> {
-    let copies = disk.read_all(&superblocks(params)).await;
+    let copies = disk.read_all(&both_ends(0, params.device_bytes)).await;
     let mut best: Option<(Superblock, Bytes)> = None;
     let mut damaged = false;
     for copy in copies {
@@ -170,11 +198,11 @@ async fn find_superblock(
 async fn scan_meta(
     disk: &Disk,
     superblock: &Superblock,
-    root: &crate::ondisk::root::Root,
+    start: LogPoint,
     replay: &mut replay::Replay,
 ) -> Result<scan::ScanResult, RecoveryError> {
     let region = superblock.layout.meta_log;
-    let mut scan = Scan::new(disk, LogKind::Meta, region, superblock, root.meta);
+    let mut scan = Scan::new(disk, LogKind::Meta, region, superblock, start);
     while let Some(batch) = scan.next().await? {
         replay.meta_batch(&batch)?;
     }
@@ -195,12 +223,18 @@ async fn scan_data(
     scan.finish().await
 }
 
-/// Checks that neither log is shorter than the other one recorded.
-fn check_other_ends(meta: &scan::ScanResult, data: &scan::ScanResult) -> Result<(), RecoveryError> {
+/// Checks that neither log is shorter than the other one recorded, and that the metadata log reaches
+/// `meta_end`, up to which the root may reflect it.
+fn check_other_ends(
+    meta: &scan::ScanResult,
+    data: &scan::ScanResult,
+    meta_end: u64,
+) -> Result<(), RecoveryError> {
+    let meta_seen = data.other_head.max(meta_end);
     let what = if data.end.lsn < meta.other_head {
         Damage::DataLogShort { end: data.end.lsn, seen: meta.other_head }
-    } else if meta.end.lsn < data.other_head {
-        Damage::MetaLogShort { end: meta.end.lsn, seen: data.other_head }
+    } else if meta.end.lsn < meta_seen {
+        Damage::MetaLogShort { end: meta.end.lsn, seen: meta_seen }
     } else {
         return Ok(());
     };

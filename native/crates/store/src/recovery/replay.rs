@@ -1,18 +1,19 @@
-//! Replays both logs on top of the state loaded from the root, then rebuilds the free map from the
-//! cells that are referenced.
+//! Replays both logs on top of the state loaded from the root, and completes the free map. It
+//! reads no index page.
 
 use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::error::{Damage, RecoveryError};
-use crate::index::Place;
+use crate::index::Key;
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::codec::Reader;
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::ondisk::meta_record::MetaRecord;
 use crate::recovery::load::damaged;
 use crate::recovery::scan::Batch;
-use crate::state::dirty::{Content, DirtyBlock, DirtyKey};
+use crate::space::Space;
+use crate::state::dirty::{Content, DirtyBlock};
 use crate::state::tables::LayerRow;
 use crate::state::{BlockAt, State};
 use crate::stats::RecoveryStats;
@@ -33,8 +34,7 @@ impl Replay {
         let mut r = Reader::new(batch.records());
         for _ in 0..batch.header.records {
             let record = MetaRecord::decode(&mut r).ok_or_else(malformed)?;
-            self.check_cells(&record)?;
-            self.meta_record(record);
+            self.meta_record(record)?;
         }
         if r.is_empty() { Ok(()) } else { Err(malformed()) }
     }
@@ -54,38 +54,38 @@ impl Replay {
         Ok(())
     }
 
-    /// Claims every cell that a page, an index entry or a log record references, and checks that
-    /// none has two owners.
-    pub fn finish(mut self, stats: &mut RecoveryStats) -> Result<State, RecoveryError> {
-        self.claim_pages()?;
-        self.claim_index()?;
-        self.claim_dirty()?;
-        let state = &mut self.state;
-        state.space.quarantine_orphans();
-        stats.dirty_blocks = state.dirty.blocks();
+    /// Claims the cells of the entries and the pages, after the metadata log has been replayed.
+    pub fn claim_stored(&mut self) -> Result<(), RecoveryError> {
+        let State { index, crcs, space, .. } = &mut self.state;
+        space.claim_indexed();
+        let index_pages = index.pages_from(Key::MIN).map(|(.., image)| image);
+        let mut pages = index_pages.chain(crcs.pages_from(0).map(|(_, image)| image));
+        pages.try_for_each(|image| {
+            if space.take_log_page(image.cell) { Ok(()) } else { claim(space, image.cell) }
+        })
+    }
 
+    /// Claims the cells that the data log references, and checks that none has two owners.
+    pub fn finish(mut self, stats: &mut RecoveryStats) -> Result<State, RecoveryError> {
+        self.claim_dirty()?;
+        self.state.space.quarantine_orphans();
+        stats.dirty_blocks = self.state.dirty.blocks();
         Ok(self.state)
     }
 
-    fn meta_record(&mut self, record: MetaRecord) {
+    fn meta_record(&mut self, record: MetaRecord<'_>) -> Result<(), RecoveryError> {
         match record {
-            MetaRecord::Set { pg, entry, crcs } => {
-                self.state.index.set(pg, &entry);
-                crcs.iter().for_each(|(cell, crc)| self.state.crcs.set(*cell, *crc));
+            MetaRecord::Entry(change) => {
+                let mut cells = change.written().map(|(cell, _)| cell).chain(change.freed());
+                if let Some(cell) = cells.find(|cell| !self.state.space.contains(*cell)) {
+                    return Err(damaged(Damage::CellRange { cell }));
+                }
+                self.state.replay_change(change);
             }
-            MetaRecord::Delete { pg, key } => self.state.index.remove(pg, key),
             MetaRecord::Tail(point) => self.data_tail = point,
             MetaRecord::Table(item) => self.state.tables.apply(item),
         }
-    }
-
-    fn check_cells(&self, record: &MetaRecord) -> Result<(), RecoveryError> {
-        let MetaRecord::Set { entry, crcs, .. } = record else { return Ok(()) };
-        let mut cells = entry.cells().chain(crcs.iter().map(|c| c.0));
-        match cells.find(|cell| !self.state.space.contains(*cell)) {
-            Some(cell) => Err(damaged(Damage::CellRange { cell })),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     fn table_record(&mut self, record: DataRecord) {
@@ -105,8 +105,8 @@ impl Replay {
                     tables.raise_newest(volume, pg, newest);
                 }
             }
-            DataRecord::NewLayer { local, layer, volume } => {
-                tables.set_layer(local, LayerRow { layer, volume, deleted: false, forget: false });
+            DataRecord::NewLayer { local, tree, layer, volume } => {
+                tables.set_layer(local, LayerRow::live(layer, volume, tree));
             }
             DataRecord::DeleteLayer { local } => tables.delete_layer(local, false),
             DataRecord::ForgetLayer { local } => tables.delete_layer(local, true),
@@ -132,78 +132,57 @@ impl Replay {
             return Ok(());
         }
         let Some(layer) = self.state.tables.layer_number(run.layer) else { return Ok(()) };
-        let volume = self.state.tables.layer(layer).expect("numbered layers have rows").volume;
+        let row = *self.state.tables.layer(layer).expect("numbered layers have rows");
+        if row.purged {
+            // No purge would search for these blocks again.
+            self.state.tables.raise_newest(row.volume, run.pg, run.stamp.version);
+            return Ok(());
+        }
         for i in 0..count {
-            let at = BlockAt { pg: run.pg, layer, block: run.block + i };
+            let at = BlockAt { pg: run.pg, tree: row.tree, layer, block: run.block + i };
             let content = content(run, &inline, i as usize);
-            let block =
-                DirtyBlock { lsn, stamp: run.stamp, content, reserves: false, frees: false };
-            self.state.put_dirty(volume, at, block);
-        }
-        Ok(())
-    }
-
-    fn claim(&mut self, cell: u64) -> Result<(), RecoveryError> {
-        if !self.state.space.contains(cell) {
-            return Err(damaged(Damage::CellRange { cell }));
-        }
-        if !self.state.space.claim(cell) {
-            return Err(damaged(Damage::CellShared { cell }));
-        }
-        Ok(())
-    }
-
-    fn claim_pages(&mut self) -> Result<(), RecoveryError> {
-        let index = self.state.index.all().filter_map(|(_, page)| page.stored);
-        let crcs = self.state.crcs.pages().map(|(_, stored)| stored);
-        let mut cells: Vec<u64> = index.chain(crcs).map(|(cell, _)| cell).collect();
-        cells.extend(&self.state.index.retired);
-        cells.into_iter().try_for_each(|cell| self.claim(cell))
-    }
-
-    fn claim_index(&mut self) -> Result<(), RecoveryError> {
-        for pg in self.state.index.pgs().collect::<Vec<_>>() {
-            let pages = self.state.index.pages_of(pg);
-            let cells: Vec<(u32, u64)> = pages
-                .flat_map(|p| p.entries())
-                .flat_map(|e| e.cells().map(|c| (e.key.layer, c)).collect::<Vec<_>>())
-                .collect();
-            for (layer, cell) in cells {
-                self.claim(cell)?;
-                *self.state.layer_blocks.entry(layer).or_default() += 1;
-            }
+            let has_cell = self.state.has_cell(at);
+            let reserves = matches!(content, Content::Inline { .. }) && has_cell != Ok(true);
+            let frees = reserves && has_cell.is_err();
+            self.state.put_dirty(
+                row.volume,
+                at,
+                DirtyBlock { lsn, stamp: run.stamp, content, reserves, frees },
+            );
         }
         Ok(())
     }
 
     /// Claims the cells of direct writes. A block whose cell the index already owns was folded
-    /// before the crash and is clean.
+    /// before the crash and is clean; the cell is pinned, so no other block can have taken it.
     fn claim_dirty(&mut self) -> Result<(), RecoveryError> {
-        let chunks = self.state.dirty.chunks();
-        let blocks: Vec<(DirtyKey, usize, Content)> = chunks
-            .flat_map(|(key, chunk)| {
-                chunk.iter().map(move |(bit, b)| (key, bit, b.content.clone()))
-            })
-            .collect();
-        for (key, bit, content) in blocks {
-            let block = u64::from(key.chunk.chunk) * crate::state::CHUNK + bit as u64;
-            let found = self.state.index.find(key.pg, key.chunk.layer, block);
-            let place = found.map_or(Place::Absent, |f| f.place);
-            let is_folded =
-                matches!(content, Content::Direct { cell, .. } if place == Place::Cell(cell));
-            mutant!(ReplayOwned => let is_folded = false);
-            match content {
-                Content::Direct { .. } if is_folded => drop(self.state.dirty.remove(key, bit)),
-                Content::Direct { cell, .. } => self.claim(cell)?,
-                Content::Inline { .. } => {
-                    let reserves = !matches!(place, Place::Cell(_));
-                    self.state.dirty.set_reserves(key, bit, reserves);
+        let State { dirty, space, .. } = &mut self.state;
+        let mut folded = Vec::new();
+        for (key, chunk) in dirty.from(Key::MIN) {
+            for (bit, block) in chunk.iter() {
+                let Content::Direct { cell, .. } = block.content else { continue };
+                let is_folded = space.is_indexed(cell);
+                mutant!(ReplayOwned => let is_folded = false);
+                if is_folded {
+                    folded.push((key, bit));
+                } else {
+                    claim(space, cell)?;
                 }
-                Content::Zero | Content::Pass | Content::Absent => {}
             }
         }
+        folded.into_iter().for_each(|(key, bit)| drop(dirty.remove(key, bit)));
         Ok(())
     }
+}
+
+fn claim(space: &mut Space, cell: u64) -> Result<(), RecoveryError> {
+    if !space.contains(cell) {
+        return Err(damaged(Damage::CellRange { cell }));
+    }
+    if !space.take_if_free(cell) {
+        return Err(damaged(Damage::CellShared { cell }));
+    }
+    Ok(())
 }
 
 fn content(run: &Run, inline: &Bytes, i: usize) -> Content {

@@ -1,229 +1,260 @@
-//! The cell allocator: one bit per cell, plus summary bits per slot. Recovery derives it from the
-//! index, the root and the log; it is never stored.
+//! The cell allocator: the set of used cells, and a summary of each zone for searching it.
 //!
 //! A slot has as many cells as a chunk has blocks. A chunk that is written block by block, in any
-//! order, gets an empty slot with each block at its own offset, so that the index needs one piece
-//! instead of one per block. Other allocations are packed into separate slots, and use holes only
-//! when no empty slot is left.
+//! order, may get an empty slot with each block at its own offset, so that the index needs one piece
+//! instead of one per block. Other allocations are packed, and each [`Stream`] fills slots of its
+//! own. Cells are numbered from the start of the region.
 
-use crate::ondisk::layout::{Region, SLOT_CELLS};
+use crate::ondisk::layout::{SLOT_CELLS, ZONE_CELLS, ZONE_SLOTS};
+use crate::space::cell_set::CellSet;
 
 /// Number of slots searched for a run of the requested length before a shorter one is accepted.
 const SEARCH_SLOTS: usize = 256;
+/// A chunk gets a slot of its own only while at least 1/N of the slots are empty.
+const OWN_SLOT_SHARE: u64 = 4;
+/// Single blocks go into holes when fewer than 1/N of the slots are empty, which leaves those to
+/// large writes.
+const HOLES_FIRST_SHARE: u64 = 16;
+
+/// A kind of allocation, which continues where its previous one ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    /// The data of direct writes.
+    Runs,
+    /// The single blocks of a fold.
+    Blocks,
+    /// Index and checksum pages.
+    Pages,
+}
+
+#[derive(Clone, Copy)]
+enum SlotKind {
+    Empty,
+    /// Some cells are used, and some are free.
+    Partial,
+}
 
 pub struct FreeMap {
-    first_slot: u64,
-    /// One word per slot; a set bit is a used cell.
-    used: Vec<u32>,
-    /// One bit per slot, set if it has a free cell.
-    any_free: Vec<u64>,
-    /// One bit per slot, set if all its cells are free.
-    all_free: Vec<u64>,
-    /// Number of empty slots. Without it, every new block would scan a disk that has none.
-    empty_slots: usize,
+    cells: u64,
+    /// The cells of the last zone that lie beyond the region count as used.
+    used: CellSet,
     free: u64,
-    /// The cell after the previous run, where the next one starts if it is free.
-    next_run: u64,
+    empty_slots: u64,
+    empty_slots_by_zone: Vec<u16>,
+    /// For each [`SlotKind`], one bit per zone, set if the zone has such a slot.
+    zones_with: [Vec<u64>; 2],
+    /// For each [`Stream`], the cell after its previous run.
+    next_run: [u64; 3],
     /// Round-robin cursor for assigning empty slots to chunks.
     next_slot: usize,
-    /// The slot at which the search for a run starts.
-    cursor: usize,
 }
 
 impl FreeMap {
-    /// Creates a map in which all cells of the region are free.
-    pub fn new(cells: Region) -> Self {
-        assert!(cells.first.is_multiple_of(SLOT_CELLS), "slots are aligned");
-        let slots = cells.cells.div_ceil(SLOT_CELLS) as usize;
+    /// Creates the map of a region of `cells`, of which those in `used` are taken.
+    pub fn new(cells: u64, used: CellSet) -> Self {
         let mut map = Self {
-            first_slot: cells.first / SLOT_CELLS,
-            used: vec![0; slots],
-            any_free: vec![0; slots.div_ceil(64)],
-            all_free: vec![0; slots.div_ceil(64)],
+            cells: 0,
+            used,
+            free: 0,
             empty_slots: 0,
-            free: cells.cells,
-            next_run: cells.first,
+            empty_slots_by_zone: Vec::new(),
+            zones_with: Default::default(),
+            // Pages keep to the end of the disk, where they do not divide runs of data.
+            next_run: [0, 0, cells / 16 * 15 / SLOT_CELLS * SLOT_CELLS],
             next_slot: 0,
-            cursor: 0,
         };
-        let tail = cells.cells % SLOT_CELLS;
-        if tail != 0 {
-            map.used[slots - 1] = u32::MAX << tail;
-        }
-        (0..slots).for_each(|slot| map.summarize(slot));
+        map.grow(cells);
         map
     }
 
-    /// Extends the region from `old` to `new`, which starts at the same cell. The new cells are free.
-    pub fn grow(&mut self, old: Region, new: Region) {
-        assert!(new.first == old.first && new.cells >= old.cells, "a region grows at its end");
-        let slots = new.cells.div_ceil(SLOT_CELLS) as usize;
-        // Cells beyond the end of a region count as used.
-        self.used.resize(slots, u32::MAX);
-        self.any_free.resize(slots.div_ceil(64), 0);
-        self.all_free.resize(slots.div_ceil(64), 0);
-        for slot in (old.cells / SLOT_CELLS) as usize..slots {
-            let cells_before = |end: u64| end.saturating_sub(slot as u64 * SLOT_CELLS);
-            let mask = |end: u64| ((1u64 << cells_before(end).min(SLOT_CELLS)) - 1) as u32;
-            self.used[slot] &= !(mask(new.cells) & !mask(old.cells));
-            self.summarize(slot);
+    /// Extends the region to `cells`. The new cells are free.
+    pub fn grow(&mut self, cells: u64) {
+        assert!(cells >= self.cells, "a region grows at its end");
+        self.mark_end(false);
+        self.cells = cells;
+        self.used.grow(cells);
+        self.mark_end(true);
+        let zones = self.used.zones();
+        self.empty_slots_by_zone.resize(zones, 0);
+        self.zones_with.iter_mut().for_each(|bits| bits.resize(zones.div_ceil(64), 0));
+        self.free = 0;
+        self.empty_slots = 0;
+        for zone in 0..zones {
+            let empty = match self.used.count(zone) {
+                0 => ZONE_SLOTS,
+                ZONE_CELLS => 0,
+                _ => self.used.words(zone).iter().filter(|word| **word == 0).count(),
+            };
+            self.free += ZONE_CELLS - self.used.count(zone);
+            self.empty_slots += empty as u64;
+            self.empty_slots_by_zone[zone] = empty as u16;
+            self.summarize(zone);
         }
-        self.free += new.cells - old.cells;
+    }
+
+    /// Marks the cells between the end of the region and the end of its last zone.
+    fn mark_end(&mut self, is_used: bool) {
+        let whole_slots = self.cells.next_multiple_of(SLOT_CELLS);
+        (self.cells..whole_slots).for_each(|cell| self.used.set(cell, is_used));
+        for slot in whole_slots / SLOT_CELLS..self.cells.next_multiple_of(ZONE_CELLS) / SLOT_CELLS {
+            self.used.set_word(slot as usize, if is_used { u32::MAX } else { 0 });
+        }
     }
 
     pub fn free(&self) -> u64 {
         self.free
     }
 
-    pub fn bytes(&self) -> u64 {
-        (self.used.len() * 4 + self.any_free.len() * 16) as u64
-    }
-
-    pub fn contains(&self, cell: u64) -> bool {
-        let slot = (cell / SLOT_CELLS).checked_sub(self.first_slot);
-        slot.is_some_and(|s| s < self.used.len() as u64)
+    pub fn used(&self) -> &CellSet {
+        &self.used
     }
 
     /// Marks a cell as used. Returns false if it already was.
     pub fn take(&mut self, cell: u64) -> bool {
-        let (slot, bit) = self.locate(cell);
-        if self.used[slot] >> bit & 1 == 1 {
-            return false;
+        let is_free = !self.used.contains(cell);
+        if is_free {
+            self.mark(cell, 1, true);
         }
-        self.used[slot] |= 1 << bit;
-        self.free -= 1;
-        self.summarize(slot);
-        true
+        is_free
     }
 
     pub fn release(&mut self, cell: u64) {
-        let (slot, bit) = self.locate(cell);
-        assert!(self.used[slot] >> bit & 1 == 1, "cell {cell} is freed twice");
-        self.used[slot] &= !(1 << bit);
-        self.free += 1;
-        self.summarize(slot);
+        self.mark(cell, 1, false);
     }
 
-    /// Marks a cell as used if it exists and is free. Returns whether it did.
-    pub fn take_if_free(&mut self, cell: u64) -> bool {
-        self.contains(cell) && self.take(cell)
+    /// Marks `count` cells, all of which must be in the opposite state.
+    pub fn mark(&mut self, first: u64, count: u64, is_used: bool) {
+        assert!(first + count <= self.cells, "cell {first} is within the region");
+        let mut cell = first;
+        while cell < first + count {
+            let (slot, bit) = locate(cell);
+            let len = (first + count - cell).min(SLOT_CELLS - u64::from(bit));
+            let mask = (((1u64 << len) - 1) as u32) << bit;
+            let before = self.used.word(slot);
+            let expected = if is_used { 0 } else { mask };
+            assert_eq!(before & mask, expected, "cell {cell} is taken or freed twice");
+            self.used.set_word(slot, before ^ mask);
+            let emptied = i16::from(before ^ mask == 0) - i16::from(before == 0);
+            let of_zone = &mut self.empty_slots_by_zone[slot / ZONE_SLOTS];
+            *of_zone = of_zone.strict_add_signed(emptied);
+            self.empty_slots = self.empty_slots.strict_add_signed(emptied.into());
+            self.summarize(slot / ZONE_SLOTS);
+            cell += len;
+        }
+        self.free = if is_used { self.free - count } else { self.free + count };
     }
 
-    /// Returns the first cell of an empty slot, without allocating any of its cells.
-    pub fn empty_slot(&mut self) -> Option<u64> {
-        let slot = next_set(self.empty_slot_bits(), self.next_slot)
-            .or_else(|| next_set(self.empty_slot_bits(), 0))?;
+    /// Returns the first cell of an empty slot, without allocating any of its cells, or `None` if
+    /// empty slots are scarce.
+    pub fn spare_slot(&mut self) -> Option<u64> {
+        if !self.has_empty_share(OWN_SLOT_SHARE) {
+            return None;
+        }
+        let slot =
+            self.next(SlotKind::Empty, self.next_slot).or_else(|| self.next(SlotKind::Empty, 0))?;
         self.next_slot = slot + 1;
-        Some((self.first_slot + slot as u64) * SLOT_CELLS)
+        Some(slot as u64 * SLOT_CELLS)
+    }
+
+    fn has_empty_share(&self, share: u64) -> bool {
+        self.empty_slots * share * SLOT_CELLS >= self.cells
     }
 
     /// Allocates up to `want` consecutive cells: the longest run that a bounded search finds.
     /// Returns (first cell, length), or `None` if no cell is free.
-    pub fn allocate(&mut self, want: u64) -> Option<(u64, u64)> {
-        let found =
-            self.continue_last_run(want).or_else(|| self.search(self.empty_slot_bits(), want));
-        let (slot, bit, len) = found.or_else(|| self.search(&self.any_free, want))?;
+    pub fn allocate(&mut self, stream: Stream, want: u64) -> Option<(u64, u64)> {
+        let from = self.next_run[stream as usize];
+        let kinds = if stream == Stream::Blocks && !self.has_empty_share(HOLES_FIRST_SHARE) {
+            [SlotKind::Partial, SlotKind::Empty]
+        } else {
+            [SlotKind::Empty, SlotKind::Partial]
+        };
+        let search = || kinds.into_iter().find_map(|kind| self.search(kind, locate(from).0, want));
+        let (first, len) = self.continue_run(from, want).or_else(search)?;
         assert!((1..=want).contains(&len), "a run has 1 to {want} cells, not {len}");
-        let first = (self.first_slot + slot as u64) * SLOT_CELLS + u64::from(bit);
-        for cell in first..first + len {
-            assert!(self.take(cell), "the search found free cells");
-        }
-        self.cursor = self.locate(first + len - 1).0;
-        self.next_run = first + len;
+        self.mark(first, len, true);
+        self.next_run[stream as usize] = first + len;
         Some((first, len))
     }
 
-    fn empty_slot_bits(&self) -> &[u64] {
-        if self.empty_slots == 0 { &[] } else { &self.all_free }
-    }
-
     /// Continues the previous run if it ended inside a slot and all `want` cells fit.
-    fn continue_last_run(&self, want: u64) -> Option<(usize, u32, u64)> {
-        let is_open = !self.next_run.is_multiple_of(SLOT_CELLS) && self.is_free(self.next_run);
-        let (slot, bit) = self.locate(self.next_run);
-        let len = if is_open { self.run_at(slot, bit, want) } else { 0 };
-        (len == want).then_some((slot, bit, len))
+    fn continue_run(&self, from: u64, want: u64) -> Option<(u64, u64)> {
+        let is_open = !from.is_multiple_of(SLOT_CELLS);
+        (is_open && self.run_at(from, want) == want).then_some((from, want))
     }
 
-    fn is_free(&self, cell: u64) -> bool {
-        let (slot, bit) = self.locate(cell);
-        self.used.get(slot).is_some_and(|used| used >> bit & 1 == 0)
-    }
-
-    /// Returns (slot, bit, length) of the longest run found that starts in one of `slots`.
-    fn search(&self, slots: &[u64], want: u64) -> Option<(usize, u32, u64)> {
-        let mut best: Option<(usize, u32, u64)> = None;
+    /// Returns (first cell, length) of the longest run found that starts in a slot of this kind.
+    fn search(&self, kind: SlotKind, mut from: usize, want: u64) -> Option<(u64, u64)> {
+        let mut best: Option<(u64, u64)> = None;
         let mut seen = 0;
-        let mut from = self.cursor;
         for _ in 0..2 {
-            while let Some(slot) = next_set(slots, from) {
-                let (bit, len) = self.longest_run(slot, want);
-                if best.is_none_or(|b| len > b.2) {
-                    best = Some((slot, bit, len));
+            while let Some(slot) = self.next(kind, from) {
+                let (first, len) = self.longest_run(slot, want);
+                if best.is_none_or(|(_, longest)| len > longest) {
+                    best = Some((first, len));
                 }
                 seen += 1;
                 if len >= want || seen >= SEARCH_SLOTS {
                     return best;
                 }
-                from = slot + ((u64::from(bit) + len) / SLOT_CELLS).max(1) as usize;
+                from = locate(first + len).0.max(slot + 1);
             }
             from = 0;
         }
         best
     }
 
-    /// Returns (bit, length) of the longest run that starts in the slot, capped at `want`.
-    fn longest_run(&self, slot: usize, want: u64) -> (u32, u64) {
-        let free = !self.used[slot];
-        let mut best = (0, 0);
-        let mut bit = 0;
-        while bit < 32 {
-            let gap = (free >> bit).trailing_zeros();
-            if gap == 32 {
-                break;
+    /// Returns the first slot of this kind at or after `from`.
+    fn next(&self, kind: SlotKind, mut from: usize) -> Option<usize> {
+        loop {
+            let zone = next_set(&self.zones_with[kind as usize], from / ZONE_SLOTS)?;
+            let skipped = from.saturating_sub(zone * ZONE_SLOTS);
+            let mut words = self.used.words(zone)[skipped..].iter();
+            let found = match kind {
+                SlotKind::Empty => words.position(|word| *word == 0),
+                SlotKind::Partial => words.position(|word| *word != 0 && *word != u32::MAX),
+            };
+            if let Some(offset) = found {
+                return Some(zone * ZONE_SLOTS + skipped + offset);
             }
-            let start = bit + gap;
-            let len = self.run_at(slot, start, want);
-            if len > best.1 {
-                best = (start, len);
-            }
-            bit = start + (free >> start).trailing_ones();
+            from = (zone + 1) * ZONE_SLOTS;
         }
-        best
+    }
+
+    /// Returns (first cell, length) of the longest run that starts in the slot, capped at `want`.
+    fn longest_run(&self, slot: usize, want: u64) -> (u64, u64) {
+        let free = !self.used.word(slot);
+        let starts = crate::index::entry::bits(free & !(free << 1));
+        let cells = starts.map(|bit| slot as u64 * SLOT_CELLS + bit as u64);
+        let runs = cells.map(|cell| (cell, self.run_at(cell, want)));
+        runs.min_by_key(|(_, len)| std::cmp::Reverse(*len)).expect("the slot has a free cell")
     }
 
     /// Counts the free cells from this one on, up to `want`. A run continues past the end of its
     /// slot only into empty slots.
-    fn run_at(&self, slot: usize, bit: u32, want: u64) -> u64 {
-        let mut len = u64::from((!self.used[slot] >> bit).trailing_ones());
+    fn run_at(&self, cell: u64, want: u64) -> u64 {
+        let (slot, bit) = locate(cell);
+        let mut len = u64::from((!self.used.word(slot) >> bit).trailing_ones());
         let mut next = slot + 1;
-        while u64::from(bit) + len == (next - slot) as u64 * SLOT_CELLS
-            && len < want
-            && is_set(&self.all_free, next)
-        {
+        while cell + len == next as u64 * SLOT_CELLS && len < want && self.used.word(next) == 0 {
             len += SLOT_CELLS;
             next += 1;
         }
         len.min(want)
     }
 
-    fn summarize(&mut self, slot: usize) {
-        self.empty_slots += usize::from(self.used[slot] == 0);
-        self.empty_slots -= usize::from(is_set(&self.all_free, slot));
-        let word = slot / 64;
-        let bit = 1 << (slot % 64);
-        let put = |bits: &mut u64, is_set: bool| if is_set { *bits |= bit } else { *bits &= !bit };
-        put(&mut self.any_free[word], self.used[slot] != u32::MAX);
-        put(&mut self.all_free[word], self.used[slot] == 0);
-    }
-
-    fn locate(&self, cell: u64) -> (usize, u32) {
-        ((cell / SLOT_CELLS - self.first_slot) as usize, (cell % SLOT_CELLS) as u32)
+    fn summarize(&mut self, zone: usize) {
+        let in_empty_slots = u64::from(self.empty_slots_by_zone[zone]) * SLOT_CELLS;
+        let has_partial = self.used.count(zone) + in_empty_slots < ZONE_CELLS;
+        for (bits, is_set) in self.zones_with.iter_mut().zip([in_empty_slots > 0, has_partial]) {
+            let word = &mut bits[zone / 64];
+            *word = *word & !(1 << (zone % 64)) | u64::from(is_set) << (zone % 64);
+        }
     }
 }
 
-fn is_set(bits: &[u64], at: usize) -> bool {
-    bits.get(at / 64).is_some_and(|word| word >> (at % 64) & 1 == 1)
+fn locate(cell: u64) -> (usize, u32) {
+    ((cell / SLOT_CELLS) as usize, (cell % SLOT_CELLS) as u32)
 }
 
 /// Returns the position of the first set bit at or after `from`.
@@ -245,16 +276,22 @@ fn next_set(bits: &[u64], from: usize) -> Option<usize> {
 mod tests {
     use super::*;
 
+    fn empty(cells: u64) -> FreeMap {
+        FreeMap::new(cells, CellSet::default())
+    }
+
     #[test]
     fn allocates_every_cell_exactly_once() {
-        let region = Region { first: 64, cells: 1000 };
-        let mut map = FreeMap::new(region);
-        let mut owned = vec![false; 1064];
-        let mut left = 1000;
-        for round in 0..10_000u64 {
+        let cells = 2 * ZONE_CELLS + 1000;
+        let mut map = empty(ZONE_CELLS + 7);
+        map.grow(cells);
+        let mut owned = vec![false; cells as usize];
+        let mut left = cells;
+        for round in 0.. {
             let want = round % 70 + 1;
-            let Some((first, len)) = map.allocate(want) else { break };
-            assert!(len >= 1 && len <= want && first >= 64 && first + len <= 1064);
+            let stream = [Stream::Runs, Stream::Blocks, Stream::Pages][(round % 5 % 3) as usize];
+            let Some((first, len)) = map.allocate(stream, want) else { break };
+            assert!(len >= 1 && len <= want);
             for cell in first..first + len {
                 assert!(!std::mem::replace(&mut owned[cell as usize], true));
             }
@@ -267,25 +304,36 @@ mod tests {
             assert_eq!(map.free(), left);
         }
         assert_eq!(map.free(), 0);
+        assert!(map.used().bytes() < 100, "full zones have no bitmap");
     }
 
     #[test]
     fn long_runs_span_slots() {
-        let mut map = FreeMap::new(Region { first: 0, cells: 1024 });
+        let mut map = empty(1024);
         assert!(map.take(40));
-        assert_eq!(map.allocate(250), Some((64, 250)));
-        assert_eq!(map.allocate(250), Some((314, 250)), "contiguous");
-        assert_eq!(map.allocate(20), Some((564, 20)));
-        assert_eq!(map.empty_slot(), Some(0));
+        assert_eq!(map.allocate(Stream::Runs, 250), Some((64, 250)));
+        assert_eq!(map.allocate(Stream::Runs, 250), Some((314, 250)), "contiguous");
+        assert_eq!(map.allocate(Stream::Runs, 20), Some((564, 20)));
+        assert_eq!(map.spare_slot(), Some(0));
     }
 
     #[test]
     fn holes_are_used_when_no_slot_is_empty() {
-        let mut map = FreeMap::new(Region { first: 0, cells: 128 });
-        while let Some(slot) = map.empty_slot() {
-            assert!(map.take_if_free(slot + 3));
+        let mut map = empty(128);
+        (0..4).for_each(|slot| assert!(map.take(slot * SLOT_CELLS + 3)));
+        assert_eq!(map.allocate(Stream::Runs, 32), Some((4, 28)));
+        assert!(!map.take(4));
+    }
+
+    #[test]
+    fn scattered_blocks_leave_empty_slots_to_large_writes() {
+        let mut map = empty(ZONE_CELLS);
+        while let Some(slot) = map.spare_slot() {
+            assert!(map.take(slot + 5));
         }
-        assert_eq!(map.allocate(32), Some((4, 28)));
-        assert!(!map.take_if_free(4) && !map.take_if_free(128));
+        for _ in 0..ZONE_CELLS / 2 {
+            map.allocate(Stream::Blocks, 1).expect("half of the cells are free");
+        }
+        assert_eq!(map.allocate(Stream::Runs, 256).map(|(_, len)| len), Some(256));
     }
 }

@@ -3,30 +3,68 @@
 //! A cell that a live log record references is pinned and is never reused, even if the record was
 //! superseded; after a crash, replay would give its new content to the old owner. A released cell
 //! stays quarantined until the log's tail has passed the record (docs/internals/store.md, rule 5).
+//!
+//! The root stores which cells the index references, so that a start does not have to read the index.
 
+mod cell_set;
 mod free_map;
 mod pinned_cells;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use shoal_types::mutant;
 
 use crate::index::entry::bits;
-use crate::ondisk::layout::Region;
+use crate::ondisk::layout::{Region, SLOT_CELLS, ZONE_CELLS, ZONE_SLOTS};
+use crate::ondisk::root::RootRecord;
+use crate::space::cell_set::CellSet;
 use crate::space::free_map::FreeMap;
 use crate::space::pinned_cells::PinnedCells;
 
+pub use free_map::Stream;
+
+/// A zone is discarded once this many of its cells were freed. That also discards its older free
+/// space again, so a lower value would multiply the commands.
+const DISCARD_AFTER_CELLS: u64 = if cfg!(test) { 1 } else { ZONE_CELLS / 8 };
+
 pub struct Space {
+    region: Region,
     map: FreeMap,
+    /// The cells that index entries reference.
+    indexed: CellSet,
     pinned: PinnedCells,
+    /// The cells of the log device that hold pages.
+    log_pages: Option<(Region, FreeMap)>,
+    /// The number of cells freed in each zone since it was last discarded.
+    freed: BTreeMap<usize, u64>,
+    /// The zones in which so many were freed that they are to be discarded.
+    undiscarded: BTreeSet<usize>,
 }
 
 impl Space {
-    pub fn new(cells: Region) -> Self {
-        Self { map: FreeMap::new(cells), pinned: PinnedCells::default() }
+    pub fn new(region: Region, log_pages: Option<Region>) -> Self {
+        let mut indexed = CellSet::default();
+        indexed.grow(region.cells);
+        let map = FreeMap::new(region.cells, indexed.clone());
+        Self {
+            region,
+            map,
+            indexed,
+            pinned: PinnedCells::default(),
+            log_pages: log_pages
+                .map(|pages| (pages, FreeMap::new(pages.cells, CellSet::default()))),
+            freed: BTreeMap::new(),
+            undiscarded: BTreeSet::new(),
+        }
     }
 
     /// Adds the cells by which the region has grown.
-    pub fn grow(&mut self, old: Region, new: Region) {
-        self.map.grow(old, new);
+    pub fn grow(&mut self, region: Region) {
+        assert_eq!(region.first, self.region.first, "a region grows at its end");
+        self.map.grow(region.cells);
+        self.indexed.grow(region.cells);
+        self.region = region;
     }
 
     pub fn free(&self) -> u64 {
@@ -43,29 +81,30 @@ impl Space {
         self.pinned.cells()
     }
 
+    /// Returns an upper bound of the memory in use, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.map.bytes() + self.pinned.bytes()
+        self.map.used().bytes() + self.indexed.bytes() + self.pinned.bytes()
     }
 
     pub fn contains(&self, cell: u64) -> bool {
-        self.map.contains(cell)
+        self.region.contains(cell)
     }
 
-    pub fn allocate(&mut self, want: u64) -> Option<(u64, u64)> {
-        self.map.allocate(want)
+    /// Allocates up to `want` consecutive cells. Returns (first cell, length), or `None` if no cell
+    /// is free.
+    pub fn allocate(&mut self, stream: Stream, want: u64) -> Option<(u64, u64)> {
+        let (first, len) = self.map.allocate(stream, want)?;
+        Some((self.region.first + first, len))
     }
 
+    /// Marks a cell as used if it exists and is free. Returns whether it did.
     pub fn take_if_free(&mut self, cell: u64) -> bool {
-        self.map.take_if_free(cell)
+        self.contains(cell) && self.map.take(cell - self.region.first)
     }
 
-    pub fn empty_slot(&mut self) -> Option<u64> {
-        self.map.empty_slot()
-    }
-
-    /// Marks a cell as used during recovery. Returns false if it already has an owner.
-    pub fn claim(&mut self, cell: u64) -> bool {
-        self.map.take(cell)
+    /// Returns the first cell of an empty slot, unless they are scarce.
+    pub fn spare_slot(&mut self) -> Option<u64> {
+        self.map.spare_slot().map(|first| self.region.first + first)
     }
 
     /// Pins `count` cells from `cell` for the record at `lsn`.
@@ -73,16 +112,21 @@ impl Space {
         self.pinned.add(lsn, cell, count);
     }
 
-    /// Quarantines the pinned cells that no owner has claimed, at the end of recovery.
-    pub fn quarantine_orphans(&mut self) {
-        self.pinned.release_all(|cell| self.map.take(cell));
-    }
-
     /// Frees a cell, or quarantines it if it is pinned.
     pub fn release(&mut self, cell: u64) {
-        mutant!(FreeNamed => return self.map.release(cell));
+        mutant!(FreeNamed => return self.map.release(cell - self.region.first));
         if !self.pinned.release(cell) {
-            self.map.release(cell);
+            self.free_cell(cell);
+        }
+    }
+
+    fn free_cell(&mut self, cell: u64) {
+        self.map.release(cell - self.region.first);
+        let zone = ((cell - self.region.first) / ZONE_CELLS) as usize;
+        let freed = self.freed.entry(zone).or_default();
+        *freed += 1;
+        if *freed == DISCARD_AFTER_CELLS {
+            self.undiscarded.insert(zone);
         }
     }
 
@@ -91,8 +135,135 @@ impl Space {
     pub fn free_below(&mut self, tail: u64, limit: usize) -> bool {
         for _ in 0..limit {
             let Some((first, released)) = self.pinned.pop_below(tail) else { return true };
-            bits(released).for_each(|bit| self.map.release(first + bit as u64));
+            bits(released).for_each(|bit| self.free_cell(first + bit as u64));
         }
         false
+    }
+}
+
+/// The cells of index and checksum pages, which prefer the log device.
+impl Space {
+    /// Returns the number of free cells on the log device.
+    pub fn free_on_log(&self) -> u64 {
+        self.log_pages.as_ref().map_or(0, |(_, map)| map.free())
+    }
+
+    pub fn free_for_pages(&self) -> u64 {
+        self.free() + self.free_on_log()
+    }
+
+    /// Allocates the cell of a page, or returns `None` if no cell is free.
+    pub fn allocate_page(&mut self) -> Option<u64> {
+        let on_log = self.log_pages.as_mut().and_then(|(region, map)| {
+            map.allocate(Stream::Pages, 1).map(|(cell, _)| region.first + cell)
+        });
+        on_log.or_else(|| self.allocate(Stream::Pages, 1).map(|(cell, _)| cell))
+    }
+
+    pub fn release_page(&mut self, cell: u64) {
+        match &mut self.log_pages {
+            Some((region, map)) if region.contains(cell) => map.release(cell - region.first),
+            _ => self.release(cell),
+        }
+    }
+
+    /// Marks a cell as used if it is a free one of the log device. Returns whether it did.
+    pub fn take_log_page(&mut self, cell: u64) -> bool {
+        let Some((region, map)) = &mut self.log_pages else { return false };
+        region.contains(cell) && map.take(cell - region.first)
+    }
+}
+
+/// The free cells that the disk is to discard.
+impl Space {
+    pub fn has_undiscarded(&self) -> bool {
+        !self.undiscarded.is_empty()
+    }
+
+    /// Schedules all zones for a discard.
+    pub fn forget_discards(&mut self) {
+        self.undiscarded = (0..self.zones()).collect();
+    }
+
+    /// Takes the next zone to discard, and returns its cells.
+    pub fn take_undiscarded(&mut self) -> Option<Range<u64>> {
+        let zone = self.undiscarded.pop_first()?;
+        self.freed.remove(&zone);
+        let first = self.region.first + zone as u64 * ZONE_CELLS;
+        Some(first..self.region.end().min(first + ZONE_CELLS))
+    }
+
+    /// Returns the first run of empty slots within `cells` that has at least `min_cells`.
+    pub fn empty_run(&self, cells: Range<u64>, min_cells: u64) -> Option<Range<u64>> {
+        let Range { mut start, end } = cells;
+        for cell in (start..end).step_by(SLOT_CELLS as usize) {
+            if self.map.used().word(((cell - self.region.first) / SLOT_CELLS) as usize) == 0 {
+                continue;
+            }
+            if cell - start >= min_cells {
+                return Some(start..cell);
+            }
+            start = cell + SLOT_CELLS;
+        }
+        (start + min_cells <= end).then_some(start..end)
+    }
+
+    /// Withholds free cells from the allocator, or returns them to it.
+    pub fn withhold(&mut self, cells: &Range<u64>, is_withheld: bool) {
+        self.map.mark(cells.start - self.region.first, cells.end - cells.start, is_withheld);
+    }
+}
+
+/// The cells of the index entries, as the root stores them.
+impl Space {
+    pub fn is_indexed(&self, cell: u64) -> bool {
+        self.contains(cell) && self.indexed.contains(cell - self.region.first)
+    }
+
+    /// Records that an entry references the cell, or no longer does.
+    pub fn set_indexed(&mut self, cell: u64, is_indexed: bool) {
+        self.indexed.set(cell - self.region.first, is_indexed);
+    }
+
+    pub fn zones(&self) -> usize {
+        self.indexed.zones()
+    }
+
+    /// Returns the root's record for a zone, or `None` if no entry references any of its cells.
+    pub fn zone_record(&mut self, zone: usize) -> Option<RootRecord> {
+        self.indexed.share(zone, self.map.used());
+        let number = zone as u32;
+        match self.indexed.count(zone) {
+            0 => None,
+            ZONE_CELLS => Some(RootRecord::FullZone { number }),
+            _ => {
+                let words = self.indexed.words(zone);
+                let last = words.iter().rposition(|word| *word != 0)?;
+                Some(RootRecord::Zone { number, words: words[..=last].to_vec() })
+            }
+        }
+    }
+
+    /// Restores a zone from the root. Returns `None` if it names cells beyond the region.
+    pub fn load_zone(&mut self, zone: u32, words: &[u32]) -> Option<()> {
+        let last = words.last().filter(|word| **word != 0)?;
+        let len = words.len() as u64 * u64::from(u32::BITS) - u64::from(last.leading_zeros());
+        if u64::from(zone) * ZONE_CELLS + len > self.region.cells {
+            return None;
+        }
+        let mut all = [0; ZONE_SLOTS];
+        all[..words.len()].copy_from_slice(words);
+        self.indexed.set_zone(zone as usize, &all);
+        Some(())
+    }
+
+    /// Marks the cells of the entries as used, once recovery has replayed the metadata log.
+    pub fn claim_indexed(&mut self) {
+        self.map = FreeMap::new(self.region.cells, self.indexed.clone());
+    }
+
+    /// Quarantines the pinned cells that no owner has claimed, at the end of recovery.
+    pub fn quarantine_orphans(&mut self) {
+        self.pinned.release_all(|cell| self.map.take(cell - self.region.first));
     }
 }

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::fast_hash::FastMap;
-
+use crate::index::Image;
 use crate::ondisk::layout::{CRC_PAGE_CELLS, SLOT_CELLS};
 use crate::state::crc_overlay::CrcOverlay;
 
@@ -15,12 +14,26 @@ const SLOT: usize = SLOT_CELLS as usize;
 /// The value of a checksum that was never recorded, or was lost with its page.
 pub const UNKNOWN: u32 = 0;
 
+const GROUP_PAGES: usize = 128;
+
+/// The images of consecutive pages. A page that was never written has cell 0.
+struct PageGroup {
+    cells: [u64; GROUP_PAGES],
+    crcs: [u32; GROUP_PAGES],
+}
+
+impl PageGroup {
+    fn image(&self, at: usize) -> Option<Image> {
+        (self.cells[at] != 0).then(|| Image { cell: self.cells[at], crc: self.crcs[at] })
+    }
+}
+
 pub struct CrcTable {
     overlay: CrcOverlay,
-    /// Overlay entries that were merged into a page image that is not durable yet.
+    /// Overlay entries that were merged into a page image that is being written.
     merged: CrcOverlay,
-    /// Maps a page number to the cell and checksum of its durable image.
-    pages: BTreeMap<u64, (u64, u32)>,
+    /// The images of the pages, by page number divided by `GROUP_PAGES`.
+    pages: BTreeMap<u64, Box<PageGroup>>,
     /// Updated by every `set`, so that storing a page never has to invalidate it.
     cache: Cache,
 }
@@ -40,15 +53,22 @@ impl CrcTable {
     }
 
     /// Returns the checksum of `cell`, or `None` if its page has to be read first.
-    pub fn get(&mut self, cell: u64) -> Option<u32> {
-        if let Some(crc) = self.overlay.get(cell).or_else(|| self.merged.get(cell)) {
-            return Some(crc);
-        }
-        if let Some(unit) = self.cache.get(cell / SLOT_CELLS) {
-            return Some(unit[(cell % SLOT_CELLS) as usize]);
-        }
+    pub fn get(&self, cell: u64) -> Option<u32> {
+        let cached =
+            self.cache.get(cell / SLOT_CELLS).map(|unit| unit[(cell % SLOT_CELLS) as usize]);
         // A page that was never written has nothing to read.
-        (!self.pages.contains_key(&Self::page_number(cell))).then_some(UNKNOWN)
+        let unwritten = || self.page(Self::page_number(cell)).is_none().then_some(UNKNOWN);
+        cached.or_else(|| self.changed(cell)).or_else(unwritten)
+    }
+
+    fn changed(&self, cell: u64) -> Option<u32> {
+        self.overlay.get(cell).or_else(|| self.merged.get(cell))
+    }
+
+    /// Returns the checksum of `cell`, given the verified current image of its page.
+    pub fn get_with(&self, cell: u64, image: &[u8]) -> u32 {
+        let stored = image.as_chunks().0[(cell % CRC_PAGE_CELLS) as usize];
+        self.changed(cell).unwrap_or(u32::from_le_bytes(stored))
     }
 
     pub fn set(&mut self, cell: u64, crc: u32) {
@@ -56,30 +76,46 @@ impl CrcTable {
         self.cache.update(cell, crc);
     }
 
-    /// Caches one slot of a page image that was read from disk and verified.
-    pub fn fill(&mut self, number: u64, image: &[u8], slot: u64) {
-        let at = ((slot - number * (CRC_PAGE_CELLS / SLOT_CELLS)) * SLOT_CELLS * 4) as usize;
-        let mut unit = [UNKNOWN; SLOT];
-        let stored = image[at..at + SLOT * 4].as_chunks::<4>().0;
-        unit.iter_mut().zip(stored).for_each(|(crc, bytes)| *crc = u32::from_le_bytes(*bytes));
+    /// Caches the slot of `cell`, from the verified current image of its page. If the read is
+    /// sequential, or the preceding slot is cached, it caches the rest of the page too.
+    pub fn fill(&mut self, cell: u64, image: &[u8], is_sequential: bool) {
+        let slot = cell / SLOT_CELLS;
+        if self.cache.get(slot).is_some() {
+            return;
+        }
+        let continues = slot.checked_sub(1).is_some_and(|slot| self.cache.get(slot).is_some());
+        let page_end = Self::cells_of(Self::page_number(cell)).end / SLOT_CELLS;
+        let end = if is_sequential || continues { page_end } else { slot + 1 };
+        (slot..end).for_each(|slot| self.fill_slot(slot, image));
+    }
+
+    fn fill_slot(&mut self, slot: u64, image: &[u8]) {
         let cells = slot * SLOT_CELLS..(slot + 1) * SLOT_CELLS;
+        let stored = &image.as_chunks().0[(cells.start % CRC_PAGE_CELLS) as usize..];
+        let mut unit = std::array::from_fn(|at| u32::from_le_bytes(stored[at]));
         for (cell, crc) in self.merged.range(cells.clone()).chain(self.overlay.range(cells)) {
             unit[(cell % SLOT_CELLS) as usize] = crc;
         }
         self.cache.put(slot, unit);
     }
 
-    pub fn page(&self, number: u64) -> Option<(u64, u32)> {
-        self.pages.get(&number).copied()
+    pub fn page(&self, number: u64) -> Option<Image> {
+        self.pages.get(&(number / GROUP_PAGES as u64))?.image(number as usize % GROUP_PAGES)
     }
 
-    pub fn pages(&self) -> impl Iterator<Item = (u64, (u64, u32))> + '_ {
-        self.pages.iter().map(|(n, p)| (*n, *p))
+    /// Iterates over the pages that have an image, from the number `first` on.
+    pub fn pages_from(&self, first: u64) -> impl Iterator<Item = (u64, Image)> + '_ {
+        let groups = self.pages.range(first / GROUP_PAGES as u64..);
+        let pages = groups.flat_map(|(group, images)| {
+            let page = move |at| Some((group * GROUP_PAGES as u64 + at as u64, images.image(at)?));
+            (0..GROUP_PAGES).filter_map(page)
+        });
+        pages.skip_while(move |(number, _)| *number < first)
     }
 
-    /// Returns the pages that have entries in the overlay.
-    pub fn dirty_pages(&self) -> Vec<u64> {
-        self.overlay.page_numbers()
+    /// Iterates over the pages that have entries in the overlay, from the number `first` on.
+    pub fn dirty_pages(&self, first: u64) -> impl Iterator<Item = u64> + '_ {
+        self.overlay.pages_from(first)
     }
 
     /// Builds the new image of a page by applying the overlay to `base`, or to the cached slots if
@@ -94,35 +130,32 @@ impl CrcTable {
         image
     }
 
-    /// Undoes `merge`, because no root will reference that image.
-    pub fn abort_merge(&mut self, number: u64) {
-        let newer = self.overlay.take(number);
-        self.overlay.put(number, self.merged.take(number));
-        let first = number * CRC_PAGE_CELLS;
-        newer
-            .range(0..CRC_PAGE_CELLS as u16)
-            .for_each(|(at, crc)| self.overlay.set(first + u64::from(at), crc));
-    }
-
     /// Reconstructs a page image from the cache; uncached checksums are `UNKNOWN`.
     fn cached(&self, number: u64) -> Vec<u8> {
         let slots = Self::cells_of(number).step_by(SLOT).map(|cell| cell / SLOT_CELLS);
-        let unit = |slot| self.cache.peek(slot).copied().unwrap_or([UNKNOWN; SLOT]);
+        let unit = |slot| self.cache.get(slot).copied().unwrap_or([UNKNOWN; SLOT]);
         slots.flat_map(unit).flat_map(u32::to_le_bytes).collect()
     }
 
-    /// Records that the durable root references the merged image. Returns the old image's cell.
-    pub fn stored(&mut self, number: u64, cell: u64, crc: u32) -> Option<u64> {
+    /// Switches a page to an image that has been written. Returns the old image's cell.
+    pub fn set_image(&mut self, number: u64, image: Image) -> Option<u64> {
         self.merged.take(number);
-        self.pages.insert(number, (cell, crc)).map(|p| p.0)
+        let empty = || Box::new(PageGroup { cells: [0; GROUP_PAGES], crcs: [0; GROUP_PAGES] });
+        let group = self.pages.entry(number / GROUP_PAGES as u64).or_insert_with(empty);
+        let at = number as usize % GROUP_PAGES;
+        let old = group.image(at);
+        group.cells[at] = image.cell;
+        group.crcs[at] = image.crc;
+        old.map(|old| old.cell)
     }
 
     fn cells_of(number: u64) -> std::ops::Range<u64> {
         number * CRC_PAGE_CELLS..(number + 1) * CRC_PAGE_CELLS
     }
 
-    pub fn load(&mut self, number: u64, cell: u64, crc: u32) {
-        self.pages.insert(number, (cell, crc));
+    /// Returns the memory of the pages' locations, in bytes.
+    pub fn directory_bytes(&self) -> u64 {
+        (self.pages.len() * size_of::<PageGroup>()) as u64
     }
 
     pub fn overlay_bytes(&self) -> u64 {
@@ -130,7 +163,9 @@ impl CrcTable {
     }
 
     pub fn set_cache_bytes(&mut self, bytes: u64) {
-        self.cache.resize(bytes);
+        if units_in(bytes) != self.cache.slots.len() {
+            self.cache = Cache::new(bytes);
+        }
     }
 
     pub fn cache_bytes(&self) -> u64 {
@@ -138,73 +173,57 @@ impl CrcTable {
     }
 }
 
-/// A two-generation approximation of LRU. When the young generation is full it replaces the old
-/// one, and a hit in the old one is promoted. A hit in the young one costs a single lookup.
+/// A direct-mapped cache: each slot has one place, so adjacent slots never displace each other, and
+/// no operation takes long. The kernel provides its memory when a place is first used.
 struct Cache {
-    young: FastMap<u64, Box<[u32; SLOT]>>,
-    old: FastMap<u64, Box<[u32; SLOT]>>,
-    units_max: usize,
+    /// The slot in each place, plus one; 0 if the place is empty.
+    slots: Vec<u64>,
+    /// `SLOT` checksums per place.
+    crcs: Vec<u32>,
+    used: u64,
 }
 
-/// Estimated memory per cached slot (checksums, key and table overhead), in bytes.
-const UNIT_BYTES: u64 = SLOT_CELLS * 4 + 40;
+/// Memory per cached slot, in bytes.
+const UNIT_BYTES: u64 = SLOT_CELLS * 4 + 8;
 
 impl Cache {
     fn new(bytes: u64) -> Self {
-        Self { young: FastMap::default(), old: FastMap::default(), units_max: units_max(bytes) }
+        let units = units_in(bytes);
+        Self { slots: vec![0; units], crcs: vec![UNKNOWN; units * SLOT], used: 0 }
     }
 
-    /// Changes the budget. A generation that exceeds it is dropped entirely.
-    fn resize(&mut self, bytes: u64) {
-        self.units_max = units_max(bytes);
-        for generation in [&mut self.young, &mut self.old] {
-            if generation.len() > self.units_max {
-                *generation = FastMap::default();
-            }
-        }
+    fn place(&self, slot: u64) -> usize {
+        slot as usize % self.slots.len()
     }
 
-    fn get(&mut self, slot: u64) -> Option<&[u32; SLOT]> {
-        if !self.young.contains_key(&slot) {
-            let unit = self.old.remove(&slot)?;
-            self.insert(slot, unit);
-        }
-        self.young.get(&slot).map(|u| &**u)
-    }
-
-    fn peek(&self, slot: u64) -> Option<&[u32; SLOT]> {
-        self.young.get(&slot).or_else(|| self.old.get(&slot)).map(|u| &**u)
+    fn get(&self, slot: u64) -> Option<&[u32; SLOT]> {
+        let place = self.place(slot);
+        (self.slots[place] == slot + 1).then(|| &self.crcs.as_chunks().0[place])
     }
 
     fn put(&mut self, slot: u64, crcs: [u32; SLOT]) {
-        self.old.remove(&slot);
-        self.insert(slot, Box::new(crcs));
+        let place = self.place(slot);
+        self.used += u64::from(self.slots[place] == 0);
+        self.slots[place] = slot + 1;
+        self.crcs.as_chunks_mut().0[place] = crcs;
     }
 
     /// Updates one checksum if its slot is cached.
     fn update(&mut self, cell: u64, crc: u32) {
-        let slot = cell / SLOT_CELLS;
-        let unit = self.young.get_mut(&slot).or_else(|| self.old.get_mut(&slot));
-        if let Some(unit) = unit {
-            unit[(cell % SLOT_CELLS) as usize] = crc;
+        let place = self.place(cell / SLOT_CELLS);
+        if self.slots[place] == cell / SLOT_CELLS + 1 {
+            self.crcs[place * SLOT + (cell % SLOT_CELLS) as usize] = crc;
         }
-    }
-
-    fn insert(&mut self, slot: u64, unit: Box<[u32; SLOT]>) {
-        if self.young.len() >= self.units_max {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(slot, unit);
     }
 
     fn bytes(&self) -> u64 {
-        (self.young.len() + self.old.len()) as u64 * UNIT_BYTES
+        self.used * UNIT_BYTES
     }
 }
 
-/// Returns the capacity of one generation, in slots.
-fn units_max(bytes: u64) -> usize {
-    (bytes / UNIT_BYTES / 2).max(16) as usize
+/// Returns the number of places in a cache of this size. They hold at least one page.
+fn units_in(bytes: u64) -> usize {
+    (bytes / UNIT_BYTES).max(CRC_PAGE_CELLS / SLOT_CELLS) as usize
 }
 
 #[cfg(test)]
@@ -224,25 +243,20 @@ mod tests {
         fn check(&self, table: &mut CrcTable, cell: u64) {
             let number = CrcTable::page_number(cell);
             if table.get(cell).is_none() {
-                table.fill(number, &self.pages[&number], cell / SLOT_CELLS);
+                table.fill(cell, &self.pages[&number], false);
             }
             assert_eq!(table.get(cell), Some(self.newest.get(&cell).copied().unwrap_or(UNKNOWN)));
         }
 
-        /// Merges all dirty pages, then commits or aborts, with concurrent updates.
+        /// Merges all dirty pages and switches to them, with concurrent updates.
         fn checkpoint(&mut self, table: &mut CrcTable, rng: &mut SeededRng) {
-            let aborted = rng.one_in(4);
-            let numbers = table.dirty_pages();
+            let numbers: Vec<u64> = table.dirty_pages(0).collect();
             let merge = |n: &u64| (*n, table.merge(*n, self.pages.get(n).map(Vec::as_slice)));
             let images: Vec<(u64, Vec<u8>)> = numbers.iter().map(merge).collect();
             (0..rng.below(50)).for_each(|_| self.write(table, rng));
             for (number, image) in images {
-                if aborted {
-                    table.abort_merge(number);
-                } else {
-                    table.stored(number, 1, 1);
-                    self.pages.insert(number, image);
-                }
+                table.set_image(number, Image { cell: 1, crc: 1 });
+                self.pages.insert(number, image);
                 self.check(table, rng.below(CELLS));
             }
         }

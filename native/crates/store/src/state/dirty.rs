@@ -4,20 +4,12 @@
 //! memory and space totals that admission control uses.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use bytes::Bytes;
 use shoal_types::BLOCK_BYTES;
 
-use crate::index::{ChunkKey, Stamp};
+use crate::index::{ChunkKey, Key, KeyRange, Stamp};
 use crate::state::ordered_map::OrderedMap;
-
-/// Identifies a chunk within a PG, by local numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct DirtyKey {
-    pub pg: u32,
-    pub chunk: ChunkKey,
-}
 
 /// The newest content of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +35,8 @@ pub struct DirtyBlock {
     pub content: Content,
     /// Whether folding it may need a new cell.
     pub reserves: bool,
-    /// Whether folding it frees the cell that the index holds for this block.
+    /// Whether folding it frees the cell that the index holds for this block, or is expected to
+    /// return a reservation that was made because its index page was not in memory.
     pub frees: bool,
 }
 
@@ -110,7 +103,7 @@ pub struct Dirty {
 
 impl Dirty {
     /// Returns the replaced block. The caller must release its cell.
-    pub fn insert(&mut self, key: DirtyKey, bit: usize, block: DirtyBlock) -> Option<DirtyBlock> {
+    pub fn insert(&mut self, key: Key, bit: usize, block: DirtyBlock) -> Option<DirtyBlock> {
         let lsn = block.lsn;
         self.count(&block, true);
         let chunk = self.pgs.get_or_insert(key.pg, BTreeMap::new()).entry(key.chunk).or_default();
@@ -123,14 +116,14 @@ impl Dirty {
         old
     }
 
-    pub fn remove(&mut self, key: DirtyKey, bit: usize) -> Option<DirtyBlock> {
+    pub fn remove(&mut self, key: Key, bit: usize) -> Option<DirtyBlock> {
         self.remove_if(key, bit, |_| true)
     }
 
     /// Removes a block if it is dirty and `is_removed` accepts it.
     pub fn remove_if(
         &mut self,
-        key: DirtyKey,
+        key: Key,
         bit: usize,
         is_removed: impl Fn(&DirtyBlock) -> bool,
     ) -> Option<DirtyBlock> {
@@ -144,7 +137,7 @@ impl Dirty {
         Some(old)
     }
 
-    fn take_chunk(&mut self, key: DirtyKey) -> DirtyChunk {
+    fn take_chunk(&mut self, key: Key) -> DirtyChunk {
         let chunks = self.pgs.get_mut(&key.pg).expect("the PG has a dirty chunk");
         let chunk = chunks.remove(&key.chunk).expect("the chunk is dirty");
         if chunks.is_empty() {
@@ -154,43 +147,30 @@ impl Dirty {
         chunk
     }
 
-    pub fn set_reserves(&mut self, key: DirtyKey, bit: usize, reserves: bool) {
-        if let Some(mut block) = self.remove(key, bit) {
-            block.reserves = reserves;
-            self.insert(key, bit, block);
-        }
-    }
-
-    pub fn get(&self, key: DirtyKey, bit: usize) -> Option<&DirtyBlock> {
+    pub fn get(&self, key: Key, bit: usize) -> Option<&DirtyBlock> {
         self.chunk(key)?.get(bit)
     }
 
-    pub fn chunk(&self, key: DirtyKey) -> Option<&DirtyChunk> {
+    pub fn chunk(&self, key: Key) -> Option<&DirtyChunk> {
         self.pgs.get(&key.pg)?.get(&key.chunk)
     }
 
-    pub fn chunks(&self) -> impl Iterator<Item = (DirtyKey, &DirtyChunk)> + '_ {
-        self.pgs.keys().flat_map(|pg| self.chunks_of_pg(*pg))
+    /// Iterates over the chunks from `first` on, in order.
+    pub fn from(&self, first: Key) -> impl Iterator<Item = (Key, &DirtyChunk)> + '_ {
+        self.pgs.range(first.pg..).flat_map(move |(&pg, chunks)| {
+            let from = if pg == first.pg { first.chunk } else { ChunkKey::MIN };
+            chunks.range(from..).map(move |(&chunk, blocks)| (Key { pg, chunk }, blocks))
+        })
     }
 
-    pub fn chunks_of_pg(&self, pg: u32) -> impl Iterator<Item = (DirtyKey, &DirtyChunk)> + '_ {
-        let chunks = self.pgs.get(&pg).into_iter().flatten();
-        chunks.map(move |(key, chunk)| (DirtyKey { pg, chunk: *key }, chunk))
-    }
-
-    /// Returns the keys of up to `limit` chunks that follow `after`, in order.
-    pub fn keys_after(&self, after: Option<DirtyKey>, limit: usize) -> Vec<DirtyKey> {
-        let pgs = self.pgs.range(after.map_or(0, |key| key.pg)..);
-        let keys = pgs.flat_map(|(&pg, chunks)| {
-            let after = after.filter(|key| key.pg == pg);
-            let from = after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.chunk));
-            chunks.range((from, Bound::Unbounded)).map(move |(&chunk, _)| DirtyKey { pg, chunk })
-        });
-        keys.take(limit).collect()
+    pub fn range(&self, keys: KeyRange) -> impl Iterator<Item = (Key, &DirtyChunk)> + '_ {
+        let KeyRange { pg, first, last } = keys;
+        let chunks = self.pgs.get(&pg).into_iter().flat_map(move |all| all.range(first..=last));
+        chunks.map(move |(&chunk, blocks)| (Key { pg, chunk }, blocks))
     }
 
     /// Removes whole chunks of deleted layers or dropped PGs, and returns their blocks.
-    pub fn drain(&mut self, keys: Vec<DirtyKey>) -> Vec<DirtyBlock> {
+    pub fn drain(&mut self, keys: Vec<Key>) -> Vec<DirtyBlock> {
         let blocks: Vec<_> = keys.into_iter().flat_map(|key| self.take_chunk(key).blocks).collect();
         blocks.iter().for_each(|block| self.count(block, false));
         blocks
@@ -234,7 +214,7 @@ impl Dirty {
         self.blocks = sign(self.blocks, 1);
         self.bytes = sign(self.bytes, bytes);
         self.reserved = sign(self.reserved, u64::from(block.reserves));
-        self.freeing = sign(self.freeing, u64::from(!data));
+        self.freeing = sign(self.freeing, u64::from(!data || block.frees));
         self.reclaimable = sign(self.reclaimable, u64::from(block.frees));
     }
 }

@@ -6,19 +6,19 @@ mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
 pub mod ordered_map;
-mod overlays;
 pub mod tables;
 
 use std::collections::BTreeMap;
 
-use shoal_types::VolumeId;
+use shoal_types::{VolumeId, mutant};
 
-use crate::index::{ChunkKey, EncodedEntry, Index, IndexedBlock, Place, Stamp};
-use crate::read::lookahead::Lookaheads;
+use crate::index::{ChunkKey, Index, IndexedBlock, Key, KeyRange, NotCached, Place, Stamp};
+use crate::ondisk::layout::Layout;
+use crate::ondisk::meta_record::EntryChange;
+use crate::params::Budget;
 use crate::space::Space;
 use crate::state::crc_table::CrcTable;
-use crate::state::dirty::{Content, Dirty, DirtyBlock, DirtyKey};
-use crate::state::overlays::Overlays;
+use crate::state::dirty::{Content, Dirty, DirtyBlock};
 use crate::state::tables::Tables;
 
 /// Blocks per chunk.
@@ -30,9 +30,6 @@ pub struct State {
     pub crcs: CrcTable,
     pub space: Space,
     pub dirty: Dirty,
-
-    pub overlays: Overlays,
-    pub lookaheads: Lookaheads,
     /// Number of data cells in the index, per local layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
 }
@@ -42,31 +39,66 @@ pub enum Newest<'a> {
     Dirty(&'a DirtyBlock),
     Indexed(IndexedBlock),
     Nothing,
+    /// The block is not dirty, and its index page is not in memory.
+    NotCached,
 }
 
-/// The address of a block, by local PG and layer numbers.
+/// The address of a block, by local PG, tree and layer numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockAt {
     pub pg: u32,
+    pub tree: u32,
     pub layer: u32,
     pub block: u64,
 }
 
 impl BlockAt {
-    pub fn key(self) -> DirtyKey {
-        let chunk = ChunkKey { layer: self.layer, chunk: (self.block / CHUNK) as u32 };
-        DirtyKey { pg: self.pg, chunk }
+    /// Returns the address of another block of the same layer and PG.
+    pub fn with(self, block: u64) -> Self {
+        Self { block, ..self }
+    }
+
+    pub fn key(self) -> Key {
+        let Self { pg, tree, layer, block } = self;
+        Key { pg, chunk: ChunkKey { tree, chunk: (block / CHUNK) as u32, layer } }
     }
 
     pub fn bit(self) -> usize {
         (self.block % CHUNK) as usize
     }
+
+    /// Returns the keys of the chunks of `count` blocks from this one.
+    pub fn keys(self, count: u64) -> impl Iterator<Item = Key> {
+        let chunks = self.block / CHUNK..=(self.block + count - 1) / CHUNK;
+        chunks.map(move |chunk| self.with(chunk * CHUNK).key())
+    }
+
+    /// Returns the keys of those chunks in all layers of the volume.
+    pub fn keys_of_all_layers(self, count: u64) -> KeyRange {
+        let chunk = |block: u64| (block / CHUNK) as u32;
+        KeyRange::of_chunks(self.pg, self.tree, chunk(self.block), chunk(self.block + count - 1))
+    }
 }
 
 impl State {
+    /// Creates the state of an empty store with this layout.
+    pub fn new(layout: &Layout, budget: Budget) -> Self {
+        let mut index = Index::default();
+        index.set_budget(budget.index_bytes);
+        Self {
+            tables: Tables::default(),
+            index,
+            crcs: CrcTable::new(budget.crc_cache_bytes),
+            space: Space::new(layout.cells, layout.pages),
+            dirty: Dirty::default(),
+            layer_blocks: BTreeMap::new(),
+        }
+    }
+
     pub fn has_pg_data(&self, pg: u32) -> bool {
-        self.index.pages_of(pg).next().is_some()
-            || self.dirty.chunks_of_pg(pg).next().is_some()
+        self.index.has_pg(pg)
+            || self.dirty.range(KeyRange::of_pg(pg)).next().is_some()
+            || self.tables.is_lost(KeyRange::of_pg(pg))
             || self.tables.watermarks().any(|(_, of, _)| of == pg)
     }
 
@@ -74,19 +106,25 @@ impl State {
         if let Some(block) = self.dirty.get(at.key(), at.bit()) {
             return Newest::Dirty(block);
         }
-        self.index.find(at.pg, at.layer, at.block).map_or(Newest::Nothing, Newest::Indexed)
+        match self.index.get(at.key()) {
+            Ok(Some(entry)) => Newest::Indexed(entry.find(at.bit())),
+            Ok(None) => Newest::Nothing,
+            Err(NotCached) => Newest::NotCached,
+        }
     }
 
     /// Returns the block's exact stamp, or `None` if it is settled or absent. An absent block has
     /// no stamp even while it is dirty, so that the outcome of a write does not depend on the
     /// progress of a fold.
+    ///
+    /// A write does not load a page whose versions are all below its own, so that gives `None` too.
     pub fn exact_stamp(&self, at: BlockAt) -> Option<Stamp> {
         match self.newest(at) {
             Newest::Dirty(block) => (block.content != Content::Absent).then_some(block.stamp),
             Newest::Indexed(found) => {
                 (found.exact && found.place != Place::Absent).then_some(found.stamp)
             }
-            Newest::Nothing => None,
+            Newest::Nothing | Newest::NotCached => None,
         }
     }
 
@@ -98,19 +136,24 @@ impl State {
         })
     }
 
-    /// Returns whether the block has neither data nor a tombstone.
+    /// Returns whether the block has neither data nor a tombstone. Its page must be loaded.
     pub fn is_absent(&self, at: BlockAt) -> bool {
         match self.newest(at) {
             Newest::Dirty(block) => block.content == Content::Absent,
             Newest::Indexed(found) => found.place == Place::Absent,
             Newest::Nothing => true,
+            Newest::NotCached => unreachable!("the op has loaded its pages"),
         }
     }
 
     /// Returns whether the index has a cell for the block, which a fold can overwrite in place.
-    pub fn has_cell(&self, at: BlockAt) -> bool {
-        let found = self.index.find(at.pg, at.layer, at.block);
-        found.is_some_and(|f| matches!(f.place, Place::Cell(_)))
+    pub fn has_cell(&self, at: BlockAt) -> Result<bool, NotCached> {
+        Ok(self.cell_mask(at.key())? >> at.bit() & 1 == 1)
+    }
+
+    /// Returns the mask of the chunk's blocks for which the index has a cell.
+    pub fn cell_mask(&self, key: Key) -> Result<u32, NotCached> {
+        Ok(self.index.get(key)?.map_or(0, |entry| entry.cell_mask()))
     }
 
     /// Sets the block's newest state. Returns the dirty block that it replaces.
@@ -121,41 +164,32 @@ impl State {
         block: DirtyBlock,
     ) -> Option<DirtyBlock> {
         self.tables.raise_newest(volume, at.pg, block.stamp.version);
-        self.overlays.insert(volume, at.key());
         self.dirty.insert(at.key(), at.bit(), block)
     }
 
-    /// Replaces a chunk's entry, which gains `added_cells` data cells. `None` removes it.
-    pub fn set_entry(&mut self, key: DirtyKey, entry: Option<EncodedEntry<'_>>, added_cells: i64) {
-        let DirtyKey { pg, chunk } = key;
-        match entry {
-            Some(entry) => self.index.set_encoded(pg, chunk, entry),
-            None => self.index.remove(pg, chunk),
+    /// Applies a durable change of the index, without freeing any cell.
+    pub fn replay_change(&mut self, change: EntryChange<'_>) {
+        self.index.set(change.pg, change.entry, change.added_bytes.into());
+        for (cell, crc) in change.written() {
+            self.crcs.set(cell, crc);
+            self.space.set_indexed(cell, true);
         }
-        if self.lookaheads.has_pg(pg)
-            && let Some(row) = self.tables.layer(chunk.layer)
-        {
-            self.lookaheads.note_change(pg, (row.layer, u64::from(chunk.chunk) * CHUNK));
+        if change.added_cells != 0 {
+            let count = self.layer_blocks.entry(change.entry.key().layer).or_default();
+            *count = count.saturating_add_signed(change.added_cells.into());
         }
-        let count = self.layer_blocks.entry(chunk.layer).or_default();
-        *count = count.strict_add_signed(added_cells);
+        mutant!(FreedCellNotLogged => return);
+        change.freed().for_each(|cell| self.space.set_indexed(cell, false));
     }
 
-    pub fn remove_entry(&mut self, pg: u32, chunk: ChunkKey) {
-        let cells = self.index.entry(pg, chunk).map_or(0, |entry| entry.cells().count());
-        self.set_entry(DirtyKey { pg, chunk }, None, -(cells as i64));
-    }
-
-    /// Removes a chunk of a deleted layer or a dropped PG from the map of overlays.
-    pub fn forget_overlay(&mut self, key: DirtyKey) {
-        if let Some(row) = self.tables.layer(key.chunk.layer) {
-            self.overlays.remove(row.volume, key);
-        }
+    /// Applies a change of the index that has become durable, and frees the cells that it released.
+    pub fn apply_change(&mut self, change: EntryChange<'_>) {
+        self.replay_change(change);
+        change.freed().for_each(|cell| self.space.release(cell));
     }
 
     /// Drops the dirty blocks of deleted layers and dropped PGs.
-    pub fn drop_dirty(&mut self, dead: Vec<DirtyKey>) {
-        dead.iter().for_each(|key| self.forget_overlay(*key));
+    pub fn drop_dirty(&mut self, dead: Vec<Key>) {
         for block in self.dirty.drain(dead) {
             if let Content::Direct { cell, .. } = block.content {
                 self.space.release(cell);

@@ -5,10 +5,14 @@
 //! repeats what they already hold.
 
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
+use crate::index::{ChunkKey, KeyRange};
 use crate::ondisk::meta_record::TableItem;
+use crate::ondisk::root::LAYER_BLOCKS_BYTES;
+use crate::state::BlockAt;
 use crate::state::ordered_map::OrderedMap;
 use crate::write::change::Change;
 use shoal_types::fast_hash::FastSet;
@@ -16,7 +20,8 @@ use shoal_types::fast_hash::FastSet;
 /// Encoded size of each kind of row, in bytes.
 const VOLUME_BYTES: u64 = 13;
 const PG_BYTES: u64 = 17;
-const LAYER_BYTES: u64 = 22;
+const LAYER_BYTES: u64 = 26 + LAYER_BLOCKS_BYTES;
+const LOST_BYTES: u64 = 29;
 const WATERMARK_BYTES: u64 = 33;
 const NEXT_BYTES: u64 = 9;
 
@@ -34,9 +39,19 @@ pub enum LayerState {
 pub struct LayerRow {
     pub layer: LayerId,
     pub volume: VolumeId,
+    /// The number under which the index keeps all live layers of the volume.
+    pub tree: u32,
     pub deleted: bool,
     /// Whether to remove the row once the layer is purged.
     pub forget: bool,
+    /// Whether the layer is deleted and has no entries left.
+    pub purged: bool,
+}
+
+impl LayerRow {
+    pub fn live(layer: LayerId, volume: VolumeId, tree: u32) -> Self {
+        Self { layer, volume, tree, deleted: false, forget: false, purged: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,14 +67,28 @@ pub struct WatermarkRow {
     pub newest: Version,
 }
 
-/// Identifies a row whose latest value is not in the metadata log yet.
+/// Identifies a row. A row depends only on rows of the kinds before its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum RowKey {
+pub enum RowKey {
+    Next,
     Volume(VolumeId),
     Pg(u32),
     Layer(u32),
     Watermark(VolumeId, u32),
-    Next,
+    Lost(u32, ChunkKey, ChunkKey),
+}
+
+impl RowKey {
+    fn kind(self) -> u8 {
+        match self {
+            Self::Next => 0,
+            Self::Volume(_) => 1,
+            Self::Pg(_) => 2,
+            Self::Layer(_) => 3,
+            Self::Watermark(..) => 4,
+            Self::Lost(..) => 5,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -67,11 +96,15 @@ pub struct Tables {
     volumes: OrderedMap<VolumeId, HeadEpoch>,
     layers: OrderedMap<u32, LayerRow>,
     layer_numbers: OrderedMap<LayerId, u32>,
+    layers_by_volume: BTreeSet<(VolumeId, u32)>,
+    /// The ranges of the index that were lost, as (PG number, first key, last key).
+    lost: BTreeSet<(u32, ChunkKey, ChunkKey)>,
     pgs: OrderedMap<u32, PgRow>,
     pg_numbers: OrderedMap<PgId, u32>,
     watermarks: OrderedMap<(VolumeId, u32), WatermarkRow>,
     next_layer: u32,
     next_pg: u32,
+    /// The rows whose latest value is not in the metadata log yet.
     changed: FastSet<RowKey>,
     gone: Vec<TableItem>,
 }
@@ -110,6 +143,52 @@ impl Tables {
 
     pub fn live_layer(&self, layer: LayerId) -> Option<u32> {
         self.layer_number(layer).filter(|n| !self.layers[n].deleted)
+    }
+
+    /// Returns the address of a block, or `None` unless the layer is live and the store has the PG.
+    pub fn locate(&self, pg: PgId, layer: LayerId, block: u64) -> Option<BlockAt> {
+        let layer = self.layer_number(layer)?;
+        let tree = self.layer(layer).filter(|row| !row.deleted)?.tree;
+        Some(BlockAt { pg: self.pg_number(pg)?, tree, layer, block })
+    }
+
+    /// Returns the numbers and rows of a volume's layers, including deleted ones, oldest first.
+    pub fn layers_of(&self, volume: VolumeId) -> impl DoubleEndedIterator<Item = (u32, &LayerRow)> {
+        let numbers = self.layers_by_volume.range((volume, 0)..=(volume, u32::MAX));
+        numbers.map(|(_, number)| (*number, &self.layers[number]))
+    }
+
+    /// Returns the tree of a volume's live layers, if it has any layer. After a crash, the row of
+    /// a forgotten layer may return with an older tree.
+    pub fn tree_of(&self, volume: VolumeId) -> Option<u32> {
+        self.layers_of(volume).next_back().map(|(_, row)| row.tree)
+    }
+
+    /// Returns whether no live layer of the volume was opened before this one.
+    pub fn is_bottom_layer(&self, volume: VolumeId, local: u32) -> bool {
+        self.layers_of(volume)
+            .find(|(_, row)| !row.deleted)
+            .is_some_and(|(first, _)| first == local)
+    }
+
+    /// Returns the first layer with an ID of at least `first`, which may be deleted.
+    pub fn layer_from(&self, first: LayerId) -> Option<(u32, &LayerRow)> {
+        self.layer_numbers.range(first..).next().map(|(_, number)| (*number, &self.layers[number]))
+    }
+
+    /// Records that the entries in a range are unknown, until the PG is dropped.
+    pub fn add_lost(&mut self, keys: KeyRange) {
+        self.lost.insert((keys.pg, keys.first, keys.last));
+        self.changed.insert(RowKey::Lost(keys.pg, keys.first, keys.last));
+    }
+
+    pub fn lost(&self) -> impl ExactSizeIterator<Item = KeyRange> + '_ {
+        self.lost.iter().map(|&(pg, first, last)| KeyRange { pg, first, last })
+    }
+
+    /// Returns whether any of the keys lies in a lost range.
+    pub fn is_lost(&self, keys: KeyRange) -> bool {
+        self.lost().any(|lost| lost.overlaps(keys))
     }
 
     pub fn watermark_row(&self, volume: VolumeId, pg: u32) -> WatermarkRow {
@@ -177,6 +256,8 @@ impl Tables {
         // Replaying an older record must not undo a deletion.
         row.deleted |= old.is_some_and(|o| o.deleted);
         row.forget |= old.is_some_and(|o| o.forget);
+        row.purged |= old.is_some_and(|o| o.purged);
+        self.layers_by_volume.insert((row.volume, local));
         // A forgotten layer that is opened again has two numbers until the older one is purged.
         let number = self.layer_numbers.get_or_insert(row.layer, local);
         *number = local.max(*number);
@@ -188,6 +269,14 @@ impl Tables {
         if let Some(row) = self.layers.get_mut(&local) {
             row.deleted = true;
             row.forget |= forget;
+            self.changed.insert(RowKey::Layer(local));
+        }
+    }
+
+    /// Records that a deleted layer has no entries left, so that no later purge searches for them.
+    pub fn mark_purged(&mut self, local: u32) {
+        if let Some(row) = self.layers.get_mut(&local).filter(|row| !row.purged) {
+            row.purged = true;
             self.changed.insert(RowKey::Layer(local));
         }
     }
@@ -223,15 +312,17 @@ impl Tables {
         }
         self.gone.push(TableItem::PgGone { local });
         self.watermarks.retain(|(_, pg)| *pg != local);
+        self.lost.retain(|(pg, ..)| *pg != local);
         self.changed.remove(&RowKey::Pg(local));
         self.changed.retain(|k| !matches!(k, RowKey::Watermark(_, pg) if *pg == local));
     }
 
     fn remove_layer(&mut self, local: u32) {
-        if let Some(row) = self.layers.remove(&local)
-            && self.layer_numbers.get(&row.layer) == Some(&local)
-        {
-            self.layer_numbers.remove(&row.layer);
+        if let Some(row) = self.layers.remove(&local) {
+            self.layers_by_volume.remove(&(row.volume, local));
+            if self.layer_numbers.get(&row.layer) == Some(&local) {
+                self.layer_numbers.remove(&row.layer);
+            }
         }
         self.gone.push(TableItem::LayerGone { local });
         self.changed.remove(&RowKey::Layer(local));
@@ -256,12 +347,9 @@ impl Tables {
 
     /// Returns the volumes whose layers are all in `layers`.
     fn volumes_of(&self, layers: &BTreeSet<u32>) -> BTreeSet<VolumeId> {
-        let (among, others): (Vec<_>, Vec<_>) =
-            self.layers.iter().partition(|(local, _)| layers.contains(local));
-        let mut volumes: BTreeSet<VolumeId> = among.iter().map(|(_, row)| row.volume).collect();
-        for (_, row) in others {
-            volumes.remove(&row.volume);
-        }
+        let mut volumes: BTreeSet<_> =
+            layers.iter().map(|local| self.layers[local].volume).collect();
+        volumes.retain(|volume| self.layers_of(*volume).all(|(local, _)| layers.contains(&local)));
         volumes
     }
 
@@ -307,14 +395,33 @@ impl Tables {
         self.gone.clear();
     }
 
-    /// Returns every row, for the root.
-    pub fn all(&self) -> Vec<TableItem> {
-        let volumes = self.volumes.keys().map(|v| RowKey::Volume(*v));
-        let pgs = self.pgs.keys().map(|n| RowKey::Pg(*n));
-        let layers = self.layers.keys().map(|n| RowKey::Layer(*n));
-        let watermarks = self.watermarks.keys().map(|(v, n)| RowKey::Watermark(*v, *n));
-        let rows = volumes.chain(pgs).chain(layers).chain(watermarks).chain([RowKey::Next]);
-        rows.filter_map(|key| self.item(key)).collect()
+    /// Iterates over the rows that follow `after` in a root, apart from the lost ranges.
+    ///
+    /// A row comes before those that it depends on. Ops may therefore add rows while a checkpoint
+    /// lists them, and the root still has no watermark without its PG.
+    pub fn rows_after(
+        &self,
+        after: Option<RowKey>,
+    ) -> impl Iterator<Item = (RowKey, TableItem)> + '_ {
+        let (mut watermark, mut layer, mut pg, mut volume) =
+            (Unbounded, Unbounded, Unbounded, Unbounded);
+        match after {
+            Some(RowKey::Watermark(of, local)) => watermark = Excluded((of, local)),
+            Some(RowKey::Layer(local)) => layer = Excluded(local),
+            Some(RowKey::Pg(local)) => pg = Excluded(local),
+            Some(RowKey::Volume(of)) => volume = Excluded(of),
+            Some(RowKey::Next | RowKey::Lost(..)) | None => {}
+        }
+        let is_ahead = move |key: &RowKey| after.is_none_or(|after| key.kind() <= after.kind());
+        let watermarks = self.watermarks.range((watermark, Unbounded));
+        let watermarks = watermarks.map(|((volume, pg), _)| RowKey::Watermark(*volume, *pg));
+        let layers = self.layers.range((layer, Unbounded)).map(|(local, _)| RowKey::Layer(*local));
+        let pgs = self.pgs.range((pg, Unbounded)).map(|(local, _)| RowKey::Pg(*local));
+        let volumes = self.volumes.range((volume, Unbounded)).map(|(of, _)| RowKey::Volume(*of));
+        let keys = (watermarks.take_while(is_ahead).chain(layers.take_while(is_ahead)))
+            .chain(pgs.take_while(is_ahead).chain(volumes.take_while(is_ahead)))
+            .chain((after != Some(RowKey::Next)).then_some(RowKey::Next));
+        keys.map(|key| (key, self.item(key).expect("the row exists")))
     }
 
     /// Applies a row from the root or the metadata log.
@@ -325,9 +432,8 @@ impl Tables {
             }
             TableItem::Pg { local, pg, epoch } => self.set_pg(local, pg, epoch),
             TableItem::PgGone { local } => self.remove_pg(local),
-            TableItem::Layer { local, layer, volume, deleted, forget } => {
-                self.set_layer(local, LayerRow { layer, volume, deleted, forget });
-            }
+            TableItem::Layer { local, row } => self.set_layer(local, row),
+            TableItem::Lost(keys) => self.add_lost(keys),
             TableItem::LayerGone { local } => self.remove_layer(local),
             TableItem::VolumeGone { volume } => self.remove_volume(volume),
             TableItem::WatermarksGone { volume } => {
@@ -349,7 +455,8 @@ impl Tables {
         let volumes = self.volumes.len() as u64 * VOLUME_BYTES;
         let pgs = self.pgs.len() as u64 * PG_BYTES;
         let layers = self.layers.len() as u64 * LAYER_BYTES;
-        volumes + pgs + layers + self.watermarks.len() as u64 * WATERMARK_BYTES + NEXT_BYTES
+        let watermarks = self.watermarks.len() as u64 * WATERMARK_BYTES;
+        volumes + pgs + layers + watermarks + self.lost.len() as u64 * LOST_BYTES + NEXT_BYTES
     }
 
     /// Returns an upper bound of the bytes that the change adds to the root.
@@ -397,9 +504,10 @@ impl Tables {
                 let row = self.pgs.get(&local)?;
                 TableItem::Pg { local, pg: row.pg, epoch: row.epoch }
             }
-            RowKey::Layer(local) => {
-                let LayerRow { layer, volume, deleted, forget } = *self.layers.get(&local)?;
-                TableItem::Layer { local, layer, volume, deleted, forget }
+            RowKey::Layer(local) => TableItem::Layer { local, row: *self.layers.get(&local)? },
+            RowKey::Lost(pg, first, last) => {
+                self.lost.get(&(pg, first, last))?;
+                TableItem::Lost(KeyRange { pg, first, last })
             }
             RowKey::Watermark(volume, pg) => {
                 let row = self.watermarks.get(&(volume, pg))?;

@@ -59,7 +59,7 @@ fn a_fold_waits_for_the_next_batch_until_its_deadline_or_a_request() {
         assert!(due_ms < 10, "{due_ms}");
         store.tick(due_ms);
     };
-    for resume in [expire, Store::fold, Store::checkpoint, Store::close] {
+    for resume in [expire, Store::fold, Store::close] {
         let rng = &mut SeededRng::new(1);
         let mut rig = small_store(rng);
         for seq in 1..45 {

@@ -7,16 +7,17 @@ use std::path::PathBuf;
 
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
-use crate::index::page::EntrySummary;
-use crate::index::{ChunkKey, Entry, Group, Page, Place, Stamp};
+use crate::index::page::{self, PageSummary};
+use crate::index::{ChunkKey, Encoded, Entry, Group, Image, KeyRange, Place, Stamp};
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
 use crate::ondisk::codec::{Reader, Seal};
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::ondisk::layout::{Layout, Region};
-use crate::ondisk::meta_record::{MetaRecord, TableItem};
-use crate::ondisk::root::{CrcRef, IndexRef, Root, RootHeader};
+use crate::ondisk::meta_record::{EntryChange, MetaRecord, TableItem};
+use crate::ondisk::root::{BodyReader, BodyWriter, RootHeader, RootRecord};
 use crate::ondisk::superblock::{Parsed, Superblock};
 use crate::params::Identity;
+use crate::state::tables::LayerRow;
 use crate::state_backup::{MapHeader, MapOrder, SlotHeader};
 
 const UUID: [u8; 16] = *b"golden-store-id!";
@@ -41,7 +42,7 @@ fn stamp(head: u32, seq: u64, epoch: u32) -> Stamp {
 }
 
 fn entry() -> Entry {
-    let mut entry = Entry::new(ChunkKey { layer: 3, chunk: 77 });
+    let mut entry = Entry::new(ChunkKey { tree: 2, chunk: 77, layer: 3 });
     entry.base = stamp(2, 1 << 40, 5);
     entry.places[0] = Place::Zero;
     entry.places[3] = Place::Cell(0xab_cdef_0123);
@@ -66,7 +67,7 @@ fn data_records() -> Vec<DataRecord> {
         DataRecord::Pg { local: 4, pg: PgId::new(1, 2), epoch: PgEpoch(3) },
         DataRecord::Watermark { volume: VolumeId(12), pg: 4, watermark: Version::new(7, 98) },
         DataRecord::Newest { volume: VolumeId(12), pg: 4, newest: Version::new(7, 102) },
-        DataRecord::NewLayer { local: 1, layer: LayerId(2), volume: VolumeId(3) },
+        DataRecord::NewLayer { local: 1, tree: 0, layer: LayerId(2), volume: VolumeId(3) },
         DataRecord::DeleteLayer { local: 1 },
         DataRecord::ForgetLayer { local: 1 },
         DataRecord::Open { start_id: 0x0102_0304_0506_0708 },
@@ -79,7 +80,11 @@ fn table_items() -> Vec<TableItem> {
         TableItem::Volume { volume, epoch: HeadEpoch(13) },
         TableItem::Pg { local: pg, pg: PgId::new(1, 2), epoch: PgEpoch(3) },
         TableItem::PgGone { local: 3 },
-        TableItem::Layer { local: 1, layer: LayerId(2), volume, deleted: true, forget: false },
+        TableItem::Layer {
+            local: 1,
+            row: LayerRow { deleted: true, purged: true, ..LayerRow::live(LayerId(2), volume, 0) },
+        },
+        TableItem::Lost(KeyRange::of_chunks(pg, 2, 70, 170)),
         TableItem::LayerGone { local: 0 },
         TableItem::VolumeGone { volume },
         TableItem::WatermarksGone { volume },
@@ -93,14 +98,10 @@ fn table_items() -> Vec<TableItem> {
     ]
 }
 
-fn meta_records() -> Vec<MetaRecord> {
-    let mut records = vec![
-        MetaRecord::Set { pg: 4, entry: entry(), crcs: vec![(0xab_cdef_0123, 7), (9000, 8)] },
-        MetaRecord::Delete { pg: 4, key: ChunkKey { layer: 3, chunk: 78 } },
-        MetaRecord::Tail(LogPoint { lsn: 1 << 50, chain: 0x5555_aaaa }),
-    ];
-    records.extend(table_items().into_iter().map(MetaRecord::Table));
-    records
+fn entry_run() -> page::Run {
+    let mut bytes = Vec::new();
+    entry().encode(&mut bytes);
+    page::Run::from_iter([Encoded::new(&bytes)])
 }
 
 fn batch(kind: LogKind, records: &[u8], count: u32) -> Vec<u8> {
@@ -128,6 +129,7 @@ fn superblock() {
     // The layout differs from what `Layout::choose` returns: the recorded one always applies.
     let region = |first, cells| Region { first, cells };
     let layout = Layout {
+        pages: None,
         device_cells: 524_288,
         roots: region(1, 256),
         data_log: region(257, 32_768),
@@ -136,7 +138,7 @@ fn superblock() {
         cells: region(41_504, 482_783),
     };
     let expected = Superblock::new(identity, layout);
-    let stored = golden("superblock", &expected.encode());
+    let stored = golden("superblock", &expected.encode(None));
     assert_eq!(Superblock::parse(&stored), Parsed::Valid(expected));
 }
 
@@ -178,54 +180,103 @@ fn data_batch() {
 
 #[test]
 fn meta_batch() {
+    let (written, freed) = ([(0xab_cdef_0123, 7), (9000, 8)], [500, 501, 77]);
+    let tail = LogPoint { lsn: 1 << 50, chain: 0x5555_aaaa };
     let mut records = Vec::new();
-    meta_records().iter().for_each(|r| r.encode(&mut records));
-    let stored = golden("meta-batch", &batch(LogKind::Meta, &records, 11));
+    EntryChange::encode(4, (None, &entry()), -1, &written, &freed, &mut records);
+    MetaRecord::encode_tail(tail, &mut records);
+    table_items().iter().for_each(|item| item.encode(&mut records));
+    let stored = golden("meta-batch", &batch(LogKind::Meta, &records, 12));
     let header = parse_fixed(&stored, &UUID).expect("a batch");
     assert!(verify_crc(&stored, Seal::new(&UUID)).is_some());
     let mut r = Reader::new(&stored[FIXED_BYTES..FIXED_BYTES + header.record_bytes as usize]);
-    for record in meta_records() {
-        assert_eq!(MetaRecord::decode(&mut r), Some(record));
+    let Some(MetaRecord::Entry(change)) = MetaRecord::decode(&mut r) else { panic!("no entry") };
+    assert_eq!((change.pg, change.entry.decode(), change.added_cells), (4, entry(), -1));
+    assert_eq!(change.added_bytes as usize, entry_run().size());
+    assert!(change.written().eq(written) && change.freed().eq(freed));
+    assert_eq!(MetaRecord::decode(&mut r), Some(MetaRecord::Tail(tail)));
+    for item in table_items() {
+        assert_eq!(MetaRecord::decode(&mut r), Some(MetaRecord::Table(item)));
     }
     assert!(r.is_empty());
 }
 
 #[test]
 fn index_page() {
-    let mut page = Page::new(4, 1 << 63, 1);
-    let mut record = Vec::new();
-    entry().encode(&mut record);
-    page.set(entry().key, 0xa5, &record, EntrySummary::of(&entry()))
-        .expect("an empty page has room");
+    let stored = golden("index-page", &entry_run().encode_page(4));
+    assert_eq!(page::Run::decode_page(&stored, 4), Some(entry_run()));
+    assert_eq!(page::Run::decode_page(&stored, 5), None, "the page of another PG");
+}
+
+fn root_records() -> Vec<RootRecord> {
+    let image = Image { cell: 0xab_cdef_0123, crc: 9 };
+    let mut records: Vec<_> = table_items().into_iter().map(RootRecord::Table).collect();
+    records.extend([
+        RootRecord::LayerBlocks { layer: 1, blocks: 1 << 33 },
+        RootRecord::IndexPage { pg: 4, summary: PageSummary::of(&entry_run()), image },
+        RootRecord::CrcPage { number: 17, image: Image { cell: 5000, crc: 10 } },
+        RootRecord::FullZone { number: 2 },
+        RootRecord::Zone { number: 3, words: vec![u32::MAX, 0, 5] },
+    ]);
+    records
+}
+
+fn encode_root(records: &[RootRecord]) -> Vec<u8> {
+    let mut body = BodyWriter::new(0x1d, Seal::new(&UUID));
+    records.iter().for_each(|record| body.push(record));
+    let header = RootHeader {
+        generation: 6,
+        id: 0x1d,
+        meta: LogPoint { lsn: 1000, chain: 1 },
+        data: LogPoint { lsn: 2000, chain: 2 },
+        meta_end: 1010,
+        entry_bytes: 77,
+        body_bytes: body.finish(),
+    };
+    let pieces = std::iter::from_fn(|| body.take_piece()).flat_map(|(_, piece)| piece);
+    header.encode(Seal::new(&UUID)).into_iter().chain(pieces).collect()
+}
+
+fn decode_root(bytes: &[u8]) -> Option<Vec<RootRecord>> {
     let seal = Seal::new(&UUID);
-    let stored = golden("index-page", &page.image(seal).0);
-    let page = Page::load(&stored, seal).expect("a page");
-    assert_eq!(page.entry(entry().key, 0xa5), Some(entry()));
-    assert_eq!((page.pg(), page.start(), page.depth()), (4, 1 << 63, 1));
-    assert_eq!((page.epoch_max(), page.maybe_unsettled()), (PgEpoch(6), true));
+    let header = RootHeader::parse(bytes, seal, 1 << 20)?;
+    let (mut body, mut records) = (BodyReader::default(), Vec::new());
+    for number in 0..header.pieces() {
+        let (offset, len) = header.piece_range(number);
+        let content =
+            header.open_piece(number, bytes.get(offset as usize..)?.get(..len as usize)?, seal)?;
+        let collect = |record| {
+            records.push(record);
+            Some(())
+        };
+        body.feed(content, number + 1 == header.pieces(), collect)?;
+    }
+    Some(records)
 }
 
 #[test]
 fn root() {
-    let root = Root {
-        generation: 6,
-        meta: LogPoint { lsn: 1000, chain: 1 },
-        data: LogPoint { lsn: 2000, chain: 2 },
-        index: vec![IndexRef { pg: 4, start: 1 << 63, depth: 1, cell: 0xab_cdef_0123, crc: 9 }],
-        crcs: vec![CrcRef { number: 17, cell: 5000, crc: 10 }],
-        tables: table_items(),
-    };
-    let seal = Seal::new(&UUID);
-    let stored = golden("root", &root.encode(seal));
-    let header = RootHeader::parse(&stored, seal, 1 << 20).expect("a root");
-    assert_eq!(Root::decode(&header, &stored[4096..], seal), Some(root));
+    assert_eq!(decode_root(&golden("root", &encode_root(&root_records()))), Some(root_records()));
+}
+
+#[test]
+fn records_of_a_root_span_its_pieces() {
+    let zone =
+        |number| RootRecord::Zone { number, words: vec![number; 1 + number as usize * 7 % 1024] };
+    let records: Vec<_> =
+        (0..200).flat_map(|number| root_records().into_iter().chain([zone(number)])).collect();
+    let mut bytes = encode_root(&records);
+    assert!(bytes.len() > 3 * crate::ondisk::root::PIECE_BYTES);
+    assert_eq!(decode_root(&bytes), Some(records));
+    bytes[4096..][..2 * crate::ondisk::root::PIECE_BYTES]
+        .rotate_left(crate::ondisk::root::PIECE_BYTES);
+    assert_eq!(decode_root(&bytes), None, "two pieces are swapped");
 }
 
 /// Decoding corrupted input returns a value or `None`, and never panics.
 #[test]
 fn corrupted_input_never_panics() {
     let mut rng = shoal_types::rng::SeededRng::new(11);
-    let seal = Seal::new(&UUID);
     let files = ["superblock", "data-batch", "meta-batch", "index-page", "root", "map"];
     let stored: Vec<Vec<u8>> =
         files.iter().map(|f| std::fs::read(path(f)).expect("a golden file")).collect();
@@ -237,17 +288,16 @@ fn corrupted_input_never_panics() {
         }
         bytes.truncate(if rng.one_in(8) { rng.below(4096) as usize } else { bytes.len() });
         Superblock::parse(&bytes);
-        Page::load(&bytes, seal);
+        page::Run::decode_page(&bytes, 4);
         MapHeader::parse(&bytes, &UUID, 4096);
         parse_fixed(&bytes, &UUID);
-        if let Some(header) = RootHeader::parse(&bytes, seal, 1 << 20) {
-            Root::decode(&header, &bytes, seal);
-        }
+        decode_root(&bytes);
         // Decode records directly, as if their checksum had been valid.
         let records = bytes.get(FIXED_BYTES..).unwrap_or_default();
         let mut r = Reader::new(records);
         while DataRecord::decode(&mut r).is_some() {}
         let mut r = Reader::new(records);
         while MetaRecord::decode(&mut r).is_some() {}
+        BodyReader::default().feed(records, true, |_| Some(()));
     }
 }

@@ -53,5 +53,5 @@ fn write_in_random_order() -> Vec<Vec<u8>> {
         entry.encode(&mut bytes);
         bytes
     };
-    rig.store.state.index.all().flat_map(|(_, found)| found.page.entries()).map(encoded).collect()
+    rig.entries().into_values().map(encoded).collect()
 }

@@ -2,6 +2,7 @@
 
 mod absent_blocks;
 mod batch_size;
+mod devices;
 mod fold_pacing;
 mod golden;
 mod harness;

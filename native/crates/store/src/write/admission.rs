@@ -8,7 +8,7 @@ use shoal_types::{BLOCK_BYTES, WriteOrigin, mutant};
 
 use crate::ondisk::batch::header_cells;
 use crate::ondisk::layout::CELL_BYTES;
-use crate::ondisk::root::{CRC_REF_BYTES, INDEX_REF_BYTES};
+use crate::ondisk::root::{self, INDEX_REF_BYTES};
 use crate::store::Store;
 use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, Room};
 use crate::write::commit::{Draft, PendingOp};
@@ -45,7 +45,7 @@ const AMPLE_SHARE: u64 = if cfg!(test) { 64 } else { 4096 };
 
 pub(crate) enum Admission {
     Admitted,
-    /// A fold or purge is running or was requested, and may free space.
+    /// An index page is being read, or a fold or purge may free space.
     Wait,
     Refused,
 }
@@ -77,6 +77,9 @@ impl Store {
     /// Reserves cells for an op and, if it is a large write, starts writing its data. `first` means
     /// that every earlier op is already in the log.
     pub(crate) fn admit(&mut self, op: &mut PendingOp, first: bool) -> Admission {
+        if !self.choose_pages(op) {
+            return Admission::Wait;
+        }
         let assign = match &mut op.change {
             Change::Assign(assign) => assign,
             change => return self.admit_rows(change),
@@ -87,7 +90,10 @@ impl Store {
         }
         let bypasses_log = assign.bypasses_log();
         let free = self.cells_available(assign);
-        let direct = data_blocks >= DIRECT_BLOCKS_MIN || bypasses_log;
+        let fits_batch = !bypasses_log && data_blocks <= self.data_log.batch_cells_max() / 2;
+        // With a log device, a direct write would delay the ops behind it by a seek.
+        let prefers_log = self.layout.pages.is_some() && fits_batch && assign.room != Room::Resync;
+        let direct = (data_blocks >= DIRECT_BLOCKS_MIN && !prefers_log) || bypasses_log;
         if direct && data_blocks <= free && moved_run(assign).is_some() {
             // `take_pending_cells` decides whether the data has to be written at all.
             op.need = data_blocks;
@@ -100,10 +106,9 @@ impl Store {
             return Admission::Admitted;
         }
         // On a full disk, a large overwrite goes through the log if it fits in a batch.
-        let fits_batch = !bypasses_log && data_blocks <= self.data_log.batch_cells_max() / 2;
         // With ample space, skip the per-block lookup and reserve one cell for every block until
         // the op is in the log.
-        let ample = data_blocks * AMPLE_SHARE <= free;
+        let ample = op.skips_pages || data_blocks * AMPLE_SHARE <= free;
         mutant!(OverCommit => let ample = false);
         let need = if ample { data_blocks } else { self.cells_needed(assign) };
         if fits_batch && (need == 0 || need <= free) {
@@ -112,6 +117,11 @@ impl Store {
             return Admission::Admitted;
         }
         self.wait_or_refuse(op, first)
+    }
+
+    /// Returns whether clients may write `cells` new blocks, and the root is below all of its limits.
+    pub(crate) fn has_ample_space(&self, cells: u64) -> bool {
+        self.cells_left(0) >= cells + self.soft_reserve() && !self.zeros_fill_root(DATA_SHARE)
     }
 
     /// Returns the number of cells that the data of an op may take.
@@ -124,7 +134,7 @@ impl Store {
                 self.cells_left(GROWTH_CELLS / 2)
             }
             Room::Flatten if self.enters_client_margin(assign) => 0,
-            Room::Merge if self.metadata_full() && self.zeros_fill_index(MERGE_SHARE) => 0,
+            Room::Merge if self.metadata_full() && self.zeros_fill_root(MERGE_SHARE) => 0,
             // This reaches further than a resync, but not as far as an overwrite of a shard.
             Room::Merge => self.cells_left(0).saturating_sub(self.soft_reserve() * 3 / 8),
             // A lost block had a cell before, and a takeover cannot finish without it.
@@ -169,7 +179,7 @@ impl Store {
         let is_pass = assign.runs.iter().any(|run| matches!(run.body, PendingBody::Pass { .. }));
         let growth = if is_pass && by_head { GROWTH_CELLS * 3 / 4 } else { growth };
         let pages_share = if by_head && !is_pass { ZEROS_SHARE } else { ZERO_COPIES_SHARE };
-        let full = max_pages > 0 && self.zeros_fill_index(pages_share);
+        let full = max_pages > 0 && self.zeros_fill_root(pages_share);
         let free = if full { 0 } else { self.cells_left(growth) };
         let need = if max_pages <= free { max_pages } else { self.growth_of_zeros(assign) };
         if (need == 0 || need <= free) && self.rows_fit(rows, share) {
@@ -180,15 +190,12 @@ impl Store {
         self.wait_or_refuse(op, first)
     }
 
-    /// Returns whether the index or root has reached the limit for tombstones. Dirty chunks, which
-    /// are in no page yet, count too.
-    fn zeros_fill_index(&self, share: u64) -> bool {
+    /// Returns whether the root has reached the limit for tombstones. Dirty chunks, which are in no
+    /// page yet, count too.
+    fn zeros_fill_root(&self, share: u64) -> bool {
         let pending_pages =
             self.state.dirty.chunk_count() / CHUNKS_PER_PAGE + self.commits.queued_need;
-        let pages = self.state.index.page_count() + pending_pages;
-        let root = self.root_bytes() + pending_pages * INDEX_REF_BYTES;
-        pages * CELL_BYTES > self.budget.index_bytes / DATA_SHARE * share
-            || root > self.root_room() / 32 * share
+        self.root_bytes() + pending_pages * INDEX_REF_BYTES > self.root_room() / 32 * share
     }
 
     fn wait_or_refuse(&mut self, op: &mut PendingOp, first: bool) -> Admission {
@@ -232,7 +239,7 @@ impl Store {
         let over_budget = dirty.bytes() + inline * BLOCK_BYTES as u64 > self.budget.dirty_bytes;
         let full = cells + OPEN_CELLS > self.data_log.room() || (over_budget && !dirty.is_empty());
         if full {
-            self.background.starved = self.background.is_stuck() && draft.count == 0;
+            self.background.starved = self.is_stuck() && draft.count == 0;
             self.request_fold();
         }
         !full
@@ -250,23 +257,25 @@ impl Store {
 
     fn reserved_cells(&self) -> u64 {
         let state = &self.state;
-        // A checkpoint writes new images of all pages before it frees the old ones.
-        let pages = state.index.page_count() + self.layout.crc_pages();
+        // A checkpoint may write new images of all pages, and split many, before it frees the old.
+        let expected = state.index.pages_expected();
+        let pages = 3 * expected - state.index.page_count() + self.layout.crc_pages();
+        let pages = pages.saturating_sub(self.background.retired.len() as u64);
+        let pages = pages.saturating_sub(state.space.free_on_log());
         let growth = state.dirty.chunk_count() / CHUNKS_PER_PAGE + GROWTH_CELLS;
         state.dirty.reserved() + self.commits.queued_need + pages + growth
     }
 
-    /// Returns whether the index or root is at its limit, so that no new blocks are admitted.
+    /// Returns whether the root is at its limit, so that no new blocks are admitted.
     pub(crate) fn metadata_full(&self) -> bool {
-        let pages = self.state.index.page_count();
-        pages * CELL_BYTES > self.budget.index_bytes || self.root_bytes() > self.root_bytes_max()
+        self.root_bytes() > self.root_bytes_max()
     }
 
-    /// Returns the current size of the root in bytes, including rows that queued ops will add.
+    /// Returns the expected size of the next root in bytes, including rows that queued ops will add.
     pub(crate) fn root_bytes(&self) -> u64 {
         let state = &self.state;
-        state.index.page_count() * INDEX_REF_BYTES
-            + self.layout.crc_pages() * CRC_REF_BYTES
+        state.index.pages_expected() * INDEX_REF_BYTES
+            + root::bytes_for_disk(&self.layout)
             + state.tables.bytes()
             + self.commits.queued_rows
     }
@@ -306,7 +315,7 @@ impl Store {
         // A flatten retries later, and must not delay the ops behind it.
         let is_flatten =
             matches!(&op.change, Change::Assign(assign) if assign.room == Room::Flatten);
-        if is_flatten || self.background.is_stuck() {
+        if is_flatten || self.is_stuck() {
             return false;
         }
         let end = self.commits.formed_end(self.data_log.head);

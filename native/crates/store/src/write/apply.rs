@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, LayerId, PgEpoch, PgId, Raise, StoreError, VolumeId};
 
-use crate::index::Stamp;
+use crate::index::{Key, NotCached, Stamp};
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::state::BlockAt;
-use crate::state::dirty::{Content, DirtyBlock, DirtyKey};
+use crate::state::dirty::{Content, DirtyBlock};
 use crate::state::tables::LayerRow;
 use crate::store::Store;
 use crate::write::change::{Assign, Change, PendingBody, PendingRun, WriteRaise};
@@ -21,8 +21,8 @@ struct Target {
     lsn: u64,
     volume: VolumeId,
     layer: LayerId,
-    layer_number: u32,
-    pg: u32,
+    /// The address of the layer's block 0.
+    origin: BlockAt,
 }
 
 impl Store {
@@ -51,23 +51,22 @@ impl Store {
         assign: Assign,
         draft: &mut Draft,
     ) -> Result<(), StoreError> {
-        let number = self.state.tables.live_layer(assign.layer);
-        let number = number
-            .filter(|n| self.state.tables.layer(*n).is_some_and(|l| l.volume == assign.volume));
-        let Some(layer_number) = number else {
+        let tables = &self.state.tables;
+        let number = tables.layer_number(assign.layer);
+        let row = number.and_then(|number| tables.layer(number));
+        let tree =
+            row.filter(|row| !row.deleted && row.volume == assign.volume).map(|row| row.tree);
+        let Some((layer, tree)) = number.zip(tree) else {
             assign.runs.iter().for_each(|run| self.release_run(run, 0..run.blocks()));
             return Err(StoreError::NoLayer);
         };
-        let pg = self.pg_number(assign.pg, draft);
-        if let Some(cell) = assign.expected_cell {
-            let block = assign.runs[0].block;
-            if !self.is_in_cell(BlockAt { pg, layer: layer_number, block }, cell) {
-                return Ok(());
-            }
+        let origin = BlockAt { pg: self.pg_number(assign.pg, draft), tree, layer, block: 0 };
+        if let Some(cell) = assign.expected_cell
+            && !self.is_in_cell(origin.with(assign.runs[0].block), cell)
+        {
+            return Ok(());
         }
-        let volume = assign.volume;
-        let layer = assign.layer;
-        let target = Target { lsn, volume, layer, layer_number, pg };
+        let target = Target { lsn, volume: assign.volume, layer: assign.layer, origin };
         for run in assign.runs {
             match run.body {
                 PendingBody::Clear { .. } => self.apply_clear(target, &run, assign.forced, draft),
@@ -85,7 +84,7 @@ impl Store {
     fn apply_clear(&mut self, target: Target, run: &PendingRun, forced: bool, draft: &mut Draft) {
         let mut block = run.block;
         let end = run.block + run.blocks();
-        let place = |block| BlockAt { pg: target.pg, layer: target.layer_number, block };
+        let place = |block| target.origin.with(block);
         while block < end {
             let is_absent = self.state.is_absent(place(block));
             let differs = |at: &u64| self.state.is_absent(place(*at)) != is_absent;
@@ -105,9 +104,12 @@ impl Store {
     /// Writes one record for each range of consecutive blocks that accept the new content.
     fn apply_run(&mut self, target: Target, run: PendingRun, forced: bool, draft: &mut Draft) {
         let blocks = run.blocks();
+        // The usual write is the newest of its volume in this PG, and needs no lookup.
+        let row = self.state.tables.watermark_row(target.volume, target.origin.pg);
+        let accepts_all = forced || run.stamp.version > row.newest.max(row.watermark);
         let mut from = 0;
         while from < blocks {
-            let accepts = |at: u64| forced || self.accepts(target, run.block + at, run.stamp);
+            let accepts = |at: u64| accepts_all || self.accepts(target, run.block + at, run.stamp);
             let first = accepts(from);
             let until = (from + 1..blocks).find(|at| accepts(*at) != first).unwrap_or(blocks);
             if first {
@@ -125,11 +127,11 @@ impl Store {
     /// anything at or below the watermark, which is already complete on all members. An identical
     /// stamp is accepted only if the block is stored as lost.
     fn accepts(&self, target: Target, block: u64, stamp: Stamp) -> bool {
-        let row = self.state.tables.watermark_row(target.volume, target.pg);
+        let row = self.state.tables.watermark_row(target.volume, target.origin.pg);
         if stamp.version <= row.watermark {
             return false;
         }
-        let at = BlockAt { pg: target.pg, layer: target.layer_number, block };
+        let at = target.origin.with(block);
         let is_lost = !self.lost_blocks.is_empty() && self.lost_blocks.contains(&at);
         self.state.is_older(at, stamp) || is_lost && self.state.exact_stamp(at) == Some(stamp)
     }
@@ -160,21 +162,34 @@ impl Store {
         };
         draft.push(&DataRecord::Run(Run {
             layer: target.layer,
-            pg: target.pg,
+            pg: target.origin.pg,
             block: run.block + part.start,
             count: (part.end - part.start) as u16,
             stamp: run.stamp,
             body,
         }));
-        part.for_each(|i| self.put_block(target, run, i));
+        let mut cells = Ok(0);
+        for i in part.clone() {
+            let at = target.origin.with(run.block + i);
+            if i == part.start || at.bit() == 0 {
+                cells = self.state.cell_mask(at.key());
+            }
+            self.put_block(target, run, i, cells.map(|mask| mask >> at.bit() & 1 == 1));
+        }
     }
 
-    fn put_block(&mut self, target: Target, run: &PendingRun, i: u64) {
-        let at = BlockAt { pg: target.pg, layer: target.layer_number, block: run.block + i };
+    fn put_block(
+        &mut self,
+        target: Target,
+        run: &PendingRun,
+        i: u64,
+        has_cell: Result<bool, NotCached>,
+    ) {
+        let at = target.origin.with(run.block + i);
         let content = run.content(i as usize);
         let is_inline = matches!(content, Content::Inline { .. });
-        let reserves = is_inline && self.reserves(at);
-        let frees = !is_inline && self.state.has_cell(at);
+        let reserves = is_inline && self.reserves(at, has_cell == Ok(true));
+        let frees = if is_inline { reserves && has_cell.is_err() } else { has_cell == Ok(true) };
         let block = DirtyBlock { lsn: target.lsn, stamp: run.stamp, content, reserves, frees };
         if run.is_lost {
             self.lost_blocks.insert(at);
@@ -188,7 +203,7 @@ impl Store {
 
     /// Releases the cell of a superseded direct write, unless the running fold has already planned
     /// to move it to the index.
-    fn release_replaced(&mut self, key: DirtyKey, old: &DirtyBlock) {
+    fn release_replaced(&mut self, key: Key, old: &DirtyBlock) {
         if let Content::Direct { cell, .. } = old.content
             && !self.fold_owns(key, old.lsn)
         {
@@ -212,9 +227,9 @@ impl Store {
         if self.state.tables.raise_head(target.volume, raise.head_epoch) {
             draft.push(&DataRecord::Volume { volume: target.volume, epoch: raise.head_epoch });
         }
-        self.raise_pg(target.pg, pg, raise.pg_epoch, draft);
+        self.raise_pg(target.origin.pg, pg, raise.pg_epoch, draft);
         if let Some(watermark) = raise.watermark {
-            self.raise_watermark(target.volume, target.pg, watermark, draft);
+            self.raise_watermark(target.volume, target.origin.pg, watermark, draft);
         }
     }
 
@@ -284,9 +299,9 @@ impl Store {
             return if is_same { Ok(()) } else { Err(StoreError::NoLayer) };
         }
         let local = tables.next_layer();
-        tables.set_layer(local, LayerRow { layer, volume, deleted: false, forget: false });
-        self.state.overlays.add_layer(volume, local);
-        draft.push(&DataRecord::NewLayer { local, layer, volume });
+        let tree = tables.tree_of(volume).unwrap_or(local);
+        tables.set_layer(local, LayerRow::live(layer, volume, tree));
+        draft.push(&DataRecord::NewLayer { local, tree, layer, volume });
         Ok(())
     }
 

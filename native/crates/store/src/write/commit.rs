@@ -12,6 +12,7 @@ use shoal_types::{HeadEpoch, PgEpoch, PgId, StoreError, StoreReply, VolumeId, mu
 
 use shoal_types::fast_hash::FastMap;
 
+use crate::index::Pins;
 use crate::io::IoKind;
 use crate::ondisk::batch::{BatchDraft, LogKind, LogPoint};
 use crate::store::{IoUse, Store};
@@ -41,6 +42,9 @@ pub(crate) struct PendingOp {
     pub may_move: bool,
     /// Number of its ranges of direct data that are not durable yet.
     pub direct_left: u32,
+    /// Whether it was admitted without knowing what its blocks hold (see `paging`).
+    pub skips_pages: bool,
+    pub pins: Pins,
 }
 
 /// The batch in flight.
@@ -166,7 +170,7 @@ impl Commits {
 
     /// Returns whether the first op is waiting for a fold or purge to free cells.
     pub fn waits_for_space(&self) -> bool {
-        self.queue.front().is_some_and(|op| !op.admitted)
+        self.queue.front().is_some_and(|op| !op.admitted && op.pins.is_ready())
     }
 
     pub fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
@@ -196,6 +200,16 @@ impl Commits {
     pub fn last(&self) -> Option<u64> {
         let in_flight = self.in_flight.as_ref().map(|f| f.last_op);
         self.queue.back().map(|op| op.number).or(in_flight)
+    }
+
+    /// Returns the number of the last op of the batch in flight.
+    pub fn last_in_flight(&self) -> Option<u64> {
+        self.in_flight.as_ref().map(|batch| batch.last_op)
+    }
+
+    /// Returns the number that the next op will get.
+    pub fn next_op(&self) -> u64 {
+        self.next_op
     }
 
     /// Returns the number of the first op that is not durable yet.
@@ -262,7 +276,7 @@ impl Store {
         commits.record_epochs(&change);
         let number = commits.next_op;
         commits.next_op += 1;
-        commits.queue.push_back(PendingOp {
+        let mut op = PendingOp {
             number,
             token,
             change,
@@ -273,10 +287,17 @@ impl Store {
             releases_cells: false,
             may_move: false,
             direct_left: 0,
-        });
+            skips_pages: false,
+            pins: Pins::default(),
+        };
         self.record_activity();
-        if self.commits.queue.len() < 2 || self.commits.queue[self.commits.queue.len() - 2].admitted
-        {
+        let is_next = self.commits.admitted == self.commits.queue.len();
+        if !is_next {
+            // Its pages can be read while it waits for the ops before it.
+            self.choose_pages(&mut op);
+        }
+        self.commits.queue.push_back(op);
+        if is_next {
             self.admit_queued();
         }
     }
@@ -357,7 +378,11 @@ impl Store {
         let mut ops = Vec::with_capacity(expected);
         let mut last_op = 0;
         while let Some(mut op) = self.commits.queue.pop_front() {
-            let is_ready = op.admitted && op.direct_left == 0 && self.fits(&draft, &op);
+            let is_ready = op.admitted
+                && op.direct_left == 0
+                && !self.reads.must_precede(&op)
+                && self.load_pages(&mut op)
+                && self.fits(&draft, &op);
             if !is_ready || (op.may_move && !self.take_pending_cells(&mut op)) {
                 self.commits.queue.push_front(op);
                 break;

@@ -13,6 +13,7 @@ use shoal_types::{BLOCK_BYTES, mutant};
 use crate::io::IoKind;
 use crate::ondisk::data_record::RUN_BLOCKS_MAX;
 use crate::ondisk::layout::CELL_BYTES;
+use crate::space::Stream;
 use crate::store::{IoUse, Store};
 use crate::write::change::{Assign, PendingBody, PendingRun, Room};
 
@@ -65,7 +66,8 @@ impl Store {
         let mut left = assign.data_blocks();
         let mut ranges = Vec::new();
         while left > 0 {
-            let (cell, len) = self.state.space.allocate(left).expect("admission found cells");
+            let (cell, len) =
+                self.state.space.allocate(Stream::Runs, left).expect("admission found cells");
             ranges.push((cell, len));
             left -= len;
         }

@@ -53,10 +53,9 @@ impl Store {
     fn movable_blocks(&self, assign: &Assign) -> Option<Vec<(BlockAt, u64, u32)>> {
         let run = moved_run(assign)?;
         let PendingBody::Data { crcs, .. } = &run.body else { return None };
-        let pg = self.state.tables.pg_number(assign.pg)?;
-        let layer = self.state.tables.live_layer(assign.layer)?;
+        let origin = self.state.tables.locate(assign.pg, assign.layer, 0)?;
         let movable = |(row, expected): (u64, &u32)| {
-            let at = BlockAt { pg, layer, block: Area::Pending.address(row) };
+            let at = origin.with(Area::Pending.address(row));
             let dirty = self.state.dirty.get(at.key(), at.bit())?;
             let Content::Direct { cell, crc } = dirty.content else { return None };
             let is_owned = self.fold_owns(at.key(), dirty.lsn) || self.lost_blocks.contains(&at);

@@ -18,8 +18,9 @@ impl Store {
     /// Returns the number of cells to reserve for an op whose data goes through the log.
     pub(crate) fn cells_needed(&self, assign: &Assign) -> u64 {
         let tables = &self.state.tables;
-        let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
-        let Some((pg, layer)) = numbers else { return assign.data_blocks() };
+        let Some(at) = tables.locate(assign.pg, assign.layer, 0) else {
+            return assign.data_blocks();
+        };
         // Earlier ops in the queue may release the cells that these blocks have now. The count is
         // exact only if there are none.
         let uncertain = self.commits.queued_releasers() > 0 || repeats_a_block(assign);
@@ -29,19 +30,18 @@ impl Store {
         }
         let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
         let blocks = data.flat_map(|r| r.block..r.block + r.blocks());
-        blocks.filter(|block| self.needs_cell(BlockAt { pg, layer, block: *block })).count() as u64
+        blocks.filter(|block| self.needs_cell(at.with(*block))).count() as u64
     }
 
     /// Returns whether every block that the op writes data to already holds data. For a pending shard,
     /// that is the block which it will replace.
     pub(crate) fn overwrites_only(&self, assign: &Assign) -> bool {
         let tables = &self.state.tables;
-        let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
-        let Some((pg, layer)) = numbers else { return false };
-        let holds_data = |block| match self.state.newest(BlockAt { pg, layer, block }) {
+        let Some(at) = tables.locate(assign.pg, assign.layer, 0) else { return false };
+        let holds_data = |block| match self.state.newest(at.with(block)) {
             Newest::Dirty(block) => block.content.is_data(),
             Newest::Indexed(found) => matches!(found.place, Place::Cell(_)),
-            Newest::Nothing => false,
+            Newest::Nothing | Newest::NotCached => false,
         };
         let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
         data.flat_map(|r| r.block..r.block + r.blocks()).map(row_at).all(holds_data)
@@ -50,28 +50,28 @@ impl Store {
     /// Returns whether the op duplicates a write that the store has already applied or superseded.
     pub(crate) fn is_duplicate(&self, assign: &Assign) -> bool {
         let tables = &self.state.tables;
-        let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
-        let Some((pg, layer)) = numbers else { return false };
-        let watermark = tables.watermark_row(assign.volume, pg).watermark;
+        let Some(at) = tables.locate(assign.pg, assign.layer, 0) else { return false };
+        let watermark = tables.watermark_row(assign.volume, at.pg).watermark;
         let is_stale = |run: &PendingRun| {
             run.stamp.version <= watermark
                 || (run.block..run.block + run.blocks())
-                    .all(|block| !self.state.is_older(BlockAt { pg, layer, block }, run.stamp))
+                    .all(|block| !self.state.is_older(at.with(block), run.stamp))
         };
         assign.raise.is_some() && !assign.forced && assign.runs.iter().all(is_stale)
     }
 
     /// Returns the number of pages by which the op's tombstones may grow the index.
     pub(crate) fn growth_of_zeros(&self, assign: &Assign) -> u64 {
-        let Some(layer) = self.state.tables.live_layer(assign.layer) else { return 0 };
-        let pg = self.state.tables.pg_number(assign.pg);
+        let at = self.state.tables.locate(assign.pg, assign.layer, 0);
+        let is_new = |at: BlockAt| {
+            matches!(self.state.newest(at), Newest::NotCached) || self.state.is_absent(at)
+        };
         let mut chunks = 0;
         for run in assign.runs.iter().filter(|run| run.is_marker()) {
             let mut last = None;
             for block in run.block..run.block + run.blocks() {
                 let chunk = block / CHUNK;
-                let grows =
-                    || pg.is_none_or(|pg| self.state.is_absent(BlockAt { pg, layer, block }));
+                let grows = || at.is_none_or(|at| is_new(at.with(block)));
                 if last != Some(chunk) && grows() {
                     last = Some(chunk);
                     chunks += 1;
@@ -84,30 +84,31 @@ impl Store {
     /// Returns false if the block has a cell to overwrite, or inherits the reservation of an
     /// earlier dirty write.
     fn needs_cell(&self, at: BlockAt) -> bool {
-        mutant!(OverCommit => return !self.state.has_cell(at));
+        mutant!(OverCommit => return self.state.has_cell(at) != Ok(true));
         match self.state.newest(at) {
             Newest::Dirty(block) => !matches!(block.content, Content::Inline { .. }),
             Newest::Indexed(found) => !matches!(found.place, Place::Cell(_)),
-            Newest::Nothing => true,
+            Newest::Nothing | Newest::NotCached => true,
         }
     }
 
-    /// Returns whether folding a block that is written now may need a new cell.
-    pub(crate) fn reserves(&self, at: BlockAt) -> bool {
+    /// Returns whether folding a block that is written now may need a new cell. `has_cell` is
+    /// whether the index is known to have one for it.
+    pub(crate) fn reserves(&self, at: BlockAt, has_cell: bool) -> bool {
         let key = at.key();
         let planned = self.fold_has_planned(key);
         let Some(old) = self.state.dirty.get(key, at.bit()) else {
             // A fold does not affect blocks that are not dirty.
-            return !self.state.has_cell(at);
+            return !has_cell;
         };
         if self.fold_owns(key, old.lsn) {
             // After the running fold, the block has a cell exactly if the old content is data.
             return !old.content.is_data();
         }
         match old.content {
-            Content::Inline { .. } => old.reserves && (planned || !self.state.has_cell(at)),
+            Content::Inline { .. } => old.reserves && (planned || !has_cell),
             // If the chunk is already planned, it is unknown here whether the block keeps its cell.
-            _ => planned || !self.state.has_cell(at),
+            _ => planned || !has_cell,
         }
     }
 }

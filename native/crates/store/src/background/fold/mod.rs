@@ -10,9 +10,9 @@ mod plan;
 use shoal_types::mutant;
 
 use crate::background::{Job, RecordQueue};
+use crate::index::{Key, Pins};
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::meta_record::MetaRecord;
-use crate::state::dirty::DirtyKey;
 use crate::store::Store;
 
 use plan::Plans;
@@ -20,6 +20,8 @@ use plan::Plans;
 /// Blocks planned per time slice, which takes about 0.25 ms. Tests use a smaller value, so that ops
 /// interleave between almost any two chunks.
 const PLAN_SLICE_BLOCKS: u32 = if cfg!(test) { 2 } else { 256 };
+/// The number of chunks whose index pages are read together.
+const LOADED_CHUNKS: usize = if cfg!(test) { 2 } else { 32 };
 /// Maximum length of one write of folded data, in cells.
 const WRITE_CELLS_MAX: usize = 256;
 
@@ -47,8 +49,10 @@ pub(crate) struct Fold {
     /// The fold covers all records before this position.
     cut: LogPoint,
     phase: Phase,
-    keys: Vec<DirtyKey>,
-    planned: usize,
+    /// The first chunk that is not planned yet.
+    next: Key,
+    /// The index pages of the next chunks.
+    pins: Pins,
     /// End of the batches formed during planning. They may have superseded blocks, which the plan
     /// then omitted.
     superseded_by: u64,
@@ -62,14 +66,13 @@ pub(crate) struct Fold {
 
 impl Store {
     /// Returns whether the current fold has planned this chunk, so that its cells may change owner.
-    pub(crate) fn fold_has_planned(&self, key: DirtyKey) -> bool {
-        let fold = self.background.fold();
-        fold.is_some_and(|f| f.planned > 0 && key <= f.keys[f.planned - 1])
+    pub(crate) fn fold_has_planned(&self, key: Key) -> bool {
+        self.background.fold().is_some_and(|fold| key < fold.next)
     }
 
     /// Returns whether the current fold is moving this dirty block, in which case the index will
     /// own its cell.
-    pub(crate) fn fold_owns(&self, key: DirtyKey, lsn: u64) -> bool {
+    pub(crate) fn fold_owns(&self, key: Key, lsn: u64) -> bool {
         let cut = self.background.fold().map(|f| f.cut.lsn);
         self.fold_has_planned(key) && cut.is_some_and(|cut| lsn < cut)
     }
@@ -82,16 +85,13 @@ impl Store {
         if cut == self.data_log.tail {
             return None;
         }
-        let dirty = &self.state.dirty;
-        let mut keys = Vec::with_capacity(dirty.chunk_count() as usize);
-        keys.extend(dirty.chunks().map(|(key, _)| key));
         Some(Fold {
             cut,
             phase: Phase::Planning,
-            keys,
-            planned: 0,
+            next: Key::MIN,
+            pins: Pins::default(),
             superseded_by: cut.lsn,
-            plans: Plans::for_dirty(dirty),
+            plans: Plans::for_dirty(&self.state.dirty),
             records: RecordQueue::default(),
             applied: 0,
             in_flight: 0,
@@ -102,7 +102,9 @@ impl Store {
     pub(crate) fn step_fold(&mut self, mut fold: Fold) -> bool {
         let stepped = match fold.phase {
             Phase::Planning => {
-                self.take_plan_slice(PLAN_SLICE_BLOCKS) && self.plan_slice(&mut fold)
+                fold.pins.is_ready()
+                    && self.take_plan_slice(PLAN_SLICE_BLOCKS)
+                    && self.plan_slice(&mut fold)
             }
             Phase::Writing => self.finish_writes(&mut fold),
             Phase::Syncing => self.begin_appending(&mut fold),
@@ -119,19 +121,34 @@ impl Store {
 
     fn plan_slice(&mut self, fold: &mut Fold) -> bool {
         let mut blocks = 0;
-        while blocks < PLAN_SLICE_BLOCKS
-            && let Some(key) = fold.keys.get(fold.planned)
-        {
-            blocks += fold.plans.add(&mut self.state, *key, fold.cut.lsn).max(1);
-            fold.planned += 1;
-        }
-        if fold.planned == fold.keys.len() {
-            fold.superseded_by = self.commits.formed_end(self.data_log.head);
-            self.queue_writes(fold);
-            self.background.quota = self.budget.gentle_depth.into();
-            fold.phase = Phase::Writing;
+        while blocks < PLAN_SLICE_BLOCKS {
+            let Some((key, _)) = self.state.dirty.from(fold.next).next() else {
+                self.end_planning(fold);
+                break;
+            };
+            let Ok(planned) = fold.plans.add(&mut self.state, key, fold.cut.lsn) else {
+                self.load_pages_from(fold, key);
+                break;
+            };
+            blocks += planned.max(1);
+            fold.next = key.next();
         }
         true
+    }
+
+    fn load_pages_from(&mut self, fold: &mut Fold, first: Key) {
+        fold.pins = Pins::default();
+        for (key, _) in self.state.dirty.from(first).take(LOADED_CHUNKS) {
+            self.state.index.load_key(key, |_| true, &mut fold.pins);
+        }
+    }
+
+    fn end_planning(&mut self, fold: &mut Fold) {
+        fold.pins = Pins::default();
+        fold.superseded_by = self.commits.formed_end(self.data_log.head);
+        self.queue_writes(fold);
+        self.background.quota = self.budget.gentle_depth.into();
+        fold.phase = Phase::Writing;
     }
 
     /// Queues the planned writes, merging adjacent cells.
@@ -169,7 +186,7 @@ impl Store {
             return false;
         }
         self.queue_tables(fold);
-        mutant!(TailEarly => fold.records.push(&MetaRecord::Tail(fold.cut)));
+        mutant!(TailEarly => fold.records.push(|out| MetaRecord::encode_tail(fold.cut, out)));
         fold.phase = Phase::Tables;
         true
     }
@@ -177,7 +194,7 @@ impl Store {
     fn queue_tables(&mut self, fold: &mut Fold) {
         let items = self.state.tables.take_changed();
         mutant!(NoTables => return);
-        items.into_iter().for_each(|item| fold.records.push(&MetaRecord::Table(item)));
+        items.into_iter().for_each(|item| fold.records.push(|out| item.encode(out)));
     }
 
     /// Applies the previous metadata batch once it is durable, and appends the next.
@@ -187,17 +204,16 @@ impl Store {
             return false;
         }
         assert!(self.background.is_drained(), "the data is written before an entry refers to it");
+        let has_applied = fold.in_flight > 0;
         self.apply_durable(&mut fold);
-        // This check must precede any checkpoint. A root stores the in-memory tail and truncates
-        // the metadata log, which would discard the record of the new tail.
         if matches!(fold.phase, Phase::Tail) && fold.records.is_empty() {
             fold.phase = Phase::Freeing;
             self.background.job = Some(Job::Fold(fold));
             return true;
         }
-        if !self.meta_has_room() {
-            self.suspend_for_checkpoint(Job::Fold(fold));
-            return true;
+        if !self.may_append_meta() {
+            self.background.job = Some(Job::Fold(fold));
+            return has_applied;
         }
         // The plan omits a block that a write in flight has superseded. The tail must not pass the
         // block's older, acknowledged record until the newer one is durable.
@@ -206,7 +222,7 @@ impl Store {
         mutant!(TailUnwaiting => let waits = false);
         if matches!(fold.phase, Phase::Entries) && all_applied && waits {
             self.background.job = Some(Job::Fold(fold));
-            return false;
+            return has_applied;
         }
         if fold.records.is_empty() {
             self.next_append_phase(&mut fold);
@@ -232,7 +248,7 @@ impl Store {
             // The tail comes last, when everything before it is stored elsewhere.
             let cut = fold.cut;
             mutant!(TailTooFar => let cut = self.data_log.head);
-            fold.records.push(&MetaRecord::Tail(cut));
+            fold.records.push(|out| MetaRecord::encode_tail(cut, out));
             fold.phase = Phase::Tail;
         }
     }
@@ -263,6 +279,13 @@ impl Fold {
     /// (see `fold_owns`).
     pub fn has_slices(&self) -> bool {
         matches!(self.phase, Phase::Planning | Phase::Freeing)
+    }
+
+    /// Returns whether it has logged entries or a tail that memory does not reflect yet. A root that
+    /// began now would discard those records.
+    pub fn has_unapplied_records(&self) -> bool {
+        let is_tail_logged = matches!(self.phase, Phase::Tail) && self.records.is_empty();
+        self.in_flight > 0 || is_tail_logged || matches!(self.phase, Phase::Freeing)
     }
 
     /// Returns whether the fold is writing its data.

@@ -8,42 +8,35 @@ use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, Version, mutant};
 
 use crate::index::entry::bits;
-use crate::index::{EncodedEntry, Entry, EntrySummary, Group, Place, Stamp};
-use crate::ondisk::meta_record::MetaRecord;
-use crate::space::Space;
+use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp};
+use crate::ondisk::meta_record::EntryChange;
+use crate::space::{Space, Stream};
 use crate::state::State;
-use crate::state::dirty::{Content, Dirty, DirtyChunk, DirtyKey};
+use crate::state::dirty::{Content, Dirty, DirtyChunk};
 
-/// The usual size of a `Set` record: for a chunk with one piece and one group, and for each checksum.
-const CHUNK_RECORD_BYTES: usize = 59;
+/// The usual size of a record: for a chunk with one piece and one group, and for each checksum.
+const CHUNK_RECORD_BYTES: usize = 75;
 const BLOCK_RECORD_BYTES: usize = 9;
 
 /// The plans of all chunks of a fold. They share their vectors, because a fold of random writes has
 /// tens of thousands of chunks with one block each.
 pub(super) struct Plans {
     chunks: Vec<ChunkPlan>,
-    /// The `Set` and `Delete` records of the chunks, concatenated.
+    /// The records of the chunks, concatenated.
     records: Vec<u8>,
-    /// (cell, checksum) of every cell with new content.
+    /// (cell, checksum) of every cell with new content, for the chunk being planned.
     crcs: Vec<(u64, u32)>,
-    /// The cells that the new entries no longer reference.
+    /// The cells that its new entry no longer references.
     freed: Vec<u64>,
     /// (cell, data) of the blocks to write.
     pub writes: Vec<(u64, Bytes)>,
 }
 
-/// The ranges refer to the vectors of [`Plans`].
 struct ChunkPlan {
-    key: DirtyKey,
     /// The mask of the dirty blocks that this plan folds.
     folded: u32,
-    /// The change in the number of the chunk's cells.
-    added_cells: i64,
+    /// Its place in [`Plans::records`].
     record: Range<usize>,
-    /// The new entry within the record; `None` if the chunk becomes empty.
-    entry: Option<(Range<usize>, EntrySummary)>,
-    crcs: Range<usize>,
-    freed: Range<usize>,
 }
 
 impl Plans {
@@ -55,7 +48,7 @@ impl Plans {
         Self {
             chunks: Vec::with_capacity(chunks),
             records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
-            crcs: Vec::with_capacity(blocks),
+            crcs: Vec::new(),
             freed: Vec::new(),
             writes: Vec::with_capacity(dirty.bytes() as usize / BLOCK_BYTES),
         }
@@ -67,39 +60,38 @@ impl Plans {
     }
 
     /// Plans the blocks of one chunk that were logged before `cut`, and returns their number.
-    pub fn add(&mut self, state: &mut State, key: DirtyKey, cut: u64) -> u32 {
-        let Some(chunk) = state.dirty.chunk(key) else { return 0 };
+    pub fn add(&mut self, state: &mut State, key: Key, cut: u64) -> Result<u32, NotCached> {
+        let State { tables, index, dirty, space, .. } = state;
+        let chunk = dirty.chunk(key).expect("the chunk is dirty");
         let due = chunk.iter().filter(|(_, block)| block.lsn < cut);
         let folded = due.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
         if folded == 0 {
-            return 0;
+            return Ok(0);
         }
         // Blocks of a layer that no longer exists are left to the purge.
-        let Some(row) = state.tables.layer(key.chunk.layer) else { return 0 };
-        let watermark = state.tables.watermark_row(row.volume, key.pg).watermark;
+        let Some(row) = tables.layer(key.chunk.layer) else { return Ok(0) };
+        let watermark = tables.watermark_row(row.volume, key.pg).watermark;
         mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
-        let before = state.index.entry(key.pg, key.chunk);
-        let before = before.unwrap_or_else(|| Entry::new(key.chunk));
+        let stored = index.get(key)?;
+        let before = stored.map_or_else(|| Entry::new(key.chunk), Encoded::decode);
         let mut entry = before.clone();
-        let first_crc = self.crcs.len();
-        let first_freed = self.freed.len();
-        let start = self.records.len();
-        self.place_blocks(&mut state.space, &mut entry, chunk, folded);
+        self.crcs.clear();
+        self.freed.clear();
+        let is_bottom = || tables.is_bottom_layer(row.volume, key.chunk.layer);
+        self.place_blocks(space, &mut entry, chunk, folded, is_bottom);
         let added_cells = self.free_replaced_cells(&mut entry, &before, folded);
         restamp(&mut entry, &before, chunk, folded, watermark);
-        let entry = if entry.is_empty() {
-            MetaRecord::Delete { pg: key.pg, key: key.chunk }.encode(&mut self.records);
-            None
-        } else {
-            let crcs = &self.crcs[first_crc..];
-            let encoded = MetaRecord::encode_set(key.pg, &entry, crcs, &mut self.records);
-            Some((encoded, EntrySummary::of(&entry)))
-        };
-        let record = start..self.records.len();
-        let crcs = first_crc..self.crcs.len();
-        let freed = first_freed..self.freed.len();
-        self.chunks.push(ChunkPlan { key, folded, added_cells, record, entry, crcs, freed });
-        folded.count_ones()
+        let start = self.records.len();
+        EntryChange::encode(
+            key.pg,
+            (stored, &entry),
+            added_cells,
+            &self.crcs,
+            &self.freed,
+            &mut self.records,
+        );
+        self.chunks.push(ChunkPlan { folded, record: start..self.records.len() });
+        Ok(folded.count_ones())
     }
 
     /// Returns the records of as many chunks from `first` on as fit in `max_bytes`, and their number.
@@ -114,28 +106,27 @@ impl Plans {
     /// Applies the plan of one chunk after its record has become durable. Returns its number of blocks.
     pub fn apply(&self, index: usize, state: &mut State, cut: u64) -> u32 {
         let plan = &self.chunks[index];
-        let entry = plan
-            .entry
-            .clone()
-            .map(|(at, summary)| EncodedEntry { bytes: &self.records[at], summary });
-        state.set_entry(plan.key, entry, plan.added_cells);
-        self.crcs[plan.crcs.clone()].iter().for_each(|(cell, crc)| state.crcs.set(*cell, *crc));
-        self.freed[plan.freed.clone()].iter().for_each(|cell| state.space.release(*cell));
+        let change = EntryChange::decode_all(&self.records[plan.record.clone()]).next();
+        let change = change.expect("a plan has one record");
+        state.apply_change(change);
+        let key = Key { pg: change.pg, chunk: change.entry.key() };
         for bit in bits(plan.folded) {
             // A block that was overwritten in the meantime stays dirty.
-            state.dirty.remove_if(plan.key, bit, |block| block.lsn < cut);
+            state.dirty.remove_if(key, bit, |block| block.lsn < cut);
         }
         plan.folded.count_ones()
     }
 
     /// Assigns a cell to each block in `mask`. A block that has a cell is overwritten in place; a new
-    /// one goes where it would lie if the chunk were contiguous.
+    /// one of a volume's bottom layer goes where it would lie if the chunk were contiguous. The
+    /// chunks of other layers mostly stay sparse, so their blocks are packed.
     fn place_blocks(
         &mut self,
         space: &mut Space,
         entry: &mut Entry,
         chunk: &DirtyChunk,
         mask: u32,
+        is_bottom: impl Fn() -> bool,
     ) {
         for (bit, block) in chunk.iter().filter(|(bit, _)| mask >> bit & 1 == 1) {
             entry.places[bit] = match &block.content {
@@ -149,7 +140,8 @@ impl Plans {
                 Content::Inline { data, crc } => {
                     let cell = match entry.places[bit] {
                         Place::Cell(cell) => cell,
-                        _ => cell_for(space, entry, bit),
+                        _ if is_bottom() => cell_for(space, entry, bit),
+                        _ => next_cell(space),
                     };
                     self.crcs.push((cell, *crc));
                     self.writes.push((cell, data.clone()));
@@ -161,14 +153,14 @@ impl Plans {
 
     /// Lists the cells that the blocks in `mask` have left, and selects the encoding of the new
     /// places. Returns the change in the number of cells.
-    fn free_replaced_cells(&mut self, entry: &mut Entry, before: &Entry, mask: u32) -> i64 {
+    fn free_replaced_cells(&mut self, entry: &mut Entry, before: &Entry, mask: u32) -> i8 {
         if bits(mask).all(|bit| entry.places[bit] == before.places[bit]) {
             return 0;
         }
         entry.choose_pieces();
         let mut added = 0;
         for bit in bits(mask) {
-            added += i64::from(entry.has_cell(bit)) - i64::from(before.has_cell(bit));
+            added += i8::from(entry.has_cell(bit)) - i8::from(before.has_cell(bit));
             if let place @ Place::Cell(cell) = before.places[bit]
                 && !entry.places.contains(&place)
             {
@@ -188,7 +180,7 @@ fn cell_for(space: &mut Space, entry: &Entry, bit: usize) -> u64 {
         space.take_if_free(cell).then_some(cell)
     });
     let in_slot = || {
-        let cell = space.empty_slot()? + bit as u64;
+        let cell = space.spare_slot()? + bit as u64;
         space.take_if_free(cell).then_some(cell)
     };
     let found = beside.or_else(in_slot);
@@ -196,7 +188,7 @@ fn cell_for(space: &mut Space, entry: &Entry, bit: usize) -> u64 {
 }
 
 fn next_cell(space: &mut Space) -> u64 {
-    space.allocate(1).expect("admission reserved the cells").0
+    space.allocate(Stream::Blocks, 1).expect("admission reserved the cells").0
 }
 
 /// Computes the versions and stamps of the new entry.

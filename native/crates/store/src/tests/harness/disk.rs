@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use shoal_types::rng::SeededRng;
 
-use crate::io::{DiskIo, IoId, IoKind};
+use crate::io::{Device, DiskIo, IoId, IoKind};
 
 const CELL: usize = 4096;
 const SECTOR: usize = 512;
@@ -20,21 +20,44 @@ type Cell = Arc<[u8; CELL]>;
 /// The content of a disk. Clones are cheap, because cells are copy-on-write.
 #[derive(Clone)]
 pub struct Image {
+    /// The cells of the disk, followed by those of its log device.
     cells: Vec<Cell>,
+    log_cells: usize,
 }
 
 impl Image {
     pub fn blank(bytes: u64) -> Self {
+        Self::with_log(bytes, 0)
+    }
+
+    /// Returns a blank disk with a blank log device.
+    pub fn with_log(bytes: u64, log_bytes: u64) -> Self {
         let zero: Cell = Arc::new([0; CELL]);
-        Self { cells: vec![zero; bytes as usize / CELL] }
+        let cells = vec![zero; (bytes + log_bytes) as usize / CELL];
+        Self { cells, log_cells: log_bytes as usize / CELL }
+    }
+
+    pub fn log_bytes(&self) -> Option<u64> {
+        (self.log_cells > 0).then_some((self.log_cells * CELL) as u64)
+    }
+
+    /// Returns the position in `cells` of the cell at a command's offset.
+    fn index(&self, offset: u64) -> usize {
+        let (device, position) = Device::locate(offset);
+        let (first, bytes) = match device {
+            Device::Data => (0, self.bytes()),
+            Device::Log => (self.bytes(), self.log_bytes().unwrap_or(0)),
+        };
+        assert!(position < bytes, "{offset} is inside its device");
+        (first + position) as usize / CELL
     }
 
     pub fn bytes(&self) -> u64 {
-        (self.cells.len() * CELL) as u64
+        ((self.cells.len() - self.log_cells) * CELL) as u64
     }
 
     pub fn read(&self, offset: u64, len: u64) -> Bytes {
-        let first = offset as usize / CELL;
+        let first = self.index(offset);
         let cells = &self.cells[first..first + len as usize / CELL];
         let mut out = Vec::with_capacity(len as usize);
         cells.iter().for_each(|c| out.extend_from_slice(&c[..]));
@@ -43,7 +66,8 @@ impl Image {
 
     pub fn write(&mut self, offset: u64, data: &[u8]) {
         for (i, part) in data.chunks(CELL).enumerate() {
-            let cell = &mut self.cells[offset as usize / CELL + i];
+            let index = self.index(offset + (i * CELL) as u64);
+            let cell = &mut self.cells[index];
             if part.len() == CELL {
                 *cell = Arc::new(part.try_into().expect("one cell"));
             }
@@ -51,7 +75,8 @@ impl Image {
     }
 
     pub fn write_sector(&mut self, offset: u64, data: &[u8]) {
-        let cell = Arc::make_mut(&mut self.cells[offset as usize / CELL]);
+        let index = self.index(offset);
+        let cell = Arc::make_mut(&mut self.cells[index]);
         let at = offset as usize % CELL;
         cell[at..at + data.len()].copy_from_slice(data);
     }
@@ -59,7 +84,8 @@ impl Image {
 
 impl Image {
     pub fn flip(&mut self, offset: u64, bits: u8) {
-        let cell = Arc::make_mut(&mut self.cells[offset as usize / CELL]);
+        let index = self.index(offset);
+        let cell = Arc::make_mut(&mut self.cells[index]);
         cell[offset as usize % CELL] ^= bits;
     }
 }
@@ -79,9 +105,9 @@ struct Cached {
 
 enum Command {
     Write { write: Write, durable: bool },
-    Sync { covers: u64 },
+    Sync { device: Device, covers: u64 },
     Read { offset: u64, len: u64 },
-    Nothing,
+    Discard { offset: u64, len: u64 },
 }
 
 pub struct Disk {
@@ -92,6 +118,7 @@ pub struct Disk {
     pub writes: u64,
     /// (cell, count): that many reads starting at the cell fail.
     pub unreadable: (u64, u32),
+    pub fails_all_reads: bool,
     /// Reads and writes that start at this cell do not complete.
     pub stalled_cell: Option<u64>,
     /// If set, other commands usually overtake the oldest one.
@@ -109,6 +136,7 @@ impl Disk {
             completions: 0,
             writes: 0,
             unreadable,
+            fails_all_reads: false,
             stalled_cell,
             lags: false,
         }
@@ -122,11 +150,11 @@ impl Disk {
                 assert!(offset.is_multiple_of(CELL as u64), "aligned");
                 assert!(bufs.iter().all(|b| b.len().is_multiple_of(CELL) && !b.is_empty()));
                 let data = bufs.concat();
-                assert!(offset + data.len() as u64 <= self.stable.bytes(), "inside the disk");
+                self.stable.index(offset + data.len() as u64 - 1);
                 Command::Write { write: Write { offset, data }, durable }
             }
-            IoKind::Sync => Command::Sync { covers: self.completions },
-            IoKind::Discard { .. } => Command::Nothing,
+            IoKind::Sync(device) => Command::Sync { device, covers: self.completions },
+            IoKind::Discard { offset, len } => Command::Discard { offset, len },
         };
         self.in_flight.push((io.id, out));
     }
@@ -160,11 +188,14 @@ impl Disk {
                 self.complete(write, durable);
                 None
             }
-            Command::Sync { covers } => {
-                self.flush(covers);
+            Command::Sync { device, covers } => {
+                self.flush(|c| c.at <= covers && Device::locate(c.write.offset).0 == device);
                 None
             }
-            Command::Nothing => None,
+            Command::Discard { offset, len } => {
+                self.complete(Write { offset, data: vec![0xdd; len as usize] }, true);
+                None
+            }
         };
         Some((id, bytes))
     }
@@ -173,11 +204,15 @@ impl Disk {
         let (cell, left) = &mut self.unreadable;
         let fails = offset / CELL as u64 == *cell && *left > 0;
         *left -= u32::from(fails);
-        fails
+        fails || self.fails_all_reads
     }
 
     pub fn bytes(&self) -> u64 {
         self.stable.bytes()
+    }
+
+    pub fn log_bytes(&self) -> Option<u64> {
+        self.stable.log_bytes()
     }
 
     /// Returns the number of commands in flight.
@@ -187,13 +222,13 @@ impl Disk {
 
     /// Flushes the cache, then flips bits on the media.
     pub fn rot(&mut self, offset: u64, bits: u8) {
-        self.flush(u64::MAX);
+        self.flush(|_| true);
         self.stable.flip(offset, bits);
     }
 
     /// Simulates a misdirected write by copying cell `from`, or a lost write by zeroing the cell.
     pub fn misplace(&mut self, cell: u64, from: Option<u64>) {
-        self.flush(u64::MAX);
+        self.flush(|_| true);
         let bytes = match from {
             Some(from) => self.stable.read(from * CELL as u64, CELL as u64),
             None => Bytes::from(vec![0; CELL]),
@@ -219,9 +254,9 @@ impl Disk {
         }
     }
 
-    fn flush(&mut self, covers: u64) {
+    fn flush(&mut self, is_covered: impl Fn(&Cached) -> bool) {
         let (stable, cached): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.cached).into_iter().partition(|c| c.at <= covers);
+            std::mem::take(&mut self.cached).into_iter().partition(is_covered);
         stable.iter().for_each(|c| self.stable.write(c.write.offset, &c.write.data));
         self.cached = cached;
     }
@@ -288,7 +323,7 @@ impl Disk {
     /// Makes every issued write stable and returns the image.
     pub fn settle(mut self) -> Image {
         self = self.process_kill();
-        self.flush(u64::MAX);
+        self.flush(|_| true);
         self.stable
     }
 }

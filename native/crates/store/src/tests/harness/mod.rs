@@ -1,6 +1,7 @@
 //! The shared test harness: a simulated disk, a reference model and a workload generator.
 
 pub mod disk;
+mod inspect;
 pub mod model;
 pub mod rig;
 pub mod snapshot;

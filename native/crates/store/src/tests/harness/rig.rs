@@ -8,12 +8,14 @@ use shoal_types::{LayerId, PgEpoch, StoreError, StoreOp, StoreReply, Version, Vo
 
 use super::disk::{Disk, Image};
 use super::model::Model;
+use crate::ondisk::root::INDEX_REF_BYTES;
 use crate::{
-    Budget, Format, FormatParams, Identity, Output, Params, RecoveredStore, Recovery,
+    Budget, Format, FormatParams, Identity, LogDevice, Output, Params, RecoveredStore, Recovery,
     RecoveryError, RecoveryStats, Store,
 };
 
 pub const DISK_BYTES: u64 = 8 << 20;
+pub const LOG_BYTES: u64 = (288 + 5) * 4096;
 /// Number of disk completions after which a store counts as stuck.
 const COMPLETIONS_MAX: u64 = 2_000_000;
 
@@ -30,12 +32,14 @@ pub fn params(image_bytes: u64, start_id: u64) -> Params {
     let budget = Budget {
         dirty_bytes: 1 << 20,
         crc_cache_bytes: 4096,
-        index_bytes: 4 << 20,
+        // The cache holds two pages, or none.
+        index_bytes: if start_id.is_multiple_of(2) { 12_000 } else { 0 },
         background_depth: 4,
         gentle_depth: 4,
+        discard_rate: 0,
     };
     let cluster_id = identity().cluster_id;
-    Params { cluster_id, disk: None, device_bytes: image_bytes, start_id, budget }
+    Params { cluster_id, disk: None, device_bytes: image_bytes, log_bytes: None, start_id, budget }
 }
 
 pub fn formatted(bytes: u64) -> Image {
@@ -43,9 +47,16 @@ pub fn formatted(bytes: u64) -> Image {
 }
 
 pub fn reformatted(bytes: u64, previous_log_position: u64) -> Image {
-    let params = FormatParams { identity: identity(), device_bytes: bytes, previous_log_position };
+    format(Image::blank(bytes), previous_log_position)
+}
+
+/// Formats a disk, together with its log device if it has one.
+pub fn format(image: Image, previous_log_position: u64) -> Image {
+    let (identity, device_bytes) = (identity(), image.bytes());
+    let log = image.log_bytes().map(|bytes| LogDevice { bytes, path: "/dev/log-device".into() });
+    let params = FormatParams { identity, device_bytes, previous_log_position, log };
     let mut format = Format::new(params).expect("large enough");
-    let mut disk = Disk::new(Image::blank(bytes));
+    let mut disk = Disk::new(image);
     let mut rng = SeededRng::new(1);
     loop {
         while let Some(io) = format.poll() {
@@ -90,7 +101,8 @@ pub fn find(
     rng: &mut SeededRng,
     mut at_step: impl FnMut(&Disk, &mut SeededRng),
 ) -> Result<(RecoveredStore, RecoveryStats), RecoveryError> {
-    let mut recovery = Recovery::new(params(disk.bytes(), rng.next_u64()));
+    let params = Params { log_bytes: disk.log_bytes(), ..params(disk.bytes(), rng.next_u64()) };
+    let mut recovery = Recovery::new(params);
     loop {
         while let Some(io) = recovery.poll() {
             disk.issue(io);
@@ -131,6 +143,13 @@ impl Rig {
         Self::new(disk, store.expect("a fresh store").0, Model::default())
     }
 
+    /// Returns a store with a log device, which has room for only a few pages.
+    pub fn with_log(rng: &mut SeededRng) -> Self {
+        let image = format(Image::with_log(DISK_BYTES, LOG_BYTES), 0);
+        let (disk, store) = recover(Disk::new(image), rng, |_, _| {});
+        Self::new(disk, store.expect("a fresh store").0, Model::default())
+    }
+
     /// Returns a store with only about `free` cells left, so that freed cells are soon reused.
     pub fn crowded(free: u64, rng: &mut SeededRng) -> Self {
         let mut rig = Self::fresh(rng);
@@ -162,6 +181,18 @@ impl Rig {
         rig.base.layers.insert(layer, volume);
         rig.ops.clear();
         rig
+    }
+
+    /// Opens empty layers until the root has room for only about `pages` more index pages before it
+    /// rejects new blocks.
+    pub fn fill_root(&mut self, pages: u64, rng: &mut SeededRng) {
+        let mut id = 1 << 20;
+        while self.store.root_bytes() + pages * INDEX_REF_BYTES < self.store.root_bytes_max() {
+            self.submit(StoreOp::OpenLayer { volume: VolumeId(id), layer: LayerId(id) });
+            self.settle(rng);
+            self.ops.clear();
+            id += 1;
+        }
     }
 
     pub fn submit(&mut self, op: StoreOp) {
@@ -198,10 +229,11 @@ impl Rig {
         }
     }
 
-    /// Completes one disk command. If none is in flight, it ends the pause of a paced fold, or else
-    /// returns false.
+    /// Completes one disk command. If none is in flight, it ends the pause of a paced fold or of a
+    /// page read, or else returns false.
     pub fn step(&mut self, rng: &mut SeededRng) -> bool {
-        match (self.disk.complete_one(rng), self.store.pacing_deadline()) {
+        let pause = self.store.pacing_deadline().or(self.store.index_reads.retry_at());
+        match (self.disk.complete_one(rng), pause) {
             (Some((id, bytes)), _) => self.store.on_io(id, Ok(bytes)),
             (None, Some(due_ms)) => self.store.tick(due_ms),
             (None, None) => return false,

@@ -59,9 +59,9 @@ fn with_a_newer_checksum(rng: &mut SeededRng) -> (Rig, u64) {
     write(&mut rig, 3, 1, rng);
     rig.store.fold();
     rig.settle(rng);
-    let changed = rig.store.state.crcs.dirty_pages();
+    let changed = Vec::from_iter(rig.store.state.crcs.dirty_pages(0));
     let [number] = changed[..] else { panic!("one page: {changed:?}") };
-    let page = rig.store.state.crcs.page(number).expect("stored").0;
+    let page = rig.store.state.crcs.page(number).expect("stored").cell;
     (rig, page)
 }
 
@@ -184,14 +184,13 @@ fn overwrite_and_fold(rig: &mut Rig, rng: &mut SeededRng) {
 fn unreadable_page_keeps_its_cached_checksums() {
     let mut rng = SeededRng::new(7);
     let (mut rig, page) = with_a_newer_checksum(&mut rng);
-    let cached: Vec<u64> =
-        (0..64).filter(|block| read(&mut rig, *block, &mut rng).is_ok()).collect();
-    assert_eq!(cached.len(), 64);
+    // This caches the checksums of one slot.
+    assert_eq!(read(&mut rig, 0, &mut rng), Ok(0));
     rig.disk.unreadable = (page, u32::MAX);
     checkpoint(&mut rig, &mut rng, |_| {});
     let mut rig = restart(rig, &mut rng);
     let bad = bad_blocks(&mut rig, &mut rng);
-    assert!(!bad.is_empty() && bad.iter().all(|block| *block >= 64), "{bad:?}");
+    assert!(!bad.is_empty() && bad.iter().all(|block| *block >= 32), "{bad:?}");
 }
 
 /// A checksum that a repair restores while its page is being written goes into the next image.
@@ -208,7 +207,7 @@ fn checksum_repaired_during_a_checkpoint_survives() {
         write(&mut rig, 3, 1, &mut rng);
         rig.store.fold();
         rig.settle(&mut rng);
-        assert_eq!(rig.store.state.crcs.dirty_pages(), [number]);
+        assert!(rig.store.state.crcs.dirty_pages(0).eq([number]));
         let bytes = bytes::Bytes::from(fill(bad));
         let crc = block_crc(LAYER, bad, &bytes);
         let (mut step, mut repair) = (0, None);
@@ -236,11 +235,5 @@ fn checksum_repaired_during_a_checkpoint_survives() {
 
 /// Returns the number of the checksum page that covers the block.
 fn page_of(rig: &Rig, block: u64) -> u64 {
-    let state = &rig.store.state;
-    let (pg, layer) =
-        state.tables.pg_number(PG).zip(state.tables.live_layer(LAYER)).expect("registered");
-    match state.index.find(pg, layer, block).expect("written").place {
-        crate::index::Place::Cell(cell) => CrcTable::page_number(cell),
-        other => panic!("{other:?}"),
-    }
+    CrcTable::page_number(rig.cell_of(PG, LAYER, block).expect("it was folded"))
 }

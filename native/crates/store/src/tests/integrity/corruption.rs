@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use shoal_types::StoreError;
 use shoal_types::rng::SeededRng;
 
 use crate::tests::harness::disk::{Disk, Image};
@@ -51,6 +52,9 @@ fn open_damaged(image: Image, model: &Model, rng: &mut SeededRng) -> Outcome {
     let Ok((store, _)) = outcome else { return Outcome::Refused };
     let mut rig = Rig::new(disk, store, model.clone());
     match Snapshot::take(&mut rig, model, rng) {
+        Err(StoreError::BadBlock { .. }) if !rig.store.damaged_pgs().is_empty() => {
+            Outcome::BadBlock
+        }
         Err(other) => panic!("{other:?}"),
         Ok(snapshot) if snapshot.has_lost() => Outcome::BadBlock,
         Ok(snapshot) => {

@@ -9,7 +9,6 @@ use shoal_types::{
     CopyItem, PgEpoch, RepairSource, StoreError, StoreOp, StoreReply, Version, VolumeId,
 };
 
-use crate::index::Place;
 use crate::tests::harness::disk::{Disk, Image};
 use crate::tests::harness::model::{Model, fill};
 use crate::tests::harness::rig::{Rig, recover};
@@ -65,13 +64,7 @@ impl Fixture {
     }
 
     fn cell(&self) -> u64 {
-        let state = &self.rig.store.state;
-        let numbers = state.tables.pg_number(pg_of(BLOCK)).zip(state.tables.live_layer(LAYER));
-        let (pg, layer) = numbers.expect("registered");
-        match state.index.find(pg, layer, BLOCK).expect("folded").place {
-            Place::Cell(cell) => cell,
-            other => panic!("{other:?}"),
-        }
+        self.rig.cell_of(pg_of(BLOCK), LAYER, BLOCK).expect("it was folded")
     }
 
     fn fold(&mut self) {
@@ -253,9 +246,7 @@ fn only_a_write_replaces_it_if_the_checksum_is_unknown() {
 #[test]
 fn full_index_accepts_it_over_an_existing_block() {
     let mut fixture = Fixture::new(crc_of(4));
-    let budget =
-        crate::Budget { index_bytes: 14 * 4096, ..crate::tests::harness::rig::params(0, 0).budget };
-    fixture.rig.store.set_budget(budget);
+    fixture.rig.fill_root(3, &mut fixture.rng);
     let mut seq = 0;
     let mut write = |fixture: &mut Fixture, block, body| {
         seq += 1;

@@ -9,7 +9,6 @@ use shoal_types::{
     BlockState, LayerId, PgEpoch, PgId, RepairSource, StoreOp, StoreReply, Version, VolumeId,
 };
 
-use crate::index::Place;
 use crate::tests::harness::model::{fill, seed_of};
 use crate::tests::harness::rig::Rig;
 use crate::tests::harness::workload::data;
@@ -75,10 +74,7 @@ fn fill_disk(rig: &mut Rig, rng: &mut SeededRng) {
 
 /// Corrupts the block's cell and submits a repair with its original data.
 fn corrupt_and_repair(rig: &mut Rig) -> u64 {
-    let state = &rig.store.state;
-    let (pg, layer) = (state.tables.pg_number(PG), state.tables.live_layer(LAYER));
-    let found = state.index.find(pg.expect("registered"), layer.expect("registered"), BAD);
-    let Place::Cell(cell) = found.expect("written").place else { panic!("it was folded") };
+    let cell = rig.cell_of(PG, LAYER, BAD).expect("it was folded");
     rig.disk.rot(cell * 4096 + 9, 1);
     let data = Bytes::from(fill(1000 + BAD));
     let crc = block_crc(LAYER, BAD, &data);

@@ -86,8 +86,8 @@ impl Action {
 }
 
 /// Returns a store with folded blocks and newer ones in its log.
-fn prepared(is_layered: bool, rng: &mut SeededRng) -> Rig {
-    let mut rig = Rig::fresh(rng);
+fn prepared(is_layered: bool, has_log: bool, rng: &mut SeededRng) -> Rig {
+    let mut rig = if has_log { Rig::with_log(rng) } else { Rig::fresh(rng) };
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     let mut actions = vec![Action::LongWrite, Action::Fold, Action::Write];
     if is_layered {
@@ -101,14 +101,30 @@ fn prepared(is_layered: bool, rng: &mut SeededRng) -> Rig {
     rig
 }
 
+/// The extent of an enumeration.
+#[derive(Clone, Copy)]
+struct Depth {
+    actions_max: u32,
+    /// The most groups of unstable cells whose outcomes are enumerated.
+    parts_max: usize,
+    /// Whether the store has a log device, which loses its cache independently.
+    has_log: bool,
+}
+
+fn depth(has_log: bool) -> Depth {
+    let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
+    Depth { actions_max, parts_max, has_log }
+}
+
 /// Cuts power at every point of the last `together` actions, which start concurrently. Shorter
 /// sequences cover the earlier actions.
-fn cut_everywhere(actions: &[Action], together: usize, parts_max: usize, crashes: &mut Crashes) {
+fn cut_everywhere(actions: &[Action], together: usize, depth: Depth, crashes: &mut Crashes) {
+    let Depth { parts_max, has_log, .. } = depth;
     let (mut rng, mut check_rng) = (SeededRng::new(1), SeededRng::new(2));
     let is_layered = |action: &Action| {
         matches!(action, Action::WriteUpper | Action::Merge | Action::DeleteUpper)
     };
-    let mut rig = prepared(actions.iter().any(is_layered), &mut rng);
+    let mut rig = prepared(actions.iter().any(is_layered), has_log, &mut rng);
     let (earlier, last) = actions.split_at(actions.len() - together);
     for action in earlier {
         action.begin(&mut rig);
@@ -126,14 +142,14 @@ fn cut_everywhere(actions: &[Action], together: usize, parts_max: usize, crashes
 }
 
 /// Returns the number of crash states checked, or a description of the first failure.
-fn enumerate(all: &[Action], actions_max: u32, parts_max: usize) -> Result<u64, String> {
+fn enumerate(all: &[Action], depth: Depth) -> Result<u64, String> {
     let mut crashes = Crashes::default();
-    for length in 1..=actions_max {
+    for length in 1..=depth.actions_max {
         for number in 0..all.len().pow(length) {
             let action = |place| all[number / all.len().pow(place) % all.len()];
             let actions: Vec<Action> = (0..length).map(action).collect();
             for together in 1..=actions.len() {
-                cut_everywhere(&actions, together, parts_max, &mut crashes);
+                cut_everywhere(&actions, together, depth, &mut crashes);
                 if let Some(why) = &crashes.failure {
                     return Err(format!("{actions:?}, the last {together} at once: {why}"));
                 }
@@ -145,16 +161,19 @@ fn enumerate(all: &[Action], actions_max: u32, parts_max: usize) -> Result<u64, 
 
 #[test]
 fn all_crash_states_of_short_sequences_keep_acknowledged_writes() {
-    let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
-    let states = enumerate(&ACTIONS, actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
+    let states = enumerate(&ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
+    eprintln!("{states} crash states");
+}
+
+#[test]
+fn all_crash_states_of_two_devices_keep_acknowledged_writes() {
+    let states = enumerate(&ACTIONS, depth(true)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
 #[test]
 fn all_crash_states_of_two_layers_resolve_to_acknowledged_writes() {
-    let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
-    let states =
-        enumerate(&LAYERED_ACTIONS, actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
+    let states = enumerate(&LAYERED_ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
@@ -168,7 +187,8 @@ fn enumeration_catches_mutants() {
         Mutant::RootBeforePages,
     ] {
         enable(Some(mutant));
-        let outcome = std::panic::catch_unwind(|| enumerate(&ACTIONS, 2, 3));
+        let depth = Depth { actions_max: 2, parts_max: 3, has_log: false };
+        let outcome = std::panic::catch_unwind(|| enumerate(&ACTIONS, depth));
         enable(None);
         assert!(!matches!(outcome, Ok(Ok(_))), "{mutant:?} was not caught");
     }

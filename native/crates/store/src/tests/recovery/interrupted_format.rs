@@ -22,6 +22,7 @@ fn interrupted_format_is_never_foreign_data() {
             identity: identity(),
             device_bytes: DISK_BYTES,
             previous_log_position: 0,
+            log: None,
         };
         let mut format = Format::new(params).expect("large enough");
         let (mut disk, mut rng) = (Disk::new(Image::blank(DISK_BYTES)), SeededRng::new(seed));

@@ -136,7 +136,7 @@ fn replayed_blocks_own_their_memory_and_are_folded() {
     let mut rig = Rig::new(disk, outcome.expect("an intact log").0, Model::default());
     let dirty = &rig.store.state.dirty;
     assert_eq!(dirty.blocks(), 10);
-    for (_, block) in dirty.chunks().flat_map(|(_, chunk)| chunk.iter()) {
+    for (_, block) in dirty.from(crate::index::Key::MIN).flat_map(|(_, chunk)| chunk.iter()) {
         let Content::Inline { data, .. } = &block.content else { panic!("small writes") };
         assert!(data.is_unique(), "the block shares the read buffer");
     }

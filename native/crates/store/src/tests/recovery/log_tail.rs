@@ -3,7 +3,7 @@
 
 use shoal_types::message::BlockState;
 use shoal_types::rng::SeededRng;
-use shoal_types::{CopyItem, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
+use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
 use crate::mutants::{Mutant, enable};
 use crate::ondisk::ring::Ring;
@@ -38,47 +38,15 @@ fn write_data(rig: &mut Rig, block: u64, rng: &mut SeededRng) {
     }
 }
 
-/// Zeroes one block in each of `chunks` chunks, to produce entries for the metadata log.
-fn scatter(rig: &mut Rig, chunks: u64, rng: &mut SeededRng) {
-    for first in (0..chunks).step_by(200) {
-        let zero = |chunk: u64| CopyItem {
-            block: 100_000 + chunk * 32,
-            version: Version::new(1, 1),
-            stamp: PgEpoch(1),
-            state: BlockState::Zero,
-        };
-        let items = (first..chunks.min(first + 200)).map(zero).collect();
-        rig.submit(StoreOp::Copy { volume: VOLUME, pg: PG, layer: LAYER, items });
-        while rig.outstanding() > 0 {
-            assert!(rig.step(rng));
-        }
-    }
-}
-
-/// Folds, and returns whether the tail record left the metadata log without room for another batch.
-fn fold_fills_meta_log(rig: &mut Rig, rng: &mut SeededRng) -> bool {
-    let (folds, checkpoints) = (rig.store.stats().folds, rig.store.stats().checkpoints);
-    rig.store.fold();
-    rig.drain();
-    let mut is_full = false;
-    while rig.step(rng) {
-        let stats = rig.store.stats();
-        let over = stats.folds > folds && stats.checkpoints == checkpoints;
-        is_full |= over && !rig.store.meta_has_room();
-    }
-    assert!(rig.store.is_idle());
-    is_full
-}
-
 /// Number of small folds before the one under test.
 const FOLDS: u64 = 10;
 
-/// New writes overwrite the log space before the tail, and then power is cut.
+/// A checkpoint is requested at each step of a fold. New writes then overwrite the log space before
+/// the tail, and power is cut.
 #[test]
 fn root_records_the_durable_tail() {
-    let mut full_logs = 0;
-    for chunks in (1460..1540).step_by(10) {
-        let mut rng = SeededRng::new(chunks);
+    for steps in 0..16 {
+        let mut rng = SeededRng::new(steps);
         let mut rig = Rig::fresh(&mut rng);
         rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
         for chunk in 0..FOLDS {
@@ -87,12 +55,16 @@ fn root_records_the_durable_tail() {
             rig.settle(&mut rng);
         }
         (20..23).for_each(|chunk| write_data(&mut rig, 32 * chunk, &mut rng));
-        scatter(&mut rig, chunks, &mut rng);
-        full_logs += u64::from(fold_fills_meta_log(&mut rig, &mut rng));
+        rig.store.fold();
+        rig.drain();
+        (0..steps).for_each(|_| _ = rig.step(&mut rng));
+        assert!(steps < 15 || rig.store.is_idle(), "the steps cover the whole fold");
+        rig.store.checkpoint();
+        rig.settle(&mut rng);
         (30..35).for_each(|chunk| write_data(&mut rig, 32 * chunk, &mut rng));
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, store) = recover(cut, &mut rng, |_, _| {});
-        let store = store.unwrap_or_else(|e| panic!("{chunks} chunks: {e:?}")).0;
+        let store = store.unwrap_or_else(|e| panic!("after {steps} steps: {e:?}")).0;
         let mut rig = Rig::new(disk, store, rig.base);
         for block in (0..FOLDS).chain(20..23).chain(30..35).map(|chunk| 32 * chunk) {
             let op = StoreOp::Read { pg: PG, layer: LAYER, block, blocks: 1 };
@@ -102,7 +74,6 @@ fn root_records_the_durable_tail() {
             assert_eq!(seed_of(data), block);
         }
     }
-    assert!(full_logs > 0, "no fold filled the metadata log");
 }
 
 /// Folds while an overwrite of an acknowledged block is in flight, then cuts power. Returns whether

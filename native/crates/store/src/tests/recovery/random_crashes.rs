@@ -17,6 +17,8 @@ use crate::tests::harness::workload::Workload;
 const DEPTH: u32 = 3;
 /// The seeds from this one on stage and commit shards.
 const FIRST_SHARD_SEED: u64 = 1_000_000;
+/// The seeds from this one on have a log device, and the odd ones also discard their free space.
+const FIRST_DEVICE_SEED: u64 = 500_000;
 
 #[derive(Default)]
 pub struct Crashes {
@@ -52,7 +54,7 @@ impl Crashes {
             }
         };
         let mut rig = Rig::new(disk, store, before.base.clone());
-        match identify(&mut rig, before, rng) {
+        match rig.owners().and_then(|_| identify(&mut rig, before, rng)) {
             Ok(mut model) => {
                 // After a restart the member rejoins, so missing data arrives with a newer stamp.
                 model.lost_blocks.clear();
@@ -72,6 +74,7 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
     let mut rng = SeededRng::new(seed);
     let mut rig = match seed % 3 {
         _ if seed >= FIRST_SHARD_SEED => Rig::fresh(&mut rng),
+        _ if seed >= FIRST_DEVICE_SEED => Rig::with_log(&mut rng),
         0 => Rig::fresh(&mut rng),
         kind => Rig::crowded(150 * kind, &mut rng),
     };
@@ -85,6 +88,9 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
     let folds = 4 + rng.below(60);
     for _ in 0..steps {
         rig.disk.lags = seed % 4 == 1;
+        if seed >= FIRST_DEVICE_SEED && seed % 2 == 1 {
+            rig.store.budget.discard_rate = u64::MAX;
+        }
         if rig.outstanding() < busy {
             let op = workload.next(&mut rng);
             rig.submit(op);
@@ -126,6 +132,7 @@ fn every_crash_state_keeps_acknowledged_writes() {
     // The long tier raises the effort. `npm test` has time for a sample only.
     let seeds = if effort() > 1 { 60 * effort() } else { 6 };
     let all = (0..seeds).chain(FIRST_SHARD_SEED..FIRST_SHARD_SEED + seeds / 3);
+    let all = all.chain(FIRST_DEVICE_SEED..FIRST_DEVICE_SEED + seeds / 3);
     for seed in only.map_or(all.collect(), |seed| vec![seed]) {
         run(seed, 400, &mut crashes);
         if let Some(why) = &crashes.failure {
@@ -168,7 +175,7 @@ macro_rules! catch_mutants {
 
 // A range begins at or just before a seed that catches its mutant, because each miss takes seconds.
 catch_mutants! {
-    catches_pinned_cells_freed_early: FreeNamed 1010..1200,
+    catches_pinned_cells_freed_early: FreeNamed (1030..1400).filter(|s| s % 3 != 0),
     catches_entries_logged_before_their_data: NoSyncBeforeSet 1000..1200,
     catches_tail_logged_before_the_entries: TailEarly 1000..1200,
     catches_page_images_overwritten_in_place: PageInPlace 1000..1200,
@@ -181,6 +188,8 @@ catch_mutants! {
     catches_tail_beyond_the_cut: TailTooFar 1000..1200,
     catches_recovery_without_sync: NoSyncAtStart 1000..1200,
     catches_unsettled_versions_lost_in_a_fold: FoldAboveWatermark 1000..1200,
+    catches_a_freed_cell_kept_in_the_stored_map: FreedCellNotLogged 1000..1200,
+    catches_a_sync_of_the_wrong_device: SyncOnWrongDevice FIRST_DEVICE_SEED..FIRST_DEVICE_SEED + 200,
     catches_a_moved_cell_released: MovedCellReleased FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
     catches_a_cell_moved_under_a_fold: FoldedCellMoved FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
 }

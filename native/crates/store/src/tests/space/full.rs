@@ -329,17 +329,15 @@ fn flood_of_zeros_on_a_full_disk_is_bounded() {
     assert_eq!(w.zero(0, 15), Ok(()), "an undo");
 }
 
-/// The disk has room for far more tombstones than the index budget allows.
+/// The disk has room for far more tombstones than the root can list pages for.
 #[test]
-fn zeros_stay_within_the_index_budget() {
+fn zeros_stay_within_the_root() {
     let mut w = Writer::new(11);
-    let budget =
-        crate::Budget { index_bytes: 96 * 4096, ..crate::tests::harness::rig::params(0, 0).budget };
-    w.rig.store.set_budget(budget);
+    w.rig.fill_root(40, &mut w.rng);
     assert_eq!(w.write(0, 15, 9), Ok(()));
     assert!(flood(&mut w, |blocks| Body::Zero { blocks }) > 1000, "zeros are eventually rejected");
-    let pages = w.rig.store.stats().memory.index / 4096;
-    assert!((96..128).contains(&pages), "{pages} pages");
+    let stats = w.rig.store.stats();
+    assert!(stats.root_bytes < stats.root_bytes_max / 24 * 27, "{stats:?}");
     assert_eq!(w.write(20_000_000, 1, 1), Err(StoreError::NoSpace), "data is rejected too");
     w.rig.ops.clear();
     assert_eq!(flood(&mut w, |blocks| Body::Clear { blocks }), 0, "clears are always accepted");
@@ -357,9 +355,7 @@ fn zeros_stay_within_the_index_budget() {
 #[test]
 fn full_index_accepts_new_blocks_after_a_delete() {
     let mut w = Writer::new(13);
-    let budget =
-        crate::Budget { index_bytes: 14 * 4096, ..crate::tests::harness::rig::params(0, 0).budget };
-    w.rig.store.set_budget(budget);
+    w.rig.fill_root(14, &mut w.rng);
     let others = LayerId(11);
     assert_eq!(w.run(StoreOp::OpenLayer { volume: VOLUME, layer: others }), Ok(()));
     // Every page holds chunks of both layers.

@@ -1,48 +1,16 @@
 //! Checks for leaks after random ops and power cuts: every used cell has exactly one owner, and an
 //! idle store holds as many blocks as the model.
 
-use std::collections::BTreeMap;
-
 use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgId, Raise, StoreOp, Version, VolumeId};
 
-use crate::state::dirty::Content;
+use crate::space::Stream;
 use crate::tests::harness::disk::{Disk, Image};
 use crate::tests::harness::effort;
 use crate::tests::harness::model::{Model, Value};
 use crate::tests::harness::rig::{DISK_BYTES, Rig, recover};
 use crate::tests::harness::snapshot::identify;
 use crate::tests::harness::workload::Workload;
-
-/// Maps each used cell to its kind of owner. Fails if a cell has two owners or none.
-pub fn owners(rig: &Rig) -> Result<BTreeMap<u64, &'static str>, String> {
-    let state = &rig.store.state;
-    let entries = state.index.pgs().flat_map(|pg| state.index.pages_of(pg));
-    let data = entries.flat_map(|page| page.entries()).flat_map(|e| e.cells().collect::<Vec<_>>());
-    let pages = state.index.all().filter_map(|(_, page)| page.stored.map(|(cell, _)| cell));
-    let crcs = state.crcs.pages().map(|(_, (cell, _))| cell);
-    let dirty = state.dirty.chunks().flat_map(|(_, chunk)| chunk.iter());
-    let direct = dirty.filter_map(|(_, block)| match block.content {
-        Content::Direct { cell, .. } => Some(cell),
-        _ => None,
-    });
-    let all = data.map(|cell| (cell, "data"));
-    let all = all.chain(pages.map(|cell| (cell, "index page")));
-    let all = all.chain(crcs.map(|cell| (cell, "checksum page")));
-    let all = all.chain(state.index.retired.iter().map(|cell| (*cell, "retired page")));
-    let mut owners = BTreeMap::new();
-    for (cell, what) in all.chain(direct.map(|cell| (cell, "direct write"))) {
-        if let Some(other) = owners.insert(cell, what) {
-            return Err(format!("cell {cell} is a {what} and a {other}"));
-        }
-    }
-    let used = rig.store.layout.cells.cells - state.space.free();
-    let owned = owners.len() as u64 + state.space.quarantined();
-    if used != owned {
-        return Err(format!("{used} cells are used, but {owned} have an owner"));
-    }
-    Ok(owners)
-}
 
 /// Folds and checkpoints, then checks that only pages, the model's data and `filler` blocks use
 /// cells.
@@ -53,7 +21,7 @@ fn check_fully_folded(rig: &mut Rig, model: &Model, filler: u64, rng: &mut Seede
         rig.store.checkpoint();
         rig.settle(rng);
     }
-    let owners = owners(rig).unwrap_or_else(|why| panic!("{why}"));
+    let owners = rig.owners().unwrap_or_else(|why| panic!("{why}"));
     let count = |what: &str| owners.values().filter(|of| **of == what).count() as u64;
     let is_data =
         |held: &&crate::tests::harness::model::ModelBlock| matches!(held.value, Value::Data(_));
@@ -91,7 +59,7 @@ fn run(seed: u64, steps: u64) {
         }
     }
     rig.settle(&mut rng);
-    owners(&rig).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    rig.owners().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     let model = rig.model_at(rig.ops.len());
     check_fully_folded(&mut rig, &model, filler, &mut rng);
 }
@@ -101,7 +69,7 @@ fn cut(mut before: Rig, rng: &mut SeededRng) -> Rig {
     let disk = std::mem::replace(&mut before.disk, Disk::new(Image::blank(DISK_BYTES)));
     let (disk, store) = recover(Disk::new(disk.power_cut(rng)), rng, |_, _| {});
     let mut rig = Rig::new(disk, store.expect("a disk that lost power").0, Model::default());
-    owners(&rig).unwrap_or_else(|why| panic!("after a start: {why}"));
+    rig.owners().unwrap_or_else(|why| panic!("after a start: {why}"));
     rig.base = identify(&mut rig, &before, rng).unwrap_or_else(|why| panic!("{why}"));
     rig
 }
@@ -118,9 +86,9 @@ fn no_cell_is_ever_leaked() {
 fn leaked_cell_is_detected() {
     let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
-    assert!(owners(&rig).is_ok());
-    rig.store.state.space.allocate(1).expect("an empty disk");
-    assert!(owners(&rig).is_err());
+    assert!(rig.owners().is_ok());
+    rig.store.state.space.allocate(Stream::Blocks, 1).expect("an empty disk");
+    assert!(rig.owners().is_err());
 }
 
 /// Regression test: replay used to restore the rows of a forgotten volume permanently.

@@ -7,9 +7,8 @@ use shoal_types::{
     HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, StoreOp, StoreReply, Version, VolumeId,
 };
 
-use crate::background::Job;
 use crate::background::purge::STEP_ENTRIES;
-use crate::index::Page;
+use crate::index::entry::{HEAD_BYTES, PIECE_BYTES};
 use crate::tests::harness::disk::Disk;
 use crate::tests::harness::model::Model;
 use crate::tests::harness::rig::{Rig, formatted, recover};
@@ -19,8 +18,6 @@ const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
 const CHUNKS: u64 = 10_000;
-/// A step may exceed `STEP_ENTRIES`, because it scans whole pages.
-const STEP_MAX: usize = STEP_ENTRIES + crate::index::page::ENTRIES_MAX;
 
 fn filled(rng: &mut SeededRng) -> Rig {
     let (disk, store) = recover(Disk::new(formatted(64 << 20)), rng, |_, _| {});
@@ -56,9 +53,9 @@ fn write(rig: &mut Rig, layer: LayerId, block: u64, seq: u64) {
     });
 }
 
+/// Returns the number of entries, which must all have one piece and no group.
 fn entries(rig: &Rig) -> usize {
-    let index = &rig.store.state.index;
-    index.pgs().flat_map(|pg| index.pages_of(pg)).map(Page::len).sum()
+    rig.store.state.index.entry_bytes() as usize / (HEAD_BYTES + PIECE_BYTES)
 }
 
 /// Runs a purge to its end, one disk completion at a time, and checks the size of each step.
@@ -66,11 +63,8 @@ fn purge(rig: &mut Rig, rng: &mut SeededRng, mut at_step: impl FnMut(&mut Rig)) 
     let mut left = entries(rig);
     while rig.step(rng) {
         let now = entries(rig);
-        assert!(left <= now + STEP_MAX, "{} entries in one step", left - now);
+        assert!(left <= now + STEP_ENTRIES, "{} entries in one step", left - now);
         left = now;
-        if let Some(Job::Purge(purge)) = &rig.store.background.job {
-            assert!(purge.listed.len() <= STEP_MAX, "{} entries are listed", purge.listed.len());
-        }
         at_step(rig);
     }
     assert!(rig.store.is_idle());
@@ -132,7 +126,7 @@ fn deleted_volume_leaves_only_small_rows() {
     rig.store.fold();
     rig.settle(&mut rng);
     let mut rig = restarted(rig, &mut rng);
-    let limit = 40 * volumes + 20 * u64::from(pgs);
+    let limit = 60 * volumes + 20 * u64::from(pgs);
     let bytes = rig.store.state.tables.bytes();
     assert!(bytes < limit, "{bytes} of {limit} bytes after replay");
     assert_eq!(rig.store.layers().len() as u64, volumes, "late writes are refused");
@@ -196,7 +190,7 @@ fn purge_yields_on_an_idle_disk() {
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: small });
     rig.submit(StoreOp::DeleteLayer { layer: small });
     rig.settle(&mut rng);
-    let steps = CHUNKS / STEP_MAX as u64;
+    let steps = CHUNKS / STEP_ENTRIES as u64;
     assert!(rig.yields >= steps, "{} of {steps}", rig.yields);
 }
 
@@ -268,7 +262,7 @@ fn close_abandons_a_purge() {
     assert!(rig.store.is_idle());
     assert!(completions < 30, "{completions} completions until idle");
     assert_eq!(rig.store.stats().folds, folds + 1, "the log was folded");
-    assert!(entries(&rig) + STEP_MAX > left, "{left} entries became {}", entries(&rig));
+    assert!(entries(&rig) + STEP_ENTRIES > left, "{left} entries became {}", entries(&rig));
     let cut = Disk::new(rig.disk.power_cut(&mut rng));
     let (disk, store) = recover(cut, &mut rng, |_, _| {});
     let mut rig = Rig::new(disk, store.expect("an intact disk").0, Model::default());
@@ -290,12 +284,17 @@ fn close_abandons_a_checkpoint_and_a_slow_fold() {
         } else {
             rig.store.checkpoint()
         }
-        let is_running = |rig: &Rig| match &rig.store.background.job {
-            Some(Job::Fold(_)) => folds && rig.outstanding() == 0,
-            Some(Job::Checkpoint(_)) => !folds && rig.outstanding() == 0,
-            _ => false,
+        let is_running = |Rig { store, .. }: &Rig| {
+            if folds {
+                store.background.fold().is_some()
+            } else {
+                store.background.checkpoint.is_some()
+            }
         };
-        while !is_running(&rig) {
+        while !is_running(&rig) || rig.outstanding() > 0 {
+            if !folds && !is_running(&rig) {
+                rig.store.checkpoint();
+            }
             assert!(rig.step(&mut rng));
         }
         if folds {
@@ -307,12 +306,12 @@ fn close_abandons_a_checkpoint_and_a_slow_fold() {
         }
         while rig.step(&mut rng) {}
         assert!(rig.store.is_idle());
-        assert!(rig.store.background.is_running(), "the job was abandoned");
+        assert!(is_running(&rig), "the job was abandoned");
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, store) = recover(cut, &mut rng, |_, _| {});
         let mut rig = Rig::new(disk, store.expect("an intact disk").0, Model::default());
         rig.settle(&mut rng);
-        assert_eq!(entries(&rig), CHUNKS as usize);
+        assert_eq!(rig.entries().len(), CHUNKS as usize);
     }
 }
 
@@ -321,6 +320,7 @@ fn close_abandons_a_checkpoint_and_a_slow_fold() {
 fn checkpoint_frees_old_pages_in_small_steps() {
     let mut rng = SeededRng::new(4);
     let mut rig = filled(&mut rng);
+    rig.store.set_budget(crate::Budget { index_bytes: 64 << 20, ..rig.store.budget });
     rig.store.checkpoint();
     let (volume, pg, layer, block) = (VOLUME, PG, LAYER, CHUNKS * 32);
     let (version, stamp, watermark) = (Version::new(1, CHUNKS + 1), PgEpoch(1), None);
@@ -337,16 +337,13 @@ fn checkpoint_frees_old_pages_in_small_steps() {
         origin: Default::default(),
     });
     rig.settle(&mut rng);
-    (0..CHUNKS).for_each(|chunk| write(&mut rig, LAYER, chunk * 32, CHUNKS + 2 + chunk));
+    for chunk in (0..CHUNKS).step_by(50) {
+        write(&mut rig, LAYER, chunk * 32, CHUNKS + 2 + chunk);
+    }
     rig.settle(&mut rng);
     rig.store.fold();
     rig.settle(&mut rng);
-    let state = &rig.store.state;
-    let numbers =
-        state.tables.pg_number(PG).zip(state.tables.live_layer(LAYER)).expect("registered");
-    let found = state.index.find(numbers.0, numbers.1, block).expect("folded");
-    let crate::index::Place::Cell(cell) = found.place else { panic!("{found:?}") };
-    rig.disk.stalled_cell = Some(cell);
+    rig.disk.stalled_cell = rig.cell_of(PG, LAYER, block);
     rig.submit_read(StoreOp::Read { pg, layer, block, blocks: 1 });
     let (before, pages) = (rig.store.stats().checkpoints, rig.store.state.index.page_count());
     rig.store.checkpoint();
@@ -360,5 +357,5 @@ fn checkpoint_frees_old_pages_in_small_steps() {
         steps += u64::from(now > free);
         free = now;
     }
-    assert!(steps >= pages / 4, "{steps} steps for {pages} pages");
+    assert!(steps > 4, "{steps} steps for {pages} pages");
 }

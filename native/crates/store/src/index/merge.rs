@@ -1,0 +1,197 @@
+//! Merges the overlay into new pages, a few at a time, for a checkpoint.
+//!
+//! Each step replaces some adjacent pages and their changes at once, so lookups and folds may run
+//! between any two steps. Only these steps split and join pages.
+
+use std::sync::Arc;
+
+use shoal_types::mutant;
+
+use super::cache::{Frame, Pins};
+use super::directory::{Index, PgIndex, Slot};
+use super::entry::Encoded;
+use super::key::{ChunkKey, Key, KeyRange};
+use super::overlay::apply_changes;
+use super::page::{CAPACITY, Image, PageSummary, Run};
+
+/// The most pages, and leaves of the overlay, that one step merges. It then takes about 0.1 ms.
+const STEP_PAGES: usize = if cfg!(test) { 2 } else { 8 };
+const STEP_LEAVES: usize = 16;
+/// A step whose result is smaller than this takes in the next page too.
+const SPARSE_BYTES: usize = CAPACITY / 3;
+/// The number of further changes whose pages are read while a step waits for its own.
+const READ_AHEAD_CHANGES: usize = 256;
+const READ_AHEAD_PAGES: usize = 24;
+
+/// The result of [`Index::plan_merge`].
+pub enum MergeStep {
+    /// No change follows.
+    Done,
+    /// Try again when the pins are ready.
+    Loading,
+    Ready(Merge),
+}
+
+/// New pages that replace adjacent old ones.
+pub struct Merge {
+    /// The keys whose changes the new pages include.
+    changes: KeyRange,
+    /// The last key of each old page.
+    replaced: Vec<ChunkKey>,
+    pub pages: Vec<Run>,
+}
+
+impl Merge {
+    pub fn pg(&self) -> u32 {
+        self.changes.pg
+    }
+
+    /// Returns the last key of the first old page.
+    pub fn first_replaced(&self) -> Option<Key> {
+        self.replaced.first().map(|&chunk| Key { pg: self.changes.pg, chunk })
+    }
+
+    /// Returns the key from which the next step continues.
+    pub fn next(&self) -> Key {
+        Key { pg: self.changes.pg, chunk: self.changes.last }.next()
+    }
+}
+
+impl Index {
+    /// Plans the step for the first change at or after `from`. It must be installed before the index
+    /// changes.
+    pub fn plan_merge(&mut self, from: Key, pins: &mut Pins) -> MergeStep {
+        let Some(first) = self.next_change(from) else { return MergeStep::Done };
+        let (mut replaced, last) = self.pgs[&first.pg].choose_pages(first.chunk);
+        let changes = KeyRange { pg: first.pg, first: first.chunk, last };
+        loop {
+            let inputs = replaced.first().zip(replaced.last());
+            let inputs = inputs.map(|(&first, &last)| KeyRange { first, last, ..changes });
+            if let Some(inputs) = inputs.filter(|inputs| !self.is_cached(*inputs)) {
+                *pins = Pins::default();
+                self.load(inputs, |_| true, pins);
+                self.read_ahead(Key { chunk: last, ..first }, pins);
+                return MergeStep::Loading;
+            }
+            let pg = &self.pgs[&first.pg];
+            let entries = pg.merged(&replaced, changes);
+            let size: usize = entries.iter().map(|entry| entry.bytes().len()).sum();
+            let behind = replaced.last().and_then(|last| pg.pages.range(last.next()?..).next());
+            match behind {
+                Some((next, _)) if (1..SPARSE_BYTES).contains(&size) => replaced.push(*next),
+                _ => {
+                    return MergeStep::Ready(Merge {
+                        changes,
+                        pages: pack(&entries, size),
+                        replaced,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Returns the first key from `from` on that has a change, or ends a page to rewrite.
+    fn next_change(&self, from: Key) -> Option<Key> {
+        let changed = self.pgs.range(from.pg..).find_map(|(&pg, of_pg)| {
+            let first = if pg == from.pg { from.chunk } else { ChunkKey::MIN };
+            Some(Key { pg, chunk: of_pg.overlay.from(first).next()?.key() })
+        });
+        let corrupt = self.rewrites.range(from..).next().map(|(page, _)| *page);
+        changed.into_iter().chain(corrupt).min()
+    }
+
+    fn read_ahead(&mut self, from: Key, pins: &mut Pins) {
+        let pg = &self.pgs[&from.pg];
+        let changes = pg.overlay.from(from.chunk).take(READ_AHEAD_CHANGES);
+        let mut pages: Vec<_> = changes.filter_map(|entry| pg.owner(entry.key())).collect();
+        pages.dedup();
+        for chunk in pages.into_iter().take(READ_AHEAD_PAGES) {
+            self.load(KeyRange::of_key(Key { chunk, ..from }), |_| true, pins);
+        }
+    }
+
+    /// Switches to the new pages, which are being written to `images`, and pins them until then.
+    /// Returns the cells of the old pages.
+    pub fn install(&mut self, merge: Merge, images: &[Image], pins: &mut Pins) -> Vec<u64> {
+        assert_eq!(merge.pages.len(), images.len(), "each page has an image");
+        let KeyRange { pg, first, last } = merge.changes;
+        let of_pg = self.pgs.get_mut(&pg).expect("the PG had a change");
+        self.overlay_bytes -= of_pg.overlay.memory();
+        let merged_until = last;
+        mutant!(UnmergedChangeDropped => let merged_until = ChunkKey::MAX);
+        of_pg.overlay.remove_range(first, merged_until);
+        self.overlay_bytes += of_pg.overlay.memory();
+        let mut retired = Vec::with_capacity(merge.replaced.len());
+        for chunk in merge.replaced {
+            retired.push(of_pg.pages.remove(&chunk).expect("the page was planned").image.cell);
+            self.cached.remove(&Key { pg, chunk });
+            self.rewrites.remove(&Key { pg, chunk });
+        }
+        for (run, &image) in merge.pages.into_iter().zip(images) {
+            let summary = PageSummary::of(&run);
+            let frame = Arc::new(Frame::holding(run));
+            pins.add(&frame);
+            self.cached.insert(Key { pg, chunk: summary.last });
+            of_pg.pages.insert(summary.last, Slot { summary, image, frame: Some(frame) });
+        }
+        self.page_count = self.page_count + images.len() as u64 - retired.len() as u64;
+        self.remove_pg_if_empty(pg);
+        retired
+    }
+}
+
+impl PgIndex {
+    /// Returns the last key of the page that takes a change: the last page that starts at or before
+    /// it, or else the first one.
+    fn owner(&self, key: ChunkKey) -> Option<ChunkKey> {
+        let ahead = self.pages.range(key..).next();
+        if ahead.is_some_and(|(_, slot)| slot.summary.first <= key) {
+            return ahead.map(|(last, _)| *last);
+        }
+        self.pages.range(..key).next_back().or(ahead).map(|(last, _)| *last)
+    }
+
+    /// Returns the adjacent pages that take the changes from `first` on, and the key up to which
+    /// they do.
+    fn choose_pages(&self, first: ChunkKey) -> (Vec<ChunkKey>, ChunkKey) {
+        let limit = self.overlay.end_of_leaves(first, STEP_LEAVES);
+        let Some(owner) = self.owner(first) else { return (Vec::new(), limit) };
+        let mut chosen = vec![owner];
+        for (last, slot) in self.pages.range(owner..).skip(1) {
+            let start = slot.summary.first;
+            let change = self.overlay.from(start).next().map(Encoded::key);
+            let has_change = change.is_some_and(|key| key <= limit.min(*last));
+            if !has_change || chosen.len() == STEP_PAGES {
+                return (chosen, limit.min(start.previous().expect("a page precedes it")));
+            }
+            chosen.push(*last);
+        }
+        (chosen, limit)
+    }
+
+    fn merged(&self, pages: &[ChunkKey], changes: KeyRange) -> Vec<Encoded<'_>> {
+        let run = |last| self.pages[last].frame.as_ref().and_then(|frame| frame.peek());
+        let stored = pages.iter().flat_map(|last| run(last).expect("the page is cached").iter());
+        let changed = self.overlay.from(changes.first);
+        apply_changes(stored, changed.take_while(|entry| entry.key() <= changes.last)).collect()
+    }
+}
+
+/// Divides entries of `size` bytes among the fewest pages, about evenly.
+fn pack(mut entries: &[Encoded<'_>], mut size: usize) -> Vec<Run> {
+    let mut pages = Vec::new();
+    while !entries.is_empty() {
+        let share = size.div_ceil(size.div_ceil(CAPACITY));
+        let mut used = 0;
+        let fits = |entry: &&Encoded<'_>| {
+            let has_room = used < share && used + entry.bytes().len() <= CAPACITY;
+            used += entry.bytes().len();
+            has_room
+        };
+        let page: Run = entries.iter().take_while(fits).copied().collect();
+        entries = &entries[page.len()..];
+        size -= page.size();
+        pages.push(page);
+    }
+    pages
+}
