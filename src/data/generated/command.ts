@@ -1850,6 +1850,7 @@ export type RemovalReason =
   | 'ordered'
   | 'leaves'
   | 'unverified'
+  | 'damaged'
 
 /** What became of a request. */
 export type RequestOutcome = 'started' | 'done' | 'refused' | 'failed'

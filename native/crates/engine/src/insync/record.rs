@@ -328,6 +328,27 @@ impl PgRecord {
         }
     }
 
+    /// Marks a replica that can no longer read a part of its data for a full rebuild (rule 42).
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`], [`InsyncError::NotMember`], or [`InsyncError::LastInSync`] unless the
+    /// other members that are `is_available` can serve the PG. The rest of its data is then needed.
+    pub fn invalidate(
+        &mut self,
+        disk: DiskId,
+        expected: PgEpoch,
+        is_available: impl Fn(DiskId) -> bool,
+    ) -> Result<(), InsyncError> {
+        self.check_epoch(Some(expected))?;
+        if !self.is_served_by(|other| other != disk && is_available(other)) {
+            return Err(InsyncError::LastInSync);
+        }
+        if !self.mark_full(disk)? {
+            self.advance();
+        }
+        Ok(())
+    }
+
     /// Like [`mark_full`](Self::mark_full), but for when no other valid replica is available, so
     /// that the remains of this one may be the best data left.
     ///

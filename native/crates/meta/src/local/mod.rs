@@ -34,8 +34,8 @@ pub use stores::{
     DeletedVolumes, admitted_pgs, blocked_by, cancel_join, drain_failing_disk, evict_for_resync,
     evict_unverified, has_changed, has_invalid_last_replica, has_left, invalid_replicas,
     is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch, last_in_sync,
-    layers_to_purge, must_purge_layer, purge_report, report_kind, restart_join, restart_pg,
-    set_disk_state, set_down, set_peer_state,
+    layers_to_purge, must_purge_layer, purge_report, rebuild_damaged, report_kind, restart_join,
+    restart_pg, set_disk_state, set_down, set_peer_state,
 };
 pub use views::{changed_views, views_of, views_to_publish};
 

@@ -110,6 +110,19 @@ pub fn evict_unverified(
     (!pgs.is_empty()).then_some(Command::PgRemove { target, reason, only: Some(pgs) })
 }
 
+/// Returns the command that has the replicas of `disk` in `pgs` rebuilt, because they have lost an
+/// index page (rule 42). Returns `None` if each one awaits that already, or is still needed.
+pub fn rebuild_damaged(state: &ClusterState, disk: DiskId, pgs: &[PgId]) -> Option<Command> {
+    let is_replaceable = |record: &&PgRecord| {
+        record.has_valid_data(disk)
+            && record.is_served_by(|other| other != disk && state.is_disk_available(other))
+    };
+    let records = pgs.iter().filter_map(|pg| state.pg(*pg)).filter(is_replaceable);
+    let pgs: Vec<_> = records.map(|record| (record.pg, record.epoch)).collect();
+    let (target, reason) = (Target::Disk(disk), RemovalReason::Damaged);
+    (!pgs.is_empty()).then_some(Command::PgRemove { target, reason, only: Some(pgs) })
+}
+
 /// Returns the command that marks `disk` down or in, or `None` if no change is needed. A disk that
 /// the operator marked out stays out. A disk that was given up because it was down is reinstated.
 pub fn set_down(state: &ClusterState, disk: DiskId, is_down: bool) -> Option<Command> {

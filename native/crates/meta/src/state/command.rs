@@ -1040,7 +1040,10 @@ impl Command {
                 | Self::SuspendExpiry { .. }
         ) && !matches!(
             self,
-            Self::PgRemove { reason: RemovalReason::Ordered | RemovalReason::Unverified, .. }
+            Self::PgRemove {
+                reason: RemovalReason::Ordered | RemovalReason::Unverified | RemovalReason::Damaged,
+                ..
+            }
         )
     }
 }

@@ -63,6 +63,8 @@ pub enum RemovalReason {
     Leaves,
     /// The store has restarted, and could not verify its replicas against the others.
     Unverified,
+    /// The replica has lost an index page, and needs a full rebuild.
+    Damaged,
 }
 
 /// The leader's reason to conclude that the previous head can no longer serve reads.
@@ -120,7 +122,7 @@ impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
 codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
 codec_enum!(RemovalReason: u8 {
     1 => SessionLapsed, 2 => StoreOut, 3 => IndependentReports, 4 => LeaderProbe, 5 => Ordered,
-    6 => Leaves, 7 => Unverified,
+    6 => Leaves, 7 => Unverified, 8 => Damaged,
 });
 codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
 codec_struct!(AttachOptions { handover_from, boot, no_probe });

@@ -161,6 +161,11 @@ pub enum ToCluster {
         disk: DiskId,
         replica: ResyncNeeded,
     },
+    /// The replica has lost an index page.
+    Damaged {
+        disk: DiskId,
+        pg: PgId,
+    },
     /// The disk has durably deleted the layer.
     LayerPurged {
         disk: DiskId,

@@ -335,4 +335,15 @@ impl SimCluster {
             self.schedule_commit(id);
         }
     }
+
+    /// Reports the replicas that have lost an index page (rule 42). It is called periodically.
+    pub fn report_damage(&mut self) {
+        let serving = self.disks.iter().filter(|(_, disk)| disk.member.is_some());
+        let damaged =
+            serving.flat_map(|(id, disk)| disk.store.damaged_pgs().iter().map(|pg| (*id, *pg)));
+        for (disk, pg) in damaged.collect::<Vec<_>>() {
+            *self.counts.faults.entry("lost index page reported").or_default() += 1;
+            self.send_to_cluster(self.plan.peer_of(disk), ToCluster::Damaged { disk, pg });
+        }
+    }
 }

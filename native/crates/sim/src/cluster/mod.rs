@@ -230,6 +230,7 @@ impl SimCluster {
         while self.is_running() && !self.poll_converged() {
             if self.now_us > deadline {
                 self.end_if_reverted_too_late();
+                self.end_if_damaged_replica_is_needed();
                 if self.has_ended_early() {
                     break;
                 }

@@ -148,6 +148,7 @@ impl SimCluster {
                 }
             }
             ToCluster::ResyncNeeded { disk, replica } => self.evict_unverified(disk, replica),
+            ToCluster::Damaged { disk, pg } => self.rebuild_damaged(disk, pg),
             ToCluster::LayerPurged { disk, layer } => {
                 self.on_layer_purged(disk, self.plan.volume_of(layer))
             }
@@ -251,6 +252,16 @@ impl SimCluster {
         }
     }
 
+    fn rebuild_damaged(&mut self, disk: DiskId, pg: PgId) {
+        let record = self.committed.records.get_mut(&pg).expect("a known PG");
+        let is_available = |other| self.disks[&other].member.is_some();
+        if record.has_valid_data(disk)
+            && record.invalidate(disk, record.epoch, is_available).is_ok()
+        {
+            self.publish_view(pg);
+        }
+    }
+
     fn cancel_join_of(&mut self, disk: DiskId, pg: PgId) {
         self.committed.join_not_before_us.insert(disk, self.now_us + 2_000_000);
         let record = self.committed.records.get_mut(&pg).expect("a known PG");
@@ -290,6 +301,7 @@ impl SimCluster {
     /// Runs one periodic reconciliation pass and checks the resource bounds.
     pub fn reconcile(&mut self) {
         self.schedule(self.plan.reconcile_interval_us, Event::Reconcile);
+        self.report_damage();
         if self.has_services() {
             self.reconcile_services();
             return self.check_bounds();

@@ -152,6 +152,14 @@ impl SimStore {
         }
     }
 
+    /// Returns the PGs that have lost an index page.
+    pub fn damaged_pgs(&self) -> &[PgId] {
+        match self {
+            Self::Model(_) => &[],
+            Self::Production(disk) => disk.damaged_pgs(),
+        }
+    }
+
     pub fn is_block_lost(&self, key: &BlockKey) -> bool {
         match self {
             Self::Model(model) => model.is_block_lost(key),

@@ -54,6 +54,8 @@ pub struct ProductionStore {
     armed: Vec<DiskFault>,
     /// Blocks that the submitted operations stored as lost, without data.
     lost: BTreeSet<BlockKey>,
+    /// The PGs that had lost an index page when the store last ran.
+    damaged: Vec<PgId>,
     /// The highest log position that the store had when it was closed.
     last_position: u64,
     rng: SeededRng,
@@ -76,6 +78,7 @@ impl ProductionStore {
             formats: 0,
             armed: Vec::new(),
             lost: BTreeSet::new(),
+            damaged: Vec::new(),
             last_position: 0,
             rng: SeededRng::new(disk.0),
         };
@@ -89,11 +92,16 @@ impl ProductionStore {
         self.replace_medium(Medium::default());
         self.armed.clear();
         self.lost.clear();
+        self.damaged.clear();
         self.formats += 1;
         let identity =
             Identity { cluster_id: CLUSTER, disk, store_uuid: [self.formats; 16], incarnation: 1 };
-        let params =
-            FormatParams { identity, device_bytes: self.device_bytes, previous_log_position };
+        let params = FormatParams {
+            identity,
+            device_bytes: self.device_bytes,
+            previous_log_position,
+            log: None,
+        };
         let mut format = Format::new(params).expect("the disk is large enough");
         loop {
             while let Some(io) = format.poll() {
@@ -114,8 +122,14 @@ impl ProductionStore {
             cluster_id: CLUSTER,
             disk: Some(disk),
             device_bytes: self.device_bytes,
+            log_bytes: None,
             start_id: self.starts,
-            budget: Budget { dirty_bytes: 1 << 20, ..Budget::default() },
+            // After every other start, the cache holds only two index pages.
+            budget: Budget {
+                dirty_bytes: 1 << 20,
+                index_bytes: if self.starts.is_multiple_of(2) { 12_000 } else { 1 << 20 },
+                ..Budget::default()
+            },
         };
         let mut recovery = Recovery::new(params);
         let found = loop {
@@ -133,6 +147,7 @@ impl ProductionStore {
             }
         };
         let recovered = recovered(&found);
+        self.damaged = found.damaged_pgs();
         self.found = Some(found);
         Ok(recovered)
     }
@@ -203,7 +218,11 @@ impl ProductionStore {
     }
 
     pub fn has_lost_blocks(&self) -> bool {
-        !self.lost.is_empty()
+        !self.lost.is_empty() || !self.damaged.is_empty()
+    }
+
+    pub fn damaged_pgs(&self) -> &[PgId] {
+        &self.damaged
     }
 
     /// Returns the watermark and the newest version of the volume in the PG, if the store is open.
@@ -213,7 +232,7 @@ impl ProductionStore {
     }
 
     pub fn is_block_lost(&self, key: &BlockKey) -> bool {
-        self.lost.contains(key)
+        self.lost.contains(key) || self.damaged.contains(&key.0)
     }
 
     fn open_store(&mut self) -> &mut Store {
@@ -228,6 +247,7 @@ impl ProductionStore {
                 Output::More => {}
             }
         }
+        self.damaged = self.open_store().damaged_pgs();
     }
 
     /// Returns whether the store needs no further `commit`. A paced fold, and writes that wait for
@@ -297,7 +317,7 @@ impl ProductionStore {
                 }
                 None
             }
-            IoKind::Sync => {
+            IoKind::Sync(_) => {
                 let (stable, kept): (Vec<_>, Vec<_>) =
                     self.cached.drain(..).partition(|(at, ..)| *at <= covers);
                 self.cached = kept;
@@ -501,7 +521,14 @@ impl ProductionStore {
                     Err(error) => Err(error),
                 };
             }
-            assert!(!self.issued.is_empty(), "a read hangs");
+            if self.issued.is_empty() {
+                // The read of an index page waits for its retry.
+                self.now_ms = self.open_store().next_deadline().expect("a read hangs");
+                let now_ms = self.now_ms;
+                self.open_store().tick(now_ms);
+                self.pump();
+                continue;
+            }
             let (io, covers) = self.issued.remove(0);
             let read = self.execute(&io, covers);
             self.open_store().on_io(io.id, Ok(read));

@@ -32,6 +32,9 @@ impl ClusterState {
         }
         let unavailable = self.unavailable_disks(reason);
         let results = match only {
+            Some(pgs) if reason == RemovalReason::Damaged => {
+                self.invalidate_replicas(&disks, pgs, &unavailable)
+            }
             None => self.remove_everywhere(&disks, &unavailable),
             Some(pgs) => self.remove_from(&disks, pgs, &unavailable),
         };
@@ -98,6 +101,27 @@ impl ClusterState {
         pgs.iter().map(remove).collect()
     }
 
+    /// Marks replicas for a full rebuild, where the other members can serve without them (rule 42).
+    fn invalidate_replicas(
+        &mut self,
+        disks: &BTreeSet<DiskId>,
+        pgs: &[(PgId, PgEpoch)],
+        unavailable: &BTreeSet<DiskId>,
+    ) -> Vec<PgResult> {
+        let mut invalidate = |pg: PgId, expected: PgEpoch, disk: DiskId| {
+            let Some(record) = self.tables.get_mut(&pg.policy).and_then(|t| t.get_mut(pg.index))
+            else {
+                return refused(pg, PgRefused::Unknown);
+            };
+            match record.invalidate(disk, expected, |other| !unavailable.contains(&other)) {
+                Ok(()) => changed(record),
+                Err(error) => refused(pg, error.into()),
+            }
+        };
+        let replicas = pgs.iter().flat_map(|pg| disks.iter().map(move |disk| (pg, *disk)));
+        replicas.map(|((pg, expected), disk)| invalidate(*pg, *expected, disk)).collect()
+    }
+
     /// See `PgRecord::promote` and `PgRecord::salvage`. Writes made after the disk left the in-sync set are lost.
     pub(in crate::state) fn pg_promote(
         &mut self,
@@ -142,6 +166,7 @@ impl ClusterState {
             RemovalReason::LeaderProbe => "the leader cannot reach it",
             RemovalReason::Ordered => "on request",
             RemovalReason::Unverified => "it restarted, and is resynced as a precaution",
+            RemovalReason::Damaged => "it lost an index page, and is rebuilt",
             // The `peer_left` event covers this case.
             RemovalReason::Leaves => return,
         };
@@ -151,7 +176,10 @@ impl ClusterState {
         };
         let message = format!("evicted from the in-sync sets of {count} placement groups: {why}");
         // A restart is no new failure, and a member that was ordered out is not expected to return.
-        if !matches!(reason, RemovalReason::Unverified | RemovalReason::Ordered) {
+        if !matches!(
+            reason,
+            RemovalReason::Unverified | RemovalReason::Ordered | RemovalReason::Damaged
+        ) {
             self.faults.record_eviction(target, self.time_ms);
         }
         let (severity, code) = match reason {

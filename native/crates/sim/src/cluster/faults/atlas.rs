@@ -193,6 +193,19 @@ impl SimCluster {
         }
     }
 
+    /// Ends the run if a PG depends on a replica that has lost an index page, because the other
+    /// members left before it could be rebuilt. It cannot be the source of a resync (rule 42).
+    pub fn end_if_damaged_replica_is_needed(&mut self) {
+        let is_needed = |record: &PgRecord| {
+            let is_intact = |disk| !self.disks[&disk].store.damaged_pgs().contains(&record.pg);
+            !record.in_sync.iter().all(|disk| is_intact(*disk))
+                && record.count_in_sync(is_intact) < record.needed()
+        };
+        if self.committed.records.values().any(is_needed) {
+            self.early_end_us = self.early_end_us.min(self.now_us);
+        }
+    }
+
     /// Returns whether a client may receive EIO for this block. That is the case if corruption was
     /// reverted so recently that a reply may still report it, or if only an out-of-sync member has
     /// the data. Otherwise some in-sync member always has a good replica.

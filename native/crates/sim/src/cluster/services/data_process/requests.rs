@@ -47,6 +47,12 @@ impl SimCluster {
                     self.propose(peer, command, Continuation::Nothing);
                 }
             }
+            ToCluster::Damaged { disk, pg } => {
+                let command = self.read(peer, |state| local::rebuild_damaged(state, disk, &[pg]));
+                if let Some(Some(command)) = command {
+                    self.propose(peer, command, Continuation::Nothing);
+                }
+            }
             ToCluster::LayerPurged { disk, layer } => self.purged(peer, disk, layer),
             ToCluster::Released { .. } => unreachable!("the sequencer releases heads"),
             ToCluster::DiskOut { disk, for_us } => self.evict_own_disk(peer, disk, for_us),
