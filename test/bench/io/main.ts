@@ -1,6 +1,6 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
 // also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure` or
-// `shared` measures and updates only that part.
+// `shared` measures and updates only that part. `--part large-disk` measures a store of `--gib`.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
 import { measureShared, sharedHeading, withSharedSection } from './shared.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
-import { measureStore, type StoreReport } from './store-alone.ts'
+import { measureLargeDisk, measureStore, type StoreReport } from './store-alone.ts'
 import { measureUblk, type UblkRow, ublkHeading, withUblkSection } from './ublk.ts'
 
 export interface Row {
@@ -177,6 +177,7 @@ const { values } = parseArgs({
     doc: { type: 'boolean', default: false },
     /** `all`, or one part. The sections of a part that is not measured are preserved. */
     part: { type: 'string', default: 'all' },
+    gib: { type: 'string', default: '2048' },
   },
 })
 const path = join(import.meta.dirname, '../../../docs/internals/performance.md')
@@ -187,7 +188,9 @@ const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefin
 const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
 const shared = wants('shared') ? await measureShared(seconds) : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
-process.stdout.write(`${JSON.stringify({ ...io, snapshots, erasure, shared, ublk }, null, 2)}\n`)
+const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
+const report = { ...io, snapshots, erasure, shared, ublk, large_disk }
+process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
   const kept = [
@@ -197,6 +200,7 @@ if (values.doc) {
     ublkHeading,
     causesHeading,
     comparisonHeading,
+    '## Large disks',
   ]
   if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)
   if (snapshots) page = withSnapshotSection(page, snapshots)

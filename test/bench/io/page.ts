@@ -43,7 +43,7 @@ ${report.store.loads.map(storeRow).join('\n')}
 Startup time after writing one block to each of 400,000 chunks, which maximizes the index
 for that amount of data:
 
-| | time | index read | entries | log read | blocks found in the log | index in memory |
+| | time | root read | index pages | log read | blocks found in the log | index in memory |
 |---|--:|--:|--:|--:|--:|--:|
 ${report.store.starts.map(startRow).join('\n')}
 
@@ -54,18 +54,9 @@ ${startRates(report.store.starts)}
 /** Derives rates from two starts that differ only in the log that they replay. */
 function startRates([empty, replayed]: StartRow[]): string {
   if (!empty || !replayed) return ''
-  const perGib = (ms: number, bytes: number) => ((ms / 1000) * (2 ** 30 / bytes)).toFixed(1)
-  const index = perGib(empty.ms, empty.index_bytes)
-  const log = perGib(replayed.ms - empty.ms, replayed.log_bytes)
-  const gib = ((empty.index_memory_bytes / empty.index_entries) * chunksPerTib) / 2 ** 30
-  return (
-    `Startup takes ${index} s per GiB of index and ${log} s per GiB of log. The index of one TiB of full chunks\n` +
-    `needs ${gib.toFixed(2)} GiB of memory, regardless of the order in which their blocks were written.`
-  )
+  const seconds = ((replayed.ms - empty.ms) / 1000) * (2 ** 30 / replayed.log_bytes)
+  return `Startup takes ${seconds.toFixed(1)} s per GiB of log.`
 }
-
-/** Chunks of 128 KiB in one TiB. */
-const chunksPerTib = 2 ** 23
 
 function tableRow(row: Row): string {
   const isLarge = row.shape.startsWith('1 MiB')
@@ -103,8 +94,8 @@ function startRow(row: StartRow): string {
   const cells = [
     row.start,
     `${Math.round(row.ms)} ms`,
-    mib(row.index_bytes),
-    row.index_entries,
+    mib(row.root_bytes),
+    row.index_pages,
     mib(row.log_bytes),
     row.dirty_blocks,
     mib(row.index_memory_bytes),

@@ -156,7 +156,7 @@ class SnapshotBench {
     let sum = 0
     for (const { name, server } of this.#demo.peers) {
       for (const disk of await apiOf(server).call('disk.list'))
-        if (disk.peer === name) sum += disk.stats?.memory_index ?? 0
+        if (disk.peer === name) sum += disk.stats?.index_bytes ?? 0
     }
     return sum
   }

@@ -1,8 +1,9 @@
 // Measures a single store on a real file, by running native/crates/runtime/examples/store_disk.
+import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { promisify } from 'node:util'
 
 export interface StoreRow {
   name: string
@@ -18,11 +19,11 @@ export interface StoreRow {
 export interface StartRow {
   start: string
   ms: number
-  index_bytes: number
-  index_entries: number
+  root_bytes: number
+  index_pages: number
   log_bytes: number
   dirty_blocks: number
-  /** Memory that the loaded index occupies. */
+  /** Memory of the index that cannot be evicted. */
   index_memory_bytes: number
 }
 
@@ -32,17 +33,26 @@ export interface StoreReport {
 }
 
 export async function measureStore(seconds: number): Promise<StoreReport> {
+  const rows = await runStore<StoreRow | StartRow>(file => [file, String(seconds)])
+  return {
+    loads: rows.filter(row => 'iops' in row),
+    starts: rows.filter(row => 'start' in row),
+  }
+}
+
+/** Measures a dense, aged store with `gib` of data. Its sparse file takes about 3 GiB per TiB. */
+export async function measureLargeDisk(gib: number): Promise<Record<string, number>> {
+  return Object.assign({}, ...(await runStore<object>(file => ['--large', file, String(gib)])))
+}
+
+async function runStore<Row>(argsFor: (file: string) => string[]): Promise<Row[]> {
   const program = process.env.SHOAL_BENCH_STORE
   if (!program) throw new Error('SHOAL_BENCH_STORE is not set: run npm run bench')
   const dir = mkdtempSync(join(tmpdir(), 'shoal-bench-'))
   try {
-    const output = await tool(program, join(dir, 'store'), String(seconds))
-    const lines = output.split('\n').filter(line => line.startsWith('{'))
-    const rows = lines.map(line => JSON.parse(line) as StoreRow | StartRow)
-    return {
-      loads: rows.filter(row => 'iops' in row),
-      starts: rows.filter(row => 'start' in row),
-    }
+    const { stdout } = await promisify(execFile)(program, argsFor(join(dir, 'store')))
+    const lines = stdout.split('\n').filter(line => line.startsWith('{'))
+    return lines.map(line => JSON.parse(line) as Row)
   } finally {
     rmSync(dir, { recursive: true })
   }

@@ -34,7 +34,7 @@ bench('the page has one row for each shape', () => {
     cpu_us_per_op: 50,
     write_amplification: shape.rw.endsWith('write') ? 3.25 : null,
   }))
-  const read = { index_bytes: 2 ** 20, index_entries: 3, log_bytes: 0, dirty_blocks: 0 }
+  const read = { root_bytes: 2 ** 20, index_pages: 3, log_bytes: 0, dirty_blocks: 0 }
   const store = {
     loads: [{ ...figures, name: 'a store', cpu_us_per_op: 12 }],
     starts: [{ start: 'a start', ms: 7.4, ...read, index_memory_bytes: 2 ** 21 }],

@@ -1,9 +1,11 @@
 //! Benchmarks one store on a real file, without a network: `store_disk FILE [SECONDS]`. It prints
 //! one JSON object per line, which `npm run bench` compares with the raw disk.
+//! `store_disk --large FILE GIB` measures a store with that much data instead.
 // A benchmark needs the real clock.
 #![allow(clippy::disallowed_methods)]
 
 mod bench;
+mod large;
 mod starts;
 
 use std::error::Error;
@@ -15,6 +17,7 @@ use shoal_types::BLOCK_BYTES;
 
 use crate::bench::Bench;
 
+const PROCESS: libc::clockid_t = libc::CLOCK_PROCESS_CPUTIME_ID;
 const DATA_BLOCKS: u64 = 1 << 18;
 /// The data set's checksums take 1 MiB. This cache holds an eighth of them.
 const CRC_CACHE_SMALL: u64 = 128 << 10;
@@ -50,6 +53,11 @@ const fn shape(
 fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let path = args.next().ok_or("usage: store_disk FILE [SECONDS]")?;
+    if path == "--large" {
+        let (path, gib) =
+            args.next().zip(args.next()).ok_or("usage: store_disk --large FILE GIB")?;
+        return large::measure(Path::new(&path), gib.parse()?);
+    }
     let seconds = args.next().map_or(Ok(5), |text| text.parse())?;
     let path = Path::new(&path);
     let budget = Budget { dirty_bytes: 128 << 20, crc_cache_bytes: 32 << 20, ..Budget::default() };
@@ -83,7 +91,7 @@ fn fill(bench: &mut Bench) {
 
 fn measure(bench: &mut Bench, shape: &Shape, name: &str, time: Duration) {
     let started = Instant::now();
-    let cpu = cpu_us();
+    let cpu = cpu_us(PROCESS);
     let mut sent: Vec<Instant> = vec![started; shape.depth];
     let mut latencies_us: Vec<u32> = Vec::new();
     for (slot, at) in sent.iter_mut().enumerate() {
@@ -105,7 +113,7 @@ fn measure(bench: &mut Bench, shape: &Shape, name: &str, time: Duration) {
             }
         }
     }
-    report(name, shape, started.elapsed(), cpu_us() - cpu, latencies_us);
+    report(name, shape, started.elapsed(), cpu_us(PROCESS) - cpu, latencies_us);
 }
 
 fn send(bench: &mut Bench, shape: &Shape, slot: usize) {
@@ -137,10 +145,10 @@ fn report(name: &str, shape: &Shape, took: Duration, cpu_us: u64, mut latencies_
     );
 }
 
-/// Returns the user and system CPU time of this process.
-fn cpu_us() -> u64 {
+/// Returns the user and system CPU time of this process or thread.
+fn cpu_us(clock: libc::clockid_t) -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: a plain system call that fills `time`.
-    unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut time) };
+    unsafe { libc::clock_gettime(clock, &mut time) };
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }

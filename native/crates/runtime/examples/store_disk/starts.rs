@@ -22,23 +22,15 @@ pub fn measure(path: &Path, budget: Budget) -> Result<(), Box<dyn Error>> {
     bench.open_layer();
     write(&mut bench, CHUNKS, |bench| bench.seq);
     bench.store.fold();
-    settle(&mut bench);
+    bench.settle();
     bench.store.checkpoint();
-    settle(&mut bench);
+    bench.settle();
     drop(bench);
     let mut bench = open(path, budget, "large index, empty log")?;
     write(&mut bench, LOG_BLOCKS, Bench::next_random);
     drop(bench);
     open(path, budget, "the same, with a log to replay")?;
     Ok(())
-}
-
-/// Runs the store until the requested background work has started and finished.
-fn settle(bench: &mut Bench) {
-    bench.poll();
-    while !bench.store.is_idle() {
-        bench.run_once();
-    }
 }
 
 /// Writes the first block of `count` chunks, which `pick_chunk` selects.
@@ -61,11 +53,11 @@ fn open(path: &Path, budget: Budget, name: &str) -> Result<Bench, Box<dyn Error>
     let begun = Instant::now();
     let (bench, read) = Bench::open(path, budget)?;
     println!(
-        "{{\"start\":\"{name}\",\"ms\":{:.1},\"index_bytes\":{},\"index_entries\":{},\
+        "{{\"start\":\"{name}\",\"ms\":{:.1},\"root_bytes\":{},\"index_pages\":{},\
          \"log_bytes\":{},\"dirty_blocks\":{},\"index_memory_bytes\":{}}}",
         begun.elapsed().as_secs_f64() * 1000.0,
-        read.root_bytes + read.index_bytes,
-        read.index_entries,
+        read.root_bytes,
+        read.index_pages,
         read.meta_log_bytes + read.data_log_bytes,
         read.dirty_blocks,
         bench.store.stats().memory.index
