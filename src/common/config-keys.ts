@@ -167,8 +167,8 @@ export const configKeys = {
     min: '64MiB',
     max: '1TiB',
     doc:
-      'Memory budget for the indexes, checksums and dirty blocks of all disks of this peer. ' +
-      'Default: the larger of 512 MiB and 0.75 GiB per TiB of disk, limited to half of the ' +
+      'Memory budget for the index caches, checksums and dirty blocks of all disks of this peer. ' +
+      'Default: the larger of 512 MiB and 0.5 GiB per TiB of disk, limited to half of the ' +
       "machine's memory. In-flight NBD requests use up to 25 % more, plus one request per " +
       'connection.',
   },

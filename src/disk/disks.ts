@@ -8,7 +8,7 @@ import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
-import { layersOf } from '../common/os/device-stack.ts'
+import { findOverlap, layersOf } from '../common/os/device-stack.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -46,6 +46,8 @@ export interface NewDisk {
   /** For a file only: the size in bytes to create it with or extend it to. */
   size: number | null
   class: DiskClass | null
+  /** The path of a faster device for the store's logs and index. `wipe` applies to it too. */
+  log?: string | undefined
   wipe: boolean
   /** The disk already holds a store of this cluster, which is adopted unchanged. */
   existing?: boolean | undefined
@@ -180,6 +182,7 @@ export class Disks {
     const stats = await stat(wanted.path).catch(() => undefined)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
     await this.#checkBacking(wanted.path)
+    if (wanted.log !== undefined) await this.#checkLog(wanted.log, wanted.path)
     const exists = stats !== undefined
     const isExisting = wanted.existing === true
     if (exists && isExisting) return this.#adopt(wanted.path)
@@ -190,6 +193,7 @@ export class Disks {
     const adding = this.#cluster.data.request('disk.add', {
       path: wanted.path,
       size: wanted.size,
+      ...(wanted.log !== undefined && { log: wanted.log }),
       class: wanted.class ?? (await classOfPath(wanted.path)),
       wipe: wanted.wipe,
       existing: false,
@@ -227,6 +231,18 @@ export class Disks {
       return { id: one.disk_id, path: one.path, layers: await layersOf(one.path) }
     })
     checkBacking(path, await layersOf(path), await Promise.all(disks))
+  }
+
+  /** The data process checks the log device's size and contents. */
+  async #checkLog(log: string, disk: string): Promise<void> {
+    requireAbsolute(log)
+    const stats = await stat(log).catch(() => undefined)
+    const next = 'choose a partition of an SSD: shoal disk scan'
+    if (!stats) throw new ShoalError('not_found', `the log device ${log} does not exist`, { next })
+    if (!stats.isFile() && !stats.isBlockDevice()) throw notADisk(log, stats)
+    if (findOverlap(await layersOf(log), await layersOf(disk)))
+      throw new ShoalError('bad_request', `the log device ${log} overlaps ${disk}`, { next })
+    await this.#checkBacking(log)
   }
 
   async #refuseExistingData(wanted: NewDisk): Promise<void> {

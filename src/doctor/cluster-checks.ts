@@ -116,12 +116,11 @@ function checkAllocation({ layers }: ClusterFacts): Check {
 
 function checkMemory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {
   if (wanted <= memoryBytes) return ok('memory', `${formatSize(memoryBytes)} for disks`)
-  const percent = Math.floor((100 * memoryBytes) / wanted)
   return finding(
     'warn',
     'memory',
     `the budget is ${formatSize(memoryBytes)}, but full disks need ${formatSize(wanted)}: ` +
-      `writes may fail for lack of space once the disks are about ${percent} % full`,
+      'as they fill, reads get slower and the budget may be exceeded',
     `set data.memory to ${formatSize(wanted)}, or add memory to the machine`,
   )
 }

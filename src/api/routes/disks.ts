@@ -93,6 +93,12 @@ export const diskRoutes = {
           Type.Integer({ minimum: 1, description: 'bytes; the size of a file to create' }),
         ),
         class: OrNull(DiskClass),
+        log: Type.Optional(
+          Type.String({
+            minLength: 1,
+            description: 'a faster block device or file for the logs and the index; wipe covers it',
+          }),
+        ),
         wipe: Flag(),
         existing: Type.Optional(
           Type.Boolean({

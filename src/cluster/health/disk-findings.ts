@@ -132,9 +132,7 @@ function tablesFullFinding({ id, path }: DiskRecord): Finding {
     message:
       `disk ${id} (${path}) has full metadata tables: first writes to a volume and ` +
       'writes of new blocks fail with ENOSPC; all other I/O still works',
-    next:
-      'raise data.memory on that peer to the value that shoal doctor recommends there; if it is ' +
-      'already high enough, delete volumes or add disks',
+    next: 'delete volumes or snapshots, or add disks',
   }
 }
 

@@ -16,9 +16,11 @@ export default class DiskAdd extends ChangeCommand {
   static override description =
     'A disk that contains a file system, a partition table or the store of another cluster ' +
     'is refused unless --wipe is given. With --size, a file of that size is created at the ' +
-    'path.'
+    'path. A rotating disk should have a partition of an SSD as its --log device, with 0.5 % of ' +
+    "the disk's size plus 8GiB. The disk is lost if its log device is."
   static override examples = [
     '<%= config.bin %> disk add /dev/nvme1n1',
+    '<%= config.bin %> disk add /dev/sdb --log /dev/nvme0n1p3',
     '<%= config.bin %> disk add /srv/shoal/disk1 --size 10GiB',
     '<%= config.bin %> disk add /dev/sdb --wipe --yes --confirm /dev/sdb',
     '<%= config.bin %> disk add /dev/sdb --existing',
@@ -30,6 +32,10 @@ export default class DiskAdd extends ChangeCommand {
     ...changeFlags,
     ...confirmFlags,
     size: Flags.string({ description: 'create a file of this size', helpValue: 'SIZE' }),
+    log: Flags.string({
+      description: "keep the disk's logs and index on this faster block device or file",
+      helpValue: 'PATH',
+    }),
     class: Flags.string({
       description: 'override the detected disk class',
       options: ['nvme', 'ssd', 'hdd'],
@@ -39,7 +45,7 @@ export default class DiskAdd extends ChangeCommand {
       description:
         'adopt the store on the disk, after cluster recover --from-disks or a change of path',
       default: false,
-      exclusive: ['wipe', 'size', 'class', 'dry-run'],
+      exclusive: ['wipe', 'size', 'log', 'class', 'dry-run'],
     }),
   }
 
@@ -50,12 +56,14 @@ export default class DiskAdd extends ChangeCommand {
       throw new ShoalError('usage', '--confirm requires --wipe')
     const api = this.client(flags)
     const where = api.isLocal ? '' : ` on ${flags.peer ?? flags.server}`
-    const action = `destroy the contents of ${args.path}${where}`
+    const log = flags.log === undefined ? '' : ` and ${flags.log}`
+    const action = `destroy the contents of ${args.path}${log}${where}`
     if (flags.wipe) await this.confirmDestructive(action, args.path, flags)
     const disk = await addDisk(api, {
       path: args.path,
       size: flags.size === undefined ? null : parseSize(flags.size),
       class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
+      ...(flags.log !== undefined && { log: flags.log }),
       wipe: flags.wipe,
       existing: flags.existing,
     }).catch(thrown => {

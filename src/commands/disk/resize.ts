@@ -9,7 +9,7 @@ export default class DiskResize extends ShoalCommand {
   static override description =
     'Enlarge the device, partition or file first, or give --size to extend a file. The disk ' +
     'keeps serving, and its share of the data grows in proportion. A disk cannot shrink, and ' +
-    'can grow to at least 16 times the size at which it was added, up to 16 TiB.'
+    'can grow to at least 7 times the size at which it was added, up to 256 TiB.'
   static override examples = [
     '<%= config.bin %> disk resize 3',
     '<%= config.bin %> disk resize 3 --size 20GiB',

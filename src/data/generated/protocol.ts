@@ -59,6 +59,8 @@ export type AddDiskParams = {
   path: string
   /** The size to give a file, in bytes. */
   size: number | null
+  /** The path of a faster block device or file for the store's logs and index. */
+  log?: string
   /** The class by which policies select the disk. */
   class: DiskClass
   /** Whether to overwrite a disk that is not empty. */
@@ -1126,14 +1128,12 @@ export type StartedScrub = {
 export type StartupStats = {
   /** The size of the checkpoint root. */
   root_bytes: number
-  /** The size of the index pages. */
-  index_bytes: number
   /** The bytes read from the metadata log. */
   meta_log_bytes: number
   /** The bytes read from the data log. */
   data_log_bytes: number
-  /** The number of index entries. */
-  index_entries: number
+  /** The number of index pages, which are read on demand. */
+  index_pages: number
   /** The number of log batches that were replayed. */
   replayed_batches: number
   /** The number of blocks that were in the log but not folded yet. */
@@ -1304,6 +1304,18 @@ export type StoreStats = {
   meta_log_bytes: number
   /** The bytes of the metadata log that no checkpoint covers yet. */
   meta_log_used: number
+  /** The size of the log device; 0 if there is none. */
+  log_device_bytes: number
+  /** The room that is left there for index and checksum pages. Further pages go to the disk. */
+  log_device_free_bytes: number
+  /** The size of the index pages. */
+  index_bytes: number
+  /** The number of index pages that were read because they were not cached. */
+  index_reads: number
+  /** The number of unreadable index pages whose replicas have not been rebuilt yet. */
+  lost_index_pages: number
+  /** The free space that was discarded. */
+  discarded_bytes: number
   /** The number of mutations that wait for a commit, log space or a fold. */
   queued_ops: number
   /** The number of group commits. */
@@ -1336,10 +1348,10 @@ export type StoreStats = {
   root_bytes_max: number
   /** 1 if the tables are at their limit, otherwise 0. */
   tables_full: number
-  /** The memory of the index, in bytes. */
+  /** The memory of the index that cannot be evicted, in bytes. */
   memory_index: number
-  /** The memory budget of the index, in bytes. */
-  memory_index_max: number
+  /** The memory of the cached index pages, in bytes. */
+  memory_index_cache: number
   /** The memory of the dirty blocks, in bytes. */
   memory_dirty: number
   /** The memory of the checksums that are not checkpointed yet, in bytes. */
@@ -1363,14 +1375,14 @@ export type StoreStatus =
   | 'no_space'
   | 'fenced'
 
-/** The space that one store uses for the layers of a volume, and the size of its whole index. */
+/** The space that one store uses for the layers of a volume, and the size of its root. */
 export type StoreUsage = {
   /** The stored bytes, by layer. A layer without data on this disk is absent. */
   layer_bytes: { [key in LayerId]: number }
-  /** The size of the index, for all volumes. */
-  index_bytes: number
-  /** The size of the index above which the store rejects new blocks. */
-  index_bytes_max: number
+  /** The size of the tables and of the references to all pages, for all volumes. */
+  root_bytes: number
+  /** The size of the root above which the store rejects new blocks. */
+  root_bytes_max: number
 }
 
 /** The parameters of `store.usage`. */

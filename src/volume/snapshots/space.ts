@@ -1,5 +1,5 @@
-// Obtains from the stores the space of each snapshot, and the fill of their indexes. Every layer
-// needs index entries of its own, and a store with a full index rejects new blocks of all volumes.
+// Obtains from the stores the space of each snapshot, and the fill of their metadata tables. Every
+// layer adds to them, and a store whose tables are full rejects new blocks of all volumes.
 
 import { usageEstimator } from '../../cluster/capacity/used-space.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -11,7 +11,7 @@ import { ownLayers } from './snapshot-view.ts'
 /** The reports of the stores that responded, by disk ID. */
 export type StoreUsages = DataMethods['store.usage']['result']['disks']
 
-/** The share of a store's index budget above which no snapshot or clone is created. */
+/** The share of a store's metadata tables above which no snapshot or clone is created. */
 const indexFillMax = 0.75
 
 /** Returns each snapshot's own bytes without redundancy, by snapshot ID; none if no disk responded. */
@@ -41,7 +41,7 @@ export async function measureLayers(
     estimate(disk => layers.reduce((sum, id) => sum + (disks[disk]!.layer_bytes[id] ?? 0), 0)).bytes
 }
 
-/** Asks all stores for the size of their index. */
+/** Asks all stores for the size of their metadata tables. */
 export async function readIndexUsage(cluster: ClusterPort): Promise<StoreUsages> {
   return (await cluster.data.request('store.usage', { volume: null })).disks
 }
@@ -54,16 +54,20 @@ export async function readIndexUsage(cluster: ClusterPort): Promise<StoreUsages>
 export function refuseFullIndex(state: ClusterState, policy: number, usages: StoreUsages): void {
   const fillOf = (disk: number) => {
     const usage = usages[disk]
-    return usage?.index_bytes_max ? usage.index_bytes / usage.index_bytes_max : 0
+    return usage?.root_bytes_max ? usage.root_bytes / usage.root_bytes_max : 0
   }
   const isMember = (disk: number) => pgsOf(state, policy).some(pg => pg.members.includes(disk))
   const full = state.disks.find(({ id }) => fillOf(id) > indexFillMax && isMember(id))
   if (!full) return
   const peer = peerName(state, full.peer)
   const percent = Math.floor(100 * fillOf(full.id))
-  throw new ShoalError('no_space', `the index of disk ${full.id} on ${peer} is ${percent} % full`, {
-    why: `snapshots and clones are refused above ${100 * indexFillMax} %, because a disk with a full index rejects new data of all volumes`,
-    next: `raise data.memory in the shoal.toml of ${peer} and restart it, add disks, or delete snapshots: shoal snapshot list`,
-    data: { disk: full.id },
-  })
+  throw new ShoalError(
+    'no_space',
+    `the metadata of disk ${full.id} on ${peer} is ${percent} % full`,
+    {
+      why: `snapshots and clones are refused above ${100 * indexFillMax} %, because a disk with full metadata tables rejects new data of all volumes`,
+      next: 'add disks, or delete snapshots: shoal snapshot list',
+      data: { disk: full.id },
+    },
+  )
 }

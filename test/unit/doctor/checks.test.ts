@@ -103,7 +103,7 @@ doctor('reports unsuitable policies, memory budgets, disks and addresses', () =>
   }
   assert.equal(names(clusterFindings(oneAck)), ['warn copies of default'])
   const [small] = clusterFindings(noChange, { memoryWantedBytes: 3 * 2 ** 30 })
-  assert.match(small!.message, /512MiB, but full disks need 3GiB: .* about 16 % full/)
+  assert.match(small!.message, /512MiB, but full disks need 3GiB: .* reads get slower/)
   assert.match(small!.next!, '3GiB')
   const files = new Map([
     [1, 7],

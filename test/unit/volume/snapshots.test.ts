@@ -183,7 +183,7 @@ test('a merge can be paused but not cancelled, also after its volume was deleted
 test('a deleted snapshot passes its space on, and a stalled merge shows why', async () => {
   for (const name of ['a@1', 'a@2', 'a@3']) await create([name])
   const sizes = record('a').tree.layers.map(({ id }, index) => [id, 4096 << index])
-  const usage = { layer_bytes: Object.fromEntries(sizes), index_bytes: 0, index_bytes_max: 1 }
+  const usage = { layer_bytes: Object.fromEntries(sizes), root_bytes: 0, root_bytes_max: 1 }
   fixture.data.overrides.set('store.usage', () => ({ disks: { 1: usage, 3: usage } }))
   await remove(['a@2'])
   assert.equal(
@@ -198,9 +198,9 @@ test('a deleted snapshot passes its space on, and a stalled merge shows why', as
   assert.match(task.message!, /1 layer .* a disk is full/)
 })
 
-test('snapshots and clones are refused above 75 % of an index, but deletions are not', async () => {
-  const fill = (index_bytes: number) => {
-    const disks = { 2: { layer_bytes: {}, index_bytes, index_bytes_max: 100 } }
+test('snapshots and clones are refused above 75 % of the tables, but deletions are not', async () => {
+  const fill = (root_bytes: number) => {
+    const disks = { 2: { layer_bytes: {}, root_bytes, root_bytes_max: 100 } }
     fixture.data.overrides.set('store.usage', () => ({ disks }))
   }
   fill(75)

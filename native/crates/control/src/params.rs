@@ -132,6 +132,10 @@ pub struct AddDiskParams {
     pub path: PathBuf,
     /// The size to give a file, in bytes.
     pub size: Option<u64>,
+    /// The path of a faster block device or file for the store's logs and index.
+    #[serde(default)]
+    #[ts(optional)]
+    pub log: Option<PathBuf>,
     /// The class by which policies select the disk.
     pub class: DiskClass,
     /// Whether to overwrite a disk that is not empty.

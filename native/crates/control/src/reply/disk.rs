@@ -173,6 +173,18 @@ pub struct StoreStats {
     pub meta_log_bytes: u64,
     /// The bytes of the metadata log that no checkpoint covers yet.
     pub meta_log_used: u64,
+    /// The size of the log device; 0 if there is none.
+    pub log_device_bytes: u64,
+    /// The room that is left there for index and checksum pages. Further pages go to the disk.
+    pub log_device_free_bytes: u64,
+    /// The size of the index pages.
+    pub index_bytes: u64,
+    /// The number of index pages that were read because they were not cached.
+    pub index_reads: u64,
+    /// The number of unreadable index pages whose replicas have not been rebuilt yet.
+    pub lost_index_pages: u64,
+    /// The free space that was discarded.
+    pub discarded_bytes: u64,
     /// The number of mutations that wait for a commit, log space or a fold.
     pub queued_ops: u64,
     /// The number of group commits.
@@ -205,10 +217,10 @@ pub struct StoreStats {
     pub root_bytes_max: u64,
     /// 1 if the tables are at their limit, otherwise 0.
     pub tables_full: u64,
-    /// The memory of the index, in bytes.
+    /// The memory of the index that cannot be evicted, in bytes.
     pub memory_index: u64,
-    /// The memory budget of the index, in bytes.
-    pub memory_index_max: u64,
+    /// The memory of the cached index pages, in bytes.
+    pub memory_index_cache: u64,
     /// The memory of the dirty blocks, in bytes.
     pub memory_dirty: u64,
     /// The memory of the checksums that are not checkpointed yet, in bytes.
@@ -236,15 +248,15 @@ pub struct PolicyUsage {
     pub disks: BTreeMap<DiskId, BTreeMap<PolicyId, u64>>,
 }
 
-/// The space that one store uses for the layers of a volume, and the size of its whole index.
+/// The space that one store uses for the layers of a volume, and the size of its root.
 #[derive(Clone, Debug, Serialize, Deserialize, TS)]
 pub struct StoreUsage {
     /// The stored bytes, by layer. A layer without data on this disk is absent.
     pub layer_bytes: BTreeMap<LayerId, u64>,
-    /// The size of the index, for all volumes.
-    pub index_bytes: u64,
-    /// The size of the index above which the store rejects new blocks.
-    pub index_bytes_max: u64,
+    /// The size of the tables and of the references to all pages, for all volumes.
+    pub root_bytes: u64,
+    /// The size of the root above which the store rejects new blocks.
+    pub root_bytes_max: u64,
 }
 
 /// What a store read and replayed when it was opened.
@@ -252,14 +264,12 @@ pub struct StoreUsage {
 pub struct StartupStats {
     /// The size of the checkpoint root.
     pub root_bytes: u64,
-    /// The size of the index pages.
-    pub index_bytes: u64,
     /// The bytes read from the metadata log.
     pub meta_log_bytes: u64,
     /// The bytes read from the data log.
     pub data_log_bytes: u64,
-    /// The number of index entries.
-    pub index_entries: u64,
+    /// The number of index pages, which are read on demand.
+    pub index_pages: u64,
     /// The number of log batches that were replayed.
     pub replayed_batches: u64,
     /// The number of blocks that were in the log but not folded yet.

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use shoal_store::Device;
 use shoal_store::layout::CELL_BYTES;
 use shoal_types::buffer::AlignedBuf;
 
@@ -39,6 +40,8 @@ pub struct DiskFile {
     /// True if submitting a command can itself block on the disk. This happens on FUSE, because
     /// io_uring assumes that a pollable file does not block.
     pub submit_blocks: bool,
+    /// The log device of the store on this disk, once the caller has opened it.
+    pub log: Option<Box<DiskFile>>,
 }
 
 impl DiskFile {
@@ -94,7 +97,30 @@ impl DiskFile {
     fn from_file(file: File, kind: DiskKind, direct: bool) -> io::Result<Self> {
         let size = size_of_disk(&file, kind)? & !4095;
         let submit_blocks = kind == DiskKind::File && is_on_fuse(&file);
-        Ok(Self { file, kind, size, direct, submit_blocks })
+        Ok(Self { file, kind, size, direct, submit_blocks, log: None })
+    }
+
+    /// Returns this disk or its log device.
+    ///
+    /// # Panics
+    /// If the log device is not open. A store does not open without it.
+    pub fn device(&self, device: Device) -> &Self {
+        match device {
+            Device::Data => self,
+            Device::Log => self.log.as_deref().expect("the log device is open"),
+        }
+    }
+
+    /// Discards `len` bytes of a block device from the byte `offset` on. Blocks.
+    ///
+    /// # Errors
+    /// `EOPNOTSUPP` if the device cannot discard, or another error of the system call.
+    pub fn discard(&self, offset: u64, len: u64) -> io::Result<()> {
+        /// `_IO(0x12, 119)`, linux/fs.h.
+        const BLKDISCARD: libc::c_ulong = 0x1277;
+        // SAFETY: the ioctl reads two u64.
+        let status = unsafe { libc::ioctl(self.fd(), BLKDISCARD, &[offset, len]) };
+        if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
     /// Returns the descriptor for io_uring submissions. It is valid as long as `self`.

@@ -5,7 +5,7 @@ use std::os::fd::RawFd;
 
 use bytes::Bytes;
 use io_uring::{opcode, squeue, types};
-use shoal_store::{DiskIo, IoError, IoId, IoKind};
+use shoal_store::{Device, DiskIo, IoError, IoId, IoKind};
 use shoal_types::buffer::{AlignedBuf, BufferPool, is_aligned};
 
 use super::{DiskFile, DiskKind};
@@ -38,22 +38,22 @@ pub type DiskDone = (IoId, Result<Option<Bytes>, IoError>);
 ///
 /// # Errors
 /// Returns the command's final result if there is nothing to submit. This applies to `Discard`,
-/// which is ignored: it would turn a file's written extents into unwritten ones and slow down their
-/// next write.
+/// which io_uring lacks before Linux 6.12.
 pub fn prepare(
     disk: &DiskFile,
     pool: &BufferPool,
     io: DiskIo,
 ) -> Result<(squeue::Entry, DiskOp), DiskDone> {
     let id = io.id;
+    let disk = disk.device(io.kind.device());
     let fd = disk.fd();
     let (entry, op) = match io.kind {
-        IoKind::Read { offset, len } => read(fd, pool, id, offset, len as usize),
+        IoKind::Read { offset, len } => read(fd, pool, id, Device::locate(offset).1, len as usize),
         IoKind::Write { offset, bufs, durable } => {
             let bufs = if disk.direct { aligned(bufs) } else { bufs };
             write(fd, id, offset, bufs, durable)
         }
-        IoKind::Sync => {
+        IoKind::Sync(_) => {
             let entry =
                 opcode::Fsync::new(types::Fd(fd)).flags(types::FsyncFlags::DATASYNC).build();
             (entry, DiskOp::Sync { id })
@@ -90,13 +90,14 @@ fn write(
     let parts: Box<[libc::iovec]> =
         if bufs.len() == 1 { Box::default() } else { bufs.iter().map(part).collect() };
     let length = bufs.iter().map(Bytes::len).sum();
+    let (_, position) = Device::locate(offset);
     let entry = match &bufs[..] {
         [only] => opcode::Write::new(types::Fd(fd), only.as_ptr(), length as u32)
-            .offset(offset)
+            .offset(position)
             .rw_flags(flags)
             .build(),
         _ => opcode::Writev::new(types::Fd(fd), parts.as_ptr().cast(), parts.len() as u32)
-            .offset(offset)
+            .offset(position)
             .rw_flags(flags)
             .build(),
     };
@@ -122,6 +123,7 @@ fn aligned(bufs: Vec<Bytes>) -> Vec<Bytes> {
 /// writes, whose data the kernel has dropped.
 pub fn write_to_repeat(disk: &DiskFile, op: &DiskOp, result: i32) -> Option<DiskIo> {
     let DiskOp::Write { id, offset, bufs, length, durable, .. } = op else { return None };
+    let disk = disk.device(Device::locate(*offset).0);
     let is_short = disk.kind == DiskKind::File && (0..*length as i64).contains(&result.into());
     if !(disk.direct && (is_short || matches!(-result, libc::ENOSPC | libc::EDQUOT))) {
         return None;

@@ -1,5 +1,7 @@
 //! The tag that maps an io_uring completion back to its operation.
 
+use shoal_store::Device;
+
 use crate::disk::port::DiskOp;
 
 /// Identifies an operation in flight. Either the tag owns the buffers, or their owner stays in
@@ -7,8 +9,9 @@ use crate::disk::port::DiskOp;
 pub enum Tag {
     /// A disk command of a format or recovery.
     Disk(DiskOp),
-    /// A disk command of a running store, with its submission time in microseconds since boot.
-    Timed(DiskOp, u64),
+    /// A disk command of a running store, with its device and its submission time in microseconds
+    /// since boot.
+    Timed(DiskOp, Device, u64),
     /// An I/O thread's read from a local disk, with this key.
     DirectRead(usize),
     /// A receive on the peer connection with this key.

@@ -166,22 +166,30 @@ impl ScanCache {
         paths.sort();
         paths.dedup();
         if scan.paths != paths {
-            *scan = Scan { found: read_identities(&paths), paths };
+            *scan = Scan { found: read_identities(&paths, store_on), paths };
         }
         let matches = scan.found.iter().filter(|(_, found)| is_same_store(found, store));
         matches.map(|(path, _)| path.clone()).collect()
     }
 }
 
-/// Reads each disk on its own thread, so that a stalled disk does not delay the others.
-fn read_identities(paths: &[PathBuf]) -> Vec<(PathBuf, Identity)> {
+fn store_on(found: Probe) -> Option<Identity> {
+    if let Probe::Shoal(store) = found { Some(store.identity) } else { None }
+}
+
+/// Returns the disks in whose contents `select` finds an identity. Each is read on its own thread, so
+/// that a stalled disk does not delay the others.
+pub(super) fn read_identities(
+    paths: &[PathBuf],
+    select: fn(Probe) -> Option<Identity>,
+) -> Vec<(PathBuf, Identity)> {
     let (sender, results) = channel();
     for path in paths.iter().cloned() {
         let sender = sender.clone();
         thread::spawn(move || {
-            if let (Ok(device), Ok(Probe::Shoal(found))) = (device_id(&path), probe(&path)) {
+            if let (Ok(device), Ok(Some(identity))) = (device_id(&path), probe(&path).map(select)) {
                 // The scan may have timed out.
-                let _ = sender.send((device, path, found.identity));
+                let _ = sender.send((device, path, identity));
             }
         });
     }
@@ -199,7 +207,7 @@ fn device_id(path: &Path) -> io::Result<(u64, u64)> {
     Ok(if node.rdev() == 0 { (node.dev(), node.ino()) } else { (node.rdev(), 0) })
 }
 
-fn probe(path: &Path) -> io::Result<Probe> {
+pub(super) fn probe(path: &Path) -> io::Result<Probe> {
     probe_disk(&DiskFile::open_read_only(path)?)
 }
 
@@ -225,7 +233,7 @@ pub(super) fn identity_of(state: &ClusterState, disk: DiskId) -> Option<Identity
 }
 
 /// Lists the disks and partitions that no other block device is built on.
-fn block_devices() -> Vec<PathBuf> {
+pub(super) fn block_devices() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(BLOCK_DEVICES).into_iter().flatten().flatten();
     let has_no_holders = |device: &Path| {
         std::fs::read_dir(device.join("holders")).is_ok_and(|mut holders| holders.next().is_none())
@@ -302,8 +310,8 @@ mod tests {
         let one = blank("one");
         let two = blank("two");
         let spare = blank("spare");
-        format(&one, store(1), 0).unwrap();
-        format(&two, store(2), 0).unwrap();
+        format(&one, None, store(1), 0).unwrap();
+        format(&two, None, store(2), 0).unwrap();
         let listed = [&one, &two, &spare];
         assert_eq!(find(1, &one, &listed).as_ref(), Ok(&one));
 
@@ -329,9 +337,9 @@ mod tests {
     fn of_two_duplicates_the_one_whose_log_reaches_the_recorded_position_is_chosen() {
         let old = blank("replaced");
         let new = blank("replacement");
-        format(&old, store(1), 0).unwrap();
+        format(&old, None, store(1), 0).unwrap();
         let before = log_end(&old, &store(1)).unwrap();
-        format(&new, store(1), before + 5_000).unwrap();
+        format(&new, None, store(1), before + 5_000).unwrap();
         let recorded = log_end(&new, &store(1)).unwrap();
         assert!(recorded > before);
 

@@ -11,13 +11,14 @@ use shoal_control::event::{TaskProgress, TaskState, TaskUnit};
 use shoal_control::{ControlError, ErrorCode, ErrorData, Event as ControlEvent, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_store::layout::{CELL_BYTES, Layout, MAP_SLOTS, ROOT_COPIES};
-use shoal_store::{FormatParams, Identity, PROBE_BYTES, Probe};
+use shoal_store::{FormatParams, Identity, LogDevice, PROBE_BYTES, Probe};
 use shoal_types::DiskId;
 use shoal_types::buffer::AlignedBuf;
 
 use super::discovery::is_same_store;
+use super::log_device;
 use super::store_entry::Medium;
-use crate::disk::{DiskFile, DiskKind, missing_space, prepare_file, probe_disk};
+use crate::disk::{DiskFile, DiskKind, allocate_file, missing_space, prepare_file, probe_disk};
 use crate::os::clock;
 use crate::supervisor::{Event, EventSender};
 use crate::threads::store as store_thread;
@@ -113,6 +114,7 @@ pub(super) fn describe(found: &Probe) -> String {
         Probe::Empty => "nothing".to_owned(),
         Probe::Unfinished => "a Shoal store that was never finished".to_owned(),
         Probe::Shoal(_) => "a Shoal store".to_owned(),
+        Probe::Log(store) => format!("the log of the Shoal store of {}", store.disk),
         Probe::Foreign { what } => what.to_string(),
         Probe::Damaged => "a damaged Shoal store".to_owned(),
         Probe::Obsolete { major, minor } => {
@@ -123,7 +125,7 @@ pub(super) fn describe(found: &Probe) -> String {
 }
 
 /// Returns why the disk cannot be added without `--wipe`.
-fn refusal(found: &Probe) -> Option<String> {
+pub(super) fn refusal(found: &Probe) -> Option<String> {
     let what = match found {
         Probe::Empty | Probe::Unfinished => return None,
         other => describe(other),
@@ -131,12 +133,31 @@ fn refusal(found: &Probe) -> Option<String> {
     Some(format!("it holds {what}; '--wipe --confirm PATH' destroys that"))
 }
 
-/// Makes a disk blank, creating and filling it if it is a file. Returns its size in bytes.
+/// Makes a disk and its log device blank, creating and filling the disk if it is a file. Returns its
+/// size in bytes.
 ///
 /// # Errors
-/// `refused` if the disk holds data and the request does not ask for a wipe, or if it may be one of
-/// the media that are `in_service`.
+/// `refused` if either holds data and the request does not ask for a wipe, or if the disk may be one
+/// of the media that are `in_service`.
 pub(super) fn prepare(
+    request: &params::AddDiskParams,
+    in_service: &[Medium],
+    events: &EventSender,
+) -> Result<u64, ControlError> {
+    let Some(path) = &request.log else { return prepare_disk(request, in_service, events) };
+    let present = DiskFile::open_read_only(&request.path).map_or(0, |disk| disk.size);
+    // The log device stays open meanwhile, so the disk cannot be the same device.
+    let log = log_device::open_new(path, present.max(request.size.unwrap_or(0)), request.wipe)?;
+    if log.kind == DiskKind::File {
+        check_space(path, log.file(), log.size)?;
+        allocate_file(log.file(), 0..log.size, 0, |_, _| {}).map_err(cannot("allocate", path))?;
+    }
+    let size = prepare_disk(request, in_service, events)?;
+    erase_signatures(&log).map_err(cannot("wipe", path))?;
+    Ok(size)
+}
+
+fn prepare_disk(
     request: &params::AddDiskParams,
     in_service: &[Medium],
     events: &EventSender,
@@ -224,7 +245,7 @@ pub(super) fn progress_events(path: &Path, events: &EventSender) -> impl FnMut(u
     }
 }
 
-/// Makes the disk of a removed store blank.
+/// Makes the disk of a removed store blank, and its log device if that can be found.
 ///
 /// # Errors
 /// `io` if `path` holds anything other than `store`. That disk is left unchanged.
@@ -234,6 +255,9 @@ pub(super) fn erase_store(path: &Path, store: &Identity) -> Result<(), ControlEr
     match probe_disk(&disk).map_err(io)? {
         Probe::Empty | Probe::Unfinished => Ok(()),
         Probe::Shoal(found) if is_same_store(&found.identity, store) => {
+            if let Ok(Some(log)) = log_device::locate(&disk) {
+                erase_signatures(&DiskFile::open_when_free(&log).map_err(io)?).map_err(io)?;
+            }
             erase_signatures(&disk).map_err(io)
         }
         other => Err(holds_other_data(path, store.disk, &other)),
@@ -260,25 +284,54 @@ fn erase_signatures(disk: &DiskFile) -> io::Result<()> {
     disk.file().sync_all()
 }
 
-/// Writes an empty store whose data log starts beyond the position `previous_log_position`.
+/// Formats a disk again, with the log device that its store had.
 ///
 /// # Errors
-/// `refused` unless the disk is blank or holds this same store.
-pub(super) fn format(
+/// As for [`format`], or `io` if the log device is missing.
+pub(super) fn reformat(
     path: &Path,
     identity: Identity,
     previous_log_position: u64,
 ) -> Result<(), ControlError> {
-    let disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
-    match probe_disk(&disk).map_err(cannot("read", path))? {
-        Probe::Empty | Probe::Unfinished => {}
-        Probe::Shoal(found) if is_same_store(&found.identity, &identity) => {}
-        other => {
-            let message = format!("{} holds {}", path.display(), describe(&other));
-            return Err(ControlError::new(ErrorCode::Refused, message));
+    let disk = DiskFile::open_read_only(path).map_err(cannot("open", path))?;
+    let log = match probe_disk(&disk).map_err(cannot("read", path))? {
+        Probe::Shoal(_) => log_device::locate(&disk).map_err(log_error)?,
+        // The disk was replaced or wiped, and its log device may still be there.
+        _ => log_device::scan(&identity, true),
+    };
+    format(path, log.as_deref(), identity, previous_log_position)
+}
+
+fn log_error(error: log_device::LogError) -> ControlError {
+    ControlError::new(ErrorCode::Io, error.to_string())
+}
+
+/// Writes an empty store whose data log starts beyond the position `previous_log_position`.
+///
+/// # Errors
+/// `refused` unless the disk and its `log` device are each blank or part of this same store.
+pub(super) fn format(
+    path: &Path,
+    log: Option<&Path>,
+    identity: Identity,
+    previous_log_position: u64,
+) -> Result<(), ControlError> {
+    let mut disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
+    log.map_or(Ok(()), |log| log_device::attach(&mut disk, log)).map_err(log_error)?;
+    let log = disk.log.as_deref().zip(log);
+    for (device, path) in [(&disk, path)].into_iter().chain(log) {
+        match probe_disk(device).map_err(cannot("read", path))? {
+            Probe::Empty | Probe::Unfinished => {}
+            Probe::Shoal(found) if is_same_store(&found.identity, &identity) => {}
+            Probe::Log(owner) if is_same_store(&owner, &identity) => {}
+            other => {
+                let message = format!("{} holds {}", path.display(), describe(&other));
+                return Err(ControlError::new(ErrorCode::Refused, message));
+            }
         }
     }
-    let params = FormatParams { identity, device_bytes: disk.size, previous_log_position };
+    let log = log.map(|(device, path)| LogDevice { bytes: device.size, path: path.to_owned() });
+    let params = FormatParams { identity, device_bytes: disk.size, previous_log_position, log };
     store_thread::format(&disk, params).map_err(cannot("format", path))?.map_err(|error| {
         ControlError::new(ErrorCode::Io, format!("cannot format {}: {error}", path.display()))
     })
@@ -294,7 +347,7 @@ mod tests {
         let path = blank("erase");
         let erase = |disk: &Identity| erase_store(&path, disk).map_err(|error| error.message);
         let content = || std::fs::read(&path).unwrap();
-        format(&path, store(2), 0).unwrap();
+        format(&path, None, store(2), 0).unwrap();
         let before = content();
         // The path of disk 1 now leads to disk 2, or to a store of an earlier cluster.
         let message = erase(&store(1)).unwrap_err();
@@ -315,7 +368,7 @@ mod tests {
     fn a_running_store_is_recognized_by_its_contents_and_an_older_copy_is_not() {
         let path = blank("running");
         let copy = blank("running-copy");
-        format(&path, store(1), 0).unwrap();
+        format(&path, None, store(1), 0).unwrap();
         std::fs::copy(&path, &copy).unwrap();
         // Without a lock, like a store that was opened through another device.
         let file = std::sync::Arc::new(DiskFile::open_read_only(&path).unwrap());
@@ -324,7 +377,7 @@ mod tests {
         let running = [Medium { identity: store(1), file: weak, sizes }];
         let refusal = |path| inspect(path, &running).err().map(|error| error.code);
         assert_eq!(refusal(&copy), Some(ErrorCode::Refused), "it cannot be distinguished yet");
-        format(&path, store(1), 5_000).unwrap();
+        format(&path, None, store(1), 5_000).unwrap();
         assert_eq!((refusal(&path), refusal(&copy)), (Some(ErrorCode::Refused), None));
         [&path, &copy].iter().for_each(|path| std::fs::remove_file(path).unwrap());
     }
@@ -332,11 +385,11 @@ mod tests {
     #[test]
     fn a_disk_with_other_contents_is_not_formatted() {
         let path = blank("format");
-        format(&path, store(2), 0).unwrap();
+        format(&path, None, store(2), 0).unwrap();
         let before = std::fs::read(&path).unwrap();
-        format(&path, store(1), 0).unwrap_err();
+        format(&path, None, store(1), 0).unwrap_err();
         assert!(std::fs::read(&path).unwrap() == before);
-        format(&path, store(2), 4096).unwrap();
+        format(&path, None, store(2), 4096).unwrap();
         std::fs::remove_file(path).unwrap();
     }
 }

@@ -65,7 +65,7 @@ fn check(medium: Medium) -> MediumCheck {
     let first_cell = file.as_ref().and_then(|file| file.read_cell(0).ok());
     let is_reformatted = match first_cell.map(|cell| probe(&cell, &[])) {
         Some(Probe::Shoal(found)) => !is_same_store(&found.identity, &medium.identity),
-        Some(Probe::Unfinished) => true,
+        Some(Probe::Unfinished | Probe::Log(_)) => true,
         _ => false,
     };
     let device_bytes = file.and_then(|file| file.current_size().ok());

@@ -1,20 +1,26 @@
 //! Divides the peer's memory budget among its stores. These are pure functions on sizes in bytes,
 //! which `Stores` calls whenever a store opens or closes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_store::Budget;
 use shoal_types::DiskId;
 
 /// The smallest budget that a peer chooses when none is configured.
 pub const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
-/// A full disk needs one byte of memory for this many bytes, which is 0.75 GiB per TiB.
-const DISK_BYTES_PER_MEMORY_BYTE: u64 = 4096 / 3;
+/// One byte of memory for this many bytes of disk caches the whole index of dense data (512 MiB per
+/// TiB).
+const DISK_BYTES_PER_DEFAULT_BYTE: u64 = 2048;
+/// The same for what cannot be evicted from memory, and a small cache (128 MiB per TiB).
+const DISK_BYTES_PER_NEEDED_BYTE: u64 = 8192;
 /// A default budget takes at most this fraction of the machine's memory.
 const MACHINE_DIVISOR: u64 = 2;
 
 /// The fraction of a store's equal share that goes to dirty blocks.
 const DIRTY_DIVISOR: u64 = 4;
+/// The most dirty memory of a store. A rotating disk gets more, so that a fold can sort more writes.
+const DIRTY_BYTES_MAX: u64 = 256 << 20;
+const ROTATING_DIRTY_BYTES_MAX: u64 = 1 << 30;
 /// The fraction of a store's equal share that goes to the checksum cache.
 const CRC_CACHE_DIVISOR: u64 = 16;
 /// At most this fraction of the remaining share is guaranteed to the store's own index.
@@ -26,41 +32,48 @@ pub(super) fn total_bytes(budget: &Budget) -> u64 {
     budget.dirty_bytes + budget.crc_cache_bytes + budget.index_bytes
 }
 
-/// Returns the memory that full disks need. With less, an index may fill up before its disk does.
+/// Returns the memory that full disks need. With less, the stores exceed their budget.
 pub(super) fn needed_bytes(disk_bytes: u64) -> u64 {
-    disk_bytes / DISK_BYTES_PER_MEMORY_BYTE
+    disk_bytes / DISK_BYTES_PER_NEEDED_BYTE
 }
 
 /// Returns the budget of a peer that has none configured.
 pub(super) fn default_budget(disk_bytes: u64, machine_bytes: Option<u64>) -> u64 {
     let limit = machine_bytes.map_or(u64::MAX, |bytes| bytes / MACHINE_DIVISOR);
-    needed_bytes(disk_bytes).min(limit).max(DEFAULT_MEMORY_BYTES)
+    (disk_bytes / DISK_BYTES_PER_DEFAULT_BYTE).min(limit).max(DEFAULT_MEMORY_BYTES)
 }
 
 /// Divides `memory` among disks of the given sizes.
 ///
 /// Dirty blocks and checksum caches depend on the load, so they get equal shares. The indexes get
-/// shares by disk size, on top of a guaranteed part. Without that part, a small disk would start to
-/// refuse writes when a much larger one is added.
-pub(super) fn divide(memory: u64, sizes: &BTreeMap<DiskId, u64>) -> BTreeMap<DiskId, Budget> {
+/// shares by disk size, on top of a guaranteed part. Without that part, a small disk would lose its
+/// cache when a much larger one is added.
+pub(super) fn divide(
+    memory: u64,
+    sizes: &BTreeMap<DiskId, u64>,
+    rotating: &BTreeSet<DiskId>,
+) -> BTreeMap<DiskId, Budget> {
     let disks = sizes.len().max(1) as u64;
     let share = memory / disks;
-    let dirty_bytes = share / DIRTY_DIVISOR;
+    let dirty = |disk: &DiskId| {
+        let max = if rotating.contains(disk) { ROTATING_DIRTY_BYTES_MAX } else { DIRTY_BYTES_MAX };
+        max.min(share / DIRTY_DIVISOR)
+    };
     let crc_cache_bytes = share / CRC_CACHE_DIVISOR;
-    let share = share - dirty_bytes - crc_cache_bytes;
+    let share = share - sizes.keys().map(dirty).sum::<u64>().div_ceil(disks) - crc_cache_bytes;
     let guaranteed =
         |size: u64| (INDEX_BASE_BYTES + needed_bytes(size)).min(share / GUARANTEED_DIVISOR);
     let all_guaranteed: u64 = sizes.values().map(|size| guaranteed(*size)).sum();
     let rest = u128::from(share * disks - all_guaranteed);
     let total_size: u128 = sizes.values().map(|size| u128::from(*size).max(1)).sum();
     let by_size = |size: u64| (rest * u128::from(size).max(1) / total_size) as u64;
-    let budget = |size: u64| Budget {
-        dirty_bytes,
+    let budget = |disk: &DiskId, size: u64| Budget {
+        dirty_bytes: dirty(disk),
         crc_cache_bytes,
         index_bytes: guaranteed(size) + by_size(size),
         ..Budget::default()
     };
-    sizes.iter().map(|(disk, size)| (*disk, budget(*size))).collect()
+    sizes.iter().map(|(disk, size)| (*disk, budget(disk, *size))).collect()
 }
 
 #[cfg(test)]
@@ -71,7 +84,7 @@ mod tests {
     fn all_stores_together_stay_within_the_peers_memory() {
         for sizes in [vec![], vec![0], vec![7, 7, 7], vec![1 << 30, 1 << 40, 16 << 40, 0]] {
             let disks = (1..).map(DiskId).zip(sizes).collect();
-            let budgets = divide(512 << 20, &disks);
+            let budgets = divide(512 << 20, &disks, &BTreeSet::new());
             assert_eq!(budgets.len(), disks.len());
             let bytes = |b: &Budget| b.dirty_bytes + b.crc_cache_bytes + b.index_bytes;
             let sum: u64 = budgets.values().map(bytes).sum();
@@ -83,7 +96,7 @@ mod tests {
     fn the_default_budget_depends_on_the_disks_and_the_machine() {
         let gib = |count: u64| count << 30;
         assert_eq!(default_budget(gib(100), Some(gib(64))), DEFAULT_MEMORY_BYTES);
-        assert!((gib(3)..gib(3) + gib(1) / 100).contains(&default_budget(4 << 40, Some(gib(64)))));
+        assert_eq!(default_budget(4 << 40, Some(gib(64))), gib(2));
         assert_eq!(default_budget(100 << 40, Some(gib(64))), gib(32));
         assert_eq!(
             default_budget(gib(100), Some(gib(1) / 4)),
@@ -93,9 +106,18 @@ mod tests {
     }
 
     #[test]
+    fn memory_that_no_log_could_use_goes_to_the_index() {
+        let disks = [(DiskId(1), 16 << 40), (DiskId(2), 16 << 40)].into();
+        let budgets = divide(16 << 30, &disks, &[DiskId(2)].into());
+        let dirty: Vec<u64> = budgets.values().map(|budget| budget.dirty_bytes).collect();
+        assert_eq!(dirty, [256 << 20, 1 << 30]);
+        assert_eq!(budgets.values().map(total_bytes).sum::<u64>(), 16 << 30);
+    }
+
+    #[test]
     fn a_larger_disk_has_the_larger_index() {
         let disks = [(DiskId(1), 1 << 40), (DiskId(2), 3 << 40)].into();
-        let budgets = divide(1 << 30, &disks);
+        let budgets = divide(1 << 30, &disks, &BTreeSet::new());
         let small = budgets[&DiskId(1)];
         let large = budgets[&DiskId(2)];
         assert_eq!(small.dirty_bytes, large.dirty_bytes);
@@ -105,6 +127,6 @@ mod tests {
     #[test]
     fn a_small_disk_has_enough_beside_a_large_one() {
         let disks = [(DiskId(1), 1 << 30), (DiskId(2), 8 << 40)].into();
-        assert!(divide(512 << 20, &disks)[&DiskId(1)].index_bytes > 8 << 20);
+        assert!(divide(512 << 20, &disks, &BTreeSet::new())[&DiskId(1)].index_bytes > 8 << 20);
     }
 }

@@ -7,6 +7,7 @@
 mod discovery;
 mod failed_stores;
 mod health;
+mod log_device;
 mod media;
 mod medium_watch;
 mod memory;

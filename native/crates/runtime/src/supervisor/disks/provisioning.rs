@@ -39,6 +39,7 @@ const THREAD_NAME: &str = "provision-disk";
 /// A `disk.add` request in progress.
 pub struct Addition {
     path: PathBuf,
+    log: Option<PathBuf>,
     responder: Responder<reply::AddedDisk>,
 }
 
@@ -180,7 +181,7 @@ impl Provisioner {
         let in_service = stores.media();
         self.context.spawn(THREAD_NAME, move || {
             let result = media::prepare(&request, &in_service, &events);
-            let addition = Addition { path: request.path, responder };
+            let addition = Addition { path: request.path, log: request.log, responder };
             ProvisionEvent::Prepared { addition, peer, class: request.class, result }
         });
     }
@@ -219,7 +220,7 @@ impl Provisioner {
         let reply =
             reply::AddedDisk { disk_id: disk, store_uuid: Hex(store_uuid), size: size_bytes };
         self.context.spawn(THREAD_NAME, move || {
-            let result = media::format(&addition.path, identity, 0);
+            let result = media::format(&addition.path, addition.log.as_deref(), identity, 0);
             ProvisionEvent::Formatted { addition, disk, reply, result }
         });
     }
@@ -361,7 +362,12 @@ impl Provisioner {
         }
         let store = Hex(identity.store_uuid);
         let reply = reply::AddedDisk { disk_id: disk, store_uuid: store, size };
-        self.open_and_reply(Addition { path: found.path, responder }, disk, reply, stores);
+        self.open_and_reply(
+            Addition { path: found.path, log: None, responder },
+            disk,
+            reply,
+            stores,
+        );
     }
 
     /// Records an event if the disk has a newer backup than the one the cluster was restored from.

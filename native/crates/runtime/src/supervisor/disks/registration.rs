@@ -445,7 +445,7 @@ impl Registrar<'_> {
         let Some((identity, position)) = identity.zip(self.recorded_position(disk)) else {
             return self.stores.on_failed(disk, reason);
         };
-        self.context.spawn(THREAD_NAME, move || match media::format(&path, identity, position) {
+        self.context.spawn(THREAD_NAME, move || match media::reformat(&path, identity, position) {
             Ok(()) => DiskEvent::Registration(RegistrationEvent::Reformatted { disk, reason }),
             Err(error) => {
                 let reason = format!("{reason}; {}", error.message);

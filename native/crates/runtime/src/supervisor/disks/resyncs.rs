@@ -37,11 +37,14 @@ pub struct Resyncs {
     backoff: ResyncBackoff,
     /// The disks whose rollback this process has reported to the operator.
     rolled_back: HashSet<DiskId>,
+    /// The same for lost index pages.
+    damaged: HashSet<DiskId>,
 }
 
 impl Resyncs {
     pub fn new(context: Rc<Context>) -> Self {
-        Self { context, backoff: ResyncBackoff::default(), rolled_back: HashSet::new() }
+        let (rolled_back, damaged) = Default::default();
+        Self { context, backoff: ResyncBackoff::default(), rolled_back, damaged }
     }
 
     pub fn handle(&mut self, event: ResyncEvent) {
@@ -84,6 +87,22 @@ impl Resyncs {
                 "{disk} lacks writes that it had acknowledged, as after a restore from a snapshot"
             );
             self.context.record_disk_event(disk, Severity::Warn, "replica_rolled_back", message);
+        }
+    }
+
+    /// Has the replicas that lost an index page rebuilt (docs/internals/protocol.md, rule 42). The
+    /// store repeats its request until it has dropped them.
+    pub fn rebuild_damaged(&mut self, disk: DiskId, pgs: &[PgId]) {
+        let command = self.context.meta.read(|state| local::rebuild_damaged(state, disk, pgs));
+        if let Some(Some(command)) = command {
+            self.context.propose_best_effort(command);
+        }
+        if self.damaged.insert(disk) {
+            let message = format!(
+                "{disk} has an unreadable index page; the affected replica is rebuilt once another \
+                 one is in sync"
+            );
+            self.context.record_disk_event(disk, Severity::Error, "index_page_lost", message);
         }
     }
 

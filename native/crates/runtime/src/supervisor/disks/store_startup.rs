@@ -26,8 +26,8 @@ use super::registration::{
     Announcement, Candidate, Reformat, RegistrationEvent, Reply, Restrictions, Verdict,
 };
 use super::rollback_detection::LogMarks;
-use super::state_backup;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving};
+use super::{log_device, state_backup};
 use crate::disk::{DiskFile, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
@@ -339,13 +339,17 @@ pub(super) fn recover(
         reason: format!("{}: {error}", path.display()),
         retry: Retry::Soon,
     };
-    let file = DiskFile::open_when_free(path).map_err(|error| transient(&error))?;
+    let mut file = DiskFile::open_when_free(path).map_err(|error| transient(&error))?;
+    if let Some(log) = log_device::locate(&file).map_err(|error| transient(&error))? {
+        log_device::attach(&mut file, &log).map_err(|error| transient(&error))?;
+    }
     let mut reactor =
         Reactor::new(store_thread::RING_ENTRIES, wake_fd).map_err(|error| transient(&error))?;
     let params = Params {
         cluster_id,
         disk: Some(disk),
         device_bytes: file.size,
+        log_bytes: file.log.as_ref().map(|log| log.size),
         start_id: crate::os::random::number(),
         budget,
     };
@@ -365,7 +369,9 @@ pub(super) fn recover(
                 }
             }
             // An unresponsive disk may come back.
-            RecoveryError::Io(_) => OpenError::Failed { reason, retry: Retry::Soon },
+            RecoveryError::Io(_) | RecoveryError::LogMissing => {
+                OpenError::Failed { reason, retry: Retry::Soon }
+            }
             _ => OpenError::Failed { reason, retry: Retry::AfterHotplug },
         }
     })?;

@@ -15,7 +15,7 @@ use shoal_control::event::StoreChange;
 use shoal_control::reply::StoreStatus;
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{self, StoreUpdate};
-use shoal_meta::state::{ClusterState, Command, Policy, Severity};
+use shoal_meta::state::{ClusterState, Command, DiskClass, Policy, Severity};
 use shoal_store::Budget;
 use shoal_types::{DiskId, PgView};
 use tracing::{info, warn};
@@ -430,7 +430,7 @@ impl Stores {
         self.budgets().values().map(memory::total_bytes).sum()
     }
 
-    /// Returns the memory that the indexes need when the disks are full, in bytes.
+    /// Returns the memory that the stores need when the disks are full, in bytes.
     pub fn wanted_memory_bytes(&self) -> u64 {
         memory::needed_bytes(self.disk_sizes().values().sum())
     }
@@ -445,7 +445,13 @@ impl Stores {
     fn budgets(&self) -> BTreeMap<DiskId, Budget> {
         let sizes = self.disk_sizes();
         let default = || memory::default_budget(sizes.values().sum(), self.context.machine_memory);
-        memory::divide(self.context.config.memory_budget_bytes.unwrap_or_else(default), &sizes)
+        let rotating = self.context.meta.read(|state| {
+            let is_rotating =
+                |id: &DiskId| state.disks().get(id).is_some_and(|d| d.class == DiskClass::Hdd);
+            sizes.keys().copied().filter(is_rotating).collect()
+        });
+        let memory = self.context.config.memory_budget_bytes.unwrap_or_else(default);
+        memory::divide(memory, &sizes, &rotating.unwrap_or_default())
     }
 
     /// Returns the size in bytes of every disk that is listed or has an entry, open or not.

@@ -1,4 +1,4 @@
-//! Starts the scrubs of this peer's disks. There are three kinds: a weekly background scrub of each
+//! Starts the scrubs of this peer's disks. There are three kinds: a periodic background scrub of each
 //! disk (ID 0), a check of one disk on request, and a scrub of one volume on request.
 //!
 //! A volume scrub involves many peers, so its request and each disk's result are part of the
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use shoal_meta::local;
-use shoal_meta::state::{BACKGROUND_SCRUB, DISK_CHECK_ID_MIN, ScrubControl};
+use shoal_meta::state::{BACKGROUND_SCRUB, DISK_CHECK_ID_MIN, DiskClass, ScrubControl};
 use shoal_types::DiskId;
 use tracing::warn;
 
@@ -16,7 +16,7 @@ use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::disks::{StoreEntry, Stores};
 use crate::supervisor::peer_files::ScrubLine;
-use crate::threads::store::{SCRUB_INTERVAL_MS, ScrubRequest, StoreMessage};
+use crate::threads::store::{ScrubRequest, StoreMessage, scrub_interval_ms};
 
 /// An interrupted background scrub resumes this long after the process starts.
 const RESUME_DELAY_MS: u64 = 60_000;
@@ -62,9 +62,10 @@ impl Scrubs {
         let now_ms = clock::wall_ms();
         let mut has_new_disk = false;
         for disk in stores.select(StoreEntry::is_open) {
+            let interval_ms = self.interval_ms(disk);
             let line = *self.schedule().entry(disk).or_insert_with(|| {
                 has_new_disk = true;
-                ScrubLine { disk_id: disk.0, next_at_ms: now_ms + SCRUB_INTERVAL_MS, at: None }
+                ScrubLine { disk_id: disk.0, next_at_ms: now_ms + interval_ms, at: None }
             });
             if let Some(order) = self.background.start_if_due(disk, line, now_ms) {
                 stores.send(disk, StoreMessage::Scrub(order));
@@ -76,7 +77,8 @@ impl Scrubs {
     }
 
     pub fn save_position(&mut self, disk: DiskId, position: Option<(u32, u64)>) {
-        let line = self.background.on_position(disk, position, clock::wall_ms());
+        let interval_ms = self.interval_ms(disk);
+        let line = self.background.on_position(disk, position, clock::wall_ms(), interval_ms);
         self.schedule().insert(disk, line);
         self.save_schedule();
     }
@@ -86,6 +88,11 @@ impl Scrubs {
         let next_at_ms = clock::wall_ms() + REPEAT_DELAY_MS;
         self.schedule().insert(disk, ScrubLine { disk_id: disk.0, next_at_ms, at: None });
         self.save_schedule();
+    }
+
+    fn interval_ms(&self, disk: DiskId) -> u64 {
+        let class = self.context.meta.read(|state| Some(state.disks().get(&disk)?.class));
+        scrub_interval_ms(class.flatten() == Some(DiskClass::Hdd))
     }
 
     fn schedule(&mut self) -> &mut BTreeMap<DiskId, ScrubLine> {
@@ -174,16 +181,23 @@ struct BackgroundScrubs {
 }
 
 impl BackgroundScrubs {
-    /// A time more than one interval ahead counts as due. It was set by a wrong clock, and must not
-    /// postpone the scrub for years.
+    /// A time more than the longest interval ahead counts as due. It was set by a wrong clock, and must
+    /// not postpone the scrub for years.
     fn start_if_due(&mut self, disk: DiskId, line: ScrubLine, now_ms: u64) -> Option<ScrubRequest> {
-        let is_time = line.next_at_ms <= now_ms || line.next_at_ms > now_ms + SCRUB_INTERVAL_MS;
+        let is_time =
+            line.next_at_ms <= now_ms || line.next_at_ms > now_ms + scrub_interval_ms(true);
         let is_due = is_time && self.running.insert(disk);
         is_due.then_some(ScrubRequest { id: BACKGROUND_SCRUB, layers: None, resume: line.at })
     }
 
     /// Returns the disk's new schedule. `at` is `None` if the whole disk has been read.
-    fn on_position(&mut self, disk: DiskId, at: Option<(u32, u64)>, now_ms: u64) -> ScrubLine {
+    fn on_position(
+        &mut self,
+        disk: DiskId,
+        at: Option<(u32, u64)>,
+        now_ms: u64,
+        interval_ms: u64,
+    ) -> ScrubLine {
         let next_at_ms = match at {
             // Any running scrub of the whole disk, also a check, keeps another one from starting.
             Some(_) => {
@@ -192,7 +206,7 @@ impl BackgroundScrubs {
             }
             None => {
                 self.running.remove(&disk);
-                now_ms + SCRUB_INTERVAL_MS
+                now_ms + interval_ms
             }
         };
         ScrubLine { disk_id: disk.0, next_at_ms, at }
@@ -212,6 +226,8 @@ pub(super) fn is_check(id: u64) -> bool {
 mod tests {
     use super::*;
 
+    const SCRUB_INTERVAL_MS: u64 = 7 * 24 * 3600 * 1000;
+
     #[test]
     fn no_background_scrub_starts_early_or_beside_a_running_one() {
         let (mut scrubs, disk) = (BackgroundScrubs::default(), DiskId(1));
@@ -220,11 +236,11 @@ mod tests {
         // A requested check finishes first, and the other scrubs continue.
         for at in [Some((1, 5)), None, Some((1, 2)), Some((1, 7)), None] {
             now_ms += 30_000;
-            let line = scrubs.on_position(disk, at, now_ms);
+            let line = scrubs.on_position(disk, at, now_ms, SCRUB_INTERVAL_MS);
             orders += usize::from(scrubs.start_if_due(disk, line, now_ms).is_some());
         }
         assert_eq!(orders, 0);
-        let line = scrubs.on_position(disk, None, now_ms);
+        let line = scrubs.on_position(disk, None, now_ms, SCRUB_INTERVAL_MS);
         assert!(scrubs.start_if_due(disk, line, now_ms + SCRUB_INTERVAL_MS).is_some());
         assert!(
             scrubs.start_if_due(disk, line, now_ms + SCRUB_INTERVAL_MS).is_none(),

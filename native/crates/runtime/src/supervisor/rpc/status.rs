@@ -68,7 +68,7 @@ impl<'a> Reporter<'a> {
         stores.map(|(disk, usage)| (disk, usage.layer_bytes.values().sum())).collect()
     }
 
-    /// Returns the index size of each local store, and the bytes that it stores of each layer of
+    /// Returns the root size of each local store, and the bytes that it stores of each layer of
     /// `volume`. The result is empty if this peer does not know that volume.
     pub fn store_usage(&self, volume: Option<VolumeId>) -> BTreeMap<DiskId, reply::StoreUsage> {
         let layers = self.context.meta.read(|state| match volume {
@@ -83,8 +83,8 @@ impl<'a> Reporter<'a> {
             let StoreReport { usage, stats, .. } = query_store(entry, &layers)?;
             let used = usage.into_iter().filter(|(_, blocks)| *blocks > 0);
             let layer_bytes = used.map(|(layer, blocks)| (layer, blocks * 4096)).collect();
-            let (index_bytes, index_bytes_max) = (stats.index_bytes, stats.index_bytes_max);
-            Some((disk, reply::StoreUsage { layer_bytes, index_bytes, index_bytes_max }))
+            let (root_bytes, root_bytes_max) = (stats.root_bytes, stats.root_bytes_max);
+            Some((disk, reply::StoreUsage { layer_bytes, root_bytes, root_bytes_max }))
         };
         self.stores.iter().filter_map(usage).collect()
     }
@@ -264,6 +264,12 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         data_log_used: stats.data_log_used,
         meta_log_bytes: stats.meta_log_bytes,
         meta_log_used: stats.meta_log_used,
+        log_device_bytes: stats.log_device_bytes,
+        log_device_free_bytes: stats.log_device_free_bytes,
+        index_bytes: stats.index_bytes,
+        index_reads: stats.index_reads,
+        lost_index_pages: stats.lost_ranges,
+        discarded_bytes: stats.discarded_bytes,
         queued_ops: stats.queued_ops,
         commits: stats.commits,
         committed_bytes: stats.committed_bytes,
@@ -283,7 +289,7 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         root_bytes_max: stats.root_bytes_max,
         tables_full: u64::from(stats.tables_full),
         memory_index: memory.index,
-        memory_index_max: stats.index_bytes_max,
+        memory_index_cache: memory.index_cache,
         memory_dirty: memory.dirty,
         memory_crc_overlay: memory.crc_overlay,
         memory_crc_cache: memory.crc_cache,
@@ -292,14 +298,13 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
     }
 }
 
-/// Reports what the store's recovery read, which is proportional to its index and its logs.
+/// Reports what the store's recovery read, which is its root and its logs.
 fn startup_stats(figures: shoal_store::RecoveryStats) -> reply::StartupStats {
     reply::StartupStats {
         root_bytes: figures.root_bytes,
-        index_bytes: figures.index_bytes,
         meta_log_bytes: figures.meta_log_bytes,
         data_log_bytes: figures.data_log_bytes,
-        index_entries: figures.index_entries,
+        index_pages: figures.index_pages,
         replayed_batches: figures.replayed_batches,
         dirty_blocks: figures.dirty_blocks,
     }

@@ -185,13 +185,19 @@ mod tests {
         let mut file = DiskFile::open(&path).unwrap();
         std::fs::remove_file(path).unwrap();
         let identity = Identity { cluster_id, disk, store_uuid: [2; 16], incarnation: 1 };
-        format(&file, FormatParams { identity, device_bytes, previous_log_position: 0 })
+        format(&file, FormatParams { identity, device_bytes, previous_log_position: 0, log: None })
             .unwrap()
             .unwrap();
         let (_sender, inbox) = mailbox::<()>().unwrap();
         let mut reactor = Reactor::new(64, inbox.wake_fd()).unwrap();
-        let params =
-            Params { cluster_id, disk: None, device_bytes, start_id: 1, budget: Budget::default() };
+        let params = Params {
+            cluster_id,
+            disk: None,
+            device_bytes,
+            log_bytes: None,
+            start_id: 1,
+            budget: Budget::default(),
+        };
         let (found, _) = recover(&file, params, &mut reactor).unwrap().unwrap();
         let mut store = begin(&file, found, &mut reactor).unwrap().unwrap();
         store.submit(1, StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });

@@ -3,6 +3,7 @@
 //! received, decrypted, logged and acknowledged without leaving the thread.
 
 mod direct_reads;
+mod discards;
 mod disk_health;
 mod duty_cycle;
 mod held_writes;
@@ -28,11 +29,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
-use shoal_store::{BadBlock, DiskIo, GrowError, Output, Store};
+use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PgView, Reply, Request};
 
 pub(crate) use direct_reads::DirectReads;
+use discards::Discards;
+use disk_health::DeviceHealth;
 use held_writes::HeldWrites;
 use join_clock::JoinClock;
 pub(crate) use join_clock::RunningJoin;
@@ -45,10 +48,8 @@ pub(crate) use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
 use resync_throttle::{PendingRequest, ResyncThrottle};
 use routes::{Route, Routes};
 use scrubs::Scrubs;
-pub(crate) use scrubs::{SCRUB_INTERVAL_MS, ScrubRequest, ScrubResult};
-use slow_disk_detector::SlowDiskDetector;
+pub(crate) use scrubs::{ScrubRequest, ScrubResult, scrub_interval_ms};
 use slow_ssd_detector::SlowSsdDetector;
-use stall_detector::StallDetector;
 use verification::VerificationTimers;
 
 use crate::disk::{DiskFile, port};
@@ -82,12 +83,16 @@ pub(crate) struct StoreThread {
     fence_reported: bool,
     scrubs: Scrubs,
     lost: LostBlockWatcher,
-    stall: StallDetector,
+    /// The health of the disk and of its log device, indexed by [`Device`].
+    devices: [DeviceHealth; 2],
+    is_rotating: bool,
+    discards: Discards,
+    /// When the damaged PGs were last reported.
+    damage_reported_us: u64,
     held: HeldWrites,
     latency: Latency,
     throttle: ResyncThrottle,
     source_throttle: SourceThrottle,
-    slow_disk: SlowDiskDetector,
     slow_ssd: Option<SlowSsdDetector>,
     join_clock: JoinClock,
     verification: VerificationTimers,
@@ -143,12 +148,14 @@ impl StoreThread {
             fence_reported: false,
             scrubs: Scrubs::default(),
             lost: LostBlockWatcher::default(),
-            stall: StallDetector::default(),
+            devices: Default::default(),
+            is_rotating: false,
+            discards: Discards::default(),
+            damage_reported_us: 0,
             held: HeldWrites::default(),
             latency: Latency::default(),
             throttle: ResyncThrottle::new(parts.disk, parts.peer_throttle),
             source_throttle: SourceThrottle::default(),
-            slow_disk: SlowDiskDetector::default(),
             slow_ssd: None,
             join_clock: JoinClock::default(),
             verification: VerificationTimers::default(),
@@ -211,12 +218,13 @@ impl StoreThread {
             .next_deadline_us()
             .into_iter()
             .chain(self.scrubs.wake_us())
-            .chain(self.stall.due_us())
+            .chain(self.devices.iter().filter_map(DeviceHealth::due_us))
             .chain(self.verification.due_us())
             .chain(self.held.due_us())
             .chain(self.throttle.due_us(self.member.copying_bytes()))
             .chain(self.source_throttle.due_us())
-            .chain(self.slow_disk.due_us());
+            .chain(self.discards.due_us(self.now_us))
+            .chain(self.damage_due_us());
         let due_us = store_us.into_iter().chain(others).min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
     }
@@ -225,12 +233,22 @@ impl StoreThread {
         self.store.tick(self.now_us / 1_000);
         self.links.tick(self.now_us);
         self.check_disk();
+        self.report_damage();
+        if let Some(id) = self.discards.take_finished() {
+            self.store.on_io(id, Ok(None));
+            self.set_budget(self.store.budget());
+        }
         self.tick_verification();
         for write in self.held.take_due(self.now_us) {
             if self.stopping.is_none() && !self.store.is_fenced() {
                 self.submit_io(write, self.now_us);
             }
         }
+    }
+
+    fn set_budget(&mut self, budget: Budget) {
+        let discard_rate = self.discards.rate(&self.file, self.is_rotating);
+        self.store.set_budget(Budget { discard_rate, ..budget });
     }
 
     fn tick_verification(&mut self) {
@@ -248,7 +266,9 @@ impl StoreThread {
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
         match tag {
-            Tag::Timed(op, issued_us) => self.on_disk_completion(op, issued_us, result),
+            Tag::Timed(op, device, issued_us) => {
+                self.on_disk_completion(op, device, issued_us, result)
+            }
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.on_send(conn, result),
             Tag::Disk(_) | Tag::DirectRead(_) | Tag::Front(_) => {
@@ -257,17 +277,24 @@ impl StoreThread {
         }
     }
 
-    fn on_disk_completion(&mut self, op: port::DiskOp, issued_us: u64, result: i32) {
-        self.record_completion(&op, issued_us);
+    fn on_disk_completion(
+        &mut self,
+        op: port::DiskOp,
+        device: Device,
+        issued_us: u64,
+        result: i32,
+    ) {
+        self.record_completion(&op, device, issued_us);
+        let slow_disk = &mut self.devices[device as usize].slow;
         if let Some(write) = port::write_to_repeat(&self.file, &op, result) {
-            self.slow_disk.on_completed(write.id.0, self.now_us);
+            slow_disk.on_completed(write.id.0, self.now_us);
             if self.held.hold(write, self.now_us) {
                 self.notify(StoreNotice::BackingFull(true));
             }
             return;
         }
         let (id, result) = port::finish(op, result);
-        self.slow_disk.on_completed(id.0, self.now_us);
+        slow_disk.on_completed(id.0, self.now_us);
         if self.held.on_completed(id) {
             self.notify(StoreNotice::BackingFull(false));
         }
@@ -303,7 +330,7 @@ impl StoreThread {
             }
             StoreMessage::Throttle(settings) => self.throttle.set(settings),
             StoreMessage::Class(class) => self.set_class(class),
-            StoreMessage::Budget(budget) => self.store.set_budget(budget),
+            StoreMessage::Budget(budget) => self.set_budget(budget),
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.scrubs.add(request),
@@ -574,17 +601,24 @@ impl StoreThread {
     }
 
     fn start_io(&mut self, io: DiskIo) {
+        if let IoKind::Discard { offset, len } = io.kind {
+            if !self.discards.start(&self.file, io.id, offset, len) {
+                self.store.on_io(io.id, Ok(None));
+            }
+            return;
+        }
         let now_us = clock::now_us();
-        self.slow_disk.on_submitted(&io, now_us);
+        self.devices[io.kind.device() as usize].slow.on_submitted(&io, now_us);
         self.submit_io(io, now_us);
     }
 
     fn submit_io(&mut self, io: DiskIo, now_us: u64) {
+        let device = io.kind.device();
         match port::prepare(&self.file, &self.pool, io) {
             Ok((entry, op)) => {
-                self.stall.on_submitted(now_us);
+                self.devices[device as usize].stall.on_submitted(now_us);
                 // SAFETY: the tag owns the buffers.
-                let _key = unsafe { self.reactor.push(entry, Tag::Timed(op, now_us)) };
+                let _key = unsafe { self.reactor.push(entry, Tag::Timed(op, device, now_us)) };
             }
             Err((id, result)) => self.store.on_io(id, result.map(|none: Option<Bytes>| none)),
         }

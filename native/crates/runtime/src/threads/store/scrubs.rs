@@ -14,16 +14,14 @@ use super::{StoreNotice, StoreThread};
 
 /// The first store token for scrubs. The member's tokens never reach it.
 const SCRUB_TOKENS: u64 = 1 << 63;
-/// The rates of a requested scrub and of a background scrub, in bytes per second. A requested scrub
-/// has no limit while no client uses the store.
+/// The rate of a requested scrub and the lowest one of a background scrub, in bytes per second. A
+/// requested scrub has no limit while no client uses the store.
 const REQUESTED_RATE: u64 = 256 << 20;
-const BACKGROUND_RATE: u64 = 16 << 20;
+const BACKGROUND_RATE_MIN: u64 = 16 << 20;
 /// A read that takes longer suspends a scrub's full speed for the backoff time. The deeper queue would
 /// otherwise make a seeking disk look slow enough to be evicted.
 const FULL_SPEED_LATENCY_US_MAX: u64 = 25_000;
 const FULL_SPEED_BACKOFF_US: u64 = 250_000;
-/// The interval between two background scrubs of a store.
-pub const SCRUB_INTERVAL_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The interval at which a background scrub's cursor is persisted.
 const CURSOR_INTERVAL_US: u64 = 30_000_000;
 /// The minimum interval between repair notices during a scrub. Scrubs of other disks can trigger
@@ -132,6 +130,17 @@ pub(super) struct Scrubs {
     /// A requested scrub keeps to its rate until this time.
     limited_until_us: u64,
     is_paused: bool,
+}
+
+/// Returns the interval between two background scrubs of a store.
+pub fn scrub_interval_ms(is_rotating: bool) -> u64 {
+    let days = if is_rotating { 28 } else { 7 };
+    days * 24 * 3600 * 1000
+}
+
+/// Returns the rate in bytes per second at which a background scrub ends within half its interval.
+fn background_rate(stored_bytes: u64, is_rotating: bool) -> u64 {
+    stored_bytes.div_ceil(scrub_interval_ms(is_rotating) / 2000).max(BACKGROUND_RATE_MIN)
 }
 
 /// Returns whether a store token belongs to a scrub.
@@ -305,10 +314,11 @@ impl Scrubs {
         running.scrub.cursor()
     }
 
-    fn start_next(&mut self, now_us: u64) {
+    /// Starts the next scrub. `rate` applies if it is a background scrub.
+    fn start_next(&mut self, now_us: u64, rate: u64) {
         let Some(request) = self.queue.pop_front() else { return };
         self.last_chunk = None;
-        let rate = if request.id == 0 { BACKGROUND_RATE } else { REQUESTED_RATE };
+        let rate = if request.id == 0 { rate } else { REQUESTED_RATE };
         // Use a new token range, so that completions of a suspended scrub do not reach this one.
         self.next_token = self.next_token.max(SCRUB_TOKENS) + (1 << 40);
         let mut scrub = Scrub::new(request.layers.clone(), rate, self.next_token);
@@ -343,7 +353,11 @@ impl StoreThread {
         let has_read_lost = self.read_next_lost_block();
         if self.scrubs.running.is_none() {
             self.scrubs.wake_us = None;
-            self.scrubs.start_next(self.now_us);
+            if !self.scrubs.queue.is_empty() {
+                let stored_bytes = self.store.stats().blocks_stored * BLOCK_BYTES as u64;
+                self.scrubs
+                    .start_next(self.now_us, background_rate(stored_bytes, self.is_rotating));
+            }
         }
         let has_moved = self.step_scrub(self.now_us);
         self.submit_audit();
@@ -455,6 +469,7 @@ impl StoreThread {
             // The whole store was read, which also satisfies any queued background scrub.
             self.scrubs.queue.retain(|waiting| waiting.id != 0);
             self.scrubs.suspended = Findings::default();
+            self.store.discard_free_space();
             self.notify(StoreNotice::ScrubCursor(None));
         }
         let result = ScrubResult { request, figures, repaired, postponed, lost, unlisted };
@@ -506,11 +521,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_background_scrub_of_30_tb_ends_within_half_its_interval() {
+        let bytes = 30_000_000_000_000;
+        let days = |is_rotating| bytes / background_rate(bytes, is_rotating) / (24 * 3600);
+        assert_eq!((days(false), days(true)), (3, 13));
+        assert_eq!(background_rate(1 << 30, false), BACKGROUND_RATE_MIN);
+    }
+
+    #[test]
     fn only_a_background_scrub_past_the_metadata_saves_its_cursor() {
         let cursor = |id, resume| {
             let mut scrubs = Scrubs::default();
             scrubs.add(ScrubRequest { id, layers: None, resume });
-            scrubs.start_next(0);
+            scrubs.start_next(0, BACKGROUND_RATE_MIN);
             assert_eq!(scrubs.cursor_to_save(CURSOR_INTERVAL_US - 1), None, "too early");
             scrubs.cursor_to_save(CURSOR_INTERVAL_US)
         };
@@ -526,7 +549,7 @@ mod tests {
     fn running(id: u64) -> Scrubs {
         let mut scrubs = Scrubs::default();
         scrubs.add(ScrubRequest { id, layers: None, resume: Some((1, 5)) });
-        scrubs.start_next(0);
+        scrubs.start_next(0, BACKGROUND_RATE_MIN);
         scrubs
     }
 
@@ -561,11 +584,11 @@ mod tests {
         scrubs.repair_ended(block(1), RepairOutcome::Lost);
         scrubs.repair_ended(block(2), RepairOutcome::Postponed);
         scrubs.add(ScrubRequest { id: 7, layers: Some(BTreeSet::new()), resume: None });
-        scrubs.start_next(0);
+        scrubs.start_next(0, BACKGROUND_RATE_MIN);
         scrubs.repair_ended(block(3), RepairOutcome::Lost);
         assert_eq!(scrubs.tally.lost, [block(1), block(3)]);
         assert!(scrubs.running.take().unwrap().findings.tally.is_empty(), "not of the other one");
-        scrubs.start_next(0);
+        scrubs.start_next(0, BACKGROUND_RATE_MIN);
         assert_eq!(scrubs.running.unwrap().findings.tally.postponed, 1);
     }
 
@@ -574,10 +597,10 @@ mod tests {
         let mut scrubs = running(0);
         scrubs.note_bad(block(1));
         scrubs.add(ScrubRequest { id: 7, layers: Some(BTreeSet::new()), resume: None });
-        scrubs.start_next(0);
+        scrubs.start_next(0, BACKGROUND_RATE_MIN);
         scrubs.note_bad(block(1));
         scrubs.repair_ended(block(1), RepairOutcome::Repaired);
-        scrubs.start_next(0);
+        scrubs.start_next(0, BACKGROUND_RATE_MIN);
         assert!(scrubs.cursor_to_save(CURSOR_INTERVAL_US).is_some());
     }
 

@@ -33,6 +33,8 @@ const NOTHING: u64 = 0;
 /// The latency baseline and current window of one disk.
 #[derive(Default)]
 pub(super) struct SlowDiskDetector {
+    /// Raises the latency that is never slow, for a slow kind of disk.
+    pub limit_us_min: u64,
     /// The start times of commands, indexed by ID minus `first`.
     started: VecDeque<u64>,
     first: u64,
@@ -144,7 +146,10 @@ impl SlowDiskDetector {
 
     /// Returns the latency above which a command is slow.
     pub fn limit_us(&self) -> u64 {
-        self.baseline_us.map_or(0, |baseline| baseline * FACTOR).max(FLOOR_US)
+        self.baseline_us
+            .map_or(0, |baseline| baseline * FACTOR)
+            .max(FLOOR_US)
+            .max(self.limit_us_min)
     }
 
     fn learn(&mut self) {
@@ -162,7 +167,7 @@ fn is_measured(kind: &IoKind) -> bool {
         IoKind::Write { bufs, durable, .. } => {
             *durable && bufs.iter().map(|buf| buf.len() as u64).sum::<u64>() <= BYTES_MAX
         }
-        IoKind::Sync | IoKind::Discard { .. } => false,
+        IoKind::Sync(_) | IoKind::Discard { .. } => false,
     }
 }
 

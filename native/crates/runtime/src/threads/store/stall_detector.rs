@@ -11,6 +11,8 @@ const CHECK_INTERVAL_US: u64 = 250_000;
 /// The stall state of one disk.
 #[derive(Default)]
 pub(super) struct StallDetector {
+    /// Raises the timeout for a slow kind of disk.
+    pub limit_us_min: u64,
     in_flight: u32,
     /// The time without completions during which this thread was running. Time that the thread
     /// itself lost, in a stopped process or a suspended machine, says nothing about the disk.
@@ -35,6 +37,11 @@ impl StallDetector {
         std::mem::take(&mut self.reported)
     }
 
+    /// Returns whether a stall was reported and has not ended.
+    pub fn is_stalled(&self) -> bool {
+        self.reported
+    }
+
     fn reset(&mut self, now_us: u64) {
         self.stalled_us = 0;
         self.checked_us = now_us;
@@ -47,13 +54,13 @@ impl StallDetector {
         }
         self.stalled_us += now_us.saturating_sub(self.checked_us).min(2 * CHECK_INTERVAL_US);
         self.checked_us = now_us;
-        self.reported = self.stalled_us >= STALL_US;
+        self.reported = self.stalled_us >= STALL_US.max(self.limit_us_min);
         self.reported
     }
 
     /// Returns when to call `check` next, or `None` if the disk is idle or already reported.
     pub fn due_us(&self) -> Option<u64> {
-        let left_us = STALL_US.saturating_sub(self.stalled_us);
+        let left_us = STALL_US.max(self.limit_us_min).saturating_sub(self.stalled_us);
         (self.in_flight > 0 && !self.reported)
             .then_some(self.checked_us + left_us.min(CHECK_INTERVAL_US))
     }
