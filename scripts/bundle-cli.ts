@@ -61,8 +61,8 @@ await build({
   input,
   platform: 'node',
   // The daemon starts workers from its own modules, so it never runs from the bundle. oclif needs
-  // TypeScript only to transpile commands, which is turned off.
-  external: [/\/daemon\/main\.ts$/, 'typescript'],
+  // TypeScript only to transpile commands, which is turned off. Only the CSI driver loads gRPC.
+  external: [/\/daemon\/main\.ts$/, 'typescript', /^(@grpc|protobufjs)\//],
   plugins: [commandEntries],
   // bin/with-node has checked the version of Node.js already.
   transform: { define: { 'process.env.OCLIF_DISABLE_ENGINE_WARNING': "'true'" } },
