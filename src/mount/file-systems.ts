@@ -50,6 +50,11 @@ export function checkFormattable(type: FileSystemType, sizeBytes: number): void 
   })
 }
 
+/** Returns the least size in bytes on which Shoal creates a file system of `type`. */
+export function sizeBytesMinOf(type: FileSystemType): number {
+  return requirements[type].sizeBytesMin
+}
+
 /** Returns the signature on a device, or null if it has none. That does not mean it is empty. */
 export async function probe(device: string): Promise<Signature | null> {
   const output = await run('blkid', ['--probe', '--output', 'export', device], blkidFoundNothing)
@@ -132,8 +137,8 @@ export async function grow(device: string, dir: string, type: string): Promise<v
   if (type === 'xfs') await run('xfs_growfs', ['-d', dir])
 }
 
-/** Returns the tool's stdout. An exit status of `acceptedStatus` counts as success. */
-async function run(
+/** Runs a tool and returns its stdout. An exit status of `acceptedStatus` counts as success. */
+export async function run(
   tool: string,
   args: string[],
   acceptedStatus = 0,

@@ -32,6 +32,10 @@ export interface MountRequest {
   options: readonly string[]
   /** Fence the attachment of any other peer that holds the volume. */
   takeover: boolean
+  /** Further settings of the attachment. */
+  attach?: { via: 'auto' | 'ublk' | 'nbd'; transient: boolean; no_probe: boolean }
+  /** A flattened clone still has the UUID of its origin. This lets XFS mount both. */
+  mayShareUuid?: boolean
 }
 
 /** A mounted volume. `formatted` is true if this call created the file system. */
@@ -169,7 +173,7 @@ export class Mounter {
     const { options, takeover } = request
     const read_only = options.includes('ro')
     const { device, path, generation } = await this.#api.call('device.attach', {
-      body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover },
+      body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover, ...request.attach },
     })
     if (!read_only) await this.#refuseExported(volume.name)
     // Both the end of the previous attachment and the start of this one have raised the generation.
@@ -327,10 +331,14 @@ function readOnlyIfSnapshot(request: MountRequest): MountRequest {
  * A read-only device cannot replay a journal. XFS also refuses a second file system with the UUID of
  * a mounted one, which snapshots and clones share with their origin.
  */
-function mountOptions({ options }: MountRequest, { name, parent }: Volume, type: string): string[] {
+function mountOptions(
+  { options, mayShareUuid }: MountRequest,
+  { name, parent }: Volume,
+  type: string,
+): string[] {
   const all = new Set(options)
   if (isSnapshotName(name) && ['ext3', 'ext4', 'xfs'].includes(type)) all.add('norecovery')
-  if ((isSnapshotName(name) || parent) && type === 'xfs') all.add('nouuid')
+  if ((isSnapshotName(name) || parent || mayShareUuid) && type === 'xfs') all.add('nouuid')
   return [...all]
 }
 
@@ -392,7 +400,7 @@ function notFormattedError(volume: string, contents: string): ShoalError {
 }
 
 /** Repeats `call` for up to `timeoutMs` while it fails with one of `codes`. */
-async function retry<T>(
+export async function retry<T>(
   codes: ErrorCode | ErrorCode[],
   call: () => Promise<T>,
   timeoutMs = settleMs,

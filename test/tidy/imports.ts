@@ -21,6 +21,7 @@ const allowedImports: Record<string, readonly string[]> = {
   mount: ['api/client', 'api/contract', 'native'],
   web: ['api/client', 'api/contract', 'api/endpoints'],
   docker: ['api/client', 'data', 'mount'],
+  csi: ['api/client', 'api/contract', 'mount'],
   demo: ['api/client', 'api/contract', 'mount'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
   commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],
@@ -45,6 +46,7 @@ const allowedImports: Record<string, readonly string[]> = {
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
   'src/cli/transfer.ts': ['native'],
+  'src/commands/csi.ts': ['csi'],
   'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],

@@ -1,0 +1,45 @@
+// The CSI driver's decisions. test/e2e/platforms runs it with csi-sanity and Kubernetes.
+import { status } from '@grpc/grpc-js'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { ApiClient } from '../../../src/api/client.ts'
+import { isName } from '../../../src/common/names.ts'
+import { toCsiError } from '../../../src/csi/errors.ts'
+import { accessModes } from '../../../src/csi/messages.ts'
+import { chooseSize, parseAccess, parseParameters, shoalName } from '../../../src/csi/requests.ts'
+import { VolumeService } from '../../../src/csi/volume-service.ts'
+
+const test = suite('CSI driver')
+
+test('names that Shoal cannot hold become distinct valid ones', () => {
+  assert.is(shoalName('k8s-', 'pvc-1'), 'k8s-pvc-1')
+  const names = ['a', 'A', 'a b', 'a-part1', 'a'.repeat(100)].map(one => shoalName('k8s-', one))
+  assert.ok(names.every(one => isName(one) && !one.endsWith('-part1')))
+  assert.is(new Set(names).size, names.length)
+})
+
+test('a size is rounded up to 4 KiB, and never beyond its limit', () => {
+  assert.is(chooseSize({ required_bytes: 4097, limit_bytes: 0 }, 0), 8192)
+  assert.is(chooseSize({ required_bytes: 4096, limit_bytes: 0 }, 2 ** 20), 2 ** 20)
+  assert.throws(() => chooseSize({ required_bytes: 4097, limit_bytes: 5000 }, 0), /needs 8192/)
+})
+
+test('unknown parameters and a file system for several nodes are refused', () => {
+  assert.is(parseParameters({ policy: 'ec', 'csi.storage.k8s.io/pvc/name': 'a' }).policy, 'ec')
+  assert.throws(() => parseParameters({ polcy: 'ec' }), /unknown parameter polcy/)
+  const access_mode = { mode: accessModes.multiNodeMultiWriter }
+  const mount = { fs_type: 'ext4', mount_flags: [] }
+  assert.ok(parseAccess({ block: {}, mount: null, access_mode }).isShared)
+  assert.throws(() => parseAccess({ block: null, mount, access_mode }), /one node only/)
+})
+
+test('an unreachable cluster does not pass for a deleted or detached volume', async () => {
+  const service = new VolumeService(new ApiClient('/nonexistent/shoal.sock'), 'k8s-')
+  const request = { volume_id: 'k8s-a', node_id: 'p1' }
+  for (const method of ['DeleteVolume', 'ControllerUnpublishVolume'] as const) {
+    const code = await service[method](request).catch(thrown => toCsiError(thrown).code)
+    assert.is(code, status.UNAVAILABLE)
+  }
+})
+
+test.run()
