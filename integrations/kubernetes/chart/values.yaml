@@ -1,0 +1,54 @@
+# The image that integrations/kubernetes/build-image builds. Push it to your own registry.
+image:
+  repository: localhost/shoal-csi
+  # By default the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+driverName: csi.shoal
+# The start of the names of the volumes. It must be that of the token, and must never change.
+prefix: k8s-
+
+controller:
+  # The addresses of several peers, as https://HOST:8440. Required.
+  servers: []
+  # A secret in the release's namespace, with the keys `token` and `ca.pem`.
+  secretName: shoal-api
+  # One is active at a time.
+  replicas: 2
+  hostNetwork: false
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: { cpu: 10m, memory: 128Mi }
+
+node:
+  kubeletDir: /var/lib/kubelet
+  # The directory of the daemon's socket on each host.
+  runDir: /run/shoal
+  # Restrict this to the nodes that are Shoal peers.
+  nodeSelector: {}
+  tolerations:
+    - operator: Exists
+  resources:
+    requests: { cpu: 10m, memory: 128Mi }
+
+# These need the CRDs and the snapshot controller of kubernetes-csi/external-snapshotter.
+snapshots:
+  enabled: false
+  groups: false
+
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
+  attacher: registry.k8s.io/sig-storage/csi-attacher:v4.12.0
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.2.0
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.6.0
+
+storageClasses:
+  - name: shoal
+    isDefault: false
+    reclaimPolicy: Delete
+    parameters:
+      policy: default
+      csi.storage.k8s.io/fstype: ext4
