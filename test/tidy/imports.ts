@@ -22,6 +22,7 @@ const allowedImports: Record<string, readonly string[]> = {
   web: ['api/client', 'api/contract', 'api/endpoints'],
   docker: ['api/client', 'data', 'mount'],
   csi: ['api/client', 'api/contract', 'mount'],
+  hypervisors: ['api/client', 'api/contract', 'mount'],
   demo: ['api/client', 'api/contract', 'mount'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
   commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],
@@ -47,6 +48,7 @@ const allowedImports: Record<string, readonly string[]> = {
 const exceptions: Record<string, readonly string[]> = {
   'src/cli/transfer.ts': ['native'],
   'src/commands/csi.ts': ['csi'],
+  'src/commands/libvirt-hook.ts': ['hypervisors'],
   'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],

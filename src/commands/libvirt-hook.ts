@@ -1,0 +1,45 @@
+import { text } from 'node:stream/consumers'
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../cli/base-command.ts'
+
+export default class LibvirtHook extends ShoalCommand {
+  static override summary = 'Attach the volumes of a libvirt domain for as long as it runs'
+  static override description =
+    'Call this command from a script in /etc/libvirt/hooks/qemu.d, with the arguments of that ' +
+    "script. It reads the domain's XML from standard input. It attaches the volumes before the " +
+    'domain starts, hands them over during a live migration, and releases them after it has stopped. ' +
+    'A start fails if another host or domain uses one of them. Domains without such disks are not affected.'
+  static override examples = ['<%= config.bin %> libvirt-hook -- vm0 prepare begin - < vm0.xml']
+  static override args = {
+    domain: Args.string({ required: true, description: 'domain name', ignoreStdin: true }),
+    operation: Args.string({
+      required: true,
+      description: 'operation, such as prepare',
+      ignoreStdin: true,
+    }),
+    phase: Args.string({ description: 'begin or end', ignoreStdin: true }),
+    extra: Args.string({ description: 'further information from libvirt', ignoreStdin: true }),
+  }
+  static override flags = {
+    'link-dir': Flags.string({
+      description: "the daemon's setting device.link_dir",
+      helpValue: 'PATH',
+      default: '/dev/shoal',
+    }),
+  }
+
+  /** It prints no result, because libvirt would take that as a new XML for the domain. */
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(LibvirtHook)
+    const xml = await text(process.stdin)
+    if (!['prepare', 'migrate', 'release'].includes(args.operation)) return
+    // Imported lazily, so that other commands do not load the XML parser.
+    const { DomainVolumes, parseDomain } = await import('../hypervisors/libvirt.ts')
+    const domain = parseDomain(xml, flags['link-dir'])
+    if (domain.disks.length === 0) return
+    const volumes = new DomainVolumes(this.localClient(flags), domain)
+    if (args.operation !== 'release') return volumes.attach(args.operation === 'migrate')
+    const [error] = await volumes.release()
+    if (error) throw error
+  }
+}

@@ -1,0 +1,166 @@
+// Runs two libvirt daemons with Shoal's hook, each beside a peer of a real cluster, and migrates a guest that
+// writes to its volume. The boot disk is an NBD export; a second disk is a block device.
+import { type ChildProcess, spawn } from 'node:child_process'
+import { existsSync, mkdirSync, openSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+import { before } from '../../helpers/before.ts'
+import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { installedProgram } from '../../helpers/debian.ts'
+import { buildCountingGuest, countedSectors } from '../../helpers/platforms/counting-guest.ts'
+import { LoopHosts } from '../../helpers/platforms/loop-hosts.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { shoalPath } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
+
+requireRoot('running libvirt')
+installedProgram('libvirt-daemon', '/usr/sbin/libvirtd')
+installedProgram('libvirt-clients', '/usr/bin/virsh')
+const test = suite('libvirt')
+const demo = new DemoCluster()
+const hosts = new LoopHosts(demo)
+const daemons: ChildProcess[] = []
+const api = () => apiOf(demo.peer('p3').server)
+const dirOf = (peer: string) => join(demo.dir, `libvirt-${peer}`)
+const uriOf = (peer: string) => `qemu+unix:///system?socket=${dirOf(peer)}/libvirt-sock`
+const virsh = (peer: string, ...args: string[]) => tool('virsh', '-c', uriOf(peer), ...args)
+const failure = (call: Promise<unknown>) => call.then(() => 'it succeeded', String)
+
+const domain = (name: string, digit: number) => `
+<domain type='qemu'>
+  <name>${name}</name><uuid>${String(digit).repeat(32)}</uuid><memory unit='MiB'>16</memory>
+  <os><type arch='x86_64' machine='pc'>hvm</type></os>
+  <devices>
+    <controller type='usb' model='none'/><memballoon model='none'/>
+    <disk type='network'><driver type='raw' cache='none'/><target dev='vda'/><boot order='1'/>
+      <source protocol='nbd' name='boot'><host transport='unix' socket='/run/peer/nbd.d/boot.sock'/></source></disk>
+    <disk type='block'><driver type='raw' cache='none'/><target dev='vdb'/><source dev='/run/links/data'/></disk>
+  </devices>
+</domain>`
+
+/** Each daemon has its own host name and directories, and ends with all its guests when it is killed. */
+async function startHost(peer: string): Promise<void> {
+  const dir = dirOf(peer)
+  for (const path of [join(dir, 'etc/hooks/qemu.d'), hosts.linkDir(peer)])
+    mkdirSync(path, { recursive: true })
+  const hook = `#!/bin/sh\nexec ${shoalPath} libvirt-hook --server unix:${await hosts.listen(peer)} --link-dir /run/links -- "$@"\n`
+  writeFileSync(join(dir, 'etc/hooks/qemu.d/shoal'), hook, { mode: 0o755 })
+  const uuid = `${peer.slice(1)}0000000-0000-4000-8000-000000000000`
+  writeFileSync(
+    join(dir, 'etc/libvirtd.conf'),
+    `unix_sock_dir="${dir}"\nauth_unix_rw="none"\nhost_uuid="${uuid}"\n`,
+  )
+  const qemu =
+    'user="root"\ngroup="root"\nsecurity_driver="none"\n' +
+    'cgroup_controllers=[]\nnamespaces=[]\nstdio_handler="file"\nremember_owner=0\n'
+  writeFileSync(join(dir, 'etc/qemu.conf'), qemu)
+  const script = `set -e; hostname ${peer}
+    for path in /run /var/lib /var/log /var/cache; do mount -t tmpfs none $path; done
+    mkdir -p /run/peer /run/links /run/etc/upper /run/etc/work
+    mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work none /etc
+    mkdir -p /etc/libvirt; mount --bind ${dir}/etc /etc/libvirt
+    echo libvirt-qemu:x:64055:64055::/:/bin/false >>/etc/passwd
+    echo libvirt-qemu:x:64055: >>/etc/group
+    mount --bind ${peerPaths(demo.peer(peer).dir).run} /run/peer
+    mount --bind ${hosts.linkDir(peer)} /run/links
+    libvirtd & wait`
+  const log = openSync(join(dir, 'log'), 'a')
+  const flags = ['--mount', '--uts', '--pid', '--fork', '--mount-proc', '--kill-child']
+  daemons.push(spawn('unshare', [...flags, 'sh', '-c', script], { stdio: ['ignore', log, log] }))
+  await until(`libvirt on ${peer}`, () => existsSync(join(dir, 'libvirt-sock')))
+  await virsh(peer, 'version')
+}
+
+async function users(): Promise<string> {
+  const volumes = await api().call('volume.list', { query: { usage: false, current: true } })
+  const own = volumes.filter(one => one.name !== 'demo')
+  return own
+    .map(one => `${one.name}:${one.attachments.map(held => held.peer)}${one.handover ? '+' : ''}`)
+    .join(' ')
+}
+
+async function keepsWriting(peer: string): Promise<void> {
+  const uri = `nbd+unix:///boot?socket=${peerPaths(demo.peer(peer).dir).nbdSocket}`
+  const first = await countedSectors(uri, demo.dir)
+  await until('further writes', async () => (await countedSectors(uri, demo.dir)) > first + 5)
+}
+
+function migrate(from: string, to: string, ...more: string[]): Promise<string> {
+  return virsh(from, 'migrate', '--live', 'vm', uriOf(to), '--listen-address', '127.0.0.1', ...more)
+}
+
+before(test, async () => {
+  await demo.up()
+  for (const name of ['boot', 'data']) await createVolume(api(), name, 16 * 2 ** 20)
+  const { id, uri } = await api().call('export.create', { body: { volume: 'boot', kind: 'nbd' } })
+  await tool(
+    'qemu-img',
+    'convert',
+    '-n',
+    '-f',
+    'raw',
+    '-O',
+    'raw',
+    await buildCountingGuest(demo.dir),
+    uri,
+  )
+  await api().call('export.delete', { params: { id }, query: { force: true } })
+  writeFileSync(join(demo.dir, 'vm.xml'), domain('vm', 1))
+  writeFileSync(join(demo.dir, 'other.xml'), domain('other', 2))
+  await Promise.all(['p1', 'p2'].map(startHost))
+})
+
+test.after(async () => {
+  for (const daemon of daemons) daemon.kill('SIGKILL')
+  await hosts.close()
+  await demo.down()
+})
+
+test('a domain starts with its volumes, but not a second time', async () => {
+  await virsh('p1', 'create', join(demo.dir, 'vm.xml'))
+  await keepsWriting('p1')
+  assert.match(
+    await failure(virsh('p2', 'create', join(demo.dir, 'vm.xml'))),
+    'boot is exported on p1',
+  )
+  assert.match(
+    await failure(virsh('p1', 'create', join(demo.dir, 'other.xml'))),
+    'in use by domain 1111',
+  )
+  assert.is(await users(), 'boot:p1 data:p1')
+  await keepsWriting('p1')
+})
+
+test('a failed migration leaves the volumes with the source', async () => {
+  // The destination listens on another address, so the migration fails after its hooks have run.
+  assert.match(await failure(migrate('p1', 'p2', '--migrateuri', 'tcp://127.0.0.2')), 'refused')
+  await until('the release on p2', async () => (await users()) === 'boot:p1 data:p1')
+  await keepsWriting('p1')
+})
+
+test('the guest migrates twice, and loses no write', async () => {
+  for (const [from, to] of [
+    ['p1', 'p2'],
+    ['p2', 'p1'],
+  ] as const) {
+    await migrate(from, to, '--migrateuri', 'tcp://127.0.0.1')
+    await until(`the release on ${from}`, async () => (await users()) === `boot:${to} data:${to}`)
+    await keepsWriting(to)
+  }
+  await virsh('p1', 'destroy', 'vm')
+  await until('the release on p1', async () => (await users()) === 'boot: data:')
+  const { uri } = await api().call('export.create', { body: { volume: 'boot', kind: 'nbd' } })
+  assert.ok((await countedSectors(uri, demo.dir, true)) > 25)
+})
+
+test('the shipped script passes its arguments on, and ignores a domain without volumes', async () => {
+  const script = join(packageRoot, 'integrations/libvirt/shoal')
+  const line = `echo '<domain/>' | PATH=${dirname(shoalPath)}:$PATH ${script} -vm prepare begin -`
+  assert.is(await tool('sh', '-c', line), '')
+})
+
+test.run()

@@ -1,0 +1,36 @@
+// Which disks of a domain the libvirt hook treats as Shoal's.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { parseDomain } from '../../../src/hypervisors/libvirt.ts'
+
+const test = suite('libvirt hook')
+
+test('it finds links and sockets of their own, and ignores other disks', () => {
+  const nbd = (socket: string) => `<source protocol='nbd'><host socket='${socket}'/></source>`
+  const sources = [
+    "<source dev='/dev/shoal/a'/>",
+    nbd('/run/nbd.d/b.sock'),
+    "<source dev='/dev/shoal2/c'/>",
+    "<source file='/dev/shoal/d'/>",
+    nbd('/run/nbd.sock'),
+    '',
+  ]
+  const disks = sources.map(one => `<disk>${one}</disk>`).join('')
+  assert.equal(
+    parseDomain(`<domain><uuid>1</uuid><devices>${disks}</devices></domain>`, '/dev/shoal'),
+    {
+      uuid: '1',
+      disks: [
+        { volume: 'a', socket: null },
+        { volume: 'b', socket: '/run/nbd.d/b.sock' },
+      ],
+    },
+  )
+})
+
+test('other input is an error, and not a domain without disks', () => {
+  for (const xml of ['', '<network/>'])
+    assert.throws(() => parseDomain(xml, '/dev/shoal'), /not the XML/)
+})
+
+test.run()
