@@ -1,0 +1,1 @@
+"""The OpenStack Cinder volume driver for Shoal."""

@@ -1,0 +1,340 @@
+"""The Cinder volume driver for Shoal (docs/operating/openstack.md).
+
+It keeps no state: a volume's name follows from its ID. A connection attaches the volume on the
+peer of the connector's host, where Nova and os-brick then use it as a local block device.
+"""
+
+import time
+
+from cinder import context as cinder_context
+from cinder import coordination, exception, interface, objects
+from cinder.objects import fields
+from cinder.volume import configuration, driver, volume_types
+from oslo_config import cfg
+from oslo_log import log
+from oslo_utils import units
+
+from shoal_cinder.client import Client, ShoalError, path_of
+
+LOG = log.getLogger(__name__)
+
+OPTIONS = [
+    cfg.ListOpt('shoal_servers', default=[],
+                help='Addresses of peers, as https://HOST:8440. They are tried in turn.'),
+    cfg.StrOpt('shoal_token', secret=True, help='An API token with the role operator.'),
+    cfg.StrOpt('shoal_ca_file', help='A file with the output of "shoal cluster ca".'),
+    cfg.StrOpt('shoal_prefix', default='volume-', regex=r'^[a-z0-9][a-z0-9._-]{0,26}$',
+               help='The start of the names of the volumes. Never change it afterwards.'),
+    cfg.StrOpt('shoal_policy', default='default',
+               help='The policy of volumes whose type has no extra spec shoal:policy.'),
+    cfg.DictOpt('shoal_peer_map', default={},
+                help='HOST:PEER pairs, for the hosts whose peer has another name.'),
+]
+cfg.CONF.register_opts(OPTIONS, group=configuration.SHARED_CONF_GROUP)
+
+EXTRA_SPECS = ('shoal:policy',)
+CURRENT = {'usage': 'false', 'current': 'true'}
+# A device can stay open for a moment after its user has gone.
+RELEASE_ATTEMPTS = 10
+RELEASE_PAUSE_S = 0.5
+# The snapshots for the clone of a group expire if the service dies before it deletes them.
+TEMPORARY_MS = 600_000
+
+
+@interface.volumedriver
+class ShoalDriver(driver.VolumeDriver):
+    """Provides Cinder's volumes, snapshots and groups from a Shoal cluster."""
+
+    VERSION = '0.1.0'
+    SUPPORTS_ACTIVE_ACTIVE = True
+
+    def __init__(self, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.configuration.append_config_values(OPTIONS)
+        self._api = None
+
+    @staticmethod
+    def get_driver_options():
+        return OPTIONS
+
+    def do_setup(self, context):
+        config = self.configuration
+        for name in ('shoal_servers', 'shoal_token'):
+            if not config.safe_get(name):
+                raise exception.InvalidConfigurationValue(option=name, value='')
+        self._api = Client(config.shoal_servers, config.shoal_token, config.shoal_ca_file)
+
+    def check_for_setup_error(self):
+        self._api.call('GET', path_of('policies', self.configuration.shoal_policy))
+        # This fails if the token is limited to another prefix.
+        query = {'prefix': self.configuration.shoal_prefix, 'limit': 1, 'usage': 'false'}
+        self._api.call('GET', '/v1/volumes', query=query)
+
+    def _update_volume_stats(self):
+        config = self.configuration
+        policies = self._api.call('GET', '/v1/capacity')['policies']
+        space = next((one for one in policies if one['name'] == config.shoal_policy), {})
+        free, used = (space.get(key) or 0 for key in ('available', 'used'))
+        self._stats = {
+            'volume_backend_name': config.safe_get('volume_backend_name') or 'shoal',
+            'vendor_name': 'Shoal',
+            'driver_version': self.VERSION,
+            'storage_protocol': 'shoal',
+            'total_capacity_gb': round((free + used) / units.Gi, 2),
+            'free_capacity_gb': round(free / units.Gi, 2),
+            'provisioned_capacity_gb': round(space.get('provisioned', 0) / units.Gi, 2),
+            'reserved_percentage': config.safe_get('reserved_percentage'),
+            'max_over_subscription_ratio': config.safe_get('max_over_subscription_ratio'),
+            'thin_provisioning_support': True,
+            'thick_provisioning_support': False,
+            'sparse_copy_volume': True,
+            'multiattach': True,
+            'consistent_group_snapshot_enabled': True,
+            # Nova does not tell a guest that a local disk has grown.
+            'online_extend_support': False,
+        }
+
+    # Volumes.
+
+    def _name(self, volume):
+        """A migrated volume keeps its name on the back end, which `name_id` records."""
+        return self.configuration.shoal_prefix + volume.name_id
+
+    def _policy(self, extra_specs):
+        for key in extra_specs:
+            if key.startswith('shoal:') and key not in EXTRA_SPECS:
+                raise exception.InvalidVolumeType(reason=f'unknown extra spec {key}')
+        return extra_specs.get('shoal:policy', self.configuration.shoal_policy)
+
+    def _settings(self, volume):
+        type_id = volume.volume_type_id
+        specs = volume_types.get_volume_type_extra_specs(type_id) if type_id else {}
+        return {
+            'size': volume.size * units.Gi,
+            'policy': self._policy(specs),
+            'shared': bool(volume.multiattach),
+            'labels': {'cinder.project': volume.project_id or ''},
+            'if_absent': True,
+        }
+
+    def _show(self, volume):
+        return self._api.call('GET', path_of('volumes', self._name(volume)), query=CURRENT)
+
+    def create_volume(self, volume):
+        body = {'name': self._name(volume), **self._settings(volume)}
+        self._api.call('POST', '/v1/volumes', body)
+
+    def _clone(self, volume, collection, source):
+        """Cinder records the requested size, and does not extend the clone afterwards."""
+        body = {'names': [self._name(volume)], **self._settings(volume)}
+        self._api.call('POST', path_of(collection, source, 'clones'), body)
+
+    def create_cloned_volume(self, volume, src_vref):
+        self._clone(volume, 'volumes', self._name(src_vref))
+
+    def create_volume_from_snapshot(self, volume, snapshot):
+        self._clone(volume, 'snapshots', self._snapshot_name(snapshot))
+
+    def extend_volume(self, volume, new_size):
+        path = path_of('volumes', self._name(volume), 'resize')
+        self._api.call('POST', path, {'size': new_size * units.Gi})
+
+    def delete_volume(self, volume):
+        name = self._name(volume)
+        path = path_of('volumes', name)
+        found = self._api.call_unless_absent('GET', path, query=CURRENT)
+        if found is None:
+            return
+        try:
+            # A connection whose reply was lost leaves an attachment that Cinder does not know.
+            for attachment in found['attachments']:
+                self._release(name, attachment['peer'], force=False)
+            self._api.call_unless_absent('DELETE', path, query={'if_id': found['id']})
+        except ShoalError as error:
+            if error.reason not in ('busy', 'refused'):
+                raise
+            LOG.warning('Cannot delete %s: %s', name, error)
+            raise exception.VolumeIsBusy(volume_name=name) from error
+
+    def retype(self, context, volume, new_type, diff, host):
+        """Returns False if Cinder has to copy the volume instead."""
+        if host['host'].split('#')[0] != volume.host.split('#')[0]:
+            return False
+        policy = self._policy(new_type['extra_specs'])
+        if policy == self._show(volume)['policy']:
+            return True
+        try:
+            path = path_of('volumes', self._name(volume), 'policy')
+            self._api.call('POST', path, {'policy': policy})
+        except ShoalError as error:
+            if error.reason not in ('bad_request', 'conflict', 'denied', 'refused'):
+                raise
+            LOG.info('Cannot change the policy of %s in place: %s', volume.id, error)
+            return False
+        return True
+
+    # Snapshots.
+
+    def _snapshot_name(self, snapshot):
+        return f'{self._name(snapshot.volume)}@snapshot-{snapshot.id}'
+
+    def _take_snapshots(self, names, keep_ms=None):
+        body = {'snapshots': names, 'keep_ms': keep_ms, 'if_absent': True}
+        self._api.call('POST', '/v1/snapshots', body)
+
+    def _delete_snapshot(self, name):
+        try:
+            self._api.call_unless_absent('POST', '/v1/snapshots/delete', {'snapshots': [name]})
+        except ShoalError as error:
+            if error.reason not in ('busy', 'refused'):
+                raise
+            LOG.warning('Cannot delete %s: %s', name, error)
+            raise exception.SnapshotIsBusy(snapshot_name=name) from error
+
+    def create_snapshot(self, snapshot):
+        self._take_snapshots([self._snapshot_name(snapshot)])
+
+    def delete_snapshot(self, snapshot):
+        self._delete_snapshot(self._snapshot_name(snapshot))
+
+    def snapshot_revert_use_temp_snapshot(self):
+        """A rollback is atomic, so it needs no safety copy."""
+        return False
+
+    def revert_to_snapshot(self, context, volume, snapshot):
+        self._api.call('POST', path_of('snapshots', self._snapshot_name(snapshot), 'rollback'), {})
+
+    # Groups. Shoal can snapshot any volumes at one instant, so it needs no record of a group.
+
+    def create_group(self, context, group):
+        return {'status': fields.GroupStatus.AVAILABLE}
+
+    def update_group(self, context, group, add_volumes=None, remove_volumes=None):
+        return None, None, None
+
+    def delete_group(self, context, group, volumes):
+        for volume in volumes:
+            self.delete_volume(volume)
+        return None, None
+
+    def create_group_snapshot(self, context, group_snapshot, snapshots):
+        if snapshots:
+            self._take_snapshots([self._snapshot_name(one) for one in snapshots])
+        return None, None
+
+    def delete_group_snapshot(self, context, group_snapshot, snapshots):
+        for snapshot in snapshots:
+            self.delete_snapshot(snapshot)
+        return None, None
+
+    def create_group_from_src(self, context, group, volumes, group_snapshot=None,
+                              snapshots=None, source_group=None, source_vols=None):
+        """Cinder passes the sources in the order of `volumes`."""
+        sources = [self._snapshot_name(one) for one in snapshots or []]
+        temporary = [f'{self._name(one)}@group-{group.id}' for one in source_vols or []]
+        if temporary:
+            self._take_snapshots(temporary, TEMPORARY_MS)
+        try:
+            for volume, source in zip(volumes, sources or temporary):
+                self._clone(volume, 'snapshots', source)
+        finally:
+            for name in temporary:
+                self._delete_snapshot(name)
+        return None, None
+
+    # Connections.
+
+    def ensure_export(self, context, volume):
+        """The peers restore their attachments by themselves."""
+
+    def create_export(self, context, volume, connector):
+        """A volume needs no export before it is attached."""
+
+    def remove_export(self, context, volume):
+        """`terminate_connection` has done everything."""
+
+    def validate_connector(self, connector):
+        if not connector.get('host'):
+            raise exception.InvalidConnectorException(missing='host')
+
+    def _peers(self):
+        return {peer['name']: peer for peer in self._api.call('GET', '/v1/peers')}
+
+    def _peer_of(self, connector, peers):
+        """Returns the name of the connector's peer, or None if it has no host."""
+        host = (connector or {}).get('host')
+        if not host:
+            return None
+        if host in self.configuration.shoal_peer_map:
+            return self.configuration.shoal_peer_map[host]
+        return host.lower() if host.lower() in peers else host.lower().split('.')[0]
+
+    @staticmethod
+    def _attachments(volume):
+        """The volume object may be older than the lock that the caller holds."""
+        context = cinder_context.get_admin_context()
+        records = objects.VolumeAttachmentList.get_all_by_volume_id(context, volume.id)
+        return [one for one in records if one.attach_status != fields.VolumeAttachStatus.DETACHED]
+
+    def _is_migrating(self, volume, source, target, peers):
+        """Whether one instance has an attachment on `source`, and another that is for `target`."""
+        def instances_on(*names):
+            return {one.instance_uuid for one in records
+                    if one.instance_uuid and self._peer_of(one.connector, peers) in names}
+        records = self._attachments(volume)
+        return bool(instances_on(source) & instances_on(target, None))
+
+    @coordination.synchronized('shoal-{volume.id}')
+    def initialize_connection(self, volume, connector):
+        name, peers = self._name(volume), self._peers()
+        peer = self._peer_of(connector, peers)
+        if peer not in peers:
+            raise ShoalError('not_found', f'host {connector["host"]} is not a peer; join it with '
+                             '"shoal cluster join --client", or add it to shoal_peer_map')
+        found = self._show(volume)
+        if found['shared'] != bool(volume.multiattach):
+            # A retype has changed the flag.
+            body = {'shared': bool(volume.multiattach)}
+            self._api.call('POST', path_of('volumes', name, 'settings'), body)
+        request = {'volume': name, 'no_probe': True}
+        for holder in (one['peer'] for one in found['attachments'] if one['peer'] != peer):
+            if volume.multiattach or not self._is_migrating(volume, holder, peer, peers):
+                continue
+            if peers[holder]['state'] == 'down':
+                # This is an evacuation.
+                self._release(name, holder, force=True)
+            else:
+                request['handover_from'] = holder
+        device = self._api.call('POST', '/v1/devices', request, peer=peer)
+        data = {'device_path': device['device'], 'discard': True}
+        return {'driver_volume_type': 'local', 'data': data}
+
+    @coordination.synchronized('shoal-{volume.id}')
+    def terminate_connection(self, volume, connector, force=False, **kwargs):
+        """Returns True if another attachment still uses the device."""
+        name = self._name(volume)
+        if not connector:
+            found = self._api.call_unless_absent('GET', path_of('volumes', name), query=CURRENT)
+            for attachment in found['attachments'] if found else []:
+                self._release(name, attachment['peer'], force=True)
+            return False
+        peers = self._peers()
+        peer = self._peer_of(connector, peers)
+        users = [one.connector for one in self._attachments(volume)
+                 if self._peer_of(one.connector, peers) == peer]
+        # Cinder's own connections, as for the copy of an image, have no record.
+        if len(users) > (1 if connector in users else 0):
+            return True
+        self._release(name, peer, force)
+        return False
+
+    def _release(self, name, peer, force):
+        for attempts_left in reversed(range(RELEASE_ATTEMPTS)):
+            body = {'peer': peer, 'force': force and attempts_left == 0}
+            try:
+                self._api.call_unless_absent('POST', path_of('volumes', name, 'release'), body)
+                return
+            except ShoalError as error:
+                if error.reason != 'busy' or attempts_left == 0:
+                    raise
+            time.sleep(RELEASE_PAUSE_S)

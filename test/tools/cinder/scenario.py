@@ -1,0 +1,323 @@
+"""Drives the Shoal driver through Cinder's real volume manager, and reads and writes the volumes
+through os-brick. test/e2e/platforms/cinder.long.test.ts runs it against a real cluster.
+
+Usage: scenario.py CONFIG_FILE SHOAL_COMMAND [unittest arguments]
+
+Only the image service is a stand-in. The rows that Cinder's API service would create are created here.
+"""
+
+import json
+import mmap
+import os
+import subprocess
+import sys
+import unittest
+import uuid
+from unittest import mock
+
+from cinder import objects
+
+objects.register_all()
+
+from cinder import context, coordination, exception, privsep, rpc  # noqa: E402
+from cinder.common import config  # noqa: E402
+from cinder.db import migration  # noqa: E402
+from cinder.volume import group_types, manager, volume_types  # noqa: E402
+from os_brick import privileged  # noqa: E402
+from os_brick.initiator import connector as brick  # noqa: E402
+from oslo_log import log  # noqa: E402
+
+CONFIG_FILE, SHOAL = sys.argv[1:3]
+MIB = 2 ** 20
+GIB = 2 ** 30
+OWNER = {'project_id': 'project', 'user_id': 'user'}
+
+config.CONF(['--config-file', CONFIG_FILE], project='cinder')
+log.setup(config.CONF, 'cinder')
+rpc.init(config.CONF)
+migration.db_sync()
+coordination.COORDINATOR.start()
+for privileges in (privsep.sys_admin_pctxt, privileged.default):
+    privileges.set_client_mode(False)
+CTX = context.RequestContext(is_admin=True, **OWNER)
+
+
+def start_manager(section):
+    host = f'controller@{section}'
+    service = objects.Service(CTX, host=host, binary='cinder-volume', topic='cinder-volume',
+                              rpc_current_version=manager.VolumeManager.RPC_API_VERSION,
+                              object_current_version=objects.base.OBJ_VERSIONS.get_current())
+    service.create()
+    started = manager.VolumeManager(service_name=section, host=host)
+    started.init_host(service_id=service.id)
+    return started
+
+
+MANAGER = start_manager('shoal')
+
+
+def shoal(*args):
+    return json.loads(subprocess.check_output([SHOAL, *args, '--json']))
+
+
+def record_of(volume):
+    """Returns what the cluster has, without the driver's help."""
+    return shoal('volume', 'show', f'volume-{volume.id}')
+
+
+def peers_of(volume):
+    return sorted(one['peer'] for one in record_of(volume)['attachments'])
+
+
+def new_type(**specs):
+    return volume_types.create(CTX, str(uuid.uuid4()), specs)['id']
+
+
+DEFAULT_TYPE = new_type()
+
+
+def new_row(size=1, volume_type_id=DEFAULT_TYPE, **more):
+    volume = objects.Volume(CTX, size=size, volume_type_id=volume_type_id, status='creating',
+                            host='controller@shoal#shoal', attach_status='detached',
+                            availability_zone='nova', **OWNER, **more)
+    volume.create()
+    return volume
+
+
+def create(image_id=None, **columns):
+    volume = new_row(**columns)
+    spec = objects.RequestSpec(image_id=image_id)
+    MANAGER.create_volume(CTX, volume, request_spec=spec, allow_reschedule=False)
+    volume.refresh()
+    assert volume.status == 'available', volume.status
+    return volume
+
+
+def new_snapshot_row(volume, **more):
+    snapshot = objects.Snapshot(CTX, volume_id=volume.id, volume_size=volume.size, **OWNER,
+                                volume_type_id=volume.volume_type_id, status='creating', **more)
+    snapshot.create()
+    return snapshot
+
+
+def take_snapshot(volume):
+    snapshot = new_snapshot_row(volume)
+    MANAGER.create_snapshot(CTX, snapshot)
+    return snapshot
+
+
+class Attachment:
+    """What Nova does with a volume on one host."""
+
+    def __init__(self, volume, host, instance=None):
+        self.volume = volume
+        self.row = objects.VolumeAttachment(CTX, volume_id=volume.id, attach_status='reserved',
+                                            instance_uuid=instance or str(uuid.uuid4()),
+                                            attach_mode='rw')
+        self.row.create()
+        try:
+            info = MANAGER.attachment_update(CTX, volume, {'host': host}, self.row.id)
+        except Exception:
+            self.row.destroy()
+            raise
+        connector = brick.InitiatorConnector.factory(info['driver_volume_type'], None)
+        self.path = connector.connect_volume(info)['path']
+
+    def write(self, byte, offset=0):
+        with mmap.mmap(-1, MIB) as buffer:
+            buffer.write(bytes([byte]) * MIB)
+            self._transfer(os.pwritev, buffer, offset)
+
+    def read(self, offset=0):
+        """Returns the byte that fills one MiB."""
+        with mmap.mmap(-1, MIB) as buffer:
+            self._transfer(os.preadv, buffer, offset)
+            (byte,) = set(buffer.read())
+            return byte
+
+    def _transfer(self, call, buffer, offset):
+        file = os.open(self.path, os.O_RDWR | os.O_DIRECT)
+        try:
+            assert call(file, [buffer], offset) == MIB
+        finally:
+            os.close(file)
+
+    def close(self):
+        MANAGER.attachment_delete(CTX, self.row.id, self.volume)
+        self.volume.finish_detach(self.row.id)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+
+def fill(volume, byte):
+    with Attachment(volume, 'p1') as disk:
+        disk.write(byte)
+    return volume
+
+
+def content(volume, offset=0):
+    with Attachment(volume, 'p2.example.org') as disk:
+        return disk.read(offset)
+
+
+class Images:
+    """An image service with one raw image, which records its downloads and uploads."""
+
+    def __init__(self):
+        self.id, self.downloads, self.uploaded = str(uuid.uuid4()), 0, None
+        self.temp_images = None
+
+    def show(self, _context, image_id):
+        return {'id': image_id, 'size': MIB, 'virtual_size': MIB, 'disk_format': 'raw',
+                'container_format': 'bare', 'status': 'active', 'properties': {},
+                'updated_at': CTX.timestamp.replace(microsecond=0)}
+
+    def get_location(self, *_):
+        return None, None
+
+    def download(self, _context, _image_id, data):
+        self.downloads += 1
+        data.write(b'\x09' * MIB)
+
+    def update(self, _context, _image_id, _meta, data, **_):
+        self.uploaded = data.read(MIB)
+
+
+class Scenario(unittest.TestCase):
+    def test_statistics(self):
+        stats = MANAGER.driver.get_volume_stats(refresh=True)
+        self.assertGreater(stats['free_capacity_gb'], 0)
+        self.assertLessEqual(stats['free_capacity_gb'], stats['total_capacity_gb'])
+
+    def test_snapshot_clone_revert_extend_delete(self):
+        volume = fill(create(), 1)
+        snapshot = take_snapshot(volume)
+        fill(volume, 2)
+        restored = create(size=2, snapshot_id=snapshot.id)
+        clone = create(size=3, source_volid=volume.id)
+        self.assertEqual([record_of(one)['size'] for one in (restored, clone)], [2 * GIB, 3 * GIB])
+        volume.update({'status': 'reverting'})
+        volume.save()
+        snapshot.update({'status': 'restoring'})
+        snapshot.save()
+        MANAGER.revert_to_snapshot(CTX, volume, snapshot)
+        MANAGER.extend_volume(CTX, volume, 2, [])
+        self.assertEqual([content(volume), content(volume, 2 * GIB - MIB)], [1, 0])
+        MANAGER.delete_snapshot(CTX, snapshot)
+        MANAGER.delete_volume(CTX, volume)
+        MANAGER.driver.delete_volume(volume)
+        self.assertEqual([content(restored), content(clone)], [1, 2])
+        self.assertNotIn(f'volume-{volume.id}', [one['name'] for one in shoal('volume', 'list')])
+
+    def test_live_migration_but_no_second_instance(self):
+        volume, instance = create(), str(uuid.uuid4())
+        source = Attachment(volume, 'p1', instance)
+        self.assertRaisesRegex(exception.VolumeBackendAPIException, 'on p1', Attachment, volume, 'p2')
+        with Attachment(volume, 'p2', instance) as target:
+            source.write(3)
+            self.assertEqual(target.read(), 3)
+            source.close()
+            target.write(4)
+            self.assertEqual((peers_of(volume), record_of(volume)['shared']), (['p2'], False))
+        self.assertEqual((content(volume), peers_of(volume)), (4, []))
+
+    def test_multiattach(self):
+        volume = create(multiattach=True)
+        with Attachment(volume, 'p1') as first, Attachment(volume, 'p2') as remote:
+            Attachment(volume, 'p1').close()
+            first.write(5)
+            self.assertEqual(remote.read(), 5)
+        self.assertEqual(peers_of(volume), [])
+
+    def test_forced_detach_from_all_hosts(self):
+        volume = create(multiattach=True)
+        for host in ('p1', 'p2'):
+            Attachment(volume, host)
+        MANAGER.terminate_connection(CTX, volume.id, None, force=True)
+        self.assertEqual(peers_of(volume), [])
+
+    def test_groups(self):
+        group_type = group_types.create(CTX, 'consistent', {'consistent_group_snapshot_enabled': '<is> True'})
+
+        def new_group(**more):
+            group = objects.Group(CTX, host='controller@shoal#shoal', status='creating', **OWNER,
+                                  group_type_id=group_type['id'], volume_type_ids=[DEFAULT_TYPE],
+                                  availability_zone='nova', **more)
+            group.create()
+            return group
+
+        group = new_group()
+        MANAGER.create_group(CTX, group)
+        volumes = [fill(create(group_id=group.id), byte) for byte in (6, 7)]
+        taken = objects.GroupSnapshot(CTX, group_id=group.id, group_type_id=group_type['id'], **OWNER)
+        taken.create()
+        snapshots = [new_snapshot_row(one, group_snapshot_id=taken.id) for one in volumes]
+        MANAGER.create_group_snapshot(CTX, taken)
+        instants = {shoal('snapshot', 'list', f'volume-{one.id}')[0]['group'] for one in volumes}
+        self.assertEqual(len(instants), 1)
+        fill(volumes[0], 8)
+        restored, cloned = new_group(group_snapshot_id=taken.id), new_group(source_group_id=group.id)
+        copies = [new_row(group_id=restored.id, snapshot_id=one.id) for one in snapshots]
+        copies += [new_row(group_id=cloned.id, source_volid=one.id) for one in volumes]
+        MANAGER.create_group_from_src(CTX, restored, group_snapshot=taken)
+        MANAGER.create_group_from_src(CTX, cloned, source_group=group)
+        MANAGER.delete_group_snapshot(CTX, taken)
+        self.assertEqual(record_of(volumes[0])['snapshots'], [])
+        MANAGER.delete_group(CTX, group)
+        self.assertEqual([content(one) for one in copies], [6, 7, 8, 7])
+
+    def test_image_cache(self):
+        images = Images()
+        with mock.patch('cinder.image.glance.get_remote_image_service', return_value=(images, images.id)):
+            first, second = (create(image_id=images.id, size=size) for size in (1, 2))
+        self.assertEqual((images.downloads, content(first), content(second)), (1, 9, 9))
+        self.assertEqual(record_of(second)['size'], 2 * GIB)
+        self.assertIsNotNone(record_of(second)['parent'])
+
+    def test_upload_to_image(self):
+        images, volume = Images(), fill(create(), 12)
+        with mock.patch('cinder.image.glance.get_remote_image_service', return_value=(images, images.id)):
+            MANAGER.copy_volume_to_image(CTX, volume.id, images.show(CTX, images.id))
+        self.assertEqual((set(images.uploaded), peers_of(volume)), ({12}, []))
+
+    def test_policies(self):
+        volume = fill(create(volume_type_id=new_type(**{'shoal:policy': 'two'})), 10)
+        self.assertEqual(record_of(volume)['policy'], 'two')
+        MANAGER.retype(CTX, volume, DEFAULT_TYPE, {'host': volume.host, 'cluster_name': None, 'capabilities': {}})
+        record = record_of(volume)
+        self.assertEqual(record['conversion']['to'] if record['conversion'] else record['policy'], 'default')
+        self.assertEqual(content(volume), 10)
+
+    def test_bad_input(self):
+        def failure(specs, **columns):
+            with self.assertRaises(exception.CinderException) as caught:
+                create(volume_type_id=new_type(**specs), **columns)
+            return str(caught.exception)
+
+        self.assertIn('unknown extra spec', failure({'shoal:polcy': 'two'}))
+        self.assertIn('does not exist', failure({'shoal:policy': 'none'}))
+        self.assertIn('quota', failure({}, size=1000))
+        self.assertRaisesRegex(exception.VolumeBackendAPIException, 'not a peer', Attachment, create(), 'p9')
+
+    def test_unreachable_is_not_absent(self):
+        volume = create()
+        unreachable = manager.VolumeManager(service_name='unreachable', host='controller@unreachable').driver
+        unreachable.do_setup(CTX)
+        self.assertRaises(exception.VolumeBackendAPIException, unreachable.delete_volume, volume)
+
+    def test_zz_evacuation(self):
+        """This runs last, because it kills a peer."""
+        volume, instance = create(), str(uuid.uuid4())
+        source = Attachment(volume, 'p3', instance)
+        source.write(11)
+        shoal('demo', 'kill', 'p3', '--dir', os.environ['DEMO_DIR'])
+        with Attachment(volume, 'p2', instance) as target:
+            source.close()
+            self.assertEqual((target.read(), peers_of(volume)), (11, ['p2']))
+
+
+unittest.main(argv=[sys.argv[0], *sys.argv[3:]], warnings='ignore', verbosity=2)
