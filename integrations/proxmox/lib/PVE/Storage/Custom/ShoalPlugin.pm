@@ -1,0 +1,434 @@
+package PVE::Storage::Custom::ShoalPlugin;
+
+# The Proxmox VE storage plugin for Shoal (docs/operating/proxmox.md). It keeps no state, and calls the
+# daemon of its own node. A disk is a volume; a template is a volume with the snapshot `base`, through
+# which it is read and cloned.
+
+use strict;
+use warnings;
+
+use Digest::SHA qw(sha256_hex);
+use JSON::PP;
+use Time::HiRes qw(sleep);
+use Time::Local qw(timegm);
+
+use PVE::Storage::Custom::Shoal::Client;
+
+use parent qw(PVE::Storage::Plugin);
+
+my ($API_OLDEST, $API_NEWEST) = (10, 15);
+my $POLL_TIMEOUT_S = 5;
+my $PAGE_SIZE = 1000;
+my $ALIGN_BYTES = 4096;
+my $NAME_LENGTH_MAX = 63;
+my $BASE_SNAPSHOT = 'base';
+# A device can stay open for a moment after its user has gone.
+my ($RELEASE_ATTEMPTS, $RELEASE_PAUSE_S) = (20, 0.25);
+my %CURRENT = (usage => 'false', current => 'true');
+my $TRUE = JSON::PP::true;
+
+# Configuration.
+
+sub api {
+    my $host = PVE::Storage->can('APIVER') ? PVE::Storage::APIVER() : $API_NEWEST;
+    return $host >= $API_OLDEST && $host <= $API_NEWEST ? $host : $API_NEWEST;
+}
+
+sub type { return 'shoal' }
+
+sub plugindata {
+    return {
+        content => [{ images => 1, rootdir => 1 }, { images => 1 }],
+        format => [{ raw => 1 }, 'raw'],
+        'sensitive-properties' => {},
+    };
+}
+
+# A property that another plugin also declares would keep all of Proxmox's storage code from loading.
+sub properties {
+    my $text = sub { return { type => 'string', description => $_[0], @_[1 .. $#_] } };
+    return {
+        'shoal-policy' => $text->('The policy of new volumes.', default => 'default'),
+        'shoal-prefix' => $text->(
+            'The start of the names of the volumes. Each storage needs its own.',
+            pattern => '[a-z0-9][a-z0-9._-]{0,23}',
+        ),
+        'shoal-socket' => $text->("The daemon's API socket.", default => '/run/shoal/shoal.sock'),
+        'shoal-link-dir' => $text->("The daemon's device.link_dir.", default => '/dev/shoal'),
+    };
+}
+
+sub options {
+    my @optional = qw(shoal-policy shoal-socket shoal-link-dir nodes disable content shared bwlimit);
+    return { 'shoal-prefix' => { fixed => 1 }, map { $_ => { optional => 1 } } @optional };
+}
+
+# Proxmox would copy the disks of a migrating machine unless the storage is marked as shared.
+sub on_add_hook {
+    my ($class, $storeid, $scfg) = @_;
+    $scfg->{shared} //= 1;
+    return undef;
+}
+
+my sub call {
+    my ($scfg, @request) = @_;
+    my $socket = $scfg->{'shoal-socket'} // '/run/shoal/shoal.sock';
+    return PVE::Storage::Custom::Shoal::Client->new($socket)->call(@request);
+}
+
+my sub url {
+    my ($collection, $name, @action) = @_;
+    return join('/', '/v1', $collection, PVE::Storage::Custom::Shoal::Client::escape($name), @action);
+}
+
+my sub policy { return $_[0]->{'shoal-policy'} // 'default' }
+
+# Names.
+
+# Shoal has no capitals, so `A` becomes `_a`, and `_` becomes `__`. A name that is still invalid is
+# hashed, and only the label `pve.name` has the original.
+my sub encode {
+    my ($prefix, $name) = @_;
+    my $plain = $prefix . ($name =~ s/([A-Z_])/_\L$1/gr);
+    my $is_valid = $plain =~ /^[a-z0-9][a-z0-9._-]*\z/ && $plain !~ /-part\d+\z/;
+    return $plain if $is_valid && length($plain) <= $NAME_LENGTH_MAX;
+    return "${prefix}h." . substr(sha256_hex($name), 0, 32);
+}
+
+my sub decode {
+    my ($prefix, $name, $labels) = @_;
+    my $encoded = substr($name, length($prefix));
+    return $labels->{'pve.name'} // '' if $encoded =~ /^h\./;
+    return $encoded =~ s/_(.)/\U$1/gr;
+}
+
+sub parse_volname {
+    my ($class, $volname) = @_;
+    my ($base, $base_vmid, $name, $kind, $vmid) =
+        $volname =~ m{^(?:(base-(\d+)-[^\s/]+)/)?((vm|base)-(\d+)-[^\s/]+)\z}
+        or die "unable to parse the Shoal volume name '$volname'\n";
+    return ('images', $name, $vmid, $base, $base_vmid, $kind eq 'base' ? 1 : undef, 'raw');
+}
+
+my sub volume_of {
+    my ($scfg, $volname) = @_;
+    return encode($scfg->{'shoal-prefix'}, (__PACKAGE__->parse_volname($volname))[1]);
+}
+
+my sub snapshot_of {
+    my ($scfg, $volname, $snapname) = @_;
+    return volume_of($scfg, $volname) . '@' . encode('pve-', $snapname);
+}
+
+# Returns what is attached or cloned for a disk. Several nodes may read a template at once.
+my sub source_of {
+    my ($scfg, $volname, $snapname) = @_;
+    return snapshot_of($scfg, $volname, $snapname) if $snapname;
+    my $is_base = (__PACKAGE__->parse_volname($volname))[5];
+    return volume_of($scfg, $volname) . ($is_base ? "\@$BASE_SNAPSHOT" : '');
+}
+
+my sub device_of {
+    my ($scfg, $source) = @_;
+    return ($scfg->{'shoal-link-dir'} // '/dev/shoal') . "/$source";
+}
+
+sub path {
+    my ($class, $scfg, $volname, $storeid, $snapname) = @_;
+    my ($vtype, undef, $vmid) = $class->parse_volname($volname);
+    my $path = device_of($scfg, source_of($scfg, $volname, $snapname));
+    return wantarray ? ($path, $vmid, $vtype) : $path;
+}
+
+sub filesystem_path {
+    my ($class, $scfg, $volname, $snapname) = @_;
+    return $class->path($scfg, $volname, undef, $snapname);
+}
+
+# The storage.
+
+sub activate_storage { return 1 }
+
+sub deactivate_storage { return 1 }
+
+sub check_connection {
+    my ($class, $storeid, $scfg) = @_;
+    return eval { call($scfg, GET => '/v1/whoami', timeout => $POLL_TIMEOUT_S) } ? 1 : 0;
+}
+
+sub get_identity {
+    my ($class, $scfg) = @_;
+    return call($scfg, GET => '/v1/cluster')->{id} . "/$scfg->{'shoal-prefix'}";
+}
+
+sub status {
+    my ($class, $storeid, $scfg) = @_;
+    my $policies = call($scfg, GET => '/v1/capacity', timeout => $POLL_TIMEOUT_S)->{policies};
+    my ($space) = grep { $_->{name} eq policy($scfg) } @$policies;
+    die "shoal: policy " . policy($scfg) . " does not exist\n" if !$space;
+    my ($available, $used) = map { $space->{$_} // 0 } qw(available used);
+    return ($available + $used, $available, $used, 1);
+}
+
+my sub epoch_of {
+    my ($year, $month, $day, $hour, $minute, $second) = $_[0] =~ /(\d+)/g;
+    return timegm($second, $minute, $hour, $day, $month - 1, $year);
+}
+
+my sub list_all {
+    my ($scfg) = @_;
+    my %query = (%CURRENT, prefix => $scfg->{'shoal-prefix'}, active => 'true', limit => $PAGE_SIZE);
+    my @all;
+    while (1) {
+        $query{after} = @all ? $all[-1]->{id} : 0;
+        my $page = call($scfg, GET => '/v1/volumes', query => \%query, timeout => $POLL_TIMEOUT_S);
+        push @all, @$page;
+        return @all if @$page < $PAGE_SIZE;
+    }
+}
+
+sub list_images {
+    my ($class, $storeid, $scfg, $vmid, $vollist) = @_;
+    my @images;
+    for my $volume (list_all($scfg)) {
+        my $name = decode($scfg->{'shoal-prefix'}, $volume->{name}, $volume->{labels});
+        my ($owner) = $name =~ /^(?:vm|base)-(\d+)-/ or next;
+        my $base = $volume->{labels}->{'pve.base'};
+        my $volid = "$storeid:" . ($base ? "$base/$name" : $name);
+        next if $vollist ? !grep { $_ eq $volid } @$vollist : defined($vmid) && $owner ne $vmid;
+        my %image = (volid => $volid, vmid => $owner, format => 'raw', size => $volume->{size});
+        push @images, { %image, parent => $base, ctime => epoch_of($volume->{created_at}) };
+    }
+    return \@images;
+}
+
+# Disks.
+
+sub find_free_diskname {
+    my ($class, $storeid, $scfg, $vmid) = @_;
+    my @volids = map { $_->{volid} } @{ $class->list_images($storeid, $scfg, $vmid) };
+    my %is_taken = map { m{[:/](?:vm|base)-$vmid-disk-(\d+)\z} ? ($1 => 1) : () } @volids;
+    my $number = 0;
+    $number++ while $is_taken{$number};
+    return "vm-$vmid-disk-$number";
+}
+
+my sub aligned { return int(($_[0] + $ALIGN_BYTES - 1) / $ALIGN_BYTES) * $ALIGN_BYTES }
+
+my sub show {
+    my ($scfg, $volume, %options) = @_;
+    return call($scfg, GET => url(volumes => $volume), query => \%CURRENT, %options);
+}
+
+sub alloc_image {
+    my ($class, $storeid, $scfg, $vmid, $format, $name, $size_kib) = @_;
+    die "unsupported format '$format'\n" if $format ne 'raw';
+    $name ||= $class->find_free_diskname($storeid, $scfg, $vmid);
+    die "illegal name '$name'; it must be 'vm-$vmid-*'\n" if $name !~ /^vm-$vmid-/;
+    my %volume = (name => volume_of($scfg, $name), size => aligned($size_kib * 1024));
+    my $body = { %volume, policy => policy($scfg), labels => { 'pve.name' => $name } };
+    call($scfg, POST => '/v1/volumes', body => $body);
+    return $name;
+}
+
+# Without `force`, this fails while a reachable node has the device open.
+my sub release {
+    my ($scfg, $source, $peer) = @_;
+    my @request = ($scfg, POST => url(volumes => $source, 'release'), body => { peer => $peer });
+    for (2 .. $RELEASE_ATTEMPTS) {
+        return if call(@request, accept => 'busy');
+        sleep($RELEASE_PAUSE_S);
+    }
+    call(@request);
+}
+
+# Proxmox does not deactivate every disk that it has activated, on this node or on another.
+my sub release_snapshots {
+    my ($scfg, $volume, $only) = @_;
+    for my $snapshot (@{ call($scfg, GET => '/v1/snapshots', query => { %CURRENT, volume => $volume }) }) {
+        next if defined($only) && $snapshot->{name} ne $only;
+        release($scfg, $snapshot->{name}, $_->{peer}) for @{ $snapshot->{attached} };
+    }
+}
+
+my sub release_everywhere {
+    my ($scfg, $volume) = @_;
+    release($scfg, $volume->{name}, $_->{peer}) for @{ $volume->{attachments} };
+    release_snapshots($scfg, $volume->{name});
+    return { if_id => $volume->{id} };
+}
+
+sub free_image {
+    my ($class, $storeid, $scfg, $volname) = @_;
+    my $volume = show($scfg, volume_of($scfg, $volname), accept => 'not_found') or return undef;
+    my $same = release_everywhere($scfg, $volume);
+    call($scfg, DELETE => url(volumes => $volume->{name}), query => $same, accept => 'not_found');
+    return undef;
+}
+
+sub volume_size_info {
+    my ($class, $scfg, $storeid, $volname, $timeout) = @_;
+    my $volume = show($scfg, volume_of($scfg, $volname), timeout => $timeout);
+    my @details = ('raw', $volume->{used} // 0, $volume->{labels}->{'pve.base'});
+    return wantarray ? ($volume->{size}, @details, epoch_of($volume->{created_at})) : $volume->{size};
+}
+
+# QEMU grows the disk right after this call, so the device must have its new size by then.
+sub volume_resize {
+    my ($class, $scfg, $storeid, $volname, $size, $running, $snapname) = @_;
+    die "a snapshot cannot be resized\n" if $snapname;
+    my $name = volume_of($scfg, $volname);
+    # A rollback keeps the size, so the volume may be larger than Proxmox believes.
+    return 1 if show($scfg, $name)->{size} >= aligned($size);
+    call($scfg, POST => url(volumes => $name, 'resize'), body => { size => aligned($size) });
+    for (1 .. $RELEASE_ATTEMPTS) {
+        my ($device) = grep { $_->{volume} eq $name } @{ call($scfg, GET => '/v1/devices') };
+        return 1 if !$device || ($device->{size} // $size) >= $size;
+        die "shoal: $device->{resize_error}; the disk grows at its next start\n" if $device->{resize_error};
+        sleep($RELEASE_PAUSE_S);
+    }
+    die "shoal: the device of $name has not grown yet\n";
+}
+
+my sub rename_to {
+    my ($scfg, $volname, $name) = @_;
+    my $volume = show($scfg, volume_of($scfg, $volname));
+    my $same = release_everywhere($scfg, $volume);
+    my $renamed = volume_of($scfg, $name);
+    call($scfg, POST => url(volumes => $volume->{name}, 'rename'), query => $same, body => { name => $renamed });
+    my $labels = { labels => { 'pve.name' => $name } };
+    call($scfg, POST => url(volumes => $renamed, 'labels'), query => $same, body => $labels);
+    my $base = (__PACKAGE__->parse_volname($volname))[3];
+    return $base ? "$base/$name" : $name;
+}
+
+sub rename_volume {
+    my ($class, $scfg, $storeid, $volname, $vmid, $name) = @_;
+    $name ||= $class->find_free_diskname($storeid, $scfg, $vmid);
+    return "$storeid:" . rename_to($scfg, $volname, $name);
+}
+
+# The snapshot comes first, so that a template never lacks it.
+sub create_base {
+    my ($class, $storeid, $scfg, $volname) = @_;
+    my (undef, $name, undef, undef, undef, $is_base) = $class->parse_volname($volname);
+    die "$volname is already a template\n" if $is_base;
+    my $volume = volume_of($scfg, $volname);
+    release_everywhere($scfg, show($scfg, $volume));
+    my $body = { snapshots => ["$volume\@$BASE_SNAPSHOT"] };
+    # An interrupted attempt may have left an outdated one.
+    call($scfg, POST => '/v1/snapshots/delete', body => $body, accept => 'not_found');
+    call($scfg, POST => '/v1/snapshots', body => $body);
+    return rename_to($scfg, $volname, $name =~ s/^vm-/base-/r);
+}
+
+sub clone_image {
+    my ($class, $scfg, $storeid, $volname, $vmid, $snapname) = @_;
+    my (undef, $base, undef, undef, undef, $is_base) = $class->parse_volname($volname);
+    die "only a template or a snapshot can be cloned\n" if !$is_base && !$snapname;
+    my $name = $class->find_free_diskname($storeid, $scfg, $vmid);
+    my %labels = ('pve.name' => $name, $is_base ? ('pve.base' => $base) : ());
+    my $body = { names => [volume_of($scfg, $name)], policy => policy($scfg), labels => \%labels };
+    call($scfg, POST => url(snapshots => source_of($scfg, $volname, $snapname), 'clones'), body => $body);
+    return $is_base ? "$base/$name" : $name;
+}
+
+# Activation.
+
+# Only a live migration, which sets PVE_MIGRATED_FROM, may attach a disk beside the node that has it.
+sub activate_volume {
+    my ($class, $storeid, $scfg, $volname, $snapname) = @_;
+    my $source = source_of($scfg, $volname, $snapname);
+    my %request = (volume => $source, transient => $TRUE, no_probe => $TRUE);
+    if ($ENV{PVE_MIGRATED_FROM} && $source !~ /@/) {
+        my $self = call($scfg, GET => '/v1/cluster')->{peer};
+        my ($holder) = grep { $_->{peer} ne $self } @{ show($scfg, $source)->{attachments} };
+        $request{handover_from} = $holder->{peer} if $holder;
+    }
+    call($scfg, POST => '/v1/devices', body => \%request);
+    return 1;
+}
+
+sub deactivate_volume {
+    my ($class, $storeid, $scfg, $volname, $snapname) = @_;
+    my $source = source_of($scfg, $volname, $snapname);
+    release($scfg, $source, undef) if grep { $_->{volume} eq $source } @{ call($scfg, GET => '/v1/devices') };
+    return 1;
+}
+
+sub map_volume {
+    my ($class, $storeid, $scfg, $volname, $snapname) = @_;
+    $class->activate_volume($storeid, $scfg, $volname, $snapname);
+    return scalar $class->path($scfg, $volname, $storeid, $snapname);
+}
+
+sub unmap_volume { return shift->deactivate_volume(@_) }
+
+# Snapshots.
+
+sub volume_snapshot {
+    my ($class, $scfg, $storeid, $volname, $snapname) = @_;
+    my $body = { snapshots => [snapshot_of($scfg, $volname, $snapname)], labels => { 'pve.name' => $snapname } };
+    call($scfg, POST => '/v1/snapshots', body => $body);
+    return undef;
+}
+
+sub volume_snapshot_delete {
+    my ($class, $scfg, $storeid, $volname, $snapname) = @_;
+    my $snapshot = snapshot_of($scfg, $volname, $snapname);
+    release_snapshots($scfg, volume_of($scfg, $volname), $snapshot);
+    call($scfg, POST => '/v1/snapshots/delete', body => { snapshots => [$snapshot] }, accept => 'not_found');
+    return undef;
+}
+
+sub volume_rollback_is_possible {
+    my ($class, $scfg, $storeid, $volname, $snapname) = @_;
+    call($scfg, GET => url(snapshots => snapshot_of($scfg, $volname, $snapname)), query => \%CURRENT);
+    return 1;
+}
+
+sub volume_snapshot_rollback {
+    my ($class, $scfg, $storeid, $volname, $snapname) = @_;
+    my $volume = show($scfg, volume_of($scfg, $volname));
+    release($scfg, $volume->{name}, $_->{peer}) for @{ $volume->{attachments} };
+    call($scfg, POST => url(snapshots => snapshot_of($scfg, $volname, $snapname), 'rollback'), body => {});
+    return undef;
+}
+
+sub volume_snapshot_info {
+    my ($class, $scfg, $storeid, $volname) = @_;
+    my $query = { %CURRENT, volume => volume_of($scfg, $volname), label => 'pve.name' };
+    my %info;
+    for my $one (@{ call($scfg, GET => '/v1/snapshots', query => $query) }) {
+        my %details = (id => $one->{identity}, 'virtual-size' => $one->{size});
+        $info{ $one->{labels}->{'pve.name'} } = { %details, timestamp => epoch_of($one->{created_at}) };
+    }
+    return \%info;
+}
+
+# A snapshot is mounted read-only for the backup of a container, so its journal must be clean.
+sub volume_snapshot_needs_fsfreeze { return 1 }
+
+sub volume_qemu_snapshot_method { return 'storage' }
+
+my %STATES_WITH_FEATURE = (
+    snapshot => [qw(current snapshot)],
+    clone => [qw(base snapshot)],
+    template => [qw(current)],
+    copy => [qw(base current snapshot)],
+    sparseinit => [qw(base current)],
+    rename => [qw(current)],
+);
+
+sub volume_has_feature {
+    my ($class, $scfg, $feature, $storeid, $volname, $snapname) = @_;
+    my $state = $snapname ? 'snapshot' : ($class->parse_volname($volname))[5] ? 'base' : 'current';
+    return (grep { $_ eq $state } @{ $STATES_WITH_FEATURE{$feature} // [] }) ? 1 : undef;
+}
+
+# The base class would look for these attributes in files.
+sub get_volume_attribute { return undef }
+
+sub update_volume_attribute { die "Shoal volumes have no attribute '$_[4]'\n" }
+
+1;
