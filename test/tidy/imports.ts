@@ -49,6 +49,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/cli/transfer.ts': ['native'],
   'src/commands/csi.ts': ['csi'],
   'src/commands/libvirt-hook.ts': ['hypervisors'],
+  'src/commands/opennebula-driver.ts': ['hypervisors'],
   'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],

@@ -1,0 +1,75 @@
+import { text } from 'node:stream/consumers'
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../cli/base-command.ts'
+import { importImage, inspectImage } from '../cli/import-image.ts'
+import { ShoalError } from '../common/errors.ts'
+import type { Importer } from '../hypervisors/opennebula/datastore.ts'
+
+export default class OpennebulaDriver extends ShoalCommand {
+  static override summary = 'Run a datastore or transfer script of OpenNebula (preview)'
+  static override description =
+    "The scripts in OpenNebula's directories datastore/shoal and tm/shoal call this command on the " +
+    'front-end, with their own name, arguments and standard input. Images and disks become volumes, ' +
+    'which are attached on the host of their machine and handed over during a live migration.'
+  static override examples = [
+    '<%= config.bin %> opennebula-driver tm delete host1:/var/lib/one/datastores/0/7/disk.0 7 100',
+  ]
+  static override strict = false
+  static override args = {
+    kind: Args.string({
+      required: true,
+      description: 'kind of driver',
+      options: ['datastore', 'tm'],
+      ignoreStdin: true,
+    }),
+    script: Args.string({
+      required: true,
+      description: 'name of the script, followed by its arguments',
+      ignoreStdin: true,
+    }),
+  }
+  static override flags = {
+    'remotes-dir': Flags.string({
+      description: "OpenNebula's directory of drivers",
+      helpValue: 'PATH',
+      default: '/var/lib/one/remotes',
+    }),
+    'peer-map': Flags.string({
+      description: 'peers of the hosts whose name, up to its first dot, is not that of their peer',
+      helpValue: 'HOST=PEER,...',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, argv, flags } = await this.parse(OpennebulaDriver)
+    const api = this.localClient(flags)
+    // Imported lazily, so that other commands do not load the XML parser.
+    if (args.kind === 'tm') {
+      const { TransferScripts } = await import('../hypervisors/opennebula/transfer.ts')
+      const scripts = new TransferScripts(api, parsePeerMap(flags['peer-map'] ?? ''))
+      return scripts.run(args.script, argv.slice(2).map(String), () => text(process.stdin))
+    }
+    const { DatastoreScripts } = await import('../hypervisors/opennebula/datastore.ts')
+    const { parseImageAction } = await import('../hypervisors/opennebula/documents.ts')
+    const importer: Importer = async (file, format, volume, policy) => {
+      const image = await inspectImage(file, format, false)
+      const stream = { from: null, to: 'import', identities: null, size: image.size }
+      await importImage(api, image, { volume, policy, block_size: 512, ...stream }, false)
+      const body = { snapshots: [`${volume}@import`], force: false, dry_run: false }
+      await api.call('snapshot.delete', { body })
+    }
+    const action = parseImageAction(await text(process.stdin))
+    const scripts = new DatastoreScripts(api, action, flags['remotes-dir'], importer)
+    const output = await scripts.run(args.script)
+    this.print(flags.json, { output }, () => output)
+  }
+}
+
+function parsePeerMap(list: string): Map<string, string> {
+  const pairs = list.split(',').filter(Boolean)
+  const malformed = pairs.find(one => !/^[^=]+=[^=]+$/.test(one))
+  if (malformed === undefined) return new Map(pairs.map(one => one.split('=') as [string, string]))
+  throw new ShoalError('usage', `invalid entry "${malformed}" in --peer-map`, {
+    next: 'use the form HOST=PEER',
+  })
+}
