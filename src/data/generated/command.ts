@@ -2,6 +2,9 @@
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 import type {
   Address,
+  AlertNotification,
+  AlertRecord,
+  AlertTargetRecord,
   BackupRequest,
   BackupSchedule,
   BackupTargetRecord,
@@ -10,6 +13,7 @@ import type {
   DiskClass,
   DiskId,
   Domains,
+  DriveRecord,
   ExportEndpoint,
   ExportOwner,
   FailureDomain,
@@ -1249,6 +1253,54 @@ export type Command =
       /** The new value of each key. An absent value removes the label. */
       changes: { [key in string]: string | null }
     }
+  | {
+      /** Adds a recipient of alerts. */
+      type: 'add_alert_target'
+      /** The target, with a name that no other has. */
+      target: AlertTargetRecord
+    }
+  | {
+      /** Removes a recipient of alerts, and drops the deliveries that are pending for it. */
+      type: 'remove_alert_target'
+      /** The name of the target. */
+      name: string
+    }
+  | {
+      /** Replaces the silence of a health code. */
+      type: 'silence_alerts'
+      /** The health code, or `None` for the silence that covers all codes. */
+      code: string | null
+      /** The duration in ms; 0 ends the silence. */
+      for_ms: number
+      /** The operator's note. */
+      reason: string
+    }
+  | {
+      /** Replaces the active alerts, and queues the notification that announces the difference. */
+      type: 'record_alerts'
+      /** The current revision of the alerts, for compare-and-set. */
+      expected: number
+      /** The new active alerts. */
+      active: Array<AlertRecord>
+      /** `None` if the difference needs no announcement. */
+      notification: AlertNotification | null
+    }
+  | {
+      /** Records the result of an attempt to deliver a notification. */
+      type: 'record_alert_delivery'
+      /** The name of the target. */
+      target: string
+      /** The ID of the notification, which need not be retained. */
+      notification: string
+      /** Why the attempt failed, or `None` if it succeeded. */
+      failure: string | null
+    }
+  | {
+      /** Records the model and serial number of the drive that holds a disk. */
+      type: 'set_drive'
+      /** The disk and its drive. */
+      drive: DriveRecord
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -1831,6 +1883,8 @@ export type RejectionSubject =
   | 'voter'
   | 'map'
   | 'event'
+  | 'alert'
+  | 'alert_target'
   | 'scrub'
   | 'snapshot'
   | 'layer'

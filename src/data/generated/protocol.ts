@@ -11,6 +11,7 @@ import type {
 } from './command.ts'
 import type {
   Address,
+  AlertsRecord,
   ApiEndpointRecord,
   ApiTokenRecord,
   ClockRecord,
@@ -23,6 +24,7 @@ import type {
   Domains,
   DownDisk,
   DownPeer,
+  DriveRecord,
   DuplicatePeer,
   EventRecord,
   ExportRecord,
@@ -1229,6 +1231,10 @@ export type StateView = {
   sites: Sites
   /** The policy whose number of replicas the leader raises as peers are added. */
   automatic_policy: PolicyId | null
+  /** The alert targets, and what has been sent to them. */
+  alerts: AlertsRecord
+  /** The drives of the disks whose peers have identified them. */
+  drives: Array<DriveRecord>
   /** The limits for rebalancing. */
   movement: MovementRecord
   /** The operator's orders for the rebuild and for scrubs. */

@@ -12,6 +12,96 @@ export type Address = {
 /** The service behind an address. */
 export type AddressRole = 'data' | 'control' | 'gossip'
 
+/** A change of one health code. */
+export type AlertChange = {
+  /** What happened. */
+  kind: AlertChangeKind
+  /** The alert after the change, or before it if it has cleared. */
+  alert: AlertRecord
+}
+
+/** The ways in which a health code changes. */
+export type AlertChangeKind = 'appeared' | 'worsened' | 'cleared'
+
+/** The protocol and address of a target. The URL may contain credentials, so `Debug` omits it. */
+export type AlertChannel =
+  | {
+      kind: 'webhook'
+      /** An `http` or `https` URL. */
+      url: string
+    }
+  | {
+      kind: 'smtp'
+      /** The mail server, as an `smtp` or `smtps` URL. */
+      url: string
+      /** The sender's address. */
+      from: string
+      /** The recipients' addresses. */
+      to: Array<string>
+    }
+
+/** One message, which reports the changes that happened together. */
+export type AlertNotification = {
+  /** A random ID, by which a receiver can recognize a repeated delivery. */
+  id: string
+  /** When the changes were established, in ms of cluster time. */
+  time_ms: number
+  /** The changes, worst first. */
+  changes: Array<AlertChange>
+  /** The names of the targets that have yet to receive it. */
+  pending: Array<string>
+}
+
+/** The extent of the findings that have one health code. */
+export type AlertRecord = {
+  /** The health code. */
+  code: string
+  /** The highest severity of the findings. */
+  severity: Severity
+  /** The number of findings. */
+  count: number
+  /** Their description for the operator. */
+  message: string
+  /** The step to take next. */
+  next: string
+}
+
+/** A period in which changes of a health code are not announced. */
+export type AlertSilence = {
+  /** The health code, or `None` for all of them. */
+  code: string | null
+  /** The end, in ms of cluster time. */
+  until_ms: number
+  /** The operator's note. */
+  reason: string
+}
+
+/** A recipient of notifications. */
+export type AlertTargetRecord = {
+  /** Unique within the cluster. */
+  name: string
+  /** How notifications reach it. */
+  channel: AlertChannel
+  /** The lowest severity that it receives. */
+  severity: Severity
+  /** Why the latest delivery failed, or `None` if it succeeded. */
+  failure: string | null
+}
+
+/** Everything that a new leader needs to continue alerting without repeating a notification. */
+export type AlertsRecord = {
+  /** The targets, sorted by name. */
+  targets: Array<AlertTargetRecord>
+  /** The silences, of which some may have ended. There is at most one for each code. */
+  silences: Array<AlertSilence>
+  /** The number of times that `active` has been replaced, for compare-and-set. */
+  revision: number
+  /** The health codes that have been announced and have not cleared. */
+  active: Array<AlertRecord>
+  /** The most recent notifications, oldest first. */
+  notifications: Array<AlertNotification>
+}
+
 /** Where a peer serves the remote API, and with which certificate. */
 export type ApiEndpointRecord = {
   /** The peer that serves it. */
@@ -243,6 +333,10 @@ export type ClusterState = {
   sites: Sites
   /** The policy whose number of replicas the leader raises as peers are added. */
   automatic_policy: PolicyId | null
+  /** The alert targets, and what has been sent to them. */
+  alerts: AlertsRecord
+  /** The drives of the disks whose peers have identified them. */
+  drives: Array<DriveRecord>
   /** The limits for rebalancing. */
   movement: MovementRecord
   /** The operator's orders for the rebuild and for scrubs. */
@@ -398,6 +492,16 @@ export type DownPeer = {
   peer: PeerId
   /** The cluster time at which it went down. */
   since_ms: number
+}
+
+/** What is printed on the label of the drive that holds a disk. An unknown value is empty. */
+export type DriveRecord = {
+  /** The disk. */
+  disk: DiskId
+  /** The model of the drive. */
+  model: string
+  /** Its serial number. */
+  serial: string
 }
 
 /** A layer whose blocks are being freed. */

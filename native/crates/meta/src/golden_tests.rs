@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 159;
+const LAST_OF_LEVEL_1: u16 = 183;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -57,6 +57,7 @@ fn every_command() -> Vec<Command> {
         task_commands(),
         site_commands(),
         driver_commands(),
+        alert_commands(),
     ]
     .concat()
 }
@@ -236,6 +237,20 @@ fn driver_commands() -> Vec<Command> {
     ]
 }
 
+#[rustfmt::skip] // One line per command, so that the list reads as a table.
+fn alert_commands() -> Vec<Command> {
+    let notification = fixture::alert_notification("n1");
+    let active = vec![notification.changes[0].alert.clone()];
+    vec![
+        Command::AddAlertTarget { target: fixture::alert_target() },
+        Command::RemoveAlertTarget { name: "ops".into() },
+        Command::SilenceAlerts { code: Some("degraded".into()), for_ms: 5, reason: "r".into() },
+        Command::RecordAlerts { expected: 0, active, notification: Some(notification) },
+        Command::RecordAlertDelivery { target: "ops".into(), notification: "n1".into(), failure: Some("f".into()) },
+        Command::SetDrive { drive: Drive { disk: DiskId(2), model: "m".into(), serial: "s".into() } },
+    ]
+}
+
 fn report_replicas(disk: DiskId, copy: HeldReplica) -> Command {
     let (store, log_position, lost_writes) = (Hex([32; 16]), 33, false);
     let layers = HeldLayers { live: vec![(VolumeId(5), LayerId(6))], deleted: vec![] };
@@ -313,6 +328,11 @@ fn populated_cluster() -> Cluster {
     cluster.ok(Command::SetApiCa { certificate: "ca".into() });
     cluster.ok(Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p2")) });
     cluster.ok(Command::SetAutomaticPolicy { policy: Some(fixture::POLICY) });
+    for command in alert_commands() {
+        if !matches!(command, Command::RemoveAlertTarget { .. }) {
+            cluster.ok(command);
+        }
+    }
     let image = cluster.create_volume("image");
     let snapshot = cluster.begin_snapshot(&[image], "base");
     cluster.ok(fixture::clone(image, snapshot, "copy"));

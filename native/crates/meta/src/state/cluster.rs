@@ -62,6 +62,8 @@ pub struct ClusterState {
     pub(super) api: ApiAccess,
     pub(super) sites: super::Sites,
     pub(super) automatic_policy: Option<PolicyId>,
+    pub(super) alerts: super::Alerts,
+    pub(super) drives: BTreeMap<DiskId, super::Drive>,
     pub(super) events: VecDeque<Event>,
     pub(super) requests: RequestHistory,
     pub(super) faults: Faults,
@@ -131,6 +133,8 @@ impl ClusterState {
             api: ApiAccess::default(),
             sites: Default::default(),
             automatic_policy: None,
+            alerts: Default::default(),
+            drives: BTreeMap::new(),
             events: VecDeque::new(),
             requests: RequestHistory::default(),
             faults: Faults::default(),
@@ -427,7 +431,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 23, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 24, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -462,6 +466,8 @@ codec_struct!(ClusterState {
     api,
     sites,
     automatic_policy,
+    alerts,
+    drives,
     events,
     requests,
     faults,

@@ -1013,6 +1013,54 @@ commands! {
         /// The new value of each key. An absent value removes the label.
         changes: BTreeMap<String, Option<String>>,
     } => cluster.set_labels(*volume, *snapshot, changes);
+
+    /// Adds a recipient of alerts.
+    178 => AddAlertTarget {
+        /// The target, with a name that no other has.
+        target: super::AlertTarget,
+    } => cluster.add_alert_target(target);
+
+    /// Removes a recipient of alerts, and drops the deliveries that are pending for it.
+    179 => RemoveAlertTarget {
+        /// The name of the target.
+        name: String,
+    } => cluster.remove_alert_target(name);
+
+    /// Replaces the silence of a health code.
+    180 => SilenceAlerts {
+        /// The health code, or `None` for the silence that covers all codes.
+        code: Option<String>,
+        /// The duration in ms; 0 ends the silence.
+        for_ms: u64,
+        /// The operator's note.
+        reason: String,
+    } => cluster.silence_alerts(code.as_deref(), *for_ms, reason);
+
+    /// Replaces the active alerts, and queues the notification that announces the difference.
+    181 => RecordAlerts {
+        /// The current revision of the alerts, for compare-and-set.
+        expected: u64,
+        /// The new active alerts.
+        active: Vec<super::Alert>,
+        /// `None` if the difference needs no announcement.
+        notification: Option<super::AlertNotification>,
+    } => cluster.record_alerts(*expected, active, notification.as_ref());
+
+    /// Records the result of an attempt to deliver a notification.
+    182 => RecordAlertDelivery {
+        /// The name of the target.
+        target: String,
+        /// The ID of the notification, which need not be retained.
+        notification: String,
+        /// Why the attempt failed, or `None` if it succeeded.
+        failure: Option<String>,
+    } => cluster.record_alert_delivery(target, notification, failure.as_deref());
+
+    /// Records the model and serial number of the drive that holds a disk.
+    183 => SetDrive {
+        /// The disk and its drive.
+        drive: super::Drive,
+    } => cluster.set_drive(drive);
 }
 
 impl Command {

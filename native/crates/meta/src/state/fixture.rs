@@ -246,3 +246,18 @@ pub fn request(key: u64, outcome: super::RequestOutcome) -> super::RequestReport
         error: String::new(),
     }
 }
+
+/// A mail target named `ops`, whose URL contains a password.
+pub fn alert_target() -> AlertTarget {
+    let (url, from, to) = ("smtps://u:hunter2@mail".into(), "a@b".into(), vec!["c@d".into()]);
+    let channel = AlertChannel::Smtp { url, from, to };
+    AlertTarget { name: "ops".into(), channel, severity: Severity::Warn, failure: None }
+}
+
+/// A notification of one new alert, which is pending for [`alert_target`].
+pub fn alert_notification(id: &str) -> AlertNotification {
+    let (code, message, next) = ("peer_down".into(), "m".into(), "n".into());
+    let alert = Alert { code, severity: Severity::Warn, count: 1, message, next };
+    let changes = vec![AlertChange { kind: AlertChangeKind::Appeared, alert }];
+    AlertNotification { id: id.into(), time_ms: 7, changes, pending: ["ops".into()].into() }
+}

@@ -45,6 +45,8 @@ impl ClusterState {
             },
             sites: view.sites.clone(),
             automatic_policy: view.automatic_policy,
+            alerts: view.alerts,
+            drives: index(&view.drives, |drive| (drive.disk, drive.clone())),
             placement: PlacementSettings {
                 movement: view.movement.movement,
                 rules: index(policies, |one| (one.policy.id, one.rules.clone())),

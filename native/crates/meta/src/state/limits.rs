@@ -71,6 +71,16 @@ pub const VOLUME_ALIGN_BYTES: u64 = 4096;
 pub const EVENTS_MAX: usize = 1_000;
 /// The length of an event's message.
 pub const EVENT_BYTES_MAX: usize = 1_024;
+/// The number of alert targets.
+pub const ALERT_TARGETS_MAX: usize = 16;
+/// The number of mail addresses of one alert target.
+pub const ALERT_RECIPIENTS_MAX: usize = 32;
+/// The number of active alerts, of silences, and of changes in one notification.
+pub const ALERTS_MAX: usize = 128;
+/// The length of an alert target's URL, and of an alert's message and advice.
+pub const ALERT_TEXT_BYTES_MAX: usize = 2_048;
+/// The number of alert notifications that are retained, whether or not they have been delivered.
+pub const NOTIFICATIONS_MAX: usize = 32;
 /// The encoded size of the changes in the history of requests: about 30,000 entries.
 pub const HISTORY_CHANGES_BYTES_MAX: usize = 4 << 20;
 /// The encoded size of the refusals in the history of requests.

@@ -34,10 +34,15 @@ pub use outcome::{
     RejectionView,
 };
 pub use proposal::Proposal;
+pub use records::alerts::{
+    Alert, AlertChange, AlertChangeKind, AlertChannel, AlertNotification, AlertSilence,
+    AlertTarget, Alerts,
+};
 pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role, TokenScope};
 pub use records::clock::{ClockRecord, StepKind};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
+pub use records::drive::Drive;
 pub use records::event::{Event, Severity};
 pub use records::export::{Endpoint, Export, ExportOwner, Undo};
 pub use records::faults::{Faults, Incident};

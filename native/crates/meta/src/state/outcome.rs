@@ -373,6 +373,10 @@ pub enum Kind {
     Map,
     /// An entry of the event log.
     Event,
+    /// An alert or a silence.
+    Alert,
+    /// A recipient of alerts.
+    AlertTarget,
     /// A scrub of a volume.
     Scrub,
     /// A snapshot of a volume.
@@ -560,6 +564,8 @@ impl fmt::Display for Kind {
             Self::Voter => "voter",
             Self::Map => "topology map",
             Self::Event => "event",
+            Self::Alert => "alert",
+            Self::AlertTarget => "alert target",
             Self::Scrub => "scrub",
             Self::Snapshot => "snapshot",
             Self::Layer => "layer",
@@ -653,6 +659,8 @@ codec_enum!(Kind: u8 {
     16 => Layer,
     17 => Ancestor,
     27 => Remote, 28 => Mirror, 29 => Target, 30 => Backup, 31 => Restore,
+    67 => Alert,
+    68 => AlertTarget,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,

@@ -69,6 +69,10 @@ pub struct StateView {
     pub sites: super::Sites,
     /// The policy whose number of replicas the leader raises as peers are added.
     pub automatic_policy: Option<PolicyId>,
+    /// The alert targets, and what has been sent to them.
+    pub alerts: super::Alerts,
+    /// The drives of the disks whose peers have identified them.
+    pub drives: Vec<super::Drive>,
     /// The limits for rebalancing.
     pub movement: MovementView,
     /// The operator's orders for the rebuild and for scrubs.
@@ -225,6 +229,8 @@ impl ClusterState {
             api_endpoints: self.api.endpoints.values().cloned().collect(),
             sites: self.sites.clone(),
             automatic_policy: self.automatic_policy,
+            alerts: self.alerts.clone(),
+            drives: self.drives.values().cloned().collect(),
             movement: MovementView { movement: self.movement(), rates: self.move_rates() },
             tasks: self.tasks.clone(),
             settings: maintenance.settings,

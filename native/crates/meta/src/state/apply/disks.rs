@@ -9,8 +9,8 @@ use shoal_types::{DiskId, PgId};
 use crate::hex::StoreUuid;
 use crate::state::limits::DISKS_MAX;
 use crate::state::{
-    Applied, ClusterState, Command, Disk, Fault, Kind, MemberState, NewDisk, Outcome, PgOutcome,
-    PgRefused, PgResult, Rejection, Severity, Touched, Volume, VolumeState, check_text,
+    Applied, ClusterState, Command, Disk, Drive, Fault, Kind, MemberState, NewDisk, Outcome,
+    PgOutcome, PgRefused, PgResult, Rejection, Severity, Touched, Volume, VolumeState, check_text,
     check_weight,
 };
 
@@ -154,6 +154,7 @@ impl ClusterState {
         self.disks.remove(&id);
         self.placement.labels.remove(&id);
         self.fill.0.remove(&id);
+        self.drives.remove(&id);
         self.maintenance.forget_disk(id);
         self.faults.forget_disk(id);
         self.restored.forget_disk(id);
@@ -166,6 +167,14 @@ impl ClusterState {
         }
         self.forget_purges_of(id);
         self.touch(Touched::Disk(id));
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn set_drive(&mut self, drive: &Drive) -> Outcome {
+        self.disk(drive.disk)?;
+        check_text(Kind::Disk, &drive.model)?;
+        check_text(Kind::Disk, &drive.serial)?;
+        self.drives.insert(drive.disk, drive.clone());
         Ok(Applied::Done)
     }
 

@@ -1,6 +1,7 @@
 //! The state transition function, with one submodule per subject. Every handler validates before it
 //! mutates, so a rejected command changes nothing except the cached outcome.
 
+mod alerts;
 mod api_access;
 mod attachments;
 mod clock;

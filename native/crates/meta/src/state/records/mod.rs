@@ -1,10 +1,12 @@
 //! The records that make up the cluster state, with their validation and encodings. Only the
 //! `apply` and `recovery` modules change them.
 
+pub mod alerts;
 pub mod api_access;
 pub mod clock;
 pub mod counters;
 pub mod disk;
+pub mod drive;
 pub mod event;
 pub mod export;
 pub mod faults;
