@@ -181,6 +181,15 @@ export const configKeys = {
       'Duration of the lease under which a peer serves volumes. A longer lease delays takeover ' +
       'after the peer fails.',
   },
+  'alert.settle_time': {
+    kind: 'duration',
+    default: '15s',
+    min: '0s',
+    max: '1h',
+    doc:
+      'Time for which the health must stay the same before this peer sends an alert. Changes ' +
+      'within it are combined into one message, and a shorter problem is not announced.',
+  },
   'disk.health_interval': {
     kind: 'duration',
     default: '10m',

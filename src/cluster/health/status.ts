@@ -34,6 +34,7 @@ import {
   volumesText,
   worstState,
 } from '../views.ts'
+import { alertTargetFindings } from './alert-findings.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
 import { clockFindings } from './clock-findings.ts'
 import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
@@ -172,6 +173,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...noSpaceFindings(input.movement),
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
+    ...alertTargetFindings(state),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...lostBlockFindings(state),
@@ -186,7 +188,7 @@ export function clusterStatus(input: StatusInput): StatusView {
   const findings = state.has_newer_state ? [ownNewerStateFinding] : own
   return {
     health: worst(findings.map(finding => finding.health)),
-    reasons: findings.map(({ health, code, message, next }) => ({
+    reasons: worstFirst(findings).map(({ health, code, message, next }) => ({
       code,
       severity: health,
       message,
@@ -262,6 +264,17 @@ function volumeCounts(
     )
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
   return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
+}
+
+/** The warnings that mean that data is at risk, most urgent first. They precede the other warnings. */
+const urgentWarnings = ['no_redundancy', 'degraded', 'peer_down', 'disk_down', 'disk_failing']
+
+function worstFirst(findings: Finding[]): Finding[] {
+  const rankOf = ({ health, code }: Finding) => {
+    if (health !== 'warn') return health === 'error' ? -1 : urgentWarnings.length + 1
+    return urgentWarnings.includes(code) ? urgentWarnings.indexOf(code) : urgentWarnings.length
+  }
+  return findings.toSorted((a, b) => rankOf(a) - rankOf(b))
 }
 
 function worst(healths: Health[]): Health {

@@ -1,0 +1,154 @@
+// Tests what is announced, and by which peer. The dispatchers share the real state machine.
+import { pino } from 'pino'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { seededRandom } from '../../../src/common/random.ts'
+import type { ClusterPort } from '../../../src/data/cluster-port.ts'
+import type { Command } from '../../../src/data/command.ts'
+import { alertsOf, compareAlerts, Settling } from '../../../src/monitoring/alerts/changes.ts'
+import { checkChannel, describeChannel } from '../../../src/monitoring/alerts/channels.ts'
+import { AlertDispatcher } from '../../../src/monitoring/alerts/dispatcher.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
+import { addPeer, emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+
+const test = suite('alerts')
+
+function reason(code: string, severity: 'ok' | 'warn' | 'error' = 'warn') {
+  return { code, severity, message: `${code} happened`, next: 'act' }
+}
+
+/** Three peers with one target. A test edits the public fields and lets time pass. */
+class Scene {
+  readonly clock = new SteppedClock(1_000)
+  readonly state = emptyState()
+  readonly sent: string[] = []
+  up = [1, 2, 3]
+  leader: number | null = 1
+  reasons: ReturnType<typeof reason>[] = []
+  failure: string | null = null
+  attempts = 0
+
+  constructor() {
+    for (const id of this.up) addPeer(this.state, `p${id}`)
+    const channel = { kind: 'webhook', url: 'https://host/secret' } as const
+    const target = { name: 'ops', channel, severity: 'warn', failure: null } as const
+    applyCommand(this.state, { type: 'add_alert_target', target })
+    for (const id of this.up) this.#start(id)
+  }
+
+  /** Returns what is sent in the next minutes, as `PEER SUBJECT`. */
+  async messages(): Promise<string[]> {
+    await this.clock.pass(120_000)
+    return this.sent.splice(0)
+  }
+
+  #start(id: number): void {
+    const cluster = {
+      state: async () => {
+        if (!this.up.includes(id)) throw new Error('the peer is down')
+        const status = { reachable: this.leader !== null, is_leader: this.leader === id }
+        return { ...structuredClone(this.state), ...status }
+      },
+      nowMs: async () => this.state.time_ms,
+      propose: async (command: Command) => {
+        if (this.leader === null) throw new Error('there is no quorum')
+        if ('rejected' in applyCommand(this.state, command)) throw new Error('rejected')
+      },
+    }
+    new AlertDispatcher({
+      cluster: cluster as unknown as ClusterPort,
+      clock: this.clock,
+      random: seededRandom(id),
+      log: pino({ level: 'silent' }),
+      settleMs: 15_000,
+      selfId: () => id,
+      presenceOf: peer => (this.up.includes(peer) ? 'up' : 'down'),
+      reasons: async () => (this.leader === null ? [reason('no_leader', 'error')] : this.reasons),
+      deliver: async (_channel, { peer, subject }) => {
+        this.attempts++
+        if (this.failure === null) this.sent.push(`${peer} ${subject.replace(/^\[.*\] /, '')}`)
+        return this.failure
+      },
+    }).start()
+  }
+}
+
+test('the changes of one failure are one message, which a new leader does not repeat', async () => {
+  const scene = new Scene()
+  scene.reasons = [reason('peer_down')]
+  await scene.clock.pass(8_000)
+  scene.reasons.push(reason('degraded'), reason('single_voter', 'ok'))
+  assert.equal(await scene.messages(), ['p1 WARNING: peer_down, degraded'])
+  scene.leader = 2
+  assert.equal(await scene.messages(), [])
+  scene.reasons = []
+  assert.equal(await scene.messages(), ['p2 CLEARED: peer_down, degraded'])
+})
+
+test('one peer announces a lost quorum, and the next leader its end', async () => {
+  const scene = new Scene()
+  Object.assign(scene, { up: [2, 3], leader: null })
+  assert.equal(await scene.messages(), ['p2 ERROR: no_leader'])
+  Object.assign(scene, { up: [1, 2, 3], leader: 3 })
+  assert.equal(await scene.messages(), ['p3 CLEARED: no_leader'])
+  scene.leader = null
+  await scene.clock.pass(6_000)
+  scene.leader = 1
+  assert.equal(await scene.messages(), [], 'an election is not announced')
+})
+
+test('a failed delivery is retried with backoff, in order, also by the next leader', async () => {
+  const scene = new Scene()
+  Object.assign(scene, { failure: 'refused', reasons: [reason('degraded')] })
+  await scene.messages()
+  assert.is(scene.attempts, 5)
+  assert.is(scene.state.alerts.targets[0]!.failure, 'refused')
+  scene.reasons = []
+  await scene.messages()
+  Object.assign(scene, { failure: null, leader: 2 })
+  assert.equal(await scene.messages(), ['p2 WARNING: degraded', 'p2 CLEARED: degraded'])
+  assert.is(scene.state.alerts.targets[0]!.failure, null)
+})
+
+test('a silence postpones the changes of its code only', async () => {
+  const scene = new Scene()
+  const silence = { type: 'silence_alerts', code: 'degraded', reason: '' } as const
+  applyCommand(scene.state, { ...silence, for_ms: 3_600_000 })
+  scene.reasons = [reason('degraded'), reason('peer_down')]
+  assert.equal(await scene.messages(), ['p1 WARNING: peer_down'])
+  scene.state.time_ms += 3_600_001
+  assert.equal(await scene.messages(), ['p1 WARNING: degraded'])
+})
+
+test('a code worsens by its severity or its count, and improves without a message', () => {
+  const kinds = (before: ReturnType<typeof reason>[], after: typeof before) =>
+    compareAlerts({ active: alertsOf(before), silences: [] }, alertsOf(after), 0)?.changes.map(
+      change => change.kind,
+    )
+  const [warning, error] = [reason('a'), reason('a', 'error')]
+  assert.equal(kinds([warning], [error]), ['worsened'])
+  assert.equal(kinds([warning], [warning, warning]), ['worsened'])
+  assert.equal(kinds([warning, warning], [warning]), [])
+  assert.is(kinds([warning], [{ ...warning, message: 'other figures' }]), undefined)
+})
+
+test('a health that keeps changing is announced after four settling times', () => {
+  const settling = new Settling(10)
+  const due = [0, 9, 18, 27, 36, 45].map(ms => settling.isDue(alertsOf([reason(`c${ms}`)]), ms))
+  assert.equal(due, [false, false, false, false, false, true])
+})
+
+test('neither the description of a target nor an error quotes its URL', () => {
+  const webhook = (url: string) => ({ kind: 'webhook', url }) as const
+  assert.is(describeChannel(webhook('https://u:secret@host:8/secret?secret')), 'https://host:8')
+  for (const url of ['secret', 'ftp://host/secret', 'https://u:%secret@host'])
+    assert.throws(
+      () => checkChannel(webhook(url)),
+      (error: Error) => !JSON.stringify({ ...error, text: error.message }).includes('secret'),
+    )
+  const mail = { kind: 'smtp' as const, url: 'smtp://host', from: 'a@b', to: ['c@d\r\nBcc: e@f'] }
+  assert.throws(() => checkChannel(mail), /invalid mail address/)
+})
+
+test.run()
