@@ -34,6 +34,8 @@ export interface PeerPaths {
   diskDir: string
   /** The state of the volume plugin. */
   dockerFile: string
+  /** The recorded I/O, capacity and finished tasks. */
+  trendsFile: string
 }
 
 /** Returns the paths below the peer directory `dir`, without accessing the file system. */
@@ -60,5 +62,6 @@ export function peerPaths(dir: string): PeerPaths {
     dataLog: join(logDir, 'data.log'),
     diskDir: join(dir, 'disks'),
     dockerFile: join(dir, 'docker.json'),
+    trendsFile: join(dir, 'trends.json'),
   }
 }

@@ -71,6 +71,11 @@ export class Capacity {
     return { ...report, recycle_bin }
   }
 
+  /** Like `show`, without measuring each volume in the recycle bin. */
+  async ofPolicies(): Promise<Omit<CapacityReport, 'recycle_bin'>> {
+    return this.#report(await this.#cluster.state())
+  }
+
   /** @throws ShoalError `not_found` for an unknown policy. */
   async ofPolicy(name: string): Promise<PolicyCapacity & PolicyUsage> {
     const state = await this.#cluster.state()

@@ -1,5 +1,5 @@
 // Measures the I/O of the whole cluster on request. Every peer reads its counters at the start and at
-// the end of the same interval, so nothing is sampled or sent while no operator is watching.
+// the end of the same interval, and keeps nothing between two requests.
 import type { Clock } from '../../common/clock.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { IoCounters } from '../../data/protocol.ts'
@@ -9,6 +9,9 @@ import { type StatsView, statsView } from './stats-view.ts'
 /** The range of a measuring interval, in milliseconds. */
 export const windowMsLimits = { minimum: 100, maximum: 10_000 } as const
 
+/** The age up to which a measurement counts as current, and the length of a substitute. */
+const [recentMs, substituteMs] = [5_000, 200]
+
 /** Dependencies of `Stats`. */
 export interface StatsInit {
   clock: Clock
@@ -17,10 +20,11 @@ export interface StatsInit {
   measureRemote: (peer: number, windowMs: number) => Promise<unknown>
 }
 
-/** The service behind `shoal top` and the console's charts. It keeps no state. */
+/** The service behind `shoal top` and the console's charts. It keeps only its latest result. */
 export class Stats {
   readonly #cluster: ClusterPort
   readonly #init: StatsInit
+  #latest: { view: StatsView; atMs: number } | undefined
 
   constructor(cluster: ClusterPort, init: StatsInit) {
     this.#cluster = cluster
@@ -40,7 +44,16 @@ export class Stats {
         const reply = id === selfId() ? this.measureLocal(windowMs) : measureRemote(id, windowMs)
         return { peer: name, activity: (await reply.catch(() => null)) as Activity | null }
       })
-    return statsView(await Promise.all(reports))
+    const view = statsView(await Promise.all(reports))
+    this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
+    return view
+  }
+
+  /** Returns a measurement of the last seconds, or else takes a short one. */
+  async recent(): Promise<StatsView> {
+    const latest = this.#latest
+    const isCurrent = latest && this.#init.clock.monotonicMs() - latest.atMs < recentMs
+    return isCurrent ? latest.view : this.measure(substituteMs)
   }
 
   /**

@@ -3,11 +3,15 @@ import { open, rename, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
 /**
- * Writes `contents` to `path`, keeping its mode. Calls for one path must not overlap.
+ * Writes `contents` to `path`, keeping its mode. A new file gets `newMode`. Calls for one path must not overlap.
  * @throws The errors of the file system.
  */
-export async function replaceFile(path: string, contents: string | Buffer): Promise<void> {
-  const { mode } = await stat(path).catch(() => ({ mode: 0o644 }))
+export async function replaceFile(
+  path: string,
+  contents: string | Buffer,
+  newMode = 0o644,
+): Promise<void> {
+  const { mode } = await stat(path).catch(() => ({ mode: newMode }))
   const temporary = `${path}.shoal-new`
   const file = await open(temporary, 'w', 0o600)
   try {

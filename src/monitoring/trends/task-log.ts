@@ -1,0 +1,39 @@
+// Remembers the background tasks that have ended. Running tasks are derived from the current state and
+// leave no trace, so `TrendRecorder` shows this log the list at intervals.
+import type { TaskView } from '../../cluster/tasks/task-view.ts'
+
+/** A task and the cluster times, in ms, between which it was listed. */
+export interface FinishedTask extends Pick<TaskView, 'id' | 'kind' | 'total' | 'unit' | 'message'> {
+  /** `ended` if it disappeared, which a task does when it is complete and when it is cancelled. */
+  state: string
+  started_ms: number
+  ended_ms: number
+}
+
+/** The tasks that are being followed, and those that have ended, oldest first. */
+export interface TaskLog {
+  listed: FinishedTask[]
+  finished: FinishedTask[]
+}
+
+const finishedMax = 200
+const finalStates = ['done', 'failed', 'cancelled']
+
+/** Returns the log after `tasks` were listed at the cluster time `nowMs`. */
+export function observeTasks(log: TaskLog, tasks: readonly TaskView[], nowMs: number): TaskLog {
+  const known = new Map(log.listed.map(task => [task.id, task]))
+  const isFinal = (task?: FinishedTask) => task !== undefined && finalStates.includes(task.state)
+  const listed = tasks.map(({ id, kind, state, total, unit, message }) => {
+    const started_ms = known.get(id)?.started_ms ?? nowMs
+    return { id, kind, state, total, unit, message, started_ms, ended_ms: nowMs }
+  })
+  const ids = new Set(listed.map(task => task.id))
+  const ended = [
+    ...listed.filter(task => isFinal(task) && !isFinal(known.get(task.id))),
+    ...log.listed
+      .filter(task => !ids.has(task.id) && !isFinal(task))
+      // The last message described its progress.
+      .map(task => ({ ...task, state: 'ended', message: null, ended_ms: nowMs })),
+  ]
+  return { listed, finished: [...log.finished, ...ended].slice(-finishedMax) }
+}
