@@ -4,6 +4,7 @@
 import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { accessRoutes } from './routes/access.ts'
+import { alertRoutes } from './routes/alerts.ts'
 import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { capacityRoutes } from './routes/capacity.ts'
@@ -24,6 +25,8 @@ import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
 import { timeRoutes } from './routes/time.ts'
 import { transferRoutes } from './routes/transfers.ts'
+import { trendRoutes } from './routes/trends.ts'
+import { volumeSummaryRoutes } from './routes/volume-summaries.ts'
 import { volumeRoutes } from './routes/volumes.ts'
 
 /** The route of every endpoint, by endpoint name. */
@@ -44,6 +47,9 @@ export const routes = {
   ...deviceRoutes,
   ...statusRoutes,
   ...statsRoutes,
+  ...trendRoutes,
+  ...alertRoutes,
+  ...volumeSummaryRoutes,
   ...capacityRoutes,
   ...doctorRoutes,
   ...taskRoutes,

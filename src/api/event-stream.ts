@@ -31,6 +31,8 @@ export async function streamEvents(
   reply.raw.writeHead(200, {
     'content-type': 'text/event-stream',
     'cache-control': 'no-store',
+    // Otherwise nginx, as a reverse proxy, holds the events back until its buffer is full.
+    'x-accel-buffering': 'no',
   })
   reply.raw.write(': events of this cluster\n\n')
   follow(services, request, startId, reply.raw)

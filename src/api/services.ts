@@ -22,6 +22,8 @@ import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { Check } from '../doctor/check.ts'
+import type { Alerts } from '../monitoring/alerts/alerts.ts'
+import type { TrendRecorder } from '../monitoring/trends/recorder.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
@@ -34,6 +36,7 @@ import type { Exports } from '../volume/exports.ts'
 import type { Flattens } from '../volume/flatten.ts'
 import type { RecycleBin } from '../volume/recycle-bin.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
+import type { VolumeSearch } from '../volume/search.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
 import type { Snapshots } from '../volume/snapshots/snapshots.ts'
 import type { Transfers } from '../volume/transfers/transfers.ts'
@@ -58,6 +61,9 @@ export interface Services {
   policies: Policies
   capacity: Capacity
   stats: Stats
+  trends: TrendRecorder
+  alerts: Alerts
+  volumeSearch: VolumeSearch
   volumes: Volumes
   clones: Clones
   releases: Releases

@@ -20,6 +20,8 @@ import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
+import { deliver } from '../monitoring/alerts/channels.ts'
+import { AlertDispatcher } from '../monitoring/alerts/dispatcher.ts'
 import { Grower } from '../mount/grower.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
@@ -81,6 +83,7 @@ export class Control {
   #sites: Services['sites'] | undefined
   #feed: GossipFeed | undefined
   #relay: LogRelay | undefined
+  #stopMonitoring: (() => Promise<void>) | undefined
   #stopAddressWatch: () => void = () => undefined
 
   constructor(init: ControlInit) {
@@ -145,6 +148,7 @@ export class Control {
     this.#sites.start(log)
     this.#diskHealth = services.diskHealth
     this.#diskHealth.start(log)
+    this.#stopMonitoring = this.#startMonitoring(cluster, services)
     this.peer.onChange(() => {
       this.#loop?.wake()
       this.#scheduler?.wake()
@@ -195,6 +199,7 @@ export class Control {
     this.#sites?.stop()
     await this.#plugin?.close()
     this.#diskHealth?.stop()
+    await this.#stopMonitoring?.()
     await this.#app?.close()
     await this.#history?.close()
     await this.#init.gossip.stop()
@@ -216,6 +221,27 @@ export class Control {
         { err: thrown },
         'failed to set the permissions of the NBD socket; only the daemon user can use it',
       )
+    }
+  }
+
+  /** Starts the alerts and the recording of trends, and returns the function that stops both. */
+  #startMonitoring(cluster: ClusterPort, services: Services): () => Promise<void> {
+    const { config, clock, random, log } = this.#init
+    const stopTrends = services.trends.start(log)
+    const stopAlerts = new AlertDispatcher({
+      cluster,
+      clock,
+      random,
+      log,
+      settleMs: config['alert.settle_time'],
+      selfId: () => this.peer.peerId,
+      presenceOf: id => this.peer.presenceOf(id),
+      reasons: async () => (await services.status()).reasons,
+      deliver,
+    }).start()
+    return () => {
+      stopAlerts()
+      return stopTrends()
     }
   }
 

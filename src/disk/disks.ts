@@ -70,6 +70,9 @@ export interface DiskView {
   id: number
   peer: string
   path: string
+  /** The drive's model and serial number, as last seen while the disk was in service. */
+  model: string | null
+  serial: string | null
   size: number
   /** Null if the disk's peer has not reported it. */
   used: number | null
@@ -416,10 +419,13 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
   const { state, local, used, writes, held } = known
   const here = local.find(one => one.disk_id === disk.id)
   const { pgs: groups, soleReplicas } = held(disk.id)
+  const drive = state.drives.find(one => one.disk === disk.id)
   return {
     id: disk.id,
     peer: peerName(state, disk.peer),
     path: disk.path,
+    model: drive?.model || null,
+    serial: drive?.serial || null,
     size: disk.size_bytes,
     used: here ? (here.stats.used_bytes ?? null) : (used.get(disk.id) ?? null),
     class: disk.class,

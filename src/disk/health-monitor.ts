@@ -6,6 +6,7 @@ import type { Log } from '../common/log.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import { peerName } from '../data/state.ts'
+import type { DriveIdentity } from './drive-identity.ts'
 import { ErrorTrend } from './error-trend.ts'
 import type { SmartReading } from './smartctl.ts'
 
@@ -16,6 +17,7 @@ export interface DiskHealthMonitorInit {
   /** The time between two readings of one drive; 0 disables the monitor. */
   intervalMs: number
   read: (path: string) => Promise<SmartReading>
+  identify: (path: string) => Promise<DriveIdentity | null>
   /** Starts draining a disk. Null if failing disks are only reported. */
   drain: ((disk: number) => Promise<unknown>) | null
 }
@@ -26,6 +28,8 @@ interface Watched {
   errors: ErrorTrend
   dueMs: number
   isBusy: boolean
+  /** The cluster state has the drive's identity, as far as that can be determined. */
+  isIdentified: boolean
   /** The failure has been acted on, so a later `disk undrain` stays in effect. */
   isHandled: boolean
 }
@@ -82,6 +86,7 @@ export class DiskHealthMonitor {
       errors: new ErrorTrend(),
       dueMs: 0,
       isBusy: false,
+      isIdentified: false,
       isHandled: false,
     }
     const disk: Watched = this.#disks.get(id) ?? unread
@@ -96,9 +101,22 @@ export class DiskHealthMonitor {
       }
       if (disk.reading?.health.verdict === 'failing' && !disk.isHandled)
         disk.isHandled = await this.#handleFailure(id, log)
+      if (state === 'open' && !disk.isIdentified) {
+        await this.#recordDrive(id, path)
+        disk.isIdentified = true
+      }
     } finally {
       disk.isBusy = false
     }
+  }
+
+  async #recordDrive(disk: number, path: string): Promise<void> {
+    const { cluster, identify } = this.#init
+    const found = await identify(path)
+    if (!found) return
+    const known = (await cluster.state()).drives.find(one => one.disk === disk)
+    if (known?.model === found.model && known.serial === found.serial) return
+    await cluster.propose({ type: 'set_drive', drive: { disk, ...found } })
   }
 
   /** Returns false if it has to be repeated. */

@@ -41,6 +41,7 @@ import { layoutOf, type VolumeLayout } from './layout.ts'
 import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
+import { type RedundancyView, redundancyOf } from './redundancy.ts'
 import { type FenceRequest, fence, setShared } from './sharing.ts'
 import type { MeasureVolumes } from './usage.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
@@ -131,6 +132,11 @@ export class Volumes {
       why: isMoving ? 'its policy is being changed' : 'some of its disks did not respond',
       next: `retry when shoal status shows ${isMoving ? 'no such task' : 'them up'}`,
     })
+  }
+
+  async redundancy(name: string): Promise<RedundancyView> {
+    const state = await this.#cluster.state()
+    return redundancyOf(state, findIntactVolume(state, name))
   }
 
   async layout(name: string): Promise<VolumeLayout> {

@@ -2,10 +2,12 @@
 import { Type } from 'typebox'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
+import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
 import { Flag, Name, Nullable, OrNull } from './schemas.ts'
 
 const monthMs = 30 * 86_400_000
+const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'suspended', 'idle']
 const Text = Type.String({ minLength: 1, maxLength: 255 })
 const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
 const selector = { target: Name, volume: Name, snapshot: OrNull(Name) }
@@ -121,18 +123,32 @@ export const backupRoutes = {
       needsVoter: true,
       summary: 'List the backups in a target, by volume and oldest first',
       params: Type.Object({ name: Name }),
-      query: Type.Object({ volume: Type.Optional(Name) }),
+      query: Type.Object({ volume: Type.Optional(Name), ...firstRowsFields }),
       reply: Type.Array(BackupSchema),
     },
-    ({ services, params, query }) => services.sites.backups.list(params.name, query.volume ?? null),
+    async ({ services, params, query }) =>
+      firstRows(
+        await services.sites.backups.list(params.name, query.volume ?? null),
+        query,
+        one => [one.volume, one.snapshot, one.state],
+        one => (one.taken_at === null ? 0 : -Date.parse(one.taken_at)),
+      ),
   ),
   'backup.status': define(
     {
       endpoint: 'GET /v1/backup-jobs',
       summary: 'List the backup jobs with their schedules, and the restores',
+      query: Type.Object(firstRowsFields),
       reply: Type.Object({ backups: Type.Array(JobSchema), restores: Type.Array(RestoreSchema) }),
     },
-    ({ services }) => services.sites.backups.status(),
+    async ({ services, query }) => {
+      const { backups, restores } = await services.sites.backups.status()
+      const rankOf = ({ state }: { state: string }) => jobStatesWorstFirst.indexOf(state)
+      return {
+        backups: firstRows(backups, query, one => [one.volume, one.target, one.state], rankOf),
+        restores: firstRows(restores, query, one => [one.volume, one.backup, one.state], rankOf),
+      }
+    },
   ),
   'backup.create': define(
     {

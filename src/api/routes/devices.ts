@@ -3,6 +3,7 @@ import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
+import { firstRows, firstRowsFields } from './first-rows.ts'
 import { ById, Default, Flag, Name } from './schemas.ts'
 import { ExportSchema } from './volumes.ts'
 
@@ -80,9 +81,16 @@ export const deviceRoutes = {
     },
   ),
   'export.list': define(
-    { endpoint: 'GET /v1/exports', summary: 'List exports', reply: Type.Array(ExportSchema) },
-    async ({ services, caller }) =>
-      (await services.exports.list()).filter(one => isInScope(caller, one.volume)),
+    {
+      endpoint: 'GET /v1/exports',
+      summary: 'List exports',
+      query: Type.Object(firstRowsFields),
+      reply: Type.Array(ExportSchema),
+    },
+    async ({ services, caller, query }) => {
+      const visible = (await services.exports.list()).filter(one => isInScope(caller, one.volume))
+      return firstRows(visible, query, one => [one.volume, one.peer])
+    },
   ),
   'export.create': define(
     {

@@ -27,6 +27,8 @@ const DiskSchema = Type.Object({
   id: Type.Integer(),
   peer: Type.String(),
   path: Type.String(),
+  model: Nullable(Type.String()),
+  serial: Nullable(Type.String({ description: 'it remains known after the drive has failed' })),
   size: Type.Integer({ description: 'bytes' }),
   used: Nullable(
     Type.Integer({ description: 'bytes; null on peers other than the owner of the disk' }),
@@ -128,7 +130,10 @@ export const diskRoutes = {
       body: Type.Object({ path: Name, size: OrNull(Type.Integer({ minimum: 1 })) }),
       worksWithoutCluster: true,
     },
-    ({ services, body }) => services.disks.checkNew(body.path, body.size),
+    ({ services, caller, body }) => {
+      requireLocalCaller({ caller, services }, 'adding a disk')
+      return services.disks.checkNew(body.path, body.size)
+    },
   ),
   'disk.resize': define(
     {

@@ -3,6 +3,7 @@
 import { Type } from 'typebox'
 import { mirrorStates } from '../../site/mirrors/mirror-view.ts'
 import { define } from '../route.ts'
+import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
 const centuryMs = 36_525 * 86_400_000
@@ -138,8 +139,19 @@ export const mirrorRoutes = {
     ({ services, body }) => services.sites.mirrors.create(body),
   ),
   'mirror.list': define(
-    { endpoint: 'GET /v1/mirrors', summary: 'List the mirrors', reply: Type.Array(MirrorSchema) },
-    ({ services }) => services.sites.mirrors.list(),
+    {
+      endpoint: 'GET /v1/mirrors',
+      summary: 'List the mirrors',
+      query: Type.Object(firstRowsFields),
+      reply: Type.Array(MirrorSchema),
+    },
+    async ({ services, query }) =>
+      firstRows(
+        await services.sites.mirrors.list(),
+        query,
+        one => [one.name, one.state, one.role, one.remote, ...one.volumes],
+        one => mirrorStates.indexOf(one.state),
+      ),
   ),
   'mirror.show': define(
     { endpoint: 'GET /v1/mirrors/:name', summary: 'Show a mirror', ...change },

@@ -59,9 +59,15 @@ export const statsRoutes = {
         window_ms: Type.Optional(
           Type.Integer({ ...windowMsLimits, description: `default: ${defaultWindowMs}` }),
         ),
+        volume: Type.Optional(
+          Type.String({ description: 'list only the volume of this name; none if it is empty' }),
+        ),
       }),
       reply: StatsSchema,
     },
-    ({ services, query }) => services.stats.measure(query.window_ms ?? defaultWindowMs),
+    async ({ services, query: { window_ms = defaultWindowMs, volume } }) => {
+      const stats = await services.stats.measure(window_ms)
+      return { ...stats, volumes: stats.volumes.filter(one => one.name === (volume ?? one.name)) }
+    },
   ),
 }

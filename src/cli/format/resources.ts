@@ -147,6 +147,8 @@ export function diskColumns(isExact: boolean): Column<Disk>[] {
     { header: 'class', value: row => row.class },
     { header: 'state', value: row => row.state },
     { header: 'weight', value: row => String(row.weight), align: 'right', isWide: true },
+    { header: 'model', value: row => row.model ?? '-', isWide: true },
+    { header: 'serial', value: row => row.serial ?? '-', isWide: true },
     {
       header: 'latency us',
       value: row => String(row.write_us ?? '-'),
@@ -182,6 +184,8 @@ export function formatDisk(disk: Disk): string {
     ['id', String(disk.id)],
     ['peer', disk.peer],
     ['path', disk.path],
+    ['model', disk.model],
+    ['serial', disk.serial],
     ['size', formatSizeCell(disk.size, false)],
     ['used', formatSizeCell(disk.used, false)],
     ['class', disk.class],

@@ -1,9 +1,9 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatMirror } from '../../cli/format/sites.ts'
-import { parseRetention } from '../../cli/parse/retention.ts'
 import { mirrorArgs, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
+import { parseRetention } from '../../common/retention.ts'
 
 export default class MirrorSet extends ShoalCommand {
   static override summary = 'Change the settings of this side of a mirror'

@@ -3,9 +3,10 @@
 // those of remote disks from gossip digests.
 
 import { Releases } from '../../api/releases.ts'
-import type { Services } from '../../api/services.ts'
+import type { EventQuery, Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../cluster/capacity/disk-space.ts'
+import { withNamedSubjects } from '../../cluster/event-subjects.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import type { SmartData } from '../../cluster/health/smart-findings.ts'
@@ -37,10 +38,14 @@ import type { Observations } from '../../data/presence.ts'
 import { type LocalDisk, protocolMax } from '../../data/protocol.ts'
 import type { Address, ClusterState } from '../../data/state.ts'
 import { Disks } from '../../disk/disks.ts'
+import { identifyDrive } from '../../disk/drive-identity.ts'
 import { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { assessRemoval } from '../../disk/removal.ts'
 import { readSmart } from '../../disk/smartctl.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
+import { Alerts } from '../../monitoring/alerts/alerts.ts'
+import { deliver } from '../../monitoring/alerts/channels.ts'
+import { TrendRecorder } from '../../monitoring/trends/recorder.ts'
 import { whileFrozen } from '../../mount/freeze.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
@@ -57,6 +62,7 @@ import { Exports } from '../../volume/exports.ts'
 import { Flattens } from '../../volume/flatten.ts'
 import { RecycleBin } from '../../volume/recycle-bin.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
+import { VolumeSearch } from '../../volume/search.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
 import { Snapshots } from '../../volume/snapshots/snapshots.ts'
 import { Transfers } from '../../volume/transfers/transfers.ts'
@@ -113,8 +119,7 @@ export function buildServices(init: ServicesInit): Services {
     disks: diskService(init, diskHealth),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
-    capacity: new Capacity(cluster, { spaces, seen, usage }),
-    stats: statsService(init),
+    ...monitoringServices(init, new Capacity(cluster, { spaces, seen, usage }), usage, tasks),
     volumes,
     recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
@@ -138,8 +143,7 @@ export function buildServices(init: ServicesInit): Services {
       runningScrubs: scrubs,
     }),
     map: async () => topologyMap(await cluster.state()),
-    events: async ({ after, limit }) =>
-      (await cluster.state()).events.filter(event => event.id > after).slice(-limit),
+    events: query => readEvents(cluster, query),
     slow: limit => cluster.data.request('slow.list', { limit }),
     metrics: () => controlMetrics(cluster, peer, version, status, diskHealth),
     versions,
@@ -150,6 +154,11 @@ export function buildServices(init: ServicesInit): Services {
     isReady: () => peer.isConnected,
     onChange: call => peer.onChange(call),
   }
+}
+
+async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
+  const state = await cluster.state()
+  return withNamedSubjects(state, state.events.filter(event => event.id > after).slice(-limit))
 }
 
 function transferServices({ cluster, clock, paths, peer }: ServicesInit, volumes: Volumes) {
@@ -175,6 +184,37 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
   return { devices, exports, releases }
 }
 
+/** Creates the services that measure the cluster and report on it. */
+function monitoringServices(
+  init: ServicesInit,
+  capacity: Capacity,
+  usage: MeasureVolumes,
+  tasks: Services['tasks'],
+) {
+  const { cluster, clock, paths, peer, self } = init
+  const stats = statsService(init)
+  return {
+    capacity,
+    stats,
+    alerts: new Alerts(cluster, { deliver, random: systemRandom, peerName: self.peerName }),
+    trends: new TrendRecorder({
+      cluster,
+      clock,
+      path: paths.trendsFile,
+      selfId: () => peer.peerId,
+      measure: windowMs => stats.measure(windowMs),
+      capacity: () => capacity.ofPolicies(),
+      tasks,
+    }),
+    volumeSearch: new VolumeSearch(cluster, {
+      clock,
+      presenceOf: id => peer.presenceOf(id),
+      measure: usage,
+      recentIo: () => stats.recent(),
+    }),
+  }
+}
+
 function statsService({ cluster, clock, peer, gossip }: ServicesInit): Stats {
   return new Stats(cluster, {
     clock,
@@ -190,6 +230,7 @@ function healthMonitor({ cluster, config, clock }: ServicesInit, placement: Plac
     clock,
     intervalMs: config['disk.health_interval'],
     read: readSmart,
+    identify: identifyDrive,
     drain: config['disk.drain_failing'] ? drain : null,
   })
 }

@@ -105,6 +105,7 @@ test('media errors cause a warning for a day after they rose, and always if they
     clock,
     intervalMs: 1,
     read,
+    identify: async () => null,
     drain: null,
   })
   const found: (string | undefined)[] = []
@@ -157,7 +158,13 @@ test('a failing disk is drained once, although another drive hangs', async () =>
     if (path.endsWith(`${hung}`)) await new Promise(() => undefined)
     return path.endsWith(`${spare}`) ? recorded('nvme-hot') : first
   }
-  const init = { cluster: fixture.cluster, clock, intervalMs: 100, read }
+  const init = {
+    cluster: fixture.cluster,
+    clock,
+    intervalMs: 100,
+    read,
+    identify: async () => ({ model: 'ACME 4TB', serial: 'S1' }),
+  }
   const start = () => new DiskHealthMonitor({ ...init, drain: disk => setState(disk, 'draining') })
   const states = () => state.disks.filter(disk => disk.peer === 1).map(disk => disk.state)
   try {
@@ -173,6 +180,8 @@ test('a failing disk is drained once, although another drive hangs', async () =>
       assert.is(new Map(monitor.readings()).get(1)!.verdict, 'failing')
     }
     assert.is(reads.filter(path => path.endsWith(`${hung}`)).length, 1)
+    const { model, serial } = await fixture.api.call('disk.show', { params: { id: spare } })
+    assert.equal([model, serial], ['ACME 4TB', 'S1'])
     await fixture.mutate(() => state.disks.pop())
     await fixture.mutate(() => overflowEventLog(state))
     first = recorded('nvme-failing')

@@ -1,7 +1,7 @@
 // Tests which snapshots schedules take and keep, and which ones expire.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parseRetention } from '../../../src/cli/parse/retention.ts'
+import { parseRetention } from '../../../src/common/retention.ts'
 import type { SnapshotRecord } from '../../../src/data/state.ts'
 import { planHousekeeping } from '../../../src/volume/snapshots/housekeeping.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'

@@ -1,8 +1,8 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { formatSchedule } from '../../../cli/format/snapshots.ts'
-import { parseRetention } from '../../../cli/parse/retention.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
+import { parseRetention } from '../../../common/retention.ts'
 
 export default class ScheduleAdd extends ShoalCommand {
   static override summary = 'Take snapshots of a volume periodically'

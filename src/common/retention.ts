@@ -1,16 +1,21 @@
-// Parses the `--keep` flag of a snapshot schedule, such as `24h,7d,4w`, into retention tiers.
-import type { Reply } from '../../api/contract.ts'
-import { parseDuration } from '../../common/duration.ts'
-import { ShoalError } from '../../common/errors.ts'
-import { parseNames } from './lists.ts'
+// Parses the retention of a snapshot schedule, such as `24h,7d,4w`, into retention tiers.
+import { parseDuration } from './duration.ts'
+import { ShoalError } from './errors.ts'
 
 /**
  * Returns one tier per duration. The shortest duration keeps every snapshot; each longer one keeps a
  * snapshot per unit, so `7d` is one for each of seven days.
  * @throws ShoalError `usage`, also for minutes that were probably meant as months.
  */
-export function parseRetention(text: string, everyMs: number): Reply<'schedule.add'>['keep'] {
-  const parts = parseNames(text).map(part => /^([1-9]\d*)([smhdw])$/.exec(part))
+export function parseRetention(
+  text: string,
+  everyMs: number,
+): { period_ms: number; count: number }[] {
+  const parts = text
+    .split(',')
+    .map(part => part.trim())
+    .filter(Boolean)
+    .map(part => /^([1-9]\d*)([smhdw])$/.exec(part))
   if (parts.length === 0 || parts.includes(null)) {
     throw new ShoalError('usage', `invalid retention "${text}"`, {
       next: 'use whole numbers with the units s, m, h, d or w, for example --keep 24h,7d,4w',

@@ -1,0 +1,109 @@
+// The API routes for alert targets and silences. No reply contains the URL of a target.
+import { Type } from 'typebox'
+import { define } from '../route.ts'
+import { Default, Name, Nullable, OrNull } from './schemas.ts'
+
+const yearMs = 365 * 86_400_000
+
+const TargetSchema = Type.Object({
+  name: Type.String(),
+  kind: Type.Enum(['webhook', 'smtp']),
+  destination: Type.String({ description: 'the server and the recipients, without secrets' }),
+  severity: Type.String({ description: 'the lowest severity that it receives' }),
+  pending: Type.Integer({ description: 'notifications that it has yet to receive' }),
+  failure: Nullable(Type.String({ description: 'why the latest delivery failed' })),
+})
+
+const SilencesSchema = Type.Array(
+  Type.Object({
+    code: Nullable(Type.String({ description: 'null covers all health codes' })),
+    until: Type.String(),
+    reason: Type.String(),
+  }),
+)
+
+const ByName = Type.Object({ name: Name })
+
+/** The `alert.*` routes. */
+export const alertRoutes = {
+  'alert.list': define(
+    {
+      endpoint: 'GET /v1/alerts',
+      summary: 'List the silences, and the latest notifications, oldest first',
+      reply: Type.Object({
+        silences: SilencesSchema,
+        notifications: Type.Array(
+          Type.Object({
+            id: Type.String(),
+            time: Type.String(),
+            summary: Type.String(),
+            pending: Type.Array(Type.String(), { description: 'targets that have yet to get it' }),
+          }),
+        ),
+      }),
+    },
+    ({ services }) => services.alerts.list(),
+  ),
+  'alert.silence': define(
+    {
+      endpoint: 'POST /v1/alerts/silences',
+      role: 'operator',
+      summary: 'Stop announcing a health code, or all of them, for a duration; 0 ends the silence',
+      body: Type.Object({
+        code: OrNull(Name),
+        for_ms: Type.Integer({ minimum: 0, maximum: yearMs }),
+        reason: Default(Type.String({ maxLength: 255 }), ''),
+      }),
+      reply: SilencesSchema,
+    },
+    ({ services, body }) => services.alerts.silence(body),
+  ),
+  'alert.list_targets': define(
+    {
+      endpoint: 'GET /v1/alerts/targets',
+      summary: 'List the alert targets',
+      reply: Type.Array(TargetSchema),
+    },
+    ({ services }) => services.alerts.targets(),
+  ),
+  'alert.add_target': define(
+    {
+      endpoint: 'POST /v1/alerts/targets',
+      summary: 'Add a webhook or a mail server as an alert target',
+      body: Type.Object({
+        name: Name,
+        webhook: OrNull(Type.String({ description: 'an http or https URL' })),
+        smtp: OrNull(Type.String({ description: 'an smtp or smtps URL' })),
+        from: OrNull(Name),
+        to: Default(Type.Array(Name, { maxItems: 32 }), []),
+        severity: Default(Type.Enum(['warn', 'error']), 'warn'),
+      }),
+      reply: TargetSchema,
+    },
+    ({ services, body }) => services.alerts.addTarget(body),
+  ),
+  'alert.remove_target': define(
+    {
+      endpoint: 'DELETE /v1/alerts/targets/:name',
+      summary: 'Remove an alert target',
+      params: ByName,
+    },
+    async ({ services, params }) => {
+      await services.alerts.removeTarget(params.name)
+      return null
+    },
+  ),
+  'alert.test': define(
+    {
+      endpoint: 'POST /v1/alerts/targets/:name/test',
+      role: 'operator',
+      summary: 'Send a test message from this peer to an alert target',
+      params: ByName,
+      worksWithoutQuorum: true,
+    },
+    async ({ services, params }) => {
+      await services.alerts.test(params.name)
+      return null
+    },
+  ),
+}

@@ -1,0 +1,54 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../../cli/base-command.ts'
+import { readSecret } from '../../../cli/secret.ts'
+
+export default class AlertTargetAdd extends ShoalCommand {
+  static override summary = 'Send alerts to a webhook or by mail'
+  static override description =
+    'The target receives one message whenever a health code appears, worsens or clears. The URL ' +
+    'is never shown again. Give "-" instead of a URL to read it from standard input, which keeps ' +
+    'it out of the shell history and the process list.'
+  static override examples = [
+    '<%= config.bin %> alert target add chat --webhook https://chat.example.com/hooks/SECRET',
+    '<%= config.bin %> alert target add ops --smtp - --from shoal@example.com --to ops@example.com',
+  ]
+  static override args = { name: Args.string({ required: true, description: 'target name' }) }
+  static override flags = {
+    webhook: Flags.string({
+      description: 'http or https URL that receives each message as JSON',
+      helpValue: 'URL',
+      exactlyOne: ['webhook', 'smtp'],
+    }),
+    smtp: Flags.string({
+      description: 'mail server, as smtp://[USER:PASSWORD@]HOST[:PORT] or smtps://',
+      helpValue: 'URL',
+      dependsOn: ['from', 'to'],
+    }),
+    from: Flags.string({ description: 'address of the sender', helpValue: 'ADDRESS' }),
+    to: Flags.string({ description: 'comma-separated recipients', helpValue: 'ADDRESSES' }),
+    severity: Flags.option({
+      description: 'lowest severity that the target receives',
+      options: ['warn', 'error'] as const,
+      default: 'warn' as const,
+    })(),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(AlertTargetAdd)
+    const body = {
+      name: args.name,
+      webhook: await readUrl(flags.webhook),
+      smtp: await readUrl(flags.smtp),
+      from: flags.from ?? null,
+      to: flags.to?.split(',').map(address => address.trim()) ?? [],
+      severity: flags.severity,
+    }
+    const added = await this.client(flags).call('alert.add_target', { body })
+    this.print(flags.json, added, () => `added alert target ${added.name}: ${added.destination}`)
+    if (!flags.json) this.note(`next: shoal alert test ${added.name}`)
+  }
+}
+
+async function readUrl(flag: string | undefined): Promise<string | null> {
+  return flag === '-' ? readSecret('URL: ') : (flag ?? null)
+}

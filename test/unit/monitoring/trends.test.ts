@@ -1,0 +1,100 @@
+// Tests the recorded series, the capacity forecast, the log of finished tasks and drive identities.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { statsView } from '../../../src/cluster/stats/stats-view.ts'
+import { parseDriveIdentity } from '../../../src/disk/drive-identity.ts'
+import {
+  addSample,
+  forecast,
+  ioColumns,
+  type Series,
+  type Space,
+} from '../../../src/monitoring/trends/series.ts'
+import { observeTasks, type TaskLog } from '../../../src/monitoring/trends/task-log.ts'
+
+const test = suite('trends')
+const [hourMs, dayMs] = [3_600_000, 86_400_000]
+const empty = (): Series => ({ hour: [], day: [], month: [] })
+
+/** Adds a sample in which the volume with ID `i` has the write IOPS `iops[i]`. */
+function add(series: Series, timeMs: number, iops: number[], space: Space | null = null): void {
+  const idle = statsView([])
+  const io = (rate: number) => ({
+    ...idle.total,
+    write: { ...idle.total.write, iops: rate, p99_us: rate },
+  })
+  const volumes = iops.map((rate, id) => ({ name: `v${id}`, peer: 'p1', ...io(rate) }))
+  const stats = { ...idle, total: io(iops.reduce((sum, one) => sum + one, 0)), volumes }
+  const volumeIds = new Map(volumes.map((one, id) => [one.name, id]))
+  addSample(series, { timeMs, stats, volumeIds, space })
+}
+
+test('a step has the mean rate and the highest latency, and downtime is a gap', () => {
+  const series = empty()
+  add(series, 0, [100])
+  add(series, 10_000, [300])
+  add(series, 60_000, [200])
+  assert.equal(ioColumns(series, 'hour', null).write_iops, [100, 300, null, 200])
+  const { write_iops, write_p99_us } = ioColumns(series, 'day', 0)
+  assert.equal([write_iops, write_p99_us], [[200], [300]])
+  assert.equal(ioColumns(series, 'day', 7).write_iops, [0])
+})
+
+test('the series stay bounded, and an omitted volume is unknown rather than idle', () => {
+  const series = empty()
+  const iops = Array.from({ length: 30 }, (_, id) => id + 1)
+  for (let timeMs = 0; timeMs < 40 * dayMs; timeMs += hourMs) add(series, timeMs, iops)
+  assert.equal([series.hour.length, series.day.length, series.month.length], [1, 24, 360])
+  assert.is(Object.keys(series.month[0]!.volumes).length, 20)
+  const firstOf = (volume: number) => ioColumns(series, 'month', volume).write_iops[0]
+  assert.equal([firstOf(29), firstOf(0)], [30, null])
+})
+
+test('the forecast follows the decline of the available space, and ignores a new disk', () => {
+  const series = empty()
+  const stepMs = 300_000
+  let timeMs = 0
+  const fill = (untilMs: number, raw: number, atStart: number) => {
+    for (; timeMs < untilMs; timeMs += stepMs) {
+      const available = atStart - (timeMs + stepMs) / 1_000
+      add(series, timeMs, [], { raw, policies: { 1: { used: 0, available } } })
+    }
+  }
+  fill(hourMs / 2, 1, 1e6)
+  assert.equal(forecast(series, 1), { bytes_per_day: null, full_ms: null })
+  fill(2 * dayMs, 1, 1e6)
+  assert.equal(forecast(series, 1), { bytes_per_day: 86_400, full_ms: 1e9 })
+  fill(3 * dayMs, 2, 2e6)
+  assert.equal(forecast(series, 1), { bytes_per_day: 86_400, full_ms: 2e9 })
+})
+
+test('a task is logged once, when it reports its end or disappears', () => {
+  const figures = { done: 0, total: 1, unit: 'bytes', rate: null, eta_seconds: null }
+  const task = (id: string, state: string) =>
+    ({ id, kind: id, state, ...figures, message: null, members_left: null }) as never
+  let log: TaskLog = { listed: [], finished: [] }
+  const lists = [[task('a', 'running'), task('b', 'running')], [task('b', 'failed')]]
+  for (const [nowMs, tasks] of [...lists, lists[1]!, []].entries())
+    log = observeTasks(log, tasks, nowMs)
+  assert.equal(
+    log.finished.map(one => [one.id, one.state, one.started_ms, one.ended_ms]),
+    [
+      ['b', 'failed', 0, 1],
+      ['a', 'ended', 0, 1],
+    ],
+  )
+})
+
+test('a logical volume is identified by the drives under it', () => {
+  const device = (type: string, model: string | null, serial: string | null) => ({
+    type,
+    model,
+    serial,
+  })
+  const parse = (...blockdevices: object[]) => parseDriveIdentity(JSON.stringify({ blockdevices }))
+  const drives = [device('disk', 'ACME 4TB ', 'S1'), device('disk', 'ACME 4TB', 'S2')]
+  assert.equal(parse(device('lvm', null, null), ...drives), { model: 'ACME 4TB', serial: 'S1, S2' })
+  assert.is(parse(device('disk', null, null)), null)
+})
+
+test.run()
