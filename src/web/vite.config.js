@@ -1,6 +1,8 @@
 // Configures the build of the console into dist/web, from where the daemon serves it.
 export default {
   logLevel: 'warn',
+  // Relative URLs let a reverse proxy serve the console under any path.
+  base: './',
   build: {
     outDir: '../../dist/web',
     emptyOutDir: true,

@@ -1,8 +1,10 @@
 // The lists of tasks and of events, which the overview and their own pages share.
 import type { Reply } from '../../api/contract.ts'
 import { formatDuration } from '../../common/duration.ts'
+import { taskActions } from '../actions/cluster.tsx'
+import { ActionButtons } from '../actions/dialog.tsx'
 import type { ClusterEvent } from '../data/client.ts'
-import { sentence, show } from '../data/text.ts'
+import { sentence, show, showTime } from '../data/text.ts'
 import { Icon } from './icon.tsx'
 import { Empty, Message, Meter, StateBadge, toneOf } from './ui.tsx'
 
@@ -25,6 +27,7 @@ export function TaskList({ tasks }: { tasks: readonly Task[] }) {
             <strong class="kind">{task.kind.replaceAll('_', ' ')}</strong>
             <StateBadge state={task.state} />
             <span class="end">{task.total > 0 && show.percent(shareOf(task))}</span>
+            <ActionButtons actions={taskActions(task)} subject={task.id} />
           </div>
           <Meter share={shareOf(task)} tone={toneOf(task.state)} />
           <div class="line muted">
@@ -66,22 +69,22 @@ export function EventList({ events }: { events: readonly ClusterEvent[] }) {
           <span>
             <Message text={event.message} />
           </span>
-          <span class="code muted">{event.code}</span>
-          <Time ms={event.time_ms} />
+          <span class="about muted">
+            <Subject text={event.subject} />
+            <span class="code">{event.code}</span>
+            <time>{showTime(event.time_ms)}</time>
+          </span>
         </li>
       ))}
     </ul>
   )
 }
 
-/** Shows the local time, and also the date unless it is today's. */
-function Time({ ms }: { ms: number }) {
-  const date = new Date(ms)
-  const isToday = date.toDateString() === new Date().toDateString()
-  const day = isToday ? '' : `${date.toLocaleDateString('en', { month: 'short', day: 'numeric' })} `
-  return (
-    <time class="muted" dateTime={date.toISOString()} title={date.toString()}>
-      {day + date.toTimeString().slice(0, 8)}
-    </time>
-  )
+/** Links to the page of a subject such as `volume db0`, if it has one. */
+function Subject({ text }: { text: string }) {
+  const [, kind = '', name] = /^(\w+) ([\w.-]+)$/.exec(text) ?? []
+  const page = { peer: 'peers', disk: 'disks', volume: 'volumes' }[kind]
+  // A peer or volume that no longer exists has only its ID.
+  const isGone = kind !== 'disk' && /^\d+$/.test(name ?? '')
+  return page && !isGone ? <a href={`#/${page}/${name}`}>{text}</a> : <span>{text}</span>
 }

@@ -1,20 +1,14 @@
 // The frame around every page: navigation, the cluster's health and the account. It keeps the status
 // current, and makes it obvious when the peer stops responding and the page is out of date.
 import type { ComponentChildren } from 'preact'
-import { useEffect } from 'preact/hooks'
+import { useEffect, useRef } from 'preact/hooks'
+import { ActionDialog } from '../actions/dialog.tsx'
 import { StatusContext, useQuery, useSession } from '../data/hooks.ts'
 import { toggleTheme } from '../data/theme.ts'
 import logo from '../logo.svg'
+import type { Page } from '../pages/index.ts'
 import { Icon } from './icon.tsx'
 import { ErrorNote, Pending } from './ui.tsx'
-
-const links = [
-  { page: '', icon: 'overview', label: 'Overview' },
-  { page: 'topology', icon: 'topology', label: 'Topology' },
-  { page: 'volumes', icon: 'volumes', label: 'Volumes' },
-  { page: 'tasks', icon: 'tasks', label: 'Tasks' },
-  { page: 'events', icon: 'events', label: 'Events' },
-] as const
 
 const healthNames = { ok: 'Healthy', warn: 'Warning', error: 'Error', neutral: 'Unknown' }
 
@@ -28,9 +22,18 @@ export function Brand() {
   )
 }
 
-/** Renders `children`, the page named `page`, once the status is known. */
-export function Shell({ page, children }: { page: string; children: ComponentChildren }) {
-  const { notice } = useSession()
+interface ShellProps {
+  pages: readonly Page[]
+  current: Page | undefined
+  /** Changes with each navigation, but not with a filter. */
+  path: string
+  children: ComponentChildren
+}
+
+/** Renders `children`, the content of the page `current`, once the status is known. */
+export function Shell({ pages, current, path, children }: ShellProps) {
+  const { notice, action } = useSession()
+  const main = useKeyboardNavigation(path)
   const query = useQuery('status.show')
   const { data: status, error } = query
   const health = status && !error ? status.health : 'neutral'
@@ -44,24 +47,29 @@ export function Shell({ page, children }: { page: string; children: ComponentChi
   return (
     <div class="shell">
       <aside>
+        <button type="button" class="skip" onClick={() => main.current!.focus()}>
+          Skip to content
+        </button>
         <Brand />
         <a class="cluster" href="#/">
           <strong>{name}</strong>
           <span class={`badge ${health}`}>{healthNames[health]}</span>
         </a>
         <Navigation
-          page={page}
+          pages={pages}
+          current={current}
           tasks={status?.tasks.filter(one => one.state === 'running').length}
         />
         <Account />
       </aside>
-      <main>
+      <main ref={main} tabIndex={-1}>
         {status ? (
           <StatusContext.Provider value={status}>
             <ErrorNote error={error}>
               <p>What is shown below is out of date. The console keeps retrying.</p>
             </ErrorNote>
             <div class={error ? 'page stale' : 'page'}>{children}</div>
+            {action && <ActionDialog key={action} action={action} />}
           </StatusContext.Provider>
         ) : (
           <Pending query={query} />
@@ -72,15 +80,41 @@ export function Shell({ page, children }: { page: string; children: ComponentChi
   )
 }
 
-function Navigation({ page, tasks = 0 }: { page: string; tasks?: number }) {
+/** Moves the focus to the content after each navigation, and to its search field on `/`. */
+function useKeyboardNavigation(path: string) {
+  const main = useRef<HTMLElement>(null)
+  useEffect(() => {
+    scrollTo(0, 0)
+    main.current!.focus({ preventScroll: true })
+    document.querySelector('nav [aria-current]')?.scrollIntoView({ block: 'nearest' })
+  }, [path])
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent) => {
+      const search = document.querySelector<HTMLElement>('.search input')
+      const isTyping = (event.target as Element).matches('input:not([type=checkbox]), dialog *')
+      if (event.key !== '/' || isTyping || !search) return
+      event.preventDefault()
+      search.focus()
+    }
+    addEventListener('keydown', onKey)
+    return () => removeEventListener('keydown', onKey)
+  }, [])
+  return main
+}
+
+function Navigation(props: Pick<ShellProps, 'pages' | 'current'> & { tasks?: number }) {
+  const { pages, current, tasks = 0 } = props
   return (
     <nav>
-      {links.map(link => (
-        <a href={`#/${link.page}`} aria-current={link.page === page ? 'page' : undefined}>
-          <Icon name={link.icon} />
-          {link.label}
-          {link.page === 'tasks' && tasks > 0 && <span class="count">{tasks}</span>}
-        </a>
+      {pages.map((page, index) => (
+        <>
+          {page.group !== pages[index - 1]?.group && <span class="group">{page.group}</span>}
+          <a href={`#/${page.path}`} aria-current={page === current ? 'page' : undefined}>
+            <Icon name={page.icon} />
+            {page.label}
+            {page.path === 'tasks' && tasks > 0 && <span class="count">{tasks}</span>}
+          </a>
+        </>
       ))}
     </nav>
   )

@@ -1,9 +1,9 @@
 // The small building blocks that all pages share.
 import type { ComponentChildren } from 'preact'
-import { useState } from 'preact/hooks'
 import { ShoalError } from '../../common/errors.ts'
 import type { Query } from '../data/hooks.ts'
-import { sentence, splitCommands } from '../data/text.ts'
+import { lastAddressOf, useParameter } from '../data/route.ts'
+import { sentence, splitCommands, withLocalTimes } from '../data/text.ts'
 import { Icon, type IconName } from './icon.tsx'
 
 /** Selects a colour. It always accompanies a word or an icon. */
@@ -12,10 +12,39 @@ export type Tone = 'ok' | 'warn' | 'error' | 'info' | 'neutral'
 type Children = { children?: ComponentChildren }
 
 const statesByTone: [Tone, string[]][] = [
-  ['ok', ['ok', 'up', 'in', 'done']],
-  ['info', ['running', 'draining', 'opening', 'deleting']],
-  ['warn', ['degraded', 'suspect', 'slow', 'paused', 'no_space']],
-  ['error', ['down', 'blocked', 'empty', 'failed', 'fenced', 'stalled', 'unfit']],
+  ['ok', ['ok', 'up', 'in', 'done', 'active']],
+  ['info', ['running', 'draining', 'opening', 'deleting', 'initial', 'syncing']],
+  [
+    'warn',
+    [
+      'degraded',
+      'suspect',
+      'slow',
+      'paused',
+      'no_space',
+      'too_hot',
+      'refused',
+      'expired',
+      'late',
+      'suspended',
+      'incomplete',
+    ],
+  ],
+  [
+    'error',
+    [
+      'down',
+      'blocked',
+      'empty',
+      'failed',
+      'fenced',
+      'stalled',
+      'unfit',
+      'failing',
+      'diverged',
+      'damaged',
+    ],
+  ],
 ]
 
 /** Returns the tone for the state of a peer, disk, volume or task. */
@@ -79,7 +108,7 @@ export function Empty({ icon, title, children }: Children & { icon: IconName; ti
 
 /** Shows a message of the daemon, with the commands in it set as code. */
 export function Message({ text }: { text: string }) {
-  const parts = splitCommands(sentence(text))
+  const parts = splitCommands(sentence(withLocalTimes(text)))
   return <>{parts.map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</>
 }
 
@@ -119,30 +148,69 @@ export function Pending({ query }: { query: Query<unknown> }) {
   return query.error ? <ErrorNote error={query.error} /> : <p class="loading">Loading…</p>
 }
 
-/** A field that filters a list. */
-export function SearchField(props: { label: string; onInput: (text: string) => void }) {
+/** A field that filters a list. It keeps its text in the parameter `match` of the URL. */
+export function SearchField({ label }: { label: string }) {
+  const [text, setText] = useParameter('match')
   return (
     <label class="search">
       <Icon name="search" />
       <input
         type="search"
-        aria-label={props.label}
-        placeholder={props.label}
-        onInput={event => props.onInput(event.currentTarget.value.trim().toLowerCase())}
+        aria-label={label}
+        aria-keyshortcuts="/"
+        placeholder={label}
+        maxLength={255}
+        value={text}
+        onInput={event => setText(event.currentTarget.value)}
       />
     </label>
   )
 }
 
-const pageLength = 100
+/** Returns a test for whether a text contains all words of the page's `SearchField`. */
+export function useMatch(): (...texts: unknown[]) => boolean {
+  const words = useParameter('match')[0].toLowerCase().split(/\s+/)
+  return (...texts) => words.every(word => texts.join(' ').toLowerCase().includes(word))
+}
 
-/** Limits a long list. Returns the rows to show, and a button that extends them if there are more. */
-export function usePaged<T>(all: readonly T[]): [T[], ComponentChildren] {
-  const [length, setLength] = useState(pageLength)
-  const more = all.length > length && (
-    <button type="button" class="more" onClick={() => setLength(length + pageLength)}>
-      Show more ({all.length - length} left)
-    </button>
+/** A choice among `options`, by value, that is kept in a parameter of the URL. `''` is the default. */
+export function Segments(props: { parameter: string; label: string; options: [string, string][] }) {
+  const [chosen, choose] = useParameter(props.parameter)
+  return (
+    <fieldset class="segments" aria-label={props.label}>
+      {props.options.map(([value, label]) => (
+        <button type="button" aria-pressed={value === chosen} onClick={() => choose(value)}>
+          {label}
+        </button>
+      ))}
+    </fieldset>
   )
-  return [all.slice(0, length), more]
+}
+
+/** A grid of terms and their values. A value of `false` omits its term. */
+export function Facts({
+  facts,
+  children,
+}: Children & { facts: Record<string, ComponentChildren> }) {
+  const shown = Object.entries(facts).filter(([, value]) => value !== false)
+  return (
+    <dl class="facts">
+      {shown.map(([term, value]) => (
+        <div key={term}>
+          <dt>{term}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+      {children}
+    </dl>
+  )
+}
+
+/** The link from the page of one object to their list. It restores the list's filters. */
+export function BackLink({ page, label }: { page: string; label: string }) {
+  return (
+    <a class="back" href={lastAddressOf(page)}>
+      ← {label}
+    </a>
+  )
 }

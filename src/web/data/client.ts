@@ -8,15 +8,20 @@ import {
   eventHeartbeatMs,
   eventStreamPath,
   fillPath,
+  peerHeader,
 } from '../../api/endpoints.ts'
 import { fromProblem, type Problem, ShoalError } from '../../common/errors.ts'
 
 /** An entry of the cluster's event log. */
 export type ClusterEvent = Reply<'event.list'>[number]
 
+/** The input of a call. `peer` names the peer that runs it, like `--peer`. */
+export type Request<K extends EndpointName> = CallInput<K> & { peer?: string }
+
 /** After this time, the console reports that what it shows may be out of date. */
 const readTimeoutMs = 10_000
-const changeTimeoutMs = 60_000
+/** Adding a disk formats it, which can take minutes. */
+const changeTimeoutMs = 600_000
 
 /** Sends requests with one token. */
 export class ConsoleClient {
@@ -33,13 +38,16 @@ export class ConsoleClient {
    * Calls an endpoint and returns its reply.
    * @throws ShoalError with the peer's error code; `unreachable` if there is no complete reply.
    */
-  async call<K extends EndpointName>(name: K, input: CallInput<K> = {}): Promise<Reply<K>> {
+  async call<K extends EndpointName>(name: K, input: Request<K> = {}): Promise<Reply<K>> {
     const { method, path } = endpoint(name)
     const isRead = method === 'GET'
     try {
       const response = await this.#fetch(fillPath(path, input), {
         method,
-        headers: input.body ? { 'content-type': 'application/json' } : {},
+        headers: {
+          ...(input.body && { 'content-type': 'application/json' }),
+          ...(input.peer && { [peerHeader]: input.peer }),
+        },
         body: input.body ? JSON.stringify(input.body) : null,
         signal: AbortSignal.timeout(isRead ? readTimeoutMs : changeTimeoutMs),
       })
@@ -83,7 +91,9 @@ export class ConsoleClient {
   }
 
   async #fetch(path: string, init: RequestInit): Promise<Response> {
-    const response = await fetch(path, { ...init, headers: { ...this.#headers, ...init.headers } })
+    const headers = { ...this.#headers, ...init.headers }
+    // The path is relative to the page, which a reverse proxy may serve under a sub-path.
+    const response = await fetch(`.${path}`, { ...init, headers })
     if (response.ok) return response
     const error = fromProblem((await response.json()) as Problem)
     if (error.code === 'unauthorized' || error.code === 'rate_limited') this.#onRejected(error)

@@ -1,9 +1,10 @@
 // The hooks through which components read the cluster and change it.
 import { createContext } from 'preact'
-import { useContext, useEffect, useState } from 'preact/hooks'
-import type { CallInput } from '../../api/client.ts'
+import { useContext, useEffect, useRef, useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import type { EndpointName } from '../../api/endpoints.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { Request } from './client.ts'
 import { refreshMs, type Session } from './session.ts'
 
 /** Provides the session to all pages. */
@@ -11,6 +12,10 @@ export const SessionContext = createContext<Session | null>(null)
 
 /** The interval for queries that make the peer measure volumes on other peers. */
 export const slowRefreshMs = 10_000
+
+const cachedMax = 100
+/** A query whose input changes waits this long, so that typing a search sends one request. */
+const inputDelayMs = 120
 
 /** Returns the session, and renders the component again whenever its data changes. */
 export function useSession(): Session {
@@ -30,13 +35,14 @@ export interface Query<T> {
   error: unknown
 }
 
-/** Keeps the reply of a GET endpoint current. `input` must not change while it is mounted. */
+/** Keeps the reply of a GET endpoint current. After `input` changes, the old reply stays until the next. */
 export function useQuery<K extends EndpointName>(
   name: K,
-  input: CallInput<K> = {},
+  input: Request<K> = {},
   intervalMs = refreshMs,
 ): Query<Reply<K>> {
   const session = useContext(SessionContext)!
+  const hasStarted = useRef(false)
   const key = JSON.stringify([name, input])
   const [query, setQuery] = useState<Query<Reply<K>>>({
     data: session.cache.get(key) as Reply<K> | undefined,
@@ -47,15 +53,30 @@ export function useQuery<K extends EndpointName>(
     const refresh = () =>
       session.client.call(name, input).then(
         data => {
+          session.cache.delete(key)
           session.cache.set(key, data)
-          setQuery({ data, error: null })
+          if (session.cache.size > cachedMax)
+            session.cache.delete(session.cache.keys().next().value!)
+          if (!unmounted.signal.aborted) setQuery({ data, error: null })
         },
-        error => setQuery(({ data }) => ({ data, error })),
+        error => {
+          if (!unmounted.signal.aborted) setQuery(({ data }) => ({ data, error }))
+        },
       )
-    void session.repeat(refresh, intervalMs, unmounted.signal)
-    return () => unmounted.abort()
+    const start = () => session.repeat(refresh, intervalMs, unmounted.signal)
+    const timer = setTimeout(start, hasStarted.current ? inputDelayMs : 0)
+    hasStarted.current = true
+    return () => {
+      clearTimeout(timer)
+      unmounted.abort()
+    }
   }, [session, key])
   return query
+}
+
+/** Returns the reply of a query for one object, unless that object no longer exists. */
+export function foundData<T>({ data, error }: Query<T>): T | undefined {
+  return error instanceof ShoalError && error.code === 'not_found' ? undefined : data
 }
 
 /** Provides the cluster's status, which the shell keeps current, to all pages. */

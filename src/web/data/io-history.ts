@@ -1,5 +1,5 @@
-// The I/O samples of the last minutes, from which the charts are drawn. The cluster keeps no history,
-// so it begins when the operator signs in.
+// The I/O samples of the last minutes, from which the live charts are drawn. They begin when the
+// operator signs in; the longer ranges come from the cluster's recording.
 import type { Reply } from '../../api/contract.ts'
 
 /** One measurement of the whole cluster. */

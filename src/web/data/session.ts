@@ -2,16 +2,21 @@
 // that data current. The token is kept in session storage, so it survives a reload but not the tab.
 import type { Reply } from '../../api/contract.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { type Role, roles } from '../../common/roles.ts'
+import type { Action } from '../actions/action.ts'
 import { type ClusterEvent, ConsoleClient } from './client.ts'
 import { IoHistory } from './io-history.ts'
 
 const tokenKey = 'shoal.token'
 /** The time between two I/O samples, and between two readings of the status. */
 export const refreshMs = 2_000
-const eventsMax = 1_000
+/** The events that are read at first, and the most that are kept. */
+const [eventsAtFirst, eventsMax] = [20, 1_000]
 const noticeMs = 5_000
 /** Events arrive in bursts. One refresh covers all that arrive within this time. */
 const burstMs = 250
+/** A query with a longer interval is too costly to repeat after every event. */
+const eventDrivenMsMax = 15_000
 
 /** Returns the token of this tab's previous session, if it was not signed out. */
 export function savedToken(): string | null {
@@ -29,8 +34,12 @@ export class Session {
   events: ClusterEvent[] | null = null
   /** The confirmation of the operator's latest action, for a few seconds. */
   notice: string | null = null
+  /** The action whose dialog is open. */
+  action: Action | null = null
+  /** The volume whose I/O the samples include. All of them would be too much to transfer. */
+  watchedVolume = ''
   readonly #onEnd: (reason: unknown) => void
-  /** Emits `change` when the fields above change, and `stale` when queries should be repeated. */
+  /** Emits `change` for the fields above, `stale` for the replies to queries, and `acted`. */
   readonly #emitter = new EventTarget()
   readonly #ended = new AbortController()
   #following = new AbortController()
@@ -61,9 +70,26 @@ export class Session {
     return new Session(token, user, onEnd)
   }
 
-  /** Whether to offer actions. The peer checks the role again for each request. */
-  get mayOperate(): boolean {
-    return this.user.role !== 'viewer'
+  /** Whether to offer what needs `role`. The peer checks it again for each request. */
+  may(role: Role): boolean {
+    return roles.indexOf(this.user.role) >= roles.indexOf(role)
+  }
+
+  /** Opens the dialog of `action`, or closes the dialog if it is null. */
+  show(action: Action | null): void {
+    this.action = action
+    this.#emit('change')
+  }
+
+  /** Reads the whole event log. It keeps the events that have arrived meanwhile. */
+  async readAllEvents(): Promise<void> {
+    this.#mergeEvents(await this.client.call('event.list'))
+  }
+
+  #mergeEvents(events: ClusterEvent[]): void {
+    const byId = new Map([...(this.events ?? []), ...events].map(event => [event.id, event]))
+    this.events = [...byId.values()].sort((a, b) => a.id - b.id).slice(-eventsMax)
+    this.#emit('change')
   }
 
   /** Forgets the token and stops all requests. */
@@ -80,6 +106,7 @@ export class Session {
     this.notice = notice
     this.#emit('change')
     this.#emit('stale')
+    this.#emit('acted')
     setTimeout(() => {
       if (this.notice === notice) this.notice = null
       this.#emit('change')
@@ -92,13 +119,14 @@ export class Session {
   }
 
   /**
-   * Runs `query` every `intervalMs` while the tab is visible, and early after an event or an action,
-   * until `signal` aborts. The runs never overlap.
+   * Runs `query` every `intervalMs` while the tab is visible, until `signal` aborts. It runs early after
+   * an action and, unless its interval is long, after an event. The runs never overlap.
    */
   async repeat(query: () => Promise<void>, intervalMs: number, signal: AbortSignal): Promise<void> {
     while (!signal.aborted && !this.#ended.signal.aborted) {
       const due = new AbortController()
-      this.#emitter.addEventListener('stale', () => due.abort(), { signal: due.signal })
+      const trigger = intervalMs > eventDrivenMsMax && !document.hidden ? 'acted' : 'stale'
+      this.#emitter.addEventListener(trigger, () => due.abort(), { signal: due.signal })
       if (!document.hidden) await query()
       await pause(intervalMs - burstMs, due.signal)
       due.abort()
@@ -119,7 +147,8 @@ export class Session {
   async #followIo(signal: AbortSignal): Promise<void> {
     // The first sample is short, so that the page has figures at once.
     for (let window_ms = refreshMs / 4; !signal.aborted; window_ms = refreshMs) {
-      const stats = await this.client.call('stats.show', { query: { window_ms } }).catch(() => null)
+      const query = { window_ms, volume: this.watchedVolume }
+      const stats = await this.client.call('stats.show', { query }).catch(() => null)
       if (signal.aborted) return
       this.io.add(Date.now(), stats)
       this.#emit('change')
@@ -129,17 +158,17 @@ export class Session {
 
   async #followEvents(signal: AbortSignal): Promise<void> {
     const append = (event: ClusterEvent) => {
-      this.events = [...(this.events ?? []), event].slice(-eventsMax)
-      this.#emit('change')
+      this.#mergeEvents([event])
       this.#emit('stale')
     }
     while (!signal.aborted) {
       try {
-        const events = await this.client.call('event.list')
+        const after = this.events?.at(-1)?.id
+        const query = after === undefined ? { limit: eventsAtFirst } : { after }
+        const events = await this.client.call('event.list', { query })
         if (signal.aborted) return
-        this.events = events
-        this.#emit('change')
-        await this.client.followEvents(events.at(-1)?.id ?? 0, append, signal)
+        this.#mergeEvents(events)
+        await this.client.followEvents(events.at(-1)?.id ?? after ?? 0, append, signal)
       } catch {
         // The status query reports an unreachable peer.
       }
@@ -147,7 +176,7 @@ export class Session {
     }
   }
 
-  #emit(type: 'change' | 'stale'): void {
+  #emit(type: 'change' | 'stale' | 'acted'): void {
     this.#emitter.dispatchEvent(new Event(type))
   }
 }

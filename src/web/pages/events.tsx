@@ -1,68 +1,98 @@
 // The cluster's event log, which grows as events arrive, and the history of requests.
-import { useState } from 'preact/hooks'
+import { useEffect } from 'preact/hooks'
+import type { Reply } from '../../api/contract.ts'
 import { EventList } from '../components/lists.tsx'
-import { PageHeader, Pending, SearchField, usePaged } from '../components/ui.tsx'
+import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
+import { PageHeader, SearchField, Segments, StateBadge, useMatch } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
+import { setParameters, useParameter } from '../data/route.ts'
+import { showTime } from '../data/text.ts'
 
-const filters = [
-  { label: 'All', severities: ['info', 'warn', 'error'] },
-  { label: 'Warnings', severities: ['warn', 'error'] },
-  { label: 'Errors', severities: ['error'] },
-]
-const historyFilter = { label: 'History', severities: [] }
+const severities = ['info', 'warn', 'error']
 
 /** Shows the events of at least the selected severity that match the search, newest first. */
 export function EventsPage() {
-  const { events } = useSession()
-  const [filter, setFilter] = useState(filters[0]!)
-  const [search, setSearch] = useState('')
-  const found = (events ?? [])
-    .filter(event => filter.severities.includes(event.severity))
-    .filter(event => `${event.code} ${event.message}`.toLowerCase().includes(search))
-  const [shown, more] = usePaged(found.reverse())
+  const session = useSession()
+  const isMatch = useMatch()
+  const offset = useOffset()
+  const lowest = severities.indexOf(useParameter('severity')[0])
+  // The status query reports an unreachable peer.
+  useEffect(() => void session.readAllEvents().catch(() => undefined), [session])
+  const found = (session.events ?? [])
+    .filter(event => severities.indexOf(event.severity) >= lowest)
+    .filter(event => isMatch(event.code, event.subject, event.message))
+    .reverse()
+  const options = Object.entries({ '': 'All', warn: 'Warnings', error: 'Errors' })
   return (
     <>
       <PageHeader title="Events">
-        <SearchField label="Search events" onInput={setSearch} />
-        <div class="segments">
-          {[...filters, historyFilter].map(one => (
-            <button type="button" aria-pressed={one === filter} onClick={() => setFilter(one)}>
-              {one.label}
-            </button>
-          ))}
-        </div>
+        <SearchField label="Search events" />
+        <Segments parameter="severity" label="Severity" options={options} />
       </PageHeader>
       <div class="card event-log">
-        {filter === historyFilter ? (
-          <History search={search} />
+        {session.events ? (
+          <EventList events={found.slice(offset, offset + pageLength)} />
         ) : (
-          <>
-            {events ? <EventList events={shown} /> : <p class="loading">Loading…</p>}
-            {more}
-          </>
+          <p class="loading">Loading…</p>
         )}
+        <Pager total={found.length} />
       </div>
     </>
   )
 }
 
-/** Shows the latest requests that match the search, in the form of events. */
-function History({ search }: { search: string }) {
-  const query = useQuery('history.list', { query: { limit: 1_000 } }, slowRefreshMs)
-  const all = (query.data ?? []).map(({ id, time, actor, operation, input, outcome, error }) => ({
-    id,
-    time_ms: Date.parse(time),
-    severity: outcome === 'done' ? ('info' as const) : ('warn' as const),
-    code: outcome,
-    subject: actor,
-    message: `${actor} ran ${operation} ${input}${error ? `; ${error}` : ''}`,
-  }))
-  const found = all.filter(one => `${one.code} ${one.message}`.toLowerCase().includes(search))
-  const [shown, more] = usePaged(found.reverse())
+const inputLengthMax = 300
+
+const historyColumns: Column<Reply<'history.list'>[number]>[] = [
+  {
+    header: 'Request',
+    cell: ({ operation, input, error }) => (
+      <>
+        {operation}
+        <div class="muted input">
+          {input.length > inputLengthMax ? `${input.slice(0, inputLengthMax)}…` : input}
+        </div>
+        {error && <div class="warn toned">{error}</div>}
+      </>
+    ),
+  },
+  { header: 'By', class: 'short', cell: row => row.actor },
+  { header: 'Outcome', cell: row => <StateBadge state={row.outcome} /> },
+  { header: 'Peer', class: 'wide short', cell: row => row.peer },
+  { header: 'Time', class: 'wide short', cell: row => showTime(row.time) },
+]
+
+/** Shows who changed what, newest first. The parameter `before` selects older entries. */
+export function HistoryPage() {
+  const before = Number.parseInt(useParameter('before')[0], 10) || undefined
+  const search = { limit: pageLength, before, match: useParameter('match')[0].trim() }
+  const query = useQuery('history.list', { query: search }, slowRefreshMs)
+  const oldest = query.data?.length === pageLength ? query.data[0]!.id : undefined
+  const go = (id?: number) => setParameters({ before: String(id ?? '') })
   return (
     <>
-      {query.data ? <EventList events={shown} /> : <Pending query={query} />}
-      {more}
+      <PageHeader title="History">
+        <SearchField label="Search the history" />
+      </PageHeader>
+      <div class="card">
+        <Table
+          query={query}
+          columns={historyColumns}
+          rows={query.data?.toReversed()}
+          keyOf={row => String(row.id)}
+          empty={{ icon: 'history', title: 'No request matches' }}
+        />
+        {(before || oldest) && (
+          <div class="pager line">
+            <button type="button" class="small end" disabled={!before} onClick={() => go()}>
+              Newest
+            </button>
+            <button type="button" class="small" disabled={!oldest} onClick={() => go(oldest)}>
+              Older
+            </button>
+          </div>
+        )}
+      </div>
     </>
   )
 }

@@ -1,17 +1,19 @@
 // The first page: health with the next step, the key counts, live I/O, capacity, tasks and events.
 import type { Reply } from '../../api/contract.ts'
 import { Icon } from '../components/icon.tsx'
-import { IoCharts } from '../components/io-charts.tsx'
 import { EventList, TaskList } from '../components/lists.tsx'
-import { Card, Empty, FillMeter, Message, PageHeader, Pending } from '../components/ui.tsx'
+import { CapacityCharts, IoCharts } from '../components/trends.tsx'
+import { Card, Empty, Message, Meter, PageHeader, Pending } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
+import { refreshMs } from '../data/session.ts'
 import { counted, show } from '../data/text.ts'
+import { VolumeLink } from './volumes.tsx'
 
 type Status = Reply<'status.show'>
-type Policy = Reply<'capacity.show'>['policies'][number]
 
 const tasksShown = 3
-const eventsShown = 7
+const eventsShown = 5
+const volumesShown = 5
 
 /** Shows the state of the whole cluster. */
 export function OverviewPage() {
@@ -30,15 +32,17 @@ export function OverviewPage() {
             <TaskList tasks={status.tasks.slice(0, tasksShown)} />
           </Card>
         </div>
-        <Card title="Recent events" aside={<a href="#/events">All events</a>}>
-          {events && <EventList events={events.slice(-eventsShown).reverse()} />}
-        </Card>
+        <div>
+          <TopVolumes title="Largest volumes" sort="used" />
+          <TopVolumes title="Busiest volumes" sort="iops" />
+          <Card title="Recent events" aside={<a href="#/events">All events</a>}>
+            {events && <EventList events={events.slice(-eventsShown).reverse()} />}
+          </Card>
+        </div>
       </div>
     </>
   )
 }
-
-const severities = ['error', 'warn', 'ok']
 
 function Health({ status: { health, reasons, cluster } }: { status: Status }) {
   const count = (severity: string) => reasons.filter(one => one.severity === severity).length
@@ -46,9 +50,6 @@ function Health({ status: { health, reasons, cluster } }: { status: Status }) {
     count('error') > 0 && counted(count('error'), 'error'),
     count('warn') > 0 && counted(count('warn'), 'warning'),
   ].filter(Boolean)
-  const sorted = reasons.toSorted(
-    (a, b) => severities.indexOf(a.severity) - severities.indexOf(b.severity),
-  )
   return (
     <section class={`card health ${health}`} aria-label="Health">
       <header>
@@ -58,9 +59,9 @@ function Health({ status: { health, reasons, cluster } }: { status: Status }) {
         </h2>
         <span class="muted">{cluster.leader ? `Leader ${cluster.leader}` : 'No leader'}</span>
       </header>
-      {sorted.length > 0 && (
+      {reasons.length > 0 && (
         <ul class="rows">
-          {sorted.map(({ code, severity, message, next }) => (
+          {reasons.map(({ code, severity, message, next }) => (
             <li class="reason">
               <span class={`tag ${severity === 'ok' ? 'neutral' : severity}`}>{code}</span>
               <div>
@@ -89,26 +90,27 @@ function Tiles({ status: { capacity, peers, disks, volumes } }: { status: Status
   return (
     <div class="tiles">
       <Tile
-        page="topology"
+        page="policies"
         title="Available space"
         value={policy?.available == null ? '–' : show.size(policy.available)}
         detail={policy ? `With policy ${policy.name}` : 'No policy yet'}
       />
       <Tile
-        page="topology"
+        page="peers"
         title="Peers up"
         value={`${peers.length - notUp.length} of ${peers.length}`}
         detail={notUp.map(peer => `${peer.name} ${peer.state}`).join(', ') || 'All are responding'}
         isAmiss={notUp.length > 0}
       />
       <Tile
-        page="topology"
+        page="disks"
         title="Disks in"
         value={`${disks.in} of ${disks.total}`}
         detail={`${show.size(capacity.total)} raw on live disks`}
+        isAmiss={disks.down > 0}
       />
       <Tile
-        page="volumes"
+        page={unwell.length > 0 ? 'volumes?sort=state' : 'volumes'}
         title="Volumes"
         value={String(volumes.total)}
         detail={unwell.join(', ') || (volumes.total > 0 ? 'All replicas in sync' : 'None yet')}
@@ -132,48 +134,45 @@ function Tile(
 
 function Capacity() {
   const query = useQuery('capacity.show', {}, slowRefreshMs)
-  const policies = query.data?.policies
+  if (query.data?.policies.length) return <CapacityCharts policies={query.data.policies} />
   return (
-    <Card title="Usable capacity">
-      {!policies && <Pending query={query} />}
-      {policies?.length === 0 && (
+    <Card title="Capacity">
+      {query.data ? (
         <Empty icon="volumes" title="There is no policy yet">
-          <Message text="add disks, then: shoal policy create default" />
+          Add disks on the page of a peer. The first volume creates the default policy.
         </Empty>
+      ) : (
+        <Pending query={query} />
       )}
-      <ul class="rows">
-        {policies?.map(policy => (
-          <PolicyRow key={policy.name} policy={policy} />
-        ))}
-      </ul>
     </Card>
   )
 }
 
-function PolicyRow({ policy }: { policy: Policy }) {
-  const { used, available, limited_by: limit } = policy
-  const usable = (used ?? 0) + (available ?? 0)
-  const measured = (bytes: number | null) =>
-    bytes === null ? 'Unknown' : `${policy.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
+/** The volumes that use the most space, or that have the most I/O. */
+function TopVolumes({ title, sort }: { title: string; sort: 'used' | 'iops' }) {
+  const search = { sort, descending: true, limit: volumesShown }
+  const query = useQuery(
+    'volume.search',
+    { query: search },
+    sort === 'used' ? slowRefreshMs : refreshMs,
+  )
+  const rows = query.data?.volumes.filter(row => row[sort]) ?? []
+  const format = sort === 'used' ? show.size : (iops: number) => `${show.count(iops)} IOPS`
   return (
-    <li class="task">
-      <div class="line">
-        <strong>{policy.name}</strong>
-        <span class="muted">{policy.redundancy}</span>
-        <span class="end">
-          {measured(used)} {used !== null && available !== null && `of ${show.size(usable)}`} used
-        </span>
-      </div>
-      <FillMeter share={used === null || available === null || usable === 0 ? 0 : used / usable} />
-      <div class="line muted">
-        <span>
-          {available === null ? 'A disk has not reported yet' : `${show.size(available)} available`}
-          {limit && `, limited by disk ${limit.disk} on ${limit.peer}`}
-        </span>
-        <span class="end">
-          {measured(policy.stored)} on disks, {show.size(policy.provisioned)} provisioned
-        </span>
-      </div>
-    </li>
+    <Card title={title} aside={<a href={`#/volumes?sort=-${sort}`}>All volumes</a>}>
+      {!query.data && <Pending query={query} />}
+      <ul class="rows">
+        {rows.map(row => (
+          <li key={row.name} class="top">
+            <VolumeLink {...row} />
+            <Meter share={row[sort]! / rows[0]![sort]!} />
+            <span>{format(row[sort]!)}</span>
+          </li>
+        ))}
+        {query.data && rows.length === 0 && (
+          <li class="muted">{sort === 'used' ? 'No volume holds data' : 'No volume has I/O'}</li>
+        )}
+      </ul>
+    </Card>
   )
 }

@@ -1,10 +1,10 @@
 // The sign-in form. After a reload, it first tries the token of the previous session.
 import { useEffect, useState } from 'preact/hooks'
+import { verbatimInput } from '../actions/fields.tsx'
 import { Brand } from '../components/shell.tsx'
 import { ErrorNote } from '../components/ui.tsx'
 import { useAction } from '../data/hooks.ts'
 import { savedToken } from '../data/session.ts'
-import { verbatimInput } from '../dialogs/dialog.tsx'
 
 interface SignInProps {
   signIn: (token: string) => Promise<void>
@@ -38,6 +38,7 @@ export function SignInPage({ signIn, endReason }: SignInProps) {
           <input
             type="password"
             autofocus
+            required
             onInput={event => setToken(event.currentTarget.value)}
             {...verbatimInput}
           />
@@ -51,7 +52,7 @@ export function SignInPage({ signIn, endReason }: SignInProps) {
           <code>shoal token create NAME --role operator</code>
         </div>
       </form>
-      <a class="muted" href="/licenses.txt">
+      <a class="muted" href="./licenses.txt">
         Third-party licenses
       </a>
     </main>

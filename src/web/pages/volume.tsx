@@ -1,107 +1,139 @@
-// The page of one volume: its properties, its live I/O, its snapshots and the actions on it.
-import { useState } from 'preact/hooks'
+// The page of one volume: its redundancy, properties, use, I/O, snapshots and schedules.
 import type { Reply } from '../../api/contract.ts'
-import { ShoalError } from '../../common/errors.ts'
-import { IoCharts } from '../components/io-charts.tsx'
-import { Snapshots } from '../components/snapshots.tsx'
-import { Card, Empty, Message, PageHeader, Pending, StateBadge } from '../components/ui.tsx'
-import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
-import { show } from '../data/text.ts'
-import { CreateSnapshotDialog } from '../dialogs/snapshot-dialogs.tsx'
-import { DeleteVolumeDialog, ResizeVolumeDialog } from '../dialogs/volume-dialogs.tsx'
+import { formatInterval } from '../../common/duration.ts'
+import { ActionButtons } from '../actions/dialog.tsx'
+import * as snapshots from '../actions/snapshots.tsx'
+import * as volumes from '../actions/volumes.tsx'
+import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
+import { IoCharts } from '../components/trends.tsx'
+import {
+  BackLink,
+  Callout,
+  Card,
+  Facts,
+  PageHeader,
+  Pending,
+  StateBadge,
+} from '../components/ui.tsx'
+import { foundData, slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
+import { counted, orDash, show, showTiers, showTime } from '../data/text.ts'
 
 type Volume = Reply<'volume.show'>
-
-/** Each action is a button in the header, which opens a dialog that takes `VolumeDialogProps`. */
-const actions = [
-  { label: 'Take snapshot', Dialog: CreateSnapshotDialog },
-  { label: 'Resize', Dialog: ResizeVolumeDialog },
-  { label: 'Delete', Dialog: DeleteVolumeDialog, class: 'destructive' },
-]
+type Snapshot = Reply<'volume.snapshots'>['snapshots'][number]
+type Absence = Reply<'volume.redundancy'>['absent'][number]
 
 /** Shows the volume `name`. */
 export function VolumePage({ name }: { name: string }) {
-  const { mayOperate } = useSession()
   const query = useQuery('volume.show', { params: { name } }, slowRefreshMs)
-  const [open, setOpen] = useState<(typeof actions)[number] | null>(null)
-  const isGone = query.error instanceof ShoalError && query.error.code === 'not_found'
-  const volume = isGone ? undefined : query.data
+  const volume = foundData(query)
   return (
     <>
-      <a class="back" href="#/volumes">
-        ← Volumes
-      </a>
+      <BackLink page="volumes" label="Volumes" />
       <PageHeader title={name} beside={volume && <StateBadge state={volume.state} />}>
-        {volume &&
-          mayOperate &&
-          actions.map(action => (
-            <button type="button" class={action.class} onClick={() => setOpen(action)}>
-              {action.label}
-            </button>
-          ))}
+        {volume && (
+          <ActionButtons
+            actions={[
+              snapshots.takeSnapshots([name]),
+              volumes.resizeVolume(volume),
+              volumes.deleteVolumes([name]),
+            ]}
+          />
+        )}
       </PageHeader>
-      {volume ? <Sections volume={volume} /> : <Pending query={query} />}
-      {volume && open && <open.Dialog volume={volume} onClose={() => setOpen(null)} />}
+      {volume ? (
+        <>
+          <Redundancy volume={volume} />
+          <Properties volume={volume} />
+          <Uses volume={volume} />
+          <IoCharts volume={name} />
+          <Snapshots volume={name} />
+          <Schedules volume={volume} />
+        </>
+      ) : (
+        <Pending query={query} />
+      )}
     </>
   )
 }
 
-function Sections({ volume }: { volume: Volume }) {
+/** Explains a volume that lacks replicas. It renders nothing for a healthy one. */
+function Redundancy({ volume: { name, redundancy } }: { volume: Volume }) {
+  const { data } = useQuery('volume.redundancy', { params: { name } })
+  const isPaused = useStatus().reasons.some(reason => reason.code === 'rebuild_paused')
+  if (!data || data.available >= data.width) return null
+  const { available, width, spare_for_writes: forWrites, spare_for_data: forData } = data
+  const noun = redundancy.includes('+') ? 'shard' : 'replica'
+  const writes =
+    forWrites < 0 ? 'Writes are blocked.' : `Writes block after ${more(forWrites + 1)}.`
+  const loss =
+    forData < 0 ? 'Some data cannot be read.' : `Data is at risk after ${more(forData + 1)}.`
   return (
-    <>
-      <Properties volume={volume} />
-      {volume.attached ? (
-        <IoCharts volume={volume.name} />
-      ) : (
-        <div class="card">
-          <Empty icon="overview" title="The volume is not in use">
-            <Message text={`to use it, run this on a peer: shoal attach ${volume.name}`} />
-          </Empty>
-        </div>
-      )}
-      <Snapshots key={volume.name} volume={volume.name} />
-    </>
+    <section aria-label="Redundancy">
+      <Callout tone={forWrites < 0 ? 'error' : 'warn'}>
+        <strong>
+          {data.degraded_groups} of {data.groups} placement groups are degraded, the worst to{' '}
+          {available} of {counted(width, noun)}.
+        </strong>
+        <p>
+          {writes} {loss}
+        </p>
+        <ul>
+          {data.absent.map(absence => (
+            <li key={absence.disk}>
+              <a href={`#/disks/${absence.disk}`}>Disk {absence.disk}</a> on {absence.peer}{' '}
+              {describeAbsence(absence)}
+            </li>
+          ))}
+        </ul>
+        {data.absent.length === 0 && <p>There are too few eligible disks for its policy.</p>}
+        {isPaused && <p>The rebuild is paused.</p>}
+      </Callout>
+    </section>
   )
+}
+
+function more(failures: number): string {
+  return counted(failures, 'more failure')
+}
+
+function describeAbsence({ cause, rebuild_ms, is_irreplaceable }: Absence): string {
+  if (cause === 'resyncing') return 'is catching up.'
+  if (cause === 'rebuilding') return 'is out, and its data is being rebuilt on other disks.'
+  const why = cause === 'peer_down' ? 'is unreachable, because the peer is down.' : 'is down.'
+  if (is_irreplaceable) return `${why} No other disk may take its data, so there is no rebuild.`
+  if (rebuild_ms === null) return why
+  return `${why} Unless it returns, the rebuild starts at ${showTime(rebuild_ms)} at the earliest.`
 }
 
 function Properties({ volume }: { volume: Volume }) {
-  const { used, stored, attachments, conversion } = volume
-  const space = (bytes: number | null) =>
-    bytes === null ? '–' : `${volume.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
+  const { name, conversion, parent } = volume
+  const space = (bytes: number) => `${volume.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
   const labels = Object.entries(volume.labels)
-  const uses = attachments.map(
-    one => `${one.peer} (${one.via}${one.read_only ? ', read-only' : ''})`,
-  )
   const facts = {
     Size: show.size(volume.size),
-    Used: space(used),
-    'On disks': space(stored),
+    Used: orDash(volume.used, space),
+    'On disks': orDash(volume.stored, space),
     Policy: conversion
       ? `${conversion.from} to ${conversion.to}, ${conversion.percent} % done`
       : volume.policy,
     Redundancy: volume.redundancy,
-    ...(volume.parent && { 'Clone of': volume.parent.snapshot }),
+    'Clone of': parent?.snapshot ?? false,
     'Block size': show.size(volume.block_size),
-    'In use on': uses.join(', ') || '–',
-    Created: new Date(volume.created_at).toLocaleDateString('en', { dateStyle: 'medium' }),
+    Shared: volume.shared ? 'Yes' : 'No',
+    Protected: volume.protected ? 'Yes' : 'No',
+    Created: showTime(volume.created_at),
   }
+  const actions = [
+    volumes.renameVolume(volume),
+    volumes.changePolicy(volume, useStatus()),
+    volumes.toggleSharing(volume),
+    volumes.protectVolumes([name], !volume.protected),
+    volumes.scrubVolumes([name]),
+    parent && !parent.flattening && volumes.flattenVolume(volume),
+  ]
   return (
-    <Card title="Properties">
-      <dl class="facts">
-        {Object.entries(facts).map(([term, value]) => (
-          <div>
-            <dt>{term}</dt>
-            <dd>{value}</dd>
-          </div>
-        ))}
-        {volume.exports.map(({ peer, uri }) => (
-          <div class="whole">
-            <dt>NBD export on {peer}</dt>
-            <dd>
-              <code>{uri}</code>
-            </dd>
-          </div>
-        ))}
+    <Card title="Properties" aside={<ActionButtons subject={name} actions={actions} />}>
+      <Facts facts={facts}>
         {labels.length > 0 && (
           <div class="whole">
             <dt>Labels</dt>
@@ -112,7 +144,143 @@ function Properties({ volume }: { volume: Volume }) {
             </dd>
           </div>
         )}
-      </dl>
+      </Facts>
+    </Card>
+  )
+}
+
+function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volume }) {
+  const status = useStatus()
+  const devices = attachments.filter(one => one.via !== 'export')
+  const rows = [
+    ...devices.map(({ peer, via, read_only }) => ({
+      peer,
+      kind: `${via} device${read_only ? ', read-only' : ''}`,
+      uri: null,
+      action: volumes.detachVolume(name, peer),
+    })),
+    ...exports.map(one => ({
+      ...one,
+      kind: `${one.kind} export`,
+      action: volumes.deleteExport(one),
+    })),
+  ]
+  const columns: Column<(typeof rows)[number]>[] = [
+    { header: 'Peer', cell: row => <a href={`#/peers/${row.peer}`}>{row.peer}</a> },
+    { header: 'As', cell: row => row.kind },
+    { header: 'Address', class: 'wide', cell: row => row.uri && <code>{row.uri}</code> },
+    {
+      header: 'Actions',
+      class: 'buttons',
+      cell: row => <ActionButtons subject={`${name} on ${row.peer}`} actions={[row.action]} />,
+    },
+  ]
+  const isFree = shared || attachments.length === 0
+  const actions = isFree
+    ? [volumes.attachVolume(name, status), volumes.exportVolume(name, status)]
+    : []
+  return (
+    <Card title="In use on" aside={<ActionButtons subject={name} actions={actions} />}>
+      <Table
+        {...{ columns, rows }}
+        keyOf={row => `${row.peer} ${row.kind}`}
+        empty={{ icon: 'exports', title: 'The volume is not in use' }}
+      />
+    </Card>
+  )
+}
+
+const snapshotColumns: Column<Snapshot>[] = [
+  {
+    header: 'Snapshot',
+    cell: ({ name, volume, locked_until: lock }) => (
+      <>
+        {name.slice(volume.length + 1)}{' '}
+        {lock && Date.parse(lock) > Date.now() && (
+          <span class="tag neutral">locked until {showTime(lock)}</span>
+        )}
+      </>
+    ),
+  },
+  { header: 'Created', class: 'wide short', cell: row => showTime(row.created_at) },
+  { header: 'Expires', class: 'wide short', cell: row => orDash(row.expires_at, showTime) },
+  {
+    header: 'Clones',
+    class: 'wide',
+    cell: ({ name, clone_count }) =>
+      clone_count === 0 ? (
+        '–'
+      ) : (
+        <a href={`#/volumes?parent=${name}`}>{counted(clone_count, 'clone')}</a>
+      ),
+  },
+  { header: 'Used', class: 'number', cell: row => orDash(row.used, show.size) },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: row => (
+      <ActionButtons
+        subject={row.name}
+        actions={[
+          snapshots.cloneSnapshot(row),
+          snapshots.rollBack(row),
+          snapshots.deleteSnapshot(row),
+        ]}
+      />
+    ),
+  },
+]
+
+function Snapshots({ volume }: { volume: string }) {
+  const page = { offset: useOffset(), limit: pageLength }
+  const query = useQuery(
+    'volume.snapshots',
+    { params: { name: volume }, query: page },
+    slowRefreshMs,
+  )
+  return (
+    <Card title="Snapshots">
+      <Table
+        query={query}
+        columns={snapshotColumns}
+        rows={query.data?.snapshots}
+        keyOf={row => row.name}
+        empty={{ icon: 'volumes', title: 'The volume has no snapshots' }}
+      />
+      <Pager total={query.data?.total ?? 0} />
+    </Card>
+  )
+}
+
+const scheduleColumns: Column<Volume['schedules'][number]>[] = [
+  { header: 'Every', cell: row => formatInterval(row.every_ms) },
+  {
+    header: 'Keeps',
+    cell: row => showTiers(row.keep),
+  },
+  { header: 'Locks for', cell: row => orDash(row.lock_ms, formatInterval) },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: row => (
+      <ActionButtons
+        subject={`schedule ${formatInterval(row.every_ms)}`}
+        actions={[snapshots.removeSchedule(row)]}
+      />
+    ),
+  },
+]
+
+function Schedules({ volume: { name, schedules } }: { volume: Volume }) {
+  const add = <ActionButtons subject={`to ${name}`} actions={[snapshots.addSchedule(name)]} />
+  return (
+    <Card title="Schedules" aside={add}>
+      <Table
+        columns={scheduleColumns}
+        rows={schedules}
+        keyOf={row => String(row.every_ms)}
+        empty={{ icon: 'history', title: 'No snapshots are taken automatically' }}
+      />
     </Card>
   )
 }

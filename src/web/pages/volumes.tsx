@@ -1,106 +1,176 @@
-// The list of volumes with their state and current I/O.
+// The list of volumes and the recycle bin. The daemon filters, sorts and pages both, so their cost does
+// not grow with the number of volumes.
 import { useState } from 'preact/hooks'
-import type { Reply } from '../../api/contract.ts'
-import { Icon } from '../components/icon.tsx'
-import { RecycleBin } from '../components/recycle-bin.tsx'
-import { Empty, PageHeader, Pending, SearchField, StateBadge, usePaged } from '../components/ui.tsx'
-import { compareNames } from '../data/failure-domains.ts'
-import { useQuery, useSession } from '../data/hooks.ts'
-import type { Io } from '../data/io-history.ts'
-import { show } from '../data/text.ts'
-import { CreateVolumeDialog } from '../dialogs/volume-dialogs.tsx'
+import type { Contract, Reply } from '../../api/contract.ts'
+import type { Action } from '../actions/action.ts'
+import { ActionButtons } from '../actions/dialog.tsx'
+import { takeSnapshots } from '../actions/snapshots.tsx'
+import {
+  createVolume,
+  deleteVolumes,
+  protectVolumes,
+  purgeVolumes,
+  restoreVolumes,
+  scrubVolumes,
+} from '../actions/volumes.tsx'
+import { type Column, Pager, pageLength, Table, useOffset, useSort } from '../components/table.tsx'
+import { PageHeader, SearchField, StateBadge } from '../components/ui.tsx'
+import { type Query, useQuery, useSession, useStatus } from '../data/hooks.ts'
+import { useParameter } from '../data/route.ts'
+import { counted, orDash, show, showTime, someOf } from '../data/text.ts'
 
-type Volume = Reply<'volume.show'>
+type Found = Reply<'volume.search'>
+type Row = Found['volumes'][number]
+type Search = Contract['volume.search']['query']
 
-/** Lists the volumes that match the search, by name, label, policy, state or peer. */
+/** Shows a volume's name, as a link unless it has been deleted. */
+export function VolumeLink({ name, state }: Pick<Row, 'name' | 'state'>) {
+  const isDeleted = ['deleted', 'deleting', 'retained'].includes(state)
+  return isDeleted ? name : <a href={`#/volumes/${name}`}>{name}</a>
+}
+
+const sizeColumns: Column<Row>[] = [
+  { header: 'Size', class: 'number wide', sort: 'size', cell: row => show.size(row.size) },
+  { header: 'Used', class: 'number', sort: 'used', cell: row => orDash(row.used, show.size) },
+]
+
+const volumeColumns: Column<Row>[] = [
+  {
+    header: 'Name',
+    sort: 'name',
+    cell: row => (
+      <>
+        <VolumeLink {...row} /> {row.protected && <span class="tag neutral wide">protected</span>}
+      </>
+    ),
+  },
+  { header: 'State', sort: 'state', cell: row => <StateBadge state={row.state} /> },
+  { header: 'Policy', class: 'wide', cell: row => row.policy },
+  { header: 'In use on', class: 'wide', cell: row => orDash(someOf(row.peers)) },
+  ...sizeColumns,
+  { header: 'IOPS', class: 'number', sort: 'iops', cell: row => orDash(row.iops, show.count) },
+  {
+    header: 'Throughput',
+    class: 'number wide',
+    sort: 'throughput',
+    cell: row => orDash(row.throughput, show.throughput),
+  },
+]
+
+const binColumns: Column<Row>[] = [
+  { header: 'Name', sort: 'name', cell: row => row.name },
+  ...sizeColumns,
+  {
+    header: 'Deleted',
+    class: 'wide short',
+    sort: 'deleted',
+    cell: row => orDash(row.deleted_ms, showTime),
+  },
+  { header: 'Expires', class: 'wide short', cell: row => orDash(row.expires_ms, showTime) },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: ({ name }) => (
+      <ActionButtons subject={name} actions={[restoreVolumes([name]), purgeVolumes([name])]} />
+    ),
+  },
+]
+
+/** Runs the search that the URL describes. `fixed` supplies the rest, and the default order. */
+function useSearch(columns: Column<Row>[], fixed: Search): Query<Found> {
+  const order = useSort()
+  const isValid = columns.some(column => column.sort === order.sort)
+  const page = { match: useParameter('match')[0], offset: useOffset(), limit: pageLength }
+  return useQuery('volume.search', {
+    query: { ...fixed, ...page, ...(isValid && (order as Search)) },
+  })
+}
+
+/** Lists the volumes that match the search, by name, label, policy, state, parent or peer. */
 export function VolumesPage() {
-  const { mayOperate } = useSession()
-  const query = useQuery('volume.list')
-  const [search, setSearch] = useState('')
-  const [isCreating, setCreating] = useState(false)
-  const found = query.data?.filter(volume => searchText(volume).includes(search)).sort(compareNames)
+  const [parent] = useParameter('parent')
+  const query = useSearch(volumeColumns, { parent: parent || undefined })
   return (
     <>
-      <PageHeader title="Volumes">
-        <SearchField label="Search volumes" onInput={setSearch} />
-        {mayOperate && (
-          <button type="button" class="primary" onClick={() => setCreating(true)}>
-            <Icon name="plus" />
-            Create volume
-          </button>
-        )}
+      <PageHeader
+        title={parent ? `Clones of ${parent}` : 'Volumes'}
+        beside={<Count found={query.data} />}
+      >
+        <SearchField label="Search volumes" />
+        <ActionButtons actions={[createVolume(useStatus())]} isPrimary />
       </PageHeader>
-      <div class="card">
-        {!found ? (
-          <Pending query={query} />
-        ) : found.length > 0 ? (
-          <VolumeTable volumes={found} />
-        ) : (
-          <Empty icon="volumes" title={search ? 'No volume matches' : 'There are no volumes yet'} />
-        )}
-      </div>
-      <RecycleBin />
-      {isCreating && <CreateVolumeDialog onClose={() => setCreating(false)} />}
+      <VolumeTable
+        query={query}
+        columns={volumeColumns}
+        emptyTitle="There are no volumes yet"
+        actions={names => [
+          takeSnapshots(names),
+          scrubVolumes(names),
+          protectVolumes(names, true),
+          deleteVolumes(names),
+        ]}
+      />
     </>
   )
 }
 
-function searchText({ name, policy, state, attachments, labels }: Volume): string {
-  const pairs = Object.entries(labels).map(pair => pair.join('='))
-  return [name, policy, state, ...attachments.map(one => one.peer), ...pairs]
-    .join(' ')
-    .toLowerCase()
-}
-
-function VolumeTable({ volumes }: { volumes: Volume[] }) {
-  const { io } = useSession()
-  const ioByName = new Map(io.latest?.volumes.map(one => [one.name, one]))
-  const [shown, more] = usePaged(volumes)
+/** Lists the deleted volumes that can still be restored, newest first. */
+export function RecycleBinPage() {
+  const query = useSearch(binColumns, { deleted: true, sort: 'deleted', descending: true })
   return (
     <>
-      <table>
-        <thead>
-          <tr>
-            <th>Name</th>
-            <th>State</th>
-            <th class="number">Size</th>
-            <th class="wide">Policy</th>
-            <th class="wide">In use on</th>
-            <th class="number">IOPS</th>
-            <th class="number wide">Throughput</th>
-          </tr>
-        </thead>
-        <tbody>
-          {shown.map(volume => (
-            <VolumeRow key={volume.id} volume={volume} io={ioByName.get(volume.name)} />
-          ))}
-        </tbody>
-      </table>
-      {more}
+      <PageHeader title="Recycle bin" beside={<Count found={query.data} />}>
+        <SearchField label="Search deleted volumes" />
+      </PageHeader>
+      <VolumeTable
+        query={query}
+        columns={binColumns}
+        emptyTitle="The recycle bin is empty"
+        actions={names => [restoreVolumes(names), purgeVolumes(names)]}
+      />
     </>
   )
 }
 
-function VolumeRow({ volume, io }: { volume: Volume; io: Io | undefined }) {
-  const { name, state, attached, attachments } = volume
-  const isDeleted = state === 'deleting' || state === 'retained'
-  const none = <span class="muted">–</span>
+function Count({ found }: { found: Found | undefined }) {
+  const isIncomplete = useSort().sort === 'used' && !!found?.unmeasured
   return (
-    <tr>
-      <th scope="row">{isDeleted ? name : <a href={`#/volumes/${name}`}>{name}</a>}</th>
-      <td>
-        <StateBadge state={state} />
-      </td>
-      <td class="number">{show.size(volume.size)}</td>
-      <td class="wide">{volume.policy}</td>
-      <td class="wide">
-        {attachments.map(one => one.peer).join(', ') || none}{' '}
-        <span class="muted">{attached?.via}</span>
-      </td>
-      <td class="number">{io ? show.count(io.read.iops + io.write.iops) : none}</td>
-      <td class="number wide">
-        {io ? show.throughput(io.read.bytes_per_second + io.write.bytes_per_second) : none}
-      </td>
-    </tr>
+    <span class="muted" aria-live="polite">
+      {found && counted(found.matches, 'volume')}
+      {isIncomplete && `, ${found.unmeasured} not measured yet`}
+    </span>
+  )
+}
+
+function VolumeTable(props: {
+  query: Query<Found>
+  columns: Column<Row>[]
+  emptyTitle: string
+  actions: (names: string[]) => Action[]
+}) {
+  const { query, columns } = props
+  const selection = useState<ReadonlySet<string>>(new Set())
+  const [match] = useParameter('match')
+  const rows = query.data?.volumes
+  // An action applies only to the rows that the operator can see.
+  const names = (rows ?? []).map(row => row.name).filter(name => selection[0].has(name))
+  return (
+    <>
+      <div class="card">
+        <Table
+          {...{ query, columns, rows }}
+          keyOf={row => row.name}
+          empty={{ icon: 'volumes', title: match ? 'No volume matches' : props.emptyTitle }}
+          selection={useSession().may('operator') ? selection : undefined}
+        />
+        <Pager total={query.data?.matches ?? 0} />
+      </div>
+      {names.length > 0 && (
+        <section class="card selection line" aria-label="Selection">
+          <strong>{counted(names.length, 'volume')} selected</strong>
+          <ActionButtons actions={props.actions(names)} />
+        </section>
+      )}
+    </>
   )
 }

@@ -1,78 +1,57 @@
 // Drives the web console of a real cluster with Debian's Chromium: signing in, one change, and a live
-// update. console.long.test.ts visits every page and dialog.
-import { type Browser, chromium, type Page } from 'playwright-core'
+// update. The long tests in this folder visit every page and dialog.
+import type { Browser } from 'playwright-core'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
+import { ConsoleTab, launchBrowser } from '../../helpers/clients/console-tab.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('web console')
 const demo = new DemoCluster()
 let browser: Browser
-let page: Page
-/** Exceptions, violations of the content security policy, and requests to other origins. */
-const faults: string[] = []
+let tab: ConsoleTab
 
 before(test, async () => {
   await demo.up('--disk-size', '256MiB')
   await demo.waitForCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
-  const { url } = demo.peer('p1')
-  browser = await chromium.launch({ executablePath: '/usr/bin/chromium', timeout: hangGuardMs })
-  page = await browser.newPage({ ignoreHTTPSErrors: true })
-  page.setDefaultTimeout(hangGuardMs)
-  page.on('pageerror', error => faults.push(String(error)))
-  page.on('request', request => {
-    if (!request.url().startsWith(`${url}/`)) faults.push(request.url())
-  })
-  page.on('console', line => {
-    if (/Security Policy|Trusted/.test(line.text())) faults.push(line.text())
-  })
-  await page.goto(url)
+  browser = await launchBrowser()
+  tab = await ConsoleTab.open(browser, demo.peer('p1').url)
 })
 test.after(async () => {
   await browser?.close()
   await demo.down()
 })
 
-const press = (name: string) => page.getByRole('button', { name, exact: true }).click()
-const open = (name: string) => page.getByRole('navigation').getByRole('link', { name }).click()
-const region = (name: string) => page.getByRole('region', { name, exact: true })
-
-async function signIn(token: string): Promise<void> {
-  await page.getByLabel('Token').fill(token)
-  await press('Sign in')
-}
-
 test('a wrong token is refused, and a valid one shows the cluster', async () => {
-  await signIn('shoal_wrong')
-  await page.getByText('The token is not valid').waitFor()
+  await tab.signIn('shoal_wrong')
+  await tab.see('The token is not valid')
   const args = ['token', 'create', 'alice', '--role', 'operator']
-  await signIn((await demo.json<{ token: string }>('p1', ...args)).token)
-  await region('Usable capacity').getByText('3 replicas').waitFor()
+  await tab.signIn((await demo.json<{ token: string }>('p1', ...args)).token)
+  await tab.region('Capacity of default').getByText('3 replicas').waitFor()
 })
 
 test('an operator creates a volume', async () => {
-  await open('Volumes')
-  await press('Create volume')
-  await page.getByLabel('Name').fill('db0')
-  await page.getByLabel('Size').fill('64')
-  await page.getByLabel('Unit').selectOption('MiB')
-  await press('Create')
-  await page.getByRole('link', { name: 'db0' }).waitFor()
+  await tab.go('Volumes')
+  const command = await tab.act('Create volume', { Name: 'db0', Size: '64MiB' })
+  assert.is(command, 'shoal volume create db0 --size 64MiB --policy default')
+  await tab.link('db0').waitFor()
   const shown = await apiOf(demo.peer('p1').server).call('volume.show', { params: { name: 'db0' } })
   assert.is(shown.size, 64 * 2 ** 20)
 })
 
-test('a killed peer appears without a reload', async () => {
-  await open('Overview')
+test('a killed peer appears without a reload, and explains a degraded volume', async () => {
+  await tab.go('Overview')
   await demo.killAtOnce('p3')
-  await region('Health').getByText('Peer p3 is down').waitFor()
+  await tab.region('Health').getByText('Peer p3 is down').waitFor()
+  await tab.go('Volumes')
+  await tab.link('db0').click()
+  await tab.region('Redundancy').getByText('on p3 is unreachable').waitFor()
 })
 
 test('the page raised no exception, kept to its policy and contacted no other host', () => {
-  assert.equal(faults, [])
+  assert.equal(tab.faults, [])
 })
 
 test.run()

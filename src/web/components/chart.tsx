@@ -1,81 +1,43 @@
-// The live charts of IOPS, throughput and latency, for the cluster or for one volume.
+// A line chart over time, drawn by uPlot, with a legend that follows the pointer.
+import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
-import { useSession } from '../data/hooks.ts'
-import type { Io } from '../data/io-history.ts'
-import { show } from '../data/text.ts'
-import { Callout, Card } from './ui.tsx'
+import { orDash, showTime } from '../data/text.ts'
+import { Card } from './ui.tsx'
 
-interface Figure {
-  title: string
-  of: (rate: Io['read']) => number | null
+/** What a chart shows. It must not change while the chart is mounted. */
+export interface Figure {
+  lines: { label: string; colour: string; isLimit?: boolean }[]
   format: (value: number) => string
-  /** The top of the scale while there is little or no I/O. */
+  /** The top of the scale while the values are small. */
   scaleMin: number
   /** The factor between two units of the figure. */
   base: 1000 | 1024
 }
 
-const figures: Figure[] = [
-  { title: 'IOPS', of: rate => rate.iops, format: show.count, scaleMin: 100, base: 1000 },
-  {
-    title: 'Throughput',
-    of: rate => rate.bytes_per_second,
-    format: show.throughput,
-    scaleMin: 2 ** 20,
-    base: 1024,
-  },
-  {
-    title: 'Latency, p99',
-    of: rate => rate.p99_us,
-    format: show.latency,
-    scaleMin: 1000,
-    base: 1000,
-  },
-]
-
-/** These colours suit both themes, and differ in lightness too. components.css repeats them. */
-const kinds = [
-  { name: 'read', label: 'Read', colour: '#2b8fd9' },
-  { name: 'write', label: 'Write', colour: '#e8952b' },
-] as const
+interface ChartProps {
+  title: string
+  figure: Figure
+  /** The times in Unix seconds, and then one column for each line. */
+  data: uPlot.AlignedData
+  /** The values for the legend while the pointer is elsewhere. */
+  current: (number | null)[]
+  children?: ComponentChildren
+}
 
 const height = 150
 /** A chart shows at least this time, and widens as the history grows. */
 const spanSecondsMin = 60
+const daySeconds = 86_400
+/** uPlot's own steps are so far apart that a narrow chart may have no tick at all. */
+const tickSeconds = [
+  ...[15, 30, 60, 120, 300, 600, 900, 1_800],
+  ...[1, 2, 3, 6, 12].map(hours => 3_600 * hours),
+  ...[1, 2, 4, 7, 14].map(days => daySeconds * days),
+]
 
-/** Shows the I/O of `volume`, or of the cluster if it is absent. */
-export function IoCharts({ volume }: { volume?: string }) {
-  const { io } = useSession()
-  const series = io.series(volume)
-  const unreported = volume === undefined ? (io.latest?.unreported ?? []) : []
-  const { read, write, in_flight = 0 } = series.at(-1)?.io ?? {}
-  return (
-    <div class="io">
-      {in_flight > 0 && read?.iops === 0 && write?.iops === 0 && (
-        <Callout tone="warn">
-          No read or write has completed, while {in_flight} are in flight.
-        </Callout>
-      )}
-      <div class="charts">
-        {figures.map(figure => (
-          <Chart
-            figure={figure}
-            data={[
-              series.map(one => one.timeMs / 1000),
-              ...kinds.map(kind => series.map(one => one.io && figure.of(one.io[kind.name]))),
-            ]}
-          />
-        ))}
-      </div>
-      {unreported.length > 0 && (
-        <p class="muted">The charts do not include {unreported.join(', ')}: no reply.</p>
-      )}
-    </div>
-  )
-}
-
-function Chart({ figure, data }: { figure: Figure; data: uPlot.AlignedData }) {
+/** A card with the chart, followed by `children`. */
+export function Chart({ title, figure, data, current, children }: ChartProps) {
   const host = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot>(null)
   const [hovered, setHovered] = useState<number | null>(null)
@@ -93,22 +55,19 @@ function Chart({ figure, data }: { figure: Figure; data: uPlot.AlignedData }) {
     }
   }, [figure])
   useEffect(() => plot.current?.setData(data), [data])
-  const index = hovered ?? data[0].length - 1
-  const time = hovered !== null && <span class="muted">{clockTime(data[0][index] ?? 0)}</span>
+  const seconds = hovered === null ? undefined : data[0][hovered]
   return (
-    <Card title={figure.title} aside={time}>
+    <Card title={title} aside={seconds && <span class="muted">{showTime(1000 * seconds)}</span>}>
       <dl class="legend">
-        {kinds.map((kind, line) => {
-          const value = data[line + 1]![index] ?? null
-          return (
-            <div class={kind.name}>
-              <dt>{kind.label}</dt>
-              <dd>{value === null ? '–' : figure.format(value)}</dd>
-            </div>
-          )
-        })}
+        {figure.lines.map(({ label, colour }, line) => (
+          <div class={label.toLowerCase()} style={{ '--tone': colour }}>
+            <dt>{label}</dt>
+            <dd>{orDash(seconds ? data[line + 1]![hovered!] : current[line], figure.format)}</dd>
+          </div>
+        ))}
       </dl>
       <div class="plot" ref={host} />
+      {children}
     </Card>
   )
 }
@@ -127,9 +86,9 @@ function plotOptions(
   return {
     width: element.clientWidth,
     height,
-    padding: [8, 4, 0, 0],
+    padding: [8, 14, 0, 0],
     legend: { show: false },
-    cursor: { y: false, drag: { x: false }, sync: { key: 'io' } },
+    cursor: { y: false, drag: { x: false }, sync: { key: figure.lines[0]!.label } },
     hooks: { setCursor: [plot => onHover(plot.cursor.idx ?? null)] },
     scales: {
       x: { range: plot => timeRange(plot.data[0]) },
@@ -139,9 +98,10 @@ function plotOptions(
       {
         ...axis,
         size: 24,
-        space: 80,
+        space: 64,
+        incrs: tickSeconds,
         grid: { show: false },
-        values: (_plot, times) => times.map(clockTime),
+        values: (_plot, times, _axis, _space, step) => times.map(time => tickLabel(time, step)),
       },
       {
         ...axis,
@@ -153,9 +113,9 @@ function plotOptions(
     ],
     series: [
       {},
-      ...kinds.map(({ colour }) => ({
+      ...figure.lines.map(({ colour, isLimit }) => ({
         stroke: colour,
-        fill: (plot: uPlot) => fadingFill(plot, colour),
+        ...(isLimit ? { dash: [5, 4] } : { fill: (plot: uPlot) => fadingFill(plot, colour) }),
         width: 1.75,
         points: { show: false },
       })),
@@ -183,6 +143,9 @@ function roundUp(value: number, base: number): number {
   return unit * (steps.find(step => unit * step >= value) ?? base)
 }
 
-function clockTime(seconds: number): string {
-  return new Date(1000 * seconds).toTimeString().slice(0, 8)
+/** Returns the part of the console's time format that distinguishes ticks `step` seconds apart. */
+function tickLabel(seconds: number, step: number): string {
+  const text = showTime(1000 * seconds)
+  if (step >= daySeconds || text.endsWith('00:00:00')) return text.slice(5, 10)
+  return text.slice(11, step >= 60 ? 16 : 19)
 }

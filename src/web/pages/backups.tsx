@@ -1,0 +1,172 @@
+// The backup jobs, restores and targets, and the page that lists the backups in one target.
+import type { Reply } from '../../api/contract.ts'
+import { formatInterval } from '../../common/duration.ts'
+import * as actions from '../actions/backups.tsx'
+import { ActionButtons } from '../actions/dialog.tsx'
+import { JobState } from '../components/job.tsx'
+import { type Column, FirstRowsNote, Table, useFirstRows } from '../components/table.tsx'
+import { BackLink, Card, PageHeader, SearchField, StateBadge } from '../components/ui.tsx'
+import { slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
+import { orDash, show, showTime } from '../data/text.ts'
+
+/** Listing a bucket is slow, and its provider may charge for it. */
+const bucketRefreshMs = 300_000
+
+const jobColumns: Column<Reply<'backup.create'>>[] = [
+  { header: 'Volume', cell: row => <a href={`#/volumes/${row.volume}`}>{row.volume}</a> },
+  {
+    header: 'Target',
+    class: 'wide',
+    cell: row => <a href={`#/backups/${row.target}?match=${row.volume}`}>{row.target}</a>,
+  },
+  { header: 'State', cell: row => <JobState job={row} /> },
+  {
+    header: 'Schedule',
+    class: 'wide',
+    cell: ({ schedule }) =>
+      orDash(
+        schedule,
+        one => `Every ${formatInterval(one.every_ms)}, kept for ${formatInterval(one.keep_ms)}`,
+      ),
+  },
+  { header: 'Latest', class: 'wide short', cell: row => orDash(row.last?.started_at, showTime) },
+  { header: 'Next', class: 'wide short', cell: row => orDash(row.next_at, showTime) },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: row => (
+      <ActionButtons
+        subject={`of ${row.volume} to ${row.target}`}
+        actions={[
+          ['running', 'failed'].includes(row.state) && actions.cancelJob(row.volume, 'backup'),
+          row.schedule && actions.unscheduleBackups(row),
+        ]}
+      />
+    ),
+  },
+]
+
+const restoreColumns: Column<Reply<'backup.restore'>>[] = [
+  { header: 'Volume', cell: row => row.volume },
+  { header: 'Backup', class: 'wide', cell: row => row.backup },
+  { header: 'State', cell: row => <JobState job={row} /> },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: ({ volume, state }) => (
+      <ActionButtons
+        subject={`restore of ${volume}`}
+        actions={[actions.cancelJob(volume, state === 'incomplete' ? 'notice' : 'restore')]}
+      />
+    ),
+  },
+]
+
+const targetColumns: Column<Reply<'backup_target.add'>>[] = [
+  { header: 'Name', cell: row => <a href={`#/backups/${row.name}`}>{row.name}</a> },
+  { header: 'Location', class: 'wide', cell: row => <code>{row.url}</code> },
+  { header: 'Endpoint', class: 'wide', cell: row => orDash(row.endpoint) },
+  { header: 'Encrypted', cell: row => (row.encrypted ? 'Yes' : 'No') },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: row => <ActionButtons subject={row.name} actions={[actions.removeTarget(row)]} />,
+  },
+]
+
+/** Lists the jobs that match the search, the failed ones first, and the targets. */
+export function BackupsPage() {
+  const search = useFirstRows()
+  const jobs = useQuery('backup.status', { query: search })
+  const targets = useQuery('backup_target.list', {}, slowRefreshMs)
+  const names = targets.data?.map(target => target.name) ?? []
+  const starts =
+    names.length > 0 ? [actions.createBackup(names), actions.scheduleBackups(names)] : []
+  const restores = jobs.data?.restores ?? []
+  const hint = 'A directory is added on a peer, with shoal backup target add.'
+  return (
+    <>
+      <PageHeader title="Backups">
+        <SearchField label="Search jobs" />
+        <ActionButtons actions={[...starts, actions.addBucket()]} isPrimary />
+      </PageHeader>
+      <Card title="Jobs">
+        <Table
+          query={jobs}
+          columns={jobColumns}
+          rows={jobs.data?.backups}
+          keyOf={row => `${row.volume} ${row.target}`}
+          empty={{
+            icon: 'backups',
+            title: search.match ? 'No job matches' : 'No volume is backed up',
+          }}
+        />
+        <FirstRowsNote rows={jobs.data?.backups} />
+      </Card>
+      {restores.length > 0 && (
+        <Card title="Restores">
+          <Table
+            columns={restoreColumns}
+            rows={restores}
+            keyOf={row => row.volume}
+            empty={{ icon: 'backups', title: 'Nothing is being restored' }}
+          />
+          <FirstRowsNote rows={restores} />
+        </Card>
+      )}
+      <Card title="Targets">
+        <Table
+          query={targets}
+          columns={targetColumns}
+          rows={targets.data}
+          keyOf={row => row.name}
+          empty={{ icon: 'backups', title: 'There is no backup target yet', hint }}
+        />
+      </Card>
+    </>
+  )
+}
+
+type Backup = Reply<'backup.list'>[number]
+
+function BackupActions({ backup }: { backup: Backup }) {
+  const offered = [actions.restoreBackup(backup, useStatus()), actions.deleteBackup(backup)]
+  return <ActionButtons subject={backup.name} actions={offered} />
+}
+
+const backupColumns: Column<Backup>[] = [
+  { header: 'Backup', cell: row => `${row.volume}@${row.snapshot}` },
+  { header: 'State', cell: row => <StateBadge state={row.state} /> },
+  { header: 'Taken', class: 'wide short', cell: row => orDash(row.taken_at, showTime) },
+  { header: 'Kind', class: 'wide', cell: row => (row.sequence === 0 ? 'full' : 'incremental') },
+  { header: 'Size', class: 'number wide', cell: row => orDash(row.size, show.size) },
+  { header: 'Stored', class: 'number wide', cell: row => orDash(row.stored, show.size) },
+  { header: 'Actions', class: 'buttons', cell: row => <BackupActions backup={row} /> },
+]
+
+/** Lists the newest backups in the target `name` that match the search. */
+export function BackupTargetPage({ name }: { name: string }) {
+  const search = useFirstRows()
+  const query = useQuery('backup.list', { params: { name }, query: search }, bucketRefreshMs)
+  return (
+    <>
+      <BackLink page="backups" label="Backups" />
+      <PageHeader title={name}>
+        <SearchField label="Search backups" />
+      </PageHeader>
+      <div class="card">
+        <Table
+          query={query}
+          columns={backupColumns}
+          rows={query.data}
+          keyOf={row => row.name}
+          empty={{
+            icon: 'backups',
+            title: search.match ? 'No backup matches' : 'The target has no backups',
+          }}
+        />
+        <FirstRowsNote rows={query.data} />
+      </div>
+    </>
+  )
+}
