@@ -33,9 +33,17 @@ export const historyRoutes = {
         since_ms: Type.Optional(Type.Integer({ description: 'ms since the Unix epoch' })),
         outcome: Type.Optional(Outcome),
         match: Type.Optional(Type.String({ description: 'text that an entry must contain' })),
+        input_length: Type.Optional(
+          Type.Integer({ minimum: 1, description: 'cut each input to this many characters' }),
+        ),
       }),
       reply: Type.Array(EntrySchema),
     },
-    ({ services, query }) => services.history.list({ limit: 100, ...query }),
+    async ({ services, query: { input_length = Infinity, ...query } }) => {
+      const entries = await services.history.list({ limit: 100, ...query })
+      const cut = (text: string) =>
+        text.length > input_length ? `${text.slice(0, input_length)}…` : text
+      return entries.map(entry => ({ ...entry, input: cut(entry.input) }))
+    },
   ),
 }

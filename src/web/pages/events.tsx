@@ -2,7 +2,14 @@
 import { useEffect } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import { EventList } from '../components/lists.tsx'
-import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
+import {
+  type Column,
+  Pager,
+  pageLength,
+  Table,
+  useFirstRows,
+  useOffset,
+} from '../components/table.tsx'
 import { PageHeader, SearchField, Segments, StateBadge, useMatch } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
 import { setParameters, useParameter } from '../data/route.ts'
@@ -49,9 +56,7 @@ const historyColumns: Column<Reply<'history.list'>[number]>[] = [
     cell: ({ operation, input, error }) => (
       <>
         {operation}
-        <div class="muted input">
-          {input.length > inputLengthMax ? `${input.slice(0, inputLengthMax)}…` : input}
-        </div>
+        <div class="muted input">{input}</div>
         {error && <div class="warn toned">{error}</div>}
       </>
     ),
@@ -65,7 +70,7 @@ const historyColumns: Column<Reply<'history.list'>[number]>[] = [
 /** Shows who changed what, newest first. The parameter `before` selects older entries. */
 export function HistoryPage() {
   const before = Number.parseInt(useParameter('before')[0], 10) || undefined
-  const search = { limit: pageLength, before, match: useParameter('match')[0].trim() }
+  const search = { ...useFirstRows(), before, input_length: inputLengthMax }
   const query = useQuery('history.list', { query: search }, slowRefreshMs)
   const oldest = query.data?.length === pageLength ? query.data[0]!.id : undefined
   const go = (id?: number) => setParameters({ before: String(id ?? '') })
