@@ -101,14 +101,26 @@ export function hasKeptSnapshots(volume: VolumeRecord): boolean {
 
 /** Returns the snapshot that a clone or a reader depends on. It may have been deleted. */
 export function parentOf(state: ClusterState, { parent }: VolumeRecord): OwnedSnapshot | null {
-  const volume = parent && state.volumes.find(one => one.id === parent.volume)
+  const volume = parent && volumeWithId(state, parent.volume)
   const snapshot = volume?.tree.snapshots.find(one => one.id === parent?.snapshot)
   return volume && snapshot ? { volume, snapshot } : null
 }
 
 /** Returns the IDs of the policies that a volume reads from: its own, then its ancestors'. */
 export function policiesReadBy(state: ClusterState, volume: VolumeRecord): number[] {
-  const parent = volume.parent && state.volumes.find(one => one.id === volume.parent!.volume)
+  const parent = volume.parent && volumeWithId(state, volume.parent.volume)
   const own = placementsOf(volume).map(one => one.policy)
   return [...own, ...(parent ? policiesReadBy(state, parent) : [])]
+}
+
+/** Finds a volume by bisection, because a list of clones looks up the parent of each. */
+export function volumeWithId({ volumes }: ClusterState, id: number): VolumeRecord | undefined {
+  let [low, high] = [0, volumes.length]
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (volumes[middle]!.id < id) low = middle + 1
+    else high = middle
+  }
+  // The data process lists the volumes in the order of their IDs, but the type does not promise it.
+  return volumes[low]?.id === id ? volumes[low] : volumes.find(one => one.id === id)
 }

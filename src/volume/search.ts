@@ -50,6 +50,8 @@ type Entry = { record: VolumeRecord; view: VolumeView }
 const usageMs = 10_000
 /** How long a request waits for measurements. Later ones appear in the next reply. */
 const waitMs = 300
+/** Events invalidate the cached state earlier on any change. */
+const stateAgeMsMax = 60_000
 const batchLength = 64
 /** A pass over all volumes is followed by a pause this many times as long. */
 const passPauseFactor = 20
@@ -73,7 +75,7 @@ export class VolumeSearch {
 
   /** Returns the page, the number of matches, and how many of them have never been measured. */
   async find(query: SearchQuery) {
-    const state = await this.#cluster.state()
+    const state = await this.#cluster.state(stateAgeMsMax)
     const matches = this.#matches(state, query)
     const isInUse = matches.some(({ record }) => record.attachments.length > 0)
     const [stats] = await Promise.all([
