@@ -188,7 +188,7 @@ export function clusterStatus(input: StatusInput): StatusView {
   const findings = state.has_newer_state ? [ownNewerStateFinding] : own
   return {
     health: worst(findings.map(finding => finding.health)),
-    reasons: worstFirst(findings).map(({ health, code, message, next }) => ({
+    reasons: findings.map(({ health, code, message, next }) => ({
       code,
       severity: health,
       message,
@@ -264,17 +264,6 @@ function volumeCounts(
     )
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
   return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
-}
-
-/** The warnings that mean that data is at risk, most urgent first. They precede the other warnings. */
-const urgentWarnings = ['no_redundancy', 'degraded', 'peer_down', 'disk_down', 'disk_failing']
-
-function worstFirst(findings: Finding[]): Finding[] {
-  const rankOf = ({ health, code }: Finding) => {
-    if (health !== 'warn') return health === 'error' ? -1 : urgentWarnings.length + 1
-    return urgentWarnings.includes(code) ? urgentWarnings.indexOf(code) : urgentWarnings.length
-  }
-  return findings.toSorted((a, b) => rankOf(a) - rankOf(b))
 }
 
 function worst(healths: Health[]): Health {

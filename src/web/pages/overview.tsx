@@ -5,6 +5,7 @@ import { EventList, TaskList } from '../components/lists.tsx'
 import { CapacityCharts, IoCharts } from '../components/trends.tsx'
 import { Card, Empty, Message, Meter, PageHeader, Pending } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
+import { worstFirst } from '../data/reasons.ts'
 import { refreshMs } from '../data/session.ts'
 import { counted, show } from '../data/text.ts'
 import { VolumeLink } from './volumes.tsx'
@@ -61,7 +62,7 @@ function Health({ status: { health, reasons, cluster } }: { status: Status }) {
       </header>
       {reasons.length > 0 && (
         <ul class="rows">
-          {reasons.map(({ code, severity, message, next }) => (
+          {worstFirst(reasons).map(({ code, severity, message, next }) => (
             <li class="reason">
               <span class={`tag ${severity === 'ok' ? 'neutral' : severity}`}>{code}</span>
               <div>

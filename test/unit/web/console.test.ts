@@ -10,6 +10,7 @@ import { serveConsole } from '../../../src/api/console-files.ts'
 import { statsView } from '../../../src/cluster/stats/stats-view.ts'
 import { failureDomains } from '../../../src/web/data/failure-domains.ts'
 import { historyMs, IoHistory } from '../../../src/web/data/io-history.ts'
+import { worstFirst } from '../../../src/web/data/reasons.ts'
 import { sentence, splitCommands } from '../../../src/web/data/text.ts'
 
 const test = suite('console')
@@ -78,6 +79,13 @@ test('commands in a message are found, and names keep their case', () => {
     'p3 is down',
     'shoal df shows it',
   ])
+})
+
+test('errors come first, and then the warnings about data at risk', () => {
+  const severities = { note: 'ok', voter_down: 'warn', degraded: 'warn', blocked: 'error' }
+  const reasons = Object.entries(severities).map(([code, severity]) => ({ code, severity }))
+  const codes = worstFirst(reasons).map(one => one.code)
+  assert.equal(codes, ['blocked', 'degraded', 'voter_down', 'note'])
 })
 
 test.run()
