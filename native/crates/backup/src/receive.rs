@@ -42,7 +42,9 @@ pub(crate) fn apply(
     let mut target = Target { job, client: job.open(export, None)?, written_end: 0 };
     let (size, mut totals) = (reader.header().size, Totals::default());
     let mut buffer = vec![0; REQUEST_BYTES_MAX as usize];
-    while let Some(Record { offset, length, is_zero }) = reader.next_record()? {
+    while let Some(Record { offset, length, is_zero }) =
+        reader.next_record().inspect_err(|_| drop(target.wait_until(0)))?
+    {
         if is_zero {
             target.zero(offset..offset + length)?;
             totals.zero_bytes += length;
@@ -50,7 +52,8 @@ pub(crate) fn apply(
         }
         for piece in pieces(offset..offset + length, REQUEST_BYTES_MAX) {
             let data = &mut buffer[..(piece.end - piece.start) as usize];
-            reader.fill(data)?;
+            // A transfer resumes behind the writes that have completed.
+            reader.fill(data).inspect_err(|_| drop(target.wait_until(0)))?;
             target.write(piece.start, data)?;
             totals.data_bytes += data.len() as u64;
             match reader.manifest() {
