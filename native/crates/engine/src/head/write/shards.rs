@@ -107,7 +107,7 @@ impl WriteScheme for ErasureCoded {
         pg.uncommitted.writes.iter().any(|(_, blocks)| blocks.start < end && start < blocks.end)
     }
 
-    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, _: &mut Context) -> Next {
+    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, cx: &mut Context) -> Next {
         let mut blocks = std::mem::take(&mut sub.fetch.found);
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
         let Range { start, end } = patch.range();
@@ -136,6 +136,15 @@ impl WriteScheme for ErasureCoded {
                 }
             };
             siblings.remove(index);
+        }
+        // A lost block leaves its row without parity. The new data would then be on no disk if the
+        // member of its shard is missing (rule E6).
+        let pg = &cx.pgs[sub.pg];
+        let is_short = pg.view().is_none_or(|view| view.in_sync.len() < pg.layout().width().into());
+        let lost = blocks.iter().position(|block| matches!(block, BlockState::Lost { .. }));
+        if is_short && let Some(index) = lost {
+            let offset = (sub.block + index as u64) * BLOCK;
+            return Next::Finish(Err(ClientError::BadBlock { offset }));
         }
         sub.work = Work::Rows(blocks, siblings);
         Next::Restart { level: 0 }

@@ -26,6 +26,8 @@ type Content = Option<Vec<u64>>;
 
 impl SimCluster {
     pub(super) fn survive_disaster(&mut self) {
+        // The atlas no longer protects any replica, so no earlier fault may stay armed.
+        self.disks.values_mut().for_each(|disk| disk.store.undo_damage());
         // A shared volume takes requests only through its forwarders.
         let mut blocks: Vec<(VolumeId, u64)> = Vec::new();
         if self.plan.shared.is_none() {
@@ -134,7 +136,19 @@ impl SimCluster {
         } else {
             (NEW_VALUE, ClientOp::Write { offset, data: fill(NEW_VALUE, SECTORS) })
         };
-        let (written, now) = (self.call_head(at.0, &op), self.read_block(at));
+        let mut written = self.call_head(at.0, &op);
+        let pg = self.pg_of(at.0, at.1);
+        if let Some(layout) = self.committed.records[&pg].layout
+            && matches!(written, Some(Err(ClientError::BadBlock { .. })))
+        {
+            // A row with a lost block is written only while all of its shards are in sync (rule E6).
+            self.advise_until("all shards", |cluster| {
+                cluster.committed.records[&pg].in_sync.len() >= layout.width().into()
+            });
+            self.pass(2_000_000);
+            written = self.call_head(at.0, &op);
+        }
+        let now = self.read_block(at);
         if now != Some(vec![value; SECTORS as usize]) {
             self.fail(format!(
                 "lost block {at:?} was overwritten ({written:?}), and holds {now:?}"
