@@ -14,7 +14,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 77] = [
+const REGRESSION_SEEDS: [u64; 81] = [
     0,
     2,
     10,
@@ -173,6 +173,10 @@ const REGRESSION_SEEDS: [u64; 77] = [
     // A volume grew between the begin and the cut of a snapshot, whose layer then held blocks beyond
     // its size. A diff omitted them.
     1000405504,
+    10000500014,
+    10000600141,
+    11000600020,
+    12000700047,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

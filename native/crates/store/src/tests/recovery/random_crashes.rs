@@ -175,7 +175,7 @@ macro_rules! catch_mutants {
 
 // A range begins at or just before a seed that catches its mutant, because each miss takes seconds.
 catch_mutants! {
-    catches_pinned_cells_freed_early: FreeNamed 1030..1400,
+    catches_pinned_cells_freed_early: FreeNamed 1031..1400,
     catches_entries_logged_before_their_data: NoSyncBeforeSet 1000..1200,
     catches_tail_logged_before_the_entries: TailEarly 1000..1200,
     catches_page_images_overwritten_in_place: PageInPlace 1000..1200,
