@@ -41,7 +41,7 @@ test.after(() => demo.down())
 
 test('a log device that is missing, too small or not empty is refused', async () => {
   const add = (log: string) => {
-    const body = { path: pathOf('hdd'), size: 128 * MiB, log }
+    const body = { path: pathOf('hdd'), size: 128 * MiB, log, class: null, wipe: false }
     return api()
       .call('disk.add', { body })
       .then(String, (error: Error) => error.message)
