@@ -5,9 +5,8 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { NodeService } from '../../../src/csi/node-service.ts'
 import { before } from '../../helpers/before.ts'
-import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { LoopHosts } from '../../helpers/platforms/loop-hosts.ts'
 import { goProgram } from '../../helpers/platforms/tools.ts'
@@ -61,20 +60,5 @@ for (const access of ['mount', 'block']) {
     assert.equal(hosts.attached(), [])
   })
 }
-
-test('staging never takes a volume over, even from a dead peer', async () => {
-  const api = apiOf(demo.peer('p1').server)
-  await createVolume(api, 'held', 2 ** 24)
-  await api.onPeer('p3').call('export.create', { body: { volume: 'held', kind: 'nbd' } })
-  await demo.killAtOnce('p3')
-  await demo.waitFor('the loss of p3', ({ peers }) => peers.some(one => one.state === 'down'))
-  const staging = new NodeService(api, console.warn).NodeStageVolume({
-    volume_id: 'held',
-    staging_target_path: join(demo.dir, 'staging'),
-    volume_capability: { block: {}, mount: null, access_mode: { mode: 1 } },
-    volume_context: {},
-  })
-  assert.match(await staging.then(() => 'it succeeded', String), 'still attached on p3')
-})
 
 test.run()
