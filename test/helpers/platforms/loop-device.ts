@@ -71,7 +71,7 @@ export class LoopDevice {
     return file === null
   }
 
-  /** Removes the device. Whoever still has it open gets I/O errors. */
+  /** Removes the device. A process that still has it open gets I/O errors. */
   async remove(): Promise<void> {
     await tool('blockdev', '--flushbufs', this.path).catch(() => undefined)
     await tool('losetup', '--detach', this.path)
