@@ -45,8 +45,6 @@ pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientErro
             // It writes a block that an ancestor has lost as lost, because the ancestor's record ends
             // with the flatten (rule S19).
             Work::Sweep { .. } => BlockState::Lost { crc: 0 },
-            // The partial write of a row keeps its other blocks lost (rule E6).
-            Work::Merge(_) if sub.blocks > 1 => BlockState::Lost { crc: 0 },
             _ => {
                 return Err(ClientError::BadBlock { offset: (sub.block + index as u64) * BLOCK });
             }

@@ -103,9 +103,6 @@ pub(super) trait ReadScheme {
 
     /// Returns the size of the ranges that a member reports in an extent list, in its own numbering.
     fn listed_size(&self, sub: &SubRequest, cx: &Context) -> u32;
-
-    /// Returns whether the sub-request may continue although a block that it reads is lost.
-    fn tolerates_lost_block(&self, sub: &SubRequest, pg: &Pg) -> bool;
 }
 
 /// Implemented in `takeover/replicas.rs` and `takeover/shards.rs`.

@@ -98,12 +98,11 @@ fn a_partial_write_reads_the_other_blocks_and_sends_their_members_no_data() {
 }
 
 #[test]
-fn a_partial_write_marks_an_unreadable_block_of_its_row_as_lost() {
+fn a_partial_write_fails_if_it_would_leave_its_row_without_parity() {
     let mut head = head(&[A, B, C]);
     head.write(1, 0, 9);
     (0..8).for_each(|_| answer_reads(&mut head, &[B, C]));
-    let lost = Some(BlockState::Lost { crc: 0 });
-    assert_eq!(sent_shards(&head), [Some(data(0, 9)), lost.clone(), lost]);
+    assert_eq!(head.done, [(1, Err(ClientError::BadBlock { offset: 4096 }))]);
 }
 
 #[test]

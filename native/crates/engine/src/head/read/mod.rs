@@ -331,10 +331,6 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
         return Next::Fetch(FetchStep::Starved);
     }
     let pg = &cx.pgs[sub.pg];
-    if pg.scheme.tolerates_lost_block(sub, pg) {
-        cover!("shards: unreadable sibling");
-        return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
-    }
     // A member that is out of sync may still have the block (rule S19).
     let is_whole = pg.is_fully_in_sync();
     mutant!(BlockGivenUpWhileDegraded => let is_whole = true);

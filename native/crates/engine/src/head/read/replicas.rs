@@ -93,10 +93,6 @@ impl ReadScheme for Replicated {
     fn listed_size(&self, _: &SubRequest, cx: &Context) -> u32 {
         cx.extents.blocks_per_extent() as u32
     }
-
-    fn tolerates_lost_block(&self, _: &SubRequest, _: &Pg) -> bool {
-        false
-    }
 }
 
 /// Returns the replicas that may serve this fetch under the current view.

@@ -152,13 +152,6 @@ impl ReadScheme for ErasureCoded {
     fn listed_size(&self, sub: &SubRequest, cx: &Context) -> u32 {
         cx.pgs[sub.pg].layout().unit_rows() as u32
     }
-
-    /// A partial write may go ahead although another block of its row is unreadable. It does not
-    /// while a member is out of sync, which may return with the shard that is missing.
-    fn tolerates_lost_block(&self, sub: &SubRequest, pg: &Pg) -> bool {
-        let has_all_shards = pg.redundancy() == usize::from(pg.layout().width());
-        has_all_shards && pg.level == 0 && matches!(sub.work, Work::Merge(_))
-    }
 }
 
 /// Returns whether the block with this index has to be read. It does not if a higher level has

@@ -15,7 +15,6 @@ use shoal_types::{
 
 use super::{BLOCK, Target, Writer, data_body, may_clear, no_space, patched};
 use crate::cover::cover;
-use crate::head::api::ClientError;
 use crate::head::context::Context;
 use crate::head::pg::Pg;
 use crate::head::scheme::{ErasureCoded, WriteScheme};
@@ -107,8 +106,9 @@ impl WriteScheme for ErasureCoded {
         pg.uncommitted.writes.iter().any(|(_, blocks)| blocks.start < end && start < blocks.end)
     }
 
-    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, cx: &mut Context) -> Next {
+    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, _: &mut Context) -> Next {
         let mut blocks = std::mem::take(&mut sub.fetch.found);
+        assert!(!blocks.iter().any(is_lost), "a client's write has parity (rule E6)");
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
         let Range { start, end } = patch.range();
         let mut siblings = sub.siblings;
@@ -123,10 +123,6 @@ impl WriteScheme for ErasureCoded {
                 (Patch::Data { data, .. }, _) if len == BLOCK_BYTES => {
                     BlockState::Data { data: buffer::slice_or_copy(data, bytes), crc: 0 }
                 }
-                (_, BlockState::Lost { .. }) => {
-                    let offset = sub.block * BLOCK + base as u64;
-                    return Next::Finish(Err(ClientError::BadBlock { offset }));
-                }
                 (Patch::Zeros { .. }, old) => {
                     BlockState::Data { data: patched(old, &Patch::Zeros { at, len }), crc: 0 }
                 }
@@ -136,15 +132,6 @@ impl WriteScheme for ErasureCoded {
                 }
             };
             siblings.remove(index);
-        }
-        // A lost block leaves its row without parity. The new data would then be on no disk if the
-        // member of its shard is missing (rule E6).
-        let pg = &cx.pgs[sub.pg];
-        let is_short = pg.view().is_none_or(|view| view.in_sync.len() < pg.layout().width().into());
-        let lost = blocks.iter().position(|block| matches!(block, BlockState::Lost { .. }));
-        if is_short && let Some(index) = lost {
-            let offset = (sub.block + index as u64) * BLOCK;
-            return Next::Finish(Err(ClientError::BadBlock { offset }));
         }
         sub.work = Work::Rows(blocks, siblings);
         Next::Restart { level: 0 }
@@ -273,7 +260,6 @@ pub(in crate::head) fn encode_rows(
         gather(&rows.clone().map(block).collect::<Vec<_>>())
     };
     let data: Vec<Option<Bytes>> = (0..layout.data).map(shard).collect();
-    let is_lost = |state: &BlockState| matches!(state, BlockState::Lost { .. });
     let has_lost = blocks.iter().any(is_lost);
     if !has_lost && data.iter().all(Option::is_none) {
         return Content::Zero;
@@ -290,6 +276,10 @@ pub(in crate::head) fn encode_rows(
         bodies: data.into_iter().chain(parity).enumerate().map(body).collect(),
         unchanged,
     }
+}
+
+fn is_lost(state: &BlockState) -> bool {
+    matches!(state, BlockState::Lost { .. })
 }
 
 /// Joins one shard's blocks into a buffer. Returns `None` if none of them has data.

@@ -57,8 +57,13 @@ impl SimCluster {
         if !can_run_full && self.rng.percent(50) {
             self.flatten_clones();
         }
-        for (at, old) in before {
-            self.check_block_after_loss(at, old, lost.contains(&at));
+        for (at, old) in &before {
+            self.check_block_after_loss(*at, old, lost.contains(at));
+        }
+        for at in before.into_keys() {
+            if !can_run_full && self.read_block(at).is_none() {
+                self.overwrite_lost_block(at);
+            }
         }
     }
 
@@ -110,44 +115,35 @@ impl SimCluster {
         true
     }
 
-    fn check_block_after_loss(&mut self, at: (VolumeId, u64), old: Content, may_be_lost: bool) {
+    fn check_block_after_loss(&mut self, at: (VolumeId, u64), old: &Content, may_be_lost: bool) {
         let ((volume, block), now) = (at, self.read_block(at));
         let pg = self.pg_of(volume, block);
         let chain = self.newest(|state| chain_of(state, state.volumes().get(&volume)?)).flatten();
         let Some(chain) = chain else { return };
         let is_lost = block < chain.lost.end_in(pg.index);
 
-        if now != old && (now.is_some() || !may_be_lost) {
+        if now != *old && (now.is_some() || !may_be_lost) {
             return self.fail(format!("block {at:?} held {old:?}, and after the loss {now:?}"));
         }
-        // The other blocks of an erasure-coded row stay lost when one is overwritten.
         if is_lost && now.is_some() {
-            return self.fail(format!("block {at:?} was lost, but reads as {now:?}"));
-        }
-        if now.is_none() && !self.plan.can_run_full() {
-            self.overwrite_lost_block(at);
+            self.fail(format!("block {at:?} was lost, but reads as {now:?}"));
         }
     }
 
+    /// In an erasure-coded PG it writes the whole row, whose other blocks may be lost too (rule E6).
     fn overwrite_lost_block(&mut self, at: (VolumeId, u64)) {
-        let (offset, len) = (at.1 * BLOCK_BYTES as u64, BLOCK_BYTES as u64);
+        let (volume, block) = at;
+        let layout = self.committed.records[&self.pg_of(volume, block)].layout;
+        let row = layout.map(|layout| layout.blocks_of(layout.rows_of(block..block + 1)));
+        let row = row.unwrap_or(block..block + 1);
+        let blocks = row.end.min(self.volume_blocks(volume)) - row.start;
+        let (offset, len) = (row.start * BLOCK_BYTES as u64, blocks * BLOCK_BYTES as u64);
         let (value, op) = if self.rng.percent(50) {
             (0, ClientOp::Zero { offset, len })
         } else {
-            (NEW_VALUE, ClientOp::Write { offset, data: fill(NEW_VALUE, SECTORS) })
+            (NEW_VALUE, ClientOp::Write { offset, data: fill(NEW_VALUE, blocks * SECTORS) })
         };
-        let mut written = self.call_head(at.0, &op);
-        let pg = self.pg_of(at.0, at.1);
-        if let Some(layout) = self.committed.records[&pg].layout
-            && matches!(written, Some(Err(ClientError::BadBlock { .. })))
-        {
-            // A row with a lost block is written only while all of its shards are in sync (rule E6).
-            self.advise_until("all shards", |cluster| {
-                cluster.committed.records[&pg].in_sync.len() >= layout.width().into()
-            });
-            self.pass(2_000_000);
-            written = self.call_head(at.0, &op);
-        }
+        let written = self.call_head(volume, &op);
         let now = self.read_block(at);
         if now != Some(vec![value; SECTORS as usize]) {
             self.fail(format!(
