@@ -5,6 +5,7 @@ use shoal_types::{HeadEpoch, PolicyId};
 use super::HeadKey;
 use crate::local::ChainTracker;
 use crate::local::shared::SharedAttachment;
+use crate::state::Head;
 
 /// The state of a volume's head, or of the forwarder of a shared volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +59,8 @@ pub struct HeadEntry {
     pub(super) min_in_sync: u8,
     /// The epoch that the cluster granted to an exclusive head, until its release is proposed.
     pub(super) granted: Option<HeadEpoch>,
+    /// The cluster's record of the head when an epoch was last requested.
+    pub(super) requested_under: Option<Head>,
     pub(super) shared: Option<SharedEntry>,
 }
 

@@ -247,6 +247,7 @@ impl HeadSequencer {
             chain: ChainTracker::new(record, generation, config.chain.clone()),
             min_in_sync: state.policies().get(&record.policy)?.min_in_sync,
             granted: None,
+            requested_under: None,
             shared: None,
         };
         self.entries.insert(volume, entry);
@@ -264,15 +265,19 @@ impl HeadSequencer {
         entry.state = HeadState::Acquiring;
         let purpose = Purpose::Take(entry.key);
         let generation = entry.generation;
-        if let Some(expected) = view.volume(volume).map(|record| record.head.epoch) {
+        entry.requested_under = view.volume(volume).map(|record| record.head.clone());
+        if let Some(expected) = entry.requested_under.as_ref().map(|head| head.epoch) {
             self.emit(volume, Action::TakeHead { purpose, generation, expected });
         }
     }
 
-    /// Repeats a refused request at once if the previous owner has released the head.
+    /// Repeats a refused request at once if the previous owner has released the head. Any other
+    /// refusal waits for its retry, because it is itself a log entry that causes a reconciliation.
     fn acquire_released(&mut self, view: PeerView<'_>) {
         for volume in self.select(|entry| matches!(entry.state, HeadState::Refused { .. })) {
-            if view.volume(volume).is_some_and(|record| record.head.owner.is_none()) {
+            let head = view.volume(volume).map(|record| &record.head);
+            let has_changed = head != self.entries[&volume].requested_under.as_ref();
+            if has_changed && head.is_some_and(|head| head.owner.is_none()) {
                 self.acquire(view, volume);
             }
         }

@@ -97,6 +97,14 @@ fn a_grant_for_a_fenced_head_is_released() {
 }
 
 #[test]
+fn a_refused_request_waits_for_its_retry_unless_the_head_was_released() {
+    let mut peer = Peer::new();
+    peer.handle(Input::Reconcile);
+    peer.handle_volume(VolumeInput::Answered(Purpose::Take(1), Err("held".into())));
+    assert!(peer.handle(Input::Reconcile).is_empty());
+}
+
+#[test]
 fn a_removed_peer_can_close_a_shared_volume() {
     let mut peer = Peer::new();
     peer.cluster.ok(Command::SetShared { volume: V, shared: true });
