@@ -177,6 +177,8 @@ const REGRESSION_SEEDS: [u64; 81] = [
     10000600141,
     11000600020,
     12000700047,
+    16000700010,
+    16000700027,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

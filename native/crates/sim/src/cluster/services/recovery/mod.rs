@@ -186,6 +186,9 @@ impl SimCluster {
         if let Some((_, spared)) = recovery.due.take_if(|(due_us, _)| *due_us <= now_us) {
             self.lose_voters(spared);
         }
+        if healing {
+            self.end_harmless_loss();
+        }
         let recovery = &self.services().recovery;
         if recovery.lost.is_empty() || recovery.attempt_at_us > now_us {
             return;
@@ -193,6 +196,19 @@ impl SimCluster {
         if let Some(survivor) = self.best_survivor() {
             self.services().recovery.attempt_at_us = now_us + RETRY_US;
             self.start_barrier(survivor, BarrierPurpose::Recover);
+        }
+    }
+
+    /// Starts the peer that was kept off if the quorum has survived, because a change of the voters
+    /// was in flight at the loss. No recovery is possible or needed then.
+    fn end_harmless_loss(&mut self) {
+        let Some(peer) = self.services().recovery.returning else { return };
+        let voters = self.voters();
+        let recovery = &mut self.services().recovery;
+        if voters.iter().all(|voter| !recovery.lost.contains(voter)) {
+            recovery.lost.clear();
+            recovery.returning = None;
+            self.schedule(0, Event::Restart { peer });
         }
     }
 
