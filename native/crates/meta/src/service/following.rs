@@ -21,6 +21,8 @@ pub struct Following {
     contacts: Vec<PeerId>,
     /// The recipient of the outstanding request, and the time at which the request times out.
     asked: Option<(PeerId, u64)>,
+    /// The applied index that the last request named.
+    asked_after: u64,
     /// Advances through the candidates when one does not reply.
     attempt: usize,
     /// Since when the local Raft node has had no contact with a leader.
@@ -37,6 +39,7 @@ impl Following {
         Self {
             contacts,
             asked: None,
+            asked_after: 0,
             attempt: 0,
             leaderless_since: None,
             leader_contact_ms: 0,
@@ -144,6 +147,7 @@ impl<S: LogStore> MetaService<S> {
         let timeout_ms = self.config.follow_hold_ms + 2 * self.config.retry_ms;
         self.following.asked = Some((peer, self.now.boot_ms + timeout_ms));
         let request = self.follower.request();
+        self.following.asked_after = request.applied;
         self.send(peer, ServiceMessage::Follow { request });
     }
 
@@ -231,6 +235,13 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn on_followed(&mut self, from: PeerId, reply: FollowReply) -> Result<(), Fatal> {
         // Accept state only from the peer that was asked for it.
         if self.following.asked.is_none_or(|(asked, _)| asked != from) {
+            return Ok(());
+        }
+        // This answers an earlier request. Asking again would leave two requests in circulation for
+        // as long as the log keeps growing.
+        if let FollowReply::Entries { entries } = &reply
+            && entries.first().is_some_and(|first| first.index <= self.following.asked_after)
+        {
             return Ok(());
         }
         if self.declines_recovery(from, &reply) {
