@@ -206,7 +206,7 @@ export function policyState(state: ClusterState, policy: PolicyRecord): PolicySt
  * Computes a policy's availability, given the IDs of the disks that are down.
  *
  * A failed replica stays in the in-sync set until its PG is next written, so the set alone
- * overstates availability. Newly added PGs without a row hold no data and are ignored.
+ * overstates availability. PGs that have no members yet are ignored.
  */
 export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>): Availability {
   const { pgs, min_in_sync } = policy

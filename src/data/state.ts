@@ -48,7 +48,7 @@ export function memberNoun({ redundancy }: Pick<PolicyRecord, 'redundancy'>): 'r
 }
 
 /** The PGs over which a volume's layers are spread. */
-export type VolumePlacement = Pick<VolumeRecord, 'policy' | 'lineage' | 'pg_count'>
+export type VolumePlacement = Pick<VolumeRecord, 'policy' | 'lineage'>
 
 /** Returns where the volume has data. While its policy changes, the old placement comes second. */
 export function placementsOf(volume: VolumeRecord): VolumePlacement[] {

@@ -6,7 +6,7 @@ export { choosePgCount } from './input/policy.ts'
 export { rowsOf } from './input/table-json.ts'
 export { impliedDomain } from './input/topology.ts'
 export { HOLE } from './limits.ts'
-export { extentHash, lineageSeed, pgOf, pgOfExtent } from './lookup/pg-hash.ts'
+export { extentHash, pgOf, pgOfExtent, volumeSeed } from './lookup/pg-hash.ts'
 export { positionOf, shardAt } from './lookup/shard-rotation.ts'
 export {
   type Batch,

@@ -49,10 +49,6 @@ export interface Prepared extends Rounding {
 /** The previous table, resized to the policy's current shape. */
 interface Baseline {
   readonly pgs: number
-  /**
-   * The previous PG count. PGs beyond it hold no data, so assigning their members costs nothing.
-   */
-  readonly previousPgs: number
   /** Positions per PG. This exceeds the policy's width if the width has just been reduced. */
   readonly width: number
   /** The current members, as topology indexes. */
@@ -109,8 +105,7 @@ export function planPolicy(
   const { topology, policy, previous } = input
   table.setTargets(target)
   const windows = windowsOf(tree, share, target, errorsByNode(prepared, others))
-  const free = (baseline.pgs - baseline.previousPgs) * tree.membersPerPg
-  const { bound, holes, chainChecks } = assignMembers(table, windows, policy, free)
+  const { bound, holes, chainChecks } = assignMembers(table, windows, policy)
   const wide = fromTreeIndexes(table.slots, tree)
   const slots = narrow(wide, baseline.width, policy.width)
   const shares = sharesInTopology(tree, share, topology.disks.length)
@@ -138,11 +133,11 @@ function baselineOf(input: PolicyInput, tree: PolicyTree): Baseline {
   const pgs = policy.pgs ?? previous?.pgs ?? choosePgCount(tree.diskCount, policy.width)
   if (previous === undefined) {
     const slots = new Uint16Array(pgs * policy.width).fill(HOLE)
-    return { pgs, previousPgs: pgs, width: policy.width, slots }
+    return { pgs, width: policy.width, slots }
   }
   checkGrowth(previous, policy, pgs)
   const slots = reshape(toTopologyIndexes(previous, topology), previous, pgs, policy.width)
-  return { pgs, previousPgs: previous.pgs, width: slots.length / pgs, slots }
+  return { pgs, width: slots.length / pgs, slots }
 }
 
 interface AssignmentResult {
@@ -152,22 +147,21 @@ interface AssignmentResult {
   readonly chainChecks: number
 }
 
-/** Runs steps 4 to 9 of docs/internals/placement.md. `free` counts the members of empty PGs. */
+/** Runs steps 4 to 9 of docs/internals/placement.md. */
 function assignMembers(
   table: WorkingTable,
   windows: Windows,
   policy: CheckedPolicy,
-  free: number,
 ): AssignmentResult {
   const seed = hashText(String(policy.name))
   const order = hashOrder(table.pgs, seed)
   const sampler = new DiskSampler(table, seed)
   const deficit = totalDeficit(table)
-  const bound = Math.max(deficit, removeViolations(table, order)) - free
+  const bound = Math.max(deficit, removeViolations(table, order))
   const holes = fillHoles(table, sampler, order)
   moveDirectly(table, sampler, order)
   const chainChecks = resolveChains(table, sampler, order)
-  cancelNegativeCycles(table, windows, table.countNewMembers() - free > bound)
+  cancelNegativeCycles(table, windows, table.countNewMembers() > bound)
   keepPositions(table)
   if (!policy.isErasureCoded) balanceReaders(table, order)
   return { bound, holes, chainChecks }
@@ -195,9 +189,9 @@ function loadsOf(slots: Uint16Array, disks: number): Int32Array {
 }
 
 /** Counts the members of the new rows that the old rows did not have. */
-function countMoved({ slots: baseline, width, previousPgs }: Baseline, after: Uint16Array): number {
+function countMoved({ slots: baseline, width }: Baseline, after: Uint16Array): number {
   let moved = 0
-  for (let first = 0; first < previousPgs * width; first += width) {
+  for (let first = 0; first < baseline.length; first += width) {
     for (let at = first; at < first + width; at++) {
       const disk = after[at]
       if (disk === HOLE || disk === baseline[at]) continue

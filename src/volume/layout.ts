@@ -2,7 +2,7 @@
 // needs only the cluster state, because the mapping is a hash. `Volumes.layout` calls it.
 import { setImmediate } from 'node:timers/promises'
 import { type ClusterState, dataShards, peerName, type VolumeRecord } from '../data/state.ts'
-import { lineageSeed, pgOfExtent } from '../placement/index.ts'
+import { pgOfExtent, volumeSeed } from '../placement/index.ts'
 
 const blockBytes = 4096
 /** Extents to map before yielding to the event loop; about 10 ms of work. */
@@ -44,7 +44,7 @@ export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promi
   const policy = state.policies.find(one => one.id === volume.policy)!
   const extentBytes = policy.blocks_per_extent * blockBytes
   const extents = Math.ceil(volume.size_bytes / extentBytes)
-  const counts = await countExtents(volume.lineage, extents, volume.pg_count)
+  const counts = await countExtents(volume.id, extents, volume.pg_count)
   const groups = policy.pgs
     .filter(pg => counts[pg.index]! > 0)
     .map(({ index, members, in_sync, joining }) => ({
@@ -65,9 +65,9 @@ export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promi
 }
 
 /** Counts the extents per PG. It yields regularly, because a volume can have millions. */
-async function countExtents(lineage: number, extents: number, pgs: number): Promise<Uint32Array> {
+async function countExtents(volume: number, extents: number, pgs: number): Promise<Uint32Array> {
   const counts = new Uint32Array(pgs)
-  const seed = lineageSeed(BigInt(lineage))
+  const seed = volumeSeed(BigInt(volume))
   for (let first = 0; first < extents; first += extentsAtOnce) {
     const end = Math.min(extents, first + extentsAtOnce)
     for (let extent = first; extent < end; extent++) counts[pgOfExtent(seed, extent, pgs)]!++

@@ -3,7 +3,6 @@
 // shows which ranges may revert to older data or become unreadable. `Volumes.recover` executes it
 // once the operator has accepted it.
 import { createHash } from 'node:crypto'
-import { isDeepStrictEqual } from 'node:util'
 import { countUsable, hasShards, isRecovering, needsFullRebuild } from '../common/shards.ts'
 import { policiesReadBy } from '../data/lookups.ts'
 import { closedDisks, noObservations, type Observations } from '../data/presence.ts'
@@ -20,7 +19,7 @@ import {
   type VolumeRecord,
   vacancyHolders,
 } from '../data/state.ts'
-import { lineageSeed, pgOfExtent } from '../placement/index.ts'
+import { pgOfExtent, volumeSeed } from '../placement/index.ts'
 
 /** The promotion of one replica. `expected` is the PG epoch for the compare-and-set. */
 export interface Promotion {
@@ -91,22 +90,19 @@ export function planRecovery(
   }
 }
 
-/** Returns the placements of a volume and, if it is a clone, those of its ancestors that differ. */
+/** Returns the placements of a volume and, if it is a clone, those of its ancestors. */
 function placementsReadBy(
   state: ClusterState,
   volume: VolumeRecord,
 ): { owner: VolumeRecord; placement: VolumePlacement }[] {
-  const own = placementsOf(volume)
+  const own = placementsOf(volume).map(placement => ({ owner: volume, placement }))
   const parent = state.volumes.find(one => one.id === volume.parent?.volume)
-  const inherited = (parent ? placementsReadBy(state, parent) : []).filter(
-    ({ placement }) => !own.some(one => isDeepStrictEqual(one, placement)),
-  )
-  return [...own.map(placement => ({ owner: volume, placement })), ...inherited]
+  return parent ? [...own, ...placementsReadBy(state, parent)] : own
 }
 
 /** The plan for the PGs of one policy. A volume has two while its policy is being changed. */
 interface PartPlan extends Omit<RecoveryPlan, 'plan' | 'ranges' | 'old_bytes'> {
-  placement: VolumePlacement
+  pgAt: (extent: number) => number
   /** The promoted PGs that hold data of the volume. */
   indexes: ReadonlySet<number>
 }
@@ -140,7 +136,7 @@ function planPart(
     inheritsFrom(state, one, policy.id) ||
     (indexes.size > 0 && (one === volume || siblings.includes(one)))
   return {
-    placement,
+    pgAt: pgLookup(volume, policy),
     indexes,
     promotions: chosen.map(({ pg, disk }) => ({
       pg: { policy: policy.id, index: pg.index },
@@ -217,12 +213,11 @@ function newerThan(pg: PgRecord, disk: number): number[] {
 function pgsUsedBy(policy: PolicyRecord, volumes: readonly VolumeRecord[]): ReadonlySet<number> {
   const all = new Set<number>()
   for (const volume of volumes) {
-    const placement = placementsOf(volume).find(one => one.policy === policy.id)
-    if (!placement) continue
+    if (!placementsOf(volume).some(one => one.policy === policy.id)) continue
     const found = new Set<number>()
-    const pgAt = pgLookup(placement)
+    const pgAt = pgLookup(volume, policy)
     const extents = Math.ceil(volume.size_bytes / (policy.blocks_per_extent * blockBytes))
-    for (let extent = 0; extent < extents && found.size < placement.pg_count; extent++)
+    for (let extent = 0; extent < extents && found.size < policy.pg_count; extent++)
       found.add(pgAt(extent))
     for (const index of found) all.add(index)
   }
@@ -232,11 +227,10 @@ function pgsUsedBy(policy: PolicyRecord, volumes: readonly VolumeRecord[]): Read
 function rangesIn(state: ClusterState, volume: VolumeRecord, parts: readonly PartPlan[]) {
   // All policies have the same extent size.
   const extentBytes = policyById(state, volume.policy).blocks_per_extent * blockBytes
-  const lookups = parts.map(({ placement, indexes }) => ({ pgAt: pgLookup(placement), indexes }))
   const ranges: Range[] = []
   let old_bytes = 0
   for (let offset = 0; offset < volume.size_bytes; offset += extentBytes) {
-    if (!lookups.some(({ pgAt, indexes }) => indexes.has(pgAt(offset / extentBytes)))) continue
+    if (!parts.some(({ pgAt, indexes }) => indexes.has(pgAt(offset / extentBytes)))) continue
     const length = Math.min(extentBytes, volume.size_bytes - offset)
     old_bytes += length
     const last = ranges.at(-1)
@@ -247,7 +241,7 @@ function rangesIn(state: ClusterState, volume: VolumeRecord, parts: readonly Par
 }
 
 /** Returns a function from the index of an extent to that of its PG. */
-function pgLookup({ lineage, pg_count }: VolumePlacement): (extent: number) => number {
-  const seed = lineageSeed(BigInt(lineage))
+function pgLookup({ id }: VolumeRecord, { pg_count }: PolicyRecord): (extent: number) => number {
+  const seed = volumeSeed(BigInt(id))
   return extent => pgOfExtent(seed, extent, pg_count)
 }

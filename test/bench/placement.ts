@@ -6,11 +6,11 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import {
   choosePgCount,
   HOLE,
-  lineageSeed,
   type PgTable,
   type Plan,
   type Policy,
   pgOfExtent,
+  volumeSeed,
 } from '../../src/placement/index.ts'
 import {
   changes,
@@ -297,7 +297,7 @@ function cargo(...args: string[]): string {
 }
 
 function nanosPerLookUp({ slots, pgs, width }: PgTable): number {
-  const seed = lineageSeed(12_345n)
+  const seed = volumeSeed(12_345n)
   const count = 5_000_000
   let sum = 0
   const before = process.cpuUsage()

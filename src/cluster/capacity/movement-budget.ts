@@ -41,11 +41,11 @@ export function movementBudget(
       for (const { disk } of pg.out) {
         const space = spaces.get(disk)
         if (!space || !isNewMember(pg, disk)) continue
-        const bytes = sizes.of(id, pg.index)
+        const bytes = sizes.of(id)
         addTo(room, disk, -bytes)
         if (bytes > 0 && fillOf(space) >= suspendRatio) suspended.add(disk)
       }
     }
   }
-  return { room, suspended, bytesOf: (policy, index) => sizes.of(Number(policy), index) }
+  return { room, suspended, bytesOf: policy => sizes.of(Number(policy)) }
 }

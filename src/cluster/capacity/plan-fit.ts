@@ -21,7 +21,7 @@ export function noSpaceWarnings(
     const policy = Number(name)
     const disks = new Set<number>()
     for (const pg of state.policies.find(one => one.id === policy)?.pgs ?? []) {
-      const bytes = sizes.of(policy, pg.index)
+      const bytes = sizes.of(policy)
       const before = pg.members.filter(disk => !isNewMember(pg, disk))
       const after = (table[pg.index] ?? []).flatMap(disk => (disk === null ? [] : [Number(disk)]))
       for (const disk of before) addTo(added, disk, -bytes)

@@ -13,8 +13,8 @@ import type { DiskSpaces } from './disk-space.ts'
 
 /** The estimated size of one member (a replica or a shard) of every PG. */
 export class ReplicaSizes {
-  /** By policy ID and PG index: the bytes of one member if all volumes were fully written. */
-  readonly #provisioned: ReadonlyMap<number, Float64Array>
+  /** By policy ID: the bytes of one member if all volumes were fully written. */
+  readonly #provisioned: ReadonlyMap<number, number>
   /** By policy ID: the written fraction of the provisioned bytes. */
   readonly #density = new Map<number, number>()
 
@@ -42,22 +42,21 @@ export class ReplicaSizes {
     })
   }
 
-  /** Returns the bytes of one member of a PG. */
-  of(policy: number, index: number): number {
-    return (this.#provisioned.get(policy)?.[index] ?? 0) * (this.#density.get(policy) ?? 0)
+  /** Returns the bytes of one member of any of the policy's PGs. */
+  of(policy: number): number {
+    return (this.#provisioned.get(policy) ?? 0) * (this.#density.get(policy) ?? 0)
   }
 
   /** Returns the bytes of one member of each of the policy's PGs, added up. */
   totalOf({ id, pgs }: PolicyRecord): number {
-    return pgs.reduce((sum, pg) => sum + this.of(id, pg.index), 0)
+    return pgs.length * this.of(id)
   }
 
   #provisionedByDisk({ id, pgs }: PolicyRecord): Map<number, number> {
     const bytes = this.#provisioned.get(id)!
     const byDisk = new Map<number, number>()
     for (const pg of pgs)
-      for (const disk of pg.members)
-        if (!isNewMember(pg, disk)) addTo(byDisk, disk, bytes[pg.index] ?? 0)
+      for (const disk of pg.members) if (!isNewMember(pg, disk)) addTo(byDisk, disk, bytes)
     return byDisk
   }
 }
@@ -67,24 +66,14 @@ export function addTo(sums: Map<number, number>, key: number, amount: number): v
   sums.set(key, (sums.get(key) ?? 0) + amount)
 }
 
-/** A volume is spread over the PGs that existed at its creation: the first `pg_count`. */
-function provisionedBytes(state: ClusterState): Map<number, Float64Array> {
-  const sizesByPgCount = new Map(state.policies.map(({ id }) => [id, new Map<number, number>()]))
-  for (const volume of state.volumes) {
-    if (!hasData(volume)) continue
-    for (const { policy, pg_count } of placementsOf(volume)) {
-      const sizes = sizesByPgCount.get(policy)
-      if (sizes) addTo(sizes, pg_count, volume.size_bytes)
-    }
-  }
+function provisionedBytes(state: ClusterState): Map<number, number> {
+  const sizes = new Map<number, number>()
+  for (const volume of state.volumes.filter(hasData))
+    for (const { policy } of placementsOf(volume)) addTo(sizes, policy, volume.size_bytes)
   return new Map(
     state.policies.map(policy => {
-      const bytes = new Float64Array(policy.pg_count)
-      for (const [count, size] of sizesByPgCount.get(policy.id)!) {
-        const perMember = size / count / dataShards(policy)
-        for (let index = 0; index < count; index++) bytes[index]! += perMember
-      }
-      return [policy.id, bytes]
+      const members = policy.pg_count * dataShards(policy)
+      return [policy.id, (sizes.get(policy.id) ?? 0) / members]
     }),
   )
 }

@@ -10,7 +10,7 @@ import {
   policyById,
   type VolumeRecord,
 } from '../../data/state.ts'
-import { lineageSeed, pgOfExtent } from '../../placement/index.ts'
+import { pgOfExtent, volumeSeed } from '../../placement/index.ts'
 import type { Finding } from './status.ts'
 
 /** The lost parts of one volume, in bytes. */
@@ -68,15 +68,16 @@ export function lostRangeFindings(state: ClusterState): Finding[] {
 }
 
 function* lostExtents(state: ClusterState, volume: VolumeRecord, losses: readonly LossRecord[]) {
-  const parts = sourcesOf(state, volume)
-    .flatMap(placementsOf)
-    .flatMap(({ lineage, pg_count }) =>
+  const parts = sourcesOf(state, volume).flatMap(source =>
+    placementsOf(source).flatMap(({ lineage, policy }) =>
       losses.flatMap(loss => {
         const size = sizesOf(loss).get(lineage)
         if (size === undefined) return []
-        return [{ seed: lineageSeed(BigInt(lineage)), pg_count, pgs: new Set(loss.pgs), size }]
+        const { pg_count } = policyById(state, policy)
+        return [{ seed: volumeSeed(BigInt(source.id)), pg_count, pgs: new Set(loss.pgs), size }]
       }),
-    )
+    ),
+  )
   // All policies have the same extent size.
   const extentBytes = policyById(state, volume.policy).blocks_per_extent * blockBytes
   const end = Math.min(volume.size_bytes, Math.max(0, ...parts.map(part => part.size)))

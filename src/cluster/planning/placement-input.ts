@@ -97,19 +97,9 @@ export function planInput(state: ClusterState): PlanInput {
     previous: state.policies
       .filter(policy => policy.pgs.length > 0)
       .map(policy =>
-        planningBase({ name: policy.id, pgs: policy.pgs }, placedPgCount(policy), width(policy)),
+        planningBase({ name: policy.id, pgs: policy.pgs }, policy.pg_count, width(policy)),
       ),
   }
-}
-
-/**
- * Returns the PG count that the table covers. PGs that were just added have no rows or data yet.
- */
-function placedPgCount({ pgs, pg_count }: PolicyRecord): number {
-  const last = pgs.reduce((highest, pg) => Math.max(highest, pg.index), 0)
-  let count = pg_count
-  while (count > 1 && last < count / 2) count /= 2
-  return count
 }
 
 /**

@@ -196,12 +196,20 @@ function refuseSchemeChange(policy: PolicyRecord, { copies, ec }: PolicyChange):
   })
 }
 
+/** Returns the PGs after they have split into `count`. Each part has the members of its parent. */
+function splitPgs({ pgs, pg_count }: PolicyRecord, count: number): PolicyRecord['pgs'] {
+  if (count === pg_count) return pgs
+  const offsets = Array.from({ length: count / pg_count }, (_, part) => part * pg_count)
+  return offsets.flatMap(offset => pgs.map(pg => ({ ...pg, index: pg.index + offset })))
+}
+
 function withPolicy(state: ClusterState, name: string, change: PolicyChange): ClusterState {
   const found = findPolicy(state, name)
   refuseSchemeChange(found, change)
   const copies = change.copies ?? width(found)
   const redundancy = change.copies === null ? found.redundancy : { replicas: { copies } }
-  checkPgCount(found, change.pg_count ?? found.pg_count)
+  const pg_count = change.pg_count ?? found.pg_count
+  checkPgCount(found, pg_count)
   const { deferred_min_in_sync: _, ...kept } = found
   const changed: PolicyRecord = {
     ...kept,
@@ -216,7 +224,8 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
     max_per: change.max_per ?? found.max_per,
     labels: change.labels ?? found.labels,
     localize: change.localize === null ? found.localize : parseLocalize(state, change.localize),
-    pg_count: change.pg_count ?? found.pg_count,
+    pg_count,
+    pgs: splitPgs(found, pg_count),
     follows_disks: change.follows_disks ?? found.follows_disks,
   }
   return { ...state, policies: state.policies.map(one => (one === found ? changed : one)) }

@@ -18,8 +18,9 @@ export default class PolicySet extends ChangeCommand {
     'enough replicas are in sync. Decreasing --copies lowers a default --min-in-sync likewise.\n\n' +
     'The erasure code of a policy cannot be changed, and neither can a policy change between ' +
     'replicas and an erasure code. Use shoal volume set to move its volumes to another policy.\n\n' +
-    'Increasing --groups moves no data: existing volumes keep using the old placement ' +
-    'groups, and new volumes use all of them. An explicit count stays fixed. With auto, the ' +
+    'Increasing --groups splits each placement group on its disks, while all volumes stay ' +
+    'online. Only the parts that even out the disks move afterwards. Groups cannot be merged. ' +
+    'An explicit count stays fixed. With auto, the ' +
     'count doubles whenever there are enough disks for twice as many.'
   static override examples = [
     '<%= config.bin %> policy set default --domain rack --dry-run',

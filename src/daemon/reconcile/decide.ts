@@ -75,8 +75,9 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
     ...planMinInSync(state),
   ]
   if (commands.length > 0) return commands
-  // New PGs are empty, so fill factors can be corrected in the same pass.
-  return [...planGrowth(state), ...(usedBytes === null ? [] : planFillFactors(state, usedBytes))]
+  // Smaller PGs may even out the disks, so fill factors are corrected only afterwards.
+  const splits = planGrowth(state)
+  return splits.length > 0 || usedBytes === null ? splits : planFillFactors(state, usedBytes)
 }
 
 /** Returns the IDs of the disks whose store is serving and whose peer has a live session. */

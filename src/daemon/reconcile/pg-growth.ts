@@ -1,6 +1,6 @@
-// Adds PGs to a policy as the cluster grows, to keep the number of PGs per disk near its target. No
-// data moves: the new PGs are empty, and existing volumes keep their PG count. `decide` calls this
-// when there is nothing else to do.
+// Splits the PGs of a policy as the cluster grows, to keep the number of PGs per disk near its
+// target. The halves begin on their parent's disks, and the next plan moves some of them. `decide`
+// calls this when there is nothing else to do.
 import { allowedPgCount, isFullyPlaced } from '../../cluster/policies/pg-count.ts'
 import type { Command } from '../../data/command.ts'
 import type { ClusterState, PolicyRecord } from '../../data/state.ts'

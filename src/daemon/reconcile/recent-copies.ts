@@ -59,7 +59,7 @@ function completedCopies(before: Pass, after: ClusterState, atMs: number): Copy[
       if (!old || old.epoch === epoch) return []
       return in_sync
         .filter(disk => !old.members.includes(disk) || isNewMember(old, disk))
-        .map(disk => ({ disk, bytes: before.budget.bytesOf(policy, index), atMs }))
+        .map(disk => ({ disk, bytes: before.budget.bytesOf(policy), atMs }))
     })
   })
 }

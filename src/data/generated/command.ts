@@ -667,7 +667,7 @@ export type Command =
       peer_rate: number | null
     }
   | {
-      /** Increases the PG count of a policy. Existing volumes keep using only the old PGs. */
+      /** Splits the PGs of a policy, on their present members, until it has `pg_count` (rule 43). */
       type: 'grow_policy'
       /** The policy to grow. */
       policy: PolicyId
@@ -1354,12 +1354,17 @@ export type Fault =
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
 
-/** The layers on one disk, each with its volume, as it reports them after a cluster recovery. */
+/**
+ * The layers on one disk, each with its volume, and the splits that they are stored under. A disk
+ * reports them after a cluster recovery.
+ */
 export type HeldLayers = {
   /** The layers that are open. */
   live: Array<[VolumeId, LayerId]>
   /** The layers that were deleted, but not yet forgotten. */
   deleted: Array<[VolumeId, LayerId]>
+  /** How often each PG that has an epoch on the disk has split there. */
+  splits: Array<[PgId, number]>
 }
 
 /**

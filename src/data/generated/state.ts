@@ -387,10 +387,8 @@ export type Conversion =
       phase: 'copying'
       /** The old policy. */
       policy: PolicyId
-      /** The lineage by which the old layer is placed. */
+      /** The lineage of the old layer. */
       lineage: LineageId
-      /** The number of PGs over which the old layer is spread. */
-      pg_count: number
       /** The old layer. */
       layer: LayerId
     }
@@ -904,6 +902,9 @@ export type PeerRecord = {
 /**
  * Epoch of a PG (`pe`). It increases whenever the in-sync set or the joiner changes
  * (docs/internals/protocol.md, rule 1).
+ *
+ * The low 28 bits count those changes, and order the epochs. The high 4 bits count the PG's splits,
+ * so that every message and every store shows under which mapping it names the PG (rule 43).
  */
 export type PgEpoch = number
 
@@ -1311,7 +1312,7 @@ export type VolumeId = number
 
 /** A volume, or the tombstone of a deleted one. */
 export type VolumeRecord = {
-  /** The number of PGs over which the volume is spread. Its policy may have grown since. */
+  /** The number of PGs over which the volume is spread, which is that of its policy. */
   pg_count: number
   /** Assigned at creation, and never reused. */
   id: VolumeId

@@ -19,8 +19,8 @@ export function toTopologyIndexes(previous: PgTable, topology: CheckedTopology):
 }
 
 /**
- * Resizes the rows to the policy's current PG count and width. Added PGs are empty, because
- * existing data stays in the old ones. Added positions are holes. If the width shrinks, the rows
+ * Resizes the rows to the policy's current PG count and width. Added PGs split off the old
+ * ones, and begin with their members. Added positions are holes. If the width shrinks, the rows
  * keep their old width until the planner has chosen which members leave.
  */
 export function reshape(
@@ -32,8 +32,8 @@ export function reshape(
   if (from.pgs === pgs && from.width >= width) return slots
   const wide = Math.max(width, from.width)
   const rows = new Uint16Array(pgs * wide).fill(HOLE)
-  for (let pg = 0; pg < from.pgs; pg++) {
-    const first = pg * from.width
+  for (let pg = 0; pg < pgs; pg++) {
+    const first = (pg % from.pgs) * from.width
     rows.set(slots.subarray(first, first + from.width), pg * wide)
   }
   return rows

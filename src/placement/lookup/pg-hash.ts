@@ -5,24 +5,24 @@
 const LENGTH_BYTES = 16
 const WORD = 4294967296
 
-/** Returns the index of the PG that holds `extent` of the lineage. `pgCount` is a power of two. */
-export function pgOf(lineage: bigint, extent: bigint | number, pgCount: number): number {
-  return pgOfExtent(lineageSeed(lineage), extent, pgCount)
+/** Returns the index of the PG that holds `extent` of the volume. `pgCount` is a power of two. */
+export function pgOf(volume: bigint, extent: bigint | number, pgCount: number): number {
+  return pgOfExtent(volumeSeed(volume), extent, pgCount)
 }
 
-/** Precomputes the lineage's part of the hash, for callers that look up many of its extents. */
-export function lineageSeed(lineage: bigint): number {
-  const low = Number(BigInt.asUintN(32, lineage))
-  const high = Number(BigInt.asUintN(32, lineage >> 32n))
+/** Precomputes the volume's part of the hash, for callers that look up many of its extents. */
+export function volumeSeed(volume: bigint): number {
+  const low = Number(BigInt.asUintN(32, volume))
+  const high = Number(BigInt.asUintN(32, volume >> 32n))
   return mixWord(mixWord(0, low), high)
 }
 
-/** Like `pgOf`, with a `seed` from `lineageSeed`. */
+/** Like `pgOf`, with a `seed` from `volumeSeed`. */
 export function pgOfExtent(seed: number, extent: bigint | number, pgCount: number): number {
   return extentHash(seed, extent) & (pgCount - 1)
 }
 
-/** Returns the 32-bit MurmurHash3 (public domain) of (lineage, extent) as four words, low first. */
+/** Returns the 32-bit MurmurHash3 (public domain) of (volume, extent) as four words, low first. */
 export function extentHash(seed: number, extent: bigint | number): number {
   if (typeof extent === 'number') {
     // `| 0` yields the low 32 bits of any integer, including those above 2^32.

@@ -3,7 +3,7 @@
 // native/crates/types/src/placement_shards.rs implements the same mapping, and both are tested
 // against test/golden/placement-shards.json.
 
-/** Returns the shard that the member at `position` holds. `stripe` is the index in the lineage. */
+/** Returns the shard that the member at `position` holds. `stripe` is the index in the volume. */
 export function shardAt(position: number, stripe: bigint, width: number): number {
   return (position + rotation(stripe, width)) % width
 }

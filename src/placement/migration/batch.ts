@@ -41,7 +41,7 @@ export interface SpaceBudget {
   /** Disks that are too full to continue the copies that were already assigned to them. */
   readonly suspended: ReadonlySet<Id>
   /** Returns the size in bytes of one member of a PG. */
-  readonly bytesOf: (policy: Id, index: number) => number
+  readonly bytesOf: (policy: Id) => number
 }
 
 /** Limits on the number of members being filled at once. Fills that have started always finish. */
@@ -165,7 +165,7 @@ function admitCandidates(scan: Scan, { isPaused = false, space }: BatchLimits): 
   candidates.sort((a, b) => a.spare - b.spare || a.order - b.order)
   let waiting = 0
   for (const { change, fills, drops, isDegraded, awaitsJoin } of candidates) {
-    const bytes = space?.bytesOf(change.policy, change.index) ?? 0
+    const bytes = space?.bytesOf(change.policy) ?? 0
     const roomOn = (disk: Id) => room.get(disk) ?? Number.POSITIVE_INFINITY
     // An empty PG fits even on a disk that is beyond the threshold.
     const full = fills.find(disk => bytes > Math.max(0, roomOn(disk)))

@@ -93,22 +93,18 @@ test('the PG count grows with the disks, and existing volumes keep their PGs', a
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.is(events.filter(event => event.code === 'groups_grown').length, 1)
   const layout = await demo.json<Layout>('p1', 'volume', 'show', 'demo', '--layout')
-  assert.ok(layout.groups.every(group => group.index < 256))
+  assert.ok(layout.groups.some(group => group.index >= 256))
 })
 
-test('raising the PG count moves no existing data', async () => {
+test('raising the PG count spreads an existing volume over the new PGs', async () => {
   const before = await demo.settle(settleTimeoutMs)
-  const old = groups(before, 'default')
-  const count = old.length
+  const count = groups(before, 'default').length
   await demo.json('p1', 'policy', 'set', 'default', '--groups', `${count * 4}`)
   await demo.waitHealthy(settleTimeoutMs)
   const now = groups(await demo.settle(settleTimeoutMs), 'default')
   assert.is(now.length, count * 4)
-  assert.equal(now.slice(0, count), old)
-  const layout = (name: string) => demo.json<Layout>('p1', 'volume', 'show', name, '--layout')
-  assert.ok((await layout('demo')).groups.every(group => group.index < count))
-  await demo.json('p1', 'volume', 'create', 'wide', '--size', '2GiB')
-  assert.ok((await layout('wide')).groups.some(group => group.index >= count))
+  const layout = await demo.json<Layout>('p1', 'volume', 'show', 'demo', '--layout')
+  assert.ok(layout.groups.some(group => group.index >= count))
 })
 
 test('the load saw no error, and the initial data is intact', async () => {

@@ -51,6 +51,19 @@ test('partial rows are decoded and written without a peer', async () => {
   await change('write -P 5 4k 4k', 'write -P 6 15872 1024', 'write -P 7 12M 12k')
 })
 
+/** Splits the PGs of a policy while the volume is rewritten. */
+async function split(policy: string, pgs: number): Promise<void> {
+  const writes = Array.from(
+    { length: 64 },
+    (_, n) => `write -P ${pgs + n} ${(n * 228) % 12_000}k 36k`,
+  )
+  const args = ['policy', 'set', policy, '--groups', `${pgs}`]
+  await Promise.all([demo.json('p1', ...args), change(...writes)])
+  await change('write -P 9 1M 4k', 'write -P 10 7M 4k')
+}
+
+test('the PGs split while a peer is down', () => split('ec', 16))
+
 test('the shards of a returning peer catch up, and their parity is correct', async () => {
   await demo.act('start', 'p3')
   await demo.waitHealthy()
@@ -67,6 +80,13 @@ test('the volume moves to a replicated policy while it is exported', async () =>
   await demo.json('p1', 'volume', 'set', 'v', '--policy', 'three', '--wait')
   assert.is((await show()).redundancy, '3 replicas')
   await change('write -P 8 8k 512')
+})
+
+test('replicated PGs split, and their disks stay in sync', async () => {
+  await split('three', 8)
+  await demo.waitHealthy()
+  const layout = await api().call('volume.layout', { params: { name: 'v' } })
+  assert.ok(layout.groups.some(group => group.index >= 4))
 })
 
 test.run()

@@ -56,12 +56,12 @@ capacity('an erasure-coded policy stores one part of each write on each member',
   assert.is(found.available, 3 * capacityBytes)
 })
 
-capacity('usage is attributed only to the PGs that serve volumes', () => {
+capacity('usage is attributed only to the policies that serve volumes', () => {
   const state = placedCluster(3, 3)
   state.policies.push({ ...makePolicy(2, 'unused'), pg_count: 64, pgs: state.policies[0]!.pgs })
-  state.volumes = [{ ...makeVolume(1, 'old'), pg_count: 16 }]
+  state.volumes = [makeVolume(1, 'db')]
   const sizes = new ReplicaSizes(state, filledTo(0.5, 0.5, 0.5))
-  assert.equal([sizes.of(1, 15), sizes.of(1, 16), sizes.of(2, 0)], [capacityBytes / 32, 0, 0])
+  assert.equal([sizes.totalOf(state.policies[0]!), sizes.of(2)], [capacityBytes / 2, 0])
 })
 
 capacity('predicts whether the loss of a peer could be repaired', () => {

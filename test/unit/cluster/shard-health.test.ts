@@ -94,7 +94,7 @@ test('usable space and the size of a member follow the code', () => {
   const spaces = new Map(state.disks.map(({ id }) => [id, { used: 10 * MiB, free: 100 * MiB }]))
   const { redundancy, available } = capacityView(state, spaces, noObservations).policies[0]!
   assert.equal([redundancy, available], ['4+2', 400 * MiB])
-  assert.is(new ReplicaSizes(state, spaces).of(1, 0), 10 * MiB)
+  assert.is(new ReplicaSizes(state, spaces).of(1), 10 * MiB)
 })
 
 test('the used space of a volume includes the parity of sparse rows', () => {
@@ -114,7 +114,7 @@ test('a volume whose policy is changing uses and needs both policies', () => {
     isEstimate: true,
   })
   const spaces = new Map(state.disks.map(({ id }) => [id, { used: MiB, free: MiB }]))
-  assert.is(new ReplicaSizes(state, spaces).of(2, 0), MiB)
+  assert.is(new ReplicaSizes(state, spaces).of(2), MiB)
   state.disks[3]!.state = 'down'
   const status = statusOf(own => Object.assign(own, state))
   assert.equal(status.volumes, { total: 1, degraded: 1, blocked: 0 })

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { addTo } from '../../../src/cluster/capacity/replica-sizes.ts'
 import {
   planInput,
   tablesWithTargets,
@@ -12,7 +13,7 @@ import { decide } from '../../../src/daemon/reconcile/decide.ts'
 import { planGrowth } from '../../../src/daemon/reconcile/pg-growth.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { ClusterState, PolicyRecord } from '../../../src/data/state.ts'
-import { nextBatch, plan } from '../../../src/placement/index.ts'
+import { nextBatch, pgOf, plan } from '../../../src/placement/index.ts'
 import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import {
@@ -61,17 +62,34 @@ growth('doubles the PG count once when it is due, and records an event', () => {
   assert.equal(command, { type: 'grow_policy', policy: 1, expected: 128, pg_count: 256 })
   assert.ok(event?.type === 'record_event')
   assert.match(event.message, 'policy default grew from 128 to 256 placement groups')
-  const membersOf = () => policy.pgs.slice(0, 128).map(pg => [...pg.members].sort())
+  const membersOf = () => policy.pgs.map(pg => [...pg.members].sort())
   const before = membersOf()
   applyCommand(state, command!)
-  assert.equal(planGrowth(state), [], 'the new PGs are not placed yet')
   place(state)
   assert.equal(planGrowth(state), [])
-  assert.equal(membersOf(), before, 'nothing moves')
+  assert.equal(membersOf(), [...before, ...before], 'nothing moves')
 })
 
 growth('grows in a single step when many disks are added', () => {
   assert.equal(proposedCounts(cluster(40).state), [2048])
+})
+
+growth('one volume fills 96 disks evenly after a growth from three', () => {
+  const { state, policy } = cluster(3)
+  while (state.disks.length < 96) {
+    for (let left = state.disks.length; left > 0; left--)
+      addDisk(state, addPeer(state, `p${state.disks.length + 1}`))
+    place(state)
+    applyCommand(state, planGrowth(state)[0]!)
+    place(state)
+  }
+  const extents = new Map<number, number>()
+  const total = 2 ** 20
+  for (let extent = 0; extent < total; extent++)
+    for (const disk of policy.pgs[pgOf(1n, extent, policy.pg_count)]!.members)
+      addTo(extents, disk, 1)
+  const fullest = Math.max(...extents.values()) / ((3 * total) / 96)
+  assert.ok(fullest < 1.05, `the fullest disk has ${fullest} times the mean`)
 })
 
 growth('never shrinks or oscillates when disks come and go', () => {

@@ -2,10 +2,10 @@
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { extentHash, lineageSeed, pgOf } from '../../../src/placement/lookup/pg-hash.ts'
+import { extentHash, pgOf, volumeSeed } from '../../../src/placement/lookup/pg-hash.ts'
 
 interface Case {
-  readonly lineage: string
+  readonly volume: string
   readonly extent: string
   readonly hash: number
   readonly pgs: number
@@ -18,11 +18,11 @@ const test = suite('placement: PG hash')
 
 test('the hash matches the golden file that Rust also uses', () => {
   assert.ok(cases.length >= 100)
-  for (const { lineage, extent, hash, pgs, pg } of cases) {
-    assert.is(extentHash(lineageSeed(BigInt(lineage)), BigInt(extent)), hash)
-    assert.is(pgOf(BigInt(lineage), BigInt(extent), pgs), pg)
+  for (const { volume, extent, hash, pgs, pg } of cases) {
+    assert.is(extentHash(volumeSeed(BigInt(volume)), BigInt(extent)), hash)
+    assert.is(pgOf(BigInt(volume), BigInt(extent), pgs), pg)
     if (BigInt(extent) <= Number.MAX_SAFE_INTEGER) {
-      assert.is(pgOf(BigInt(lineage), Number(extent), pgs), pg)
+      assert.is(pgOf(BigInt(volume), Number(extent), pgs), pg)
     }
   }
 })

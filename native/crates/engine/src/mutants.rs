@@ -10,6 +10,14 @@
 pub enum Mutant {
     /// A takeover or an undo writes zeros where a layer held nothing, which hides the layers below.
     AbsentRolledAsZero,
+    /// The upper half of a PG starts without its parent's watermarks.
+    ChildWithoutWatermark,
+    /// A member serves a request whose sender has seen fewer or more splits.
+    OldMappingAccepted,
+    /// A member splits a replica while its store works on it.
+    SplitWithoutDrain,
+    /// A recovered cluster ignores the splits that its stores have applied.
+    SplitNotAdopted,
     /// Zeros leave no tombstone in a layer that lies above another.
     ClearOverBase,
     /// A clone's extent list omits its ancestors.
@@ -281,8 +289,12 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 134] = [
+    pub const ALL: [Self; 138] = [
         Self::AbsentRolledAsZero,
+        Self::ChildWithoutWatermark,
+        Self::OldMappingAccepted,
+        Self::SplitWithoutDrain,
+        Self::SplitNotAdopted,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
         Self::BadFallsThrough,

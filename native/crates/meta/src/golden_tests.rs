@@ -253,7 +253,11 @@ fn alert_commands() -> Vec<Command> {
 
 fn report_replicas(disk: DiskId, copy: HeldReplica) -> Command {
     let (store, log_position, lost_writes) = (Hex([32; 16]), 33, false);
-    let layers = HeldLayers { live: vec![(VolumeId(5), LayerId(6))], deleted: vec![] };
+    let layers = HeldLayers {
+        live: vec![(VolumeId(5), LayerId(6))],
+        deleted: vec![],
+        splits: vec![(PgId::new(1, 2), 3)],
+    };
     Command::ReportReplicas { disk, store, log_position, lost_writes, replicas: vec![copy], layers }
 }
 

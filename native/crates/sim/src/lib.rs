@@ -25,7 +25,10 @@ use plan::Plan;
 use shoal_engine::{cover, mutants};
 
 pub use cluster::Counts;
-pub use plan::{FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED};
+pub use plan::{
+    FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
+    FIRST_SPLIT_SEED,
+};
 
 /// The result of simulating one seed.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, Outcome, run,
+    FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, Outcome, run,
     run_without_verification,
 };
 
@@ -28,7 +28,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::RollbackUnnoticed, 5),
     (Mutant::RemovalWithoutEpoch, 10),
     (Mutant::SourceNotInSync, 5),
-    (Mutant::DiscardsMissed, 164),
+    (Mutant::DiscardsMissed, 0),
     (Mutant::SameHeadEpoch, 0),
     (Mutant::ChecksumIgnored, 32),
     (Mutant::WriteErrorIgnored, 3),
@@ -46,7 +46,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::FencedDeviceReattached, 1),
     (Mutant::LeaseUnconfirmed, 705),
     (Mutant::FencedHeadNotReleased, 385),
-    (Mutant::GenerationUnchecked, 109),
+    (Mutant::GenerationUnchecked, 41),
     (Mutant::OlderLeasesForgotten, 33),
     (Mutant::LostLogVotes, 68),
     (Mutant::JoinRestartedOnce, 189),
@@ -70,19 +70,19 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::AbsentRolledAsZero, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::ClearOverBase, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::ExtentsOfTopOnly, FIRST_SNAPSHOT_SEED + 4),
-    (Mutant::SealBeforeDrain, FIRST_SNAPSHOT_SEED + 20),
+    (Mutant::SealBeforeDrain, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::SealAcrossHeads, FIRST_SNAPSHOT_SEED + 17),
-    (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 132),
-    (Mutant::UncleanCountsClean, FIRST_SNAPSHOT_SEED + 17),
+    (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 17),
+    (Mutant::UncleanCountsClean, FIRST_SNAPSHOT_SEED + 8),
     (Mutant::DeletedSnapshotServed, FIRST_SNAPSHOT_SEED + 100),
-    (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 12),
+    (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED + 1),
     (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 12),
-    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED),
+    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED + 14),
     (Mutant::UnlockBeforeConfirm, FIRST_SHARED_SEED + 1),
     (Mutant::ServeBeforeResend, FIRST_SHARED_SEED + 8),
-    (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 10),
-    (Mutant::DuplicateApplied, FIRST_SHARED_SEED + 1),
+    (Mutant::OldHeadTrusted, FIRST_SHARED_SEED + 18),
+    (Mutant::DuplicateApplied, FIRST_SHARED_SEED + 2),
     (Mutant::FenceBeforeDrain, FIRST_SHARED_SEED + 8),
     (Mutant::SealBeforeConfirm, FIRST_SHARED_SEED + 16),
     // These need erasure coding.
@@ -90,21 +90,25 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::RowWrittenBeforeCommit, FIRST_ERASURE_SEED),
     (Mutant::RowSpansLayers, FIRST_ERASURE_SEED + 10),
     (Mutant::VoidNotSent, FIRST_ERASURE_SEED + 1),
-    (Mutant::VoidWithoutTrace, FIRST_ERASURE_SEED + 1),
+    (Mutant::VoidWithoutTrace, FIRST_ERASURE_SEED + 31),
     (Mutant::PendingNotRead, FIRST_ERASURE_SEED),
     (Mutant::PendingForgotten, FIRST_ERASURE_SEED),
     (Mutant::PendingAlwaysVoided, FIRST_ERASURE_SEED),
     (Mutant::TakeoverIgnoresWatermarks, FIRST_ERASURE_SEED),
     (Mutant::AbsentDecodedAsZero, FIRST_ERASURE_SEED + 1),
-    (Mutant::OneSourceListed, FIRST_ERASURE_SEED + 12),
+    (Mutant::OneSourceListed, FIRST_ERASURE_SEED + 15),
     (Mutant::PendingHiddenFromJoiner, FIRST_ERASURE_SEED),
     (Mutant::PendingNotCopied, FIRST_ERASURE_SEED),
-    (Mutant::SourceWatermarkIgnored, FIRST_ERASURE_SEED + 28),
+    (Mutant::SourceWatermarkIgnored, FIRST_ERASURE_SEED + 22),
     (Mutant::JoinerForgetsWatermark, FIRST_ERASURE_SEED + 1508),
     (Mutant::LeftoversKept, FIRST_ERASURE_SEED),
     (Mutant::LeftoversForgotten, FIRST_ERASURE_SEED + 15),
     (Mutant::EvictedBelowK, FIRST_ERASURE_SEED),
-    (Mutant::WritesDuringDrain, FIRST_ERASURE_SEED + 106),
+    (Mutant::WritesDuringDrain, FIRST_ERASURE_SEED + 91),
+    // These need splits.
+    (Mutant::ChildWithoutWatermark, FIRST_SPLIT_SEED + 1),
+    (Mutant::OldMappingAccepted, FIRST_SPLIT_SEED + 9),
+    (Mutant::SplitWithoutDrain, FIRST_SPLIT_SEED + 77),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -113,7 +117,7 @@ const DETECTED_WITHOUT_VERIFICATION: &[(Mutant, u64)] = &[
     (Mutant::H15OutAtOfJoiner, 58),
     (Mutant::RefusedWriteAccepted, 956),
     (Mutant::GrantBeforeState, 750),
-    (Mutant::StaleReplicaTrusted, 17),
+    (Mutant::StaleReplicaTrusted, 49),
     (Mutant::EvictionWithoutProbe, 374),
     (Mutant::ReformattedStoreAdmitted, 2),
 ];
@@ -178,6 +182,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,
     Mutant::BlockGivenUpWhileDegraded,
+    Mutant::SplitNotAdopted,
 ];
 
 #[test]

@@ -7,14 +7,14 @@ use std::process::Command;
 use shoal_sim::report::Report;
 use shoal_sim::{
     FIRST_ERASURE_SEED, FIRST_LIVENESS_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
-    FIRST_SNAPSHOT_SEED, run, run_with_block_status,
+    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 81] = [
+const REGRESSION_SEEDS: [u64; 84] = [
     0,
     2,
     10,
@@ -179,6 +179,8 @@ const REGRESSION_SEEDS: [u64; 81] = [
     12000700047,
     16000700010,
     16000700027,
+    // The checker did not know a split that only the survivor of a recovery had logged.
+    18_000_000_306,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.
@@ -267,6 +269,13 @@ fn seeds_with_reviewed_recoveries_pass() {
     let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (4, 4) };
     let report = run_seeds((first..first + count).map(|seed| FIRST_RECOVERY_SEED + seed));
     assert!(report.to_string().contains("recovered cluster"), "{report}");
+}
+
+#[test]
+fn seeds_with_splits_pass() {
+    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 4) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_SPLIT_SEED + seed));
+    assert!(report.to_string().contains("  split "), "{report}");
 }
 
 /// The long tier runs fresh seeds of every range instead.

@@ -326,13 +326,18 @@ impl Store {
         pg.map_or(Version::ZERO, |pg| self.state.tables.watermark_row(volume, pg).newest)
     }
 
-    /// Returns (volume, PG, watermark, newest version) for every pair that has a row.
+    /// Returns (volume, PG, watermark, newest version) for every pair that has or inherits a row.
     pub fn watermarks(&self) -> Vec<(VolumeId, PgId, Version, Version)> {
         let tables = &self.state.tables;
-        let of_live = |(volume, local, row): (VolumeId, u32, WatermarkRow)| {
-            tables.live_pg(local).map(|pg| (volume, pg.pg, row.watermark, row.newest))
+        let mut pairs = BTreeMap::new();
+        for (volume, owner, _) in tables.watermarks() {
+            pairs.extend(tables.live_descendants(owner).map(|(local, pg)| ((volume, local), pg)));
+        }
+        let describe = |((volume, local), pg)| {
+            let WatermarkRow { watermark, newest } = tables.watermark_row(volume, local);
+            (volume, pg, watermark, newest)
         };
-        tables.watermarks().filter_map(of_live).collect()
+        pairs.into_iter().map(describe).collect()
     }
 
     /// Returns every volume with its head epoch.
@@ -346,9 +351,10 @@ impl Store {
     }
 
     /// Returns an upper bound of the stamps of the PG's blocks, which may come from a removed
-    /// block; `PgEpoch::ZERO` if there are none.
+    /// block or from the other half of a split; `PgEpoch::ZERO` if there are none.
     pub fn newest_stamp(&self, pg: PgId) -> PgEpoch {
         let Some(pg) = self.state.tables.pg_number(pg) else { return PgEpoch::ZERO };
+        let pg = self.state.tables.space_of(pg);
         let dirty = self.state.dirty.range(KeyRange::of_pg(pg)).flat_map(|(_, chunk)| chunk.iter());
         dirty.map(|(_, block)| block.stamp.epoch).fold(self.state.index.epoch_max(pg), PgEpoch::max)
     }

@@ -2,7 +2,7 @@
 //!
 //! Run it with `cargo run --release -p shoal-types --example placement_lookup`.
 
-use shoal_types::LineageId;
+use shoal_types::VolumeId;
 use shoal_types::placement_hash::pg_index;
 
 const PGS: u32 = 65_536;
@@ -19,7 +19,7 @@ fn main() {
         let start = std::time::Instant::now();
         let mut sum = 0u64;
         for extent in 0..LOOKUPS {
-            let first = pg_index(LineageId(12_345), extent, PGS) as usize * WIDTH;
+            let first = pg_index(VolumeId(12_345), extent, PGS) as usize * WIDTH;
             sum += slots[first..first + WIDTH].iter().map(|disk| u64::from(*disk)).sum::<u64>();
         }
         assert!(std::hint::black_box(sum) > 0);

@@ -21,6 +21,7 @@ pub mod placement_hash;
 pub mod placement_shards;
 pub mod reader;
 pub mod rng;
+pub mod split;
 pub mod store_op;
 
 pub use buffer::AlignedBuf;

@@ -5,21 +5,21 @@
 //! computes the same bits. Both implementations are tested against
 //! `test/golden/placement-hash.json`.
 
-use crate::LineageId;
+use crate::VolumeId;
 
-/// Returns the index of the PG that holds `extent` of `lineage`.
+/// Returns the index of the PG that holds `extent` of `volume`.
 ///
 /// `pg_count` must be a power of two. Doubling it splits each PG in two and moves no extent to any
 /// other PG.
-pub fn pg_index(lineage: LineageId, extent: u64, pg_count: u32) -> u32 {
+pub fn pg_index(volume: VolumeId, extent: u64, pg_count: u32) -> u32 {
     debug_assert!(pg_count.is_power_of_two());
-    extent_hash(lineage, extent) & (pg_count - 1)
+    extent_hash(volume, extent) & (pg_count - 1)
 }
 
-/// Returns the 32-bit MurmurHash3 (Austin Appleby, public domain) of `lineage` and `extent`, taken
+/// Returns the 32-bit MurmurHash3 (Austin Appleby, public domain) of `volume` and `extent`, taken
 /// as four 32-bit words, low word first.
-pub fn extent_hash(lineage: LineageId, extent: u64) -> u32 {
-    let words = [lineage.0 as u32, (lineage.0 >> 32) as u32, extent as u32, (extent >> 32) as u32];
+pub fn extent_hash(volume: VolumeId, extent: u64) -> u32 {
+    let words = [volume.0 as u32, (volume.0 >> 32) as u32, extent as u32, (extent >> 32) as u32];
     let mut hash = 0u32;
     for word in words {
         let mixed = word.wrapping_mul(0xcc9e_2d51).rotate_left(15).wrapping_mul(0x1b87_3593);
@@ -41,8 +41,8 @@ mod tests {
     #[test]
     fn doubling_splits_each_pg_in_two() {
         for extent in 0..1000 {
-            let coarse = pg_index(LineageId(7), extent, 64);
-            assert_eq!(pg_index(LineageId(7), extent, 128) % 64, coarse);
+            let coarse = pg_index(VolumeId(7), extent, 64);
+            assert_eq!(pg_index(VolumeId(7), extent, 128) % 64, coarse);
         }
     }
 
@@ -50,7 +50,7 @@ mod tests {
     fn extents_spread_evenly() {
         let mut count = [0u32; 64];
         for extent in 0..64_000 {
-            count[pg_index(LineageId(3), extent, 64) as usize] += 1;
+            count[pg_index(VolumeId(3), extent, 64) as usize] += 1;
         }
         assert!(count.iter().all(|c| (800..1200).contains(c)), "{count:?}");
     }

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::message::{BlockState, Body, CopyEntry, EntryInfo, WriteOrigin};
+use crate::split::PgSplit;
 use crate::{HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId};
 
 /// The origin of a repair's bytes. It matters only if the store has no checksum for the block.
@@ -277,6 +278,10 @@ pub enum StoreOp {
         /// The PG to drop.
         pg: PgId,
     },
+    /// Durably and atomically divides the blocks of a PG between its halves (rule 44). Each inherits
+    /// the watermarks and newest versions, and the epoch with one more split. It has no effect if the
+    /// PG has no epoch. The store must hold nothing of the upper half.
+    SplitPg(PgSplit),
 }
 
 /// One block of a [`StoreOp::Copy`].

@@ -1,10 +1,10 @@
 //! Checks the placement hash against the golden table that the TypeScript tests also read.
 
-use shoal_types::{LineageId, placement_hash};
+use shoal_types::{VolumeId, placement_hash};
 
 const GOLDEN: &str = include_str!("../../../../test/golden/placement-hash.json");
 
-/// Extracts a number from one line of the table: `{"lineage": "…", "extent": "…", "hash": …, "pgs":
+/// Extracts a number from one line of the table: `{"volume": "…", "extent": "…", "hash": …, "pgs":
 /// …, "pg": …}`.
 fn field(line: &str, name: &str) -> u64 {
     let key = format!("\"{name}\": ");
@@ -17,11 +17,11 @@ fn field(line: &str, name: &str) -> u64 {
 #[test]
 fn hash_matches_the_golden_table() {
     let mut cases = 0;
-    for line in GOLDEN.lines().filter(|line| line.contains("lineage")) {
-        let lineage = LineageId(field(line, "lineage"));
+    for line in GOLDEN.lines().filter(|line| line.contains("volume")) {
+        let volume = VolumeId(field(line, "volume"));
         let extent = field(line, "extent");
-        let hash = placement_hash::extent_hash(lineage, extent);
-        let pg = placement_hash::pg_index(lineage, extent, field(line, "pgs") as u32);
+        let hash = placement_hash::extent_hash(volume, extent);
+        let pg = placement_hash::pg_index(volume, extent, field(line, "pgs") as u32);
         assert_eq!(u64::from(hash), field(line, "hash"), "{line}");
         assert_eq!(u64::from(pg), field(line, "pg"), "{line}");
         cases += 1;

@@ -19,7 +19,7 @@ pub use crate::client::{ClientError, ClientOp, ClientReply, Segment};
 pub struct HeadConfig {
     /// The volume whose I/O the head orders.
     pub volume: VolumeId,
-    /// The volume's lineage. It is hashed with an extent's index to find the extent's PG.
+    /// The volume's lineage, which changes when it moves to another policy.
     pub lineage: LineageId,
     /// The layers to serve.
     pub chain: Chain,

@@ -117,7 +117,7 @@ impl Context {
     pub(super) fn new(config: HeadConfig) -> Self {
         let HeadConfig { volume, lineage, policy, pg_count, blocks_per_extent, layout, .. } =
             config;
-        let placement = Placement { lineage, policy, pg_count, blocks_per_extent, layout };
+        let placement = Placement { volume, lineage, policy, pg_count, blocks_per_extent, layout };
         let mut cx = Self {
             env: Env { now_us: 0, timing: config.timing, commands: Vec::new() },
             grant: Grant {
@@ -150,10 +150,26 @@ impl Context {
         }
     }
 
-    /// Returns the chain's placement and `min_in_sync` if the volume has moved to another policy.
+    /// Returns the chain's placement and `min_in_sync` if the PGs must be replaced: because the volume has
+    /// moved to another policy, or because their number has changed before the grant. Only then can it
+    /// have shrunk, by a cluster recovery.
     pub(super) fn changed_placement(&self) -> Option<(Placement, u32)> {
         let lineage = self.pgs.placement(0).lineage;
-        self.layers.chain().placement.filter(|(placement, _)| placement.lineage != lineage)
+        let is_resized = !self.grant.is_granted() && self.changed_pg_counts().next().is_some();
+        self.layers
+            .chain()
+            .placement
+            .filter(|(placement, _)| placement.lineage != lineage || is_resized)
+    }
+
+    /// Iterates over the levels for which the chain has another number of PGs, each with that number.
+    pub(super) fn changed_pg_counts(&self) -> impl Iterator<Item = (u8, u32)> + '_ {
+        let chain = self.layers.chain();
+        let own = chain.placement.filter(|_| !self.layers.is_read_only());
+        let inherited = (1..).zip(chain.ancestors.iter().map(|ancestor| ancestor.placement));
+        let levels = own.map(|(placement, _)| (0, placement)).into_iter().chain(inherited);
+        let counts = levels.map(|(level, placement)| (level, placement.pg_count));
+        counts.filter(|(level, pg_count)| *pg_count != self.pgs.placement(*level).pg_count)
     }
 
     /// Replaces all PGs by those of another policy. No sub-request may exist.

@@ -84,12 +84,14 @@ pub(super) fn forget_stored_blocks(subs: &mut SubRequests) {
 }
 
 /// Resets the watermarks of the PGs that were abandoned since `old`. A new member that lacks such a
-/// watermark while another one has received it would appear to have lost writes.
-pub(super) fn forget_watermarks(old: &LostPgs, cx: &mut Context) {
+/// watermark while another one has received it would appear to have lost writes. `old` refers to
+/// `pg_count` PGs.
+pub(super) fn forget_watermarks(old: &LostPgs, pg_count: u32, cx: &mut Context) {
     mutant!(WatermarkOutlivesLoss => return);
     for pg_ref in cx.pgs.refs() {
         let (pg, lost) = (&mut cx.pgs[pg_ref], &cx.layers.chain().lost);
-        if pg.level == 0 && lost.restarts_of(pg.id.index) > old.restarts_of(pg.id.index) {
+        if pg.level == 0 && lost.restarts_of(pg.id.index) > old.restarts_of(pg.id.index % pg_count)
+        {
             pg.seqs.forget_complete();
             pg.uncommitted = Default::default();
             pg.settle.sent = Default::default();

@@ -12,6 +12,7 @@
 //!   `Head::advance` carries out, so no part calls back into another.
 //! - `takeover` resolves the writes of earlier heads in a PG before it serves clients.
 //! - `layers` holds the chain of layers, cuts snapshots, and merges layers in the background.
+//! - `splits` moves the work in flight to the halves of PGs that have split.
 //! - `scheme` is the interface behind which replicated and erasure-coded PGs differ.
 //! - `context` holds what all parts consult: the grant, the chain, the PGs and the links.
 
@@ -27,6 +28,7 @@ mod open_layers;
 mod pg;
 mod read;
 mod scheme;
+mod splits;
 mod sub_request;
 mod takeover;
 mod write;
@@ -515,7 +517,6 @@ impl Head {
         let (subs, cx) = (&mut self.subs, &mut self.cx);
         if old.lost != cx.layers.chain().lost {
             lost::forget_stored_blocks(subs);
-            lost::forget_watermarks(&old.lost, cx);
         }
         if !cx.grant.is_granted() {
             cx.layers.write_to_first_layer();
@@ -525,6 +526,12 @@ impl Head {
         self.cutter.follow_chain(&self.sweeper, cx);
         // No request may be sent with the new chain and an old view, or the other way round.
         let interrupted = read::interrupt_ancestor_reads(&old, subs, cx);
+        let old_pg_count = cx.pgs.placement(0).pg_count;
+        if splits::follow(subs, cx) {
+            self.writer.on_split(cx);
+            self.sweeper.on_split(subs, cx);
+        }
+        lost::forget_watermarks(&old.lost, old_pg_count, cx);
         views.iter().for_each(|view| self.on_view(view));
 
         let (subs, cx) = (&mut self.subs, &mut self.cx);

@@ -86,6 +86,19 @@ impl Pg {
         }
     }
 
+    /// Returns a half of this PG, without any sub-request.
+    fn half(&self, id: PgId) -> Self {
+        Self {
+            view: self.view.clone().map(|view| PgView { pg: id, ..view }),
+            targets: self.targets.clone(),
+            redundancy: self.redundancy,
+            is_active: self.is_active,
+            seqs: self.seqs.clone(),
+            uncommitted: self.uncommitted.clone(),
+            ..Self::new(id, self.level, self.layout)
+        }
+    }
+
     pub(super) fn view(&self) -> Option<&PgView> {
         self.view.as_ref()
     }
@@ -230,7 +243,7 @@ impl PgTable {
 
     /// Adds the PGs that the first `blocks` blocks need at `level`, and returns the new ones.
     pub(super) fn cover(&mut self, level: u8, blocks: u64) -> std::ops::Range<PgRef> {
-        let Placement { lineage, policy, pg_count, blocks_per_extent, layout } =
+        let Placement { volume, policy, pg_count, blocks_per_extent, layout, .. } =
             self.placements[usize::from(level)];
         let first = self.pgs.len();
         let known = self.pgs.iter().filter(|pg| pg.level == level).count();
@@ -238,13 +251,24 @@ impl PgTable {
             if known + self.pgs.len() - first == pg_count as usize {
                 break;
             }
-            let index = placement_hash::pg_index(lineage, extent, pg_count);
+            let index = placement_hash::pg_index(volume, extent, pg_count);
             self.by_index.entry((level, index)).or_insert_with(|| {
                 self.pgs.push(Pg::new(PgId { policy, index }, level, layout));
                 self.pgs.len() as PgRef - 1
             });
         }
         first as PgRef..self.pgs.len() as PgRef
+    }
+
+    /// Raises the number of PGs at `level`. The new halves that the first `blocks` blocks need continue
+    /// where their parents are.
+    pub(super) fn split(&mut self, level: u8, pg_count: u32, blocks: u64) {
+        let before = std::mem::replace(&mut self.placements[usize::from(level)].pg_count, pg_count);
+        assert!(before < pg_count, "a granted head's PGs only split");
+        for half in self.cover(level, blocks) {
+            let id = self[half].id;
+            self[half] = self[self.by_index[&(level, id.index % before)]].half(id);
+        }
     }
 
     /// Returns the entry of a PG at `level`, if that level uses the PG.
@@ -254,10 +278,10 @@ impl PgTable {
 
     /// Returns the PG that stores `block` at `level`.
     pub(super) fn of_block(&self, level: u8, block: u64) -> PgRef {
-        let Placement { lineage, pg_count, blocks_per_extent, .. } =
+        let Placement { volume, pg_count, blocks_per_extent, .. } =
             self.placements[usize::from(level)];
         let index =
-            placement_hash::pg_index(lineage, block / u64::from(blocks_per_extent), pg_count);
+            placement_hash::pg_index(volume, block / u64::from(blocks_per_extent), pg_count);
         *self.by_index.get(&(level, index)).expect("every extent of the volume has its PG")
     }
 
@@ -374,6 +398,12 @@ impl SeqWindow {
     pub(super) fn withdraw(&mut self, seq: Seq) {
         let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
         self.open.remove(at.expect("a write in flight has an open number"));
+        self.advance();
+    }
+
+    /// Withdraws the open numbers that `is_kept` rejects.
+    pub(super) fn retain_open(&mut self, is_kept: impl Fn(Seq) -> bool) {
+        self.open.retain(|(seq, is_complete)| *is_complete || is_kept(*seq));
         self.advance();
     }
 

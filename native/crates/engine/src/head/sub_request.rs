@@ -505,6 +505,21 @@ impl SubRequests {
         let sub = &mut self[key];
         sub.cancel_writes(cx);
         sub.cancel_reads(cx);
+        self.leave_active_list(key, cx);
+    }
+
+    /// Assigns a sub-request to another PG, in which it continues with its outstanding requests.
+    pub(super) fn move_to(&mut self, key: Key, pg: PgRef, cx: &mut Context) {
+        let is_active = self[key].active_index.is_some();
+        self.leave_active_list(key, cx);
+        self[key].pg = pg;
+        if is_active {
+            cx.pgs.activate(&mut self[key]);
+        }
+    }
+
+    fn leave_active_list(&mut self, key: Key, cx: &mut Context) {
+        let sub = &mut self[key];
         if let Some(index) = sub.active_index.take() {
             let active = &mut cx.pgs[sub.pg].active;
             let removed = active.swap_remove(index as usize);

@@ -129,7 +129,8 @@ impl PgRecord {
         stale.sort_by_key(|(until, member)| Reverse((*until, member.out_at)));
         for at in 1..stale.len() {
             let is_older = stale[at].0 < stale[at - 1].0;
-            let limit = PgEpoch(stale[at - 1].1.out_at.0.saturating_sub(u32::from(is_older)));
+            let newer = stale[at - 1].1.out_at;
+            let limit = if is_older { PgEpoch(newer.changes().saturating_sub(1)) } else { newer };
             stale[at].1.out_at = stale[at].1.out_at.min(limit);
         }
     }
@@ -222,6 +223,6 @@ impl PgRecord {
     /// Returns whether a member's report can be used. A member that the record marks `full` may
     /// have been rebuilt since, in which case it reports a newer epoch.
     fn is_trusted(&self, member: &MemberRecord, until: PgEpoch) -> bool {
-        !member.full || until.0 + RECOVERY_JUMP > self.epoch.0
+        !member.full || until.changes() + RECOVERY_JUMP > self.epoch.changes()
     }
 }

@@ -60,7 +60,7 @@ pub struct JoiningRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum InsyncError {
     /// The expected epoch does not match. The caller must read the record again.
-    #[error("the PG has advanced to epoch {}", epoch.0)]
+    #[error("the PG has advanced to epoch {}", epoch.changes())]
     Stale {
         /// The current epoch.
         epoch: PgEpoch,
@@ -99,7 +99,7 @@ impl MemberRecord {
     /// For an in-sync member, returns the newest epoch up to which its data is known to belong to
     /// the current history. That is `epoch`, unless a cluster recovery has happened.
     pub(super) fn trusted_until(&self, epoch: PgEpoch) -> PgEpoch {
-        let is_jumped = epoch.0 - self.out_at.0 >= RECOVERY_JUMP;
+        let is_jumped = epoch.changes() - self.out_at.changes() >= RECOVERY_JUMP;
         if is_jumped && self.out_at != PgEpoch::ZERO { self.out_at } else { epoch }
     }
 }
@@ -140,13 +140,14 @@ impl PgRecord {
     /// Creates the record of a new PG in a cluster that has been recovered `incarnation - 1` times.
     ///
     /// The first epoch lies beyond those that lost voters may have issued for a PG with the same
-    /// ID, of which the surviving voter has no record.
+    /// ID, of which the surviving voter has no record. It counts the `splits` of the policy's other PGs.
     ///
     /// # Panics
     /// If `members` is empty or the epoch overflows.
-    pub fn for_incarnation(pg: PgId, members: &[DiskId], incarnation: u32) -> Self {
+    pub fn for_incarnation(pg: PgId, members: &[DiskId], incarnation: u32, splits: u8) -> Self {
         let jumps = incarnation.saturating_sub(1).checked_mul(RECOVERY_JUMP);
-        let epoch = PgEpoch(jumps.and_then(|e| e.checked_add(1)).expect("epochs exhausted"));
+        let epoch = jumps.and_then(|jumps| PgEpoch(1).checked_add(jumps));
+        let epoch = epoch.expect("epochs exhausted").with_splits(splits);
         Self { epoch, last_full: epoch, ..Self::new(pg, members) }
     }
 
@@ -424,6 +425,15 @@ impl PgRecord {
         self.advance();
     }
 
+    /// Splits the PG, and returns the record of the upper half, whose index is `upper` (rule 43). A
+    /// join is cancelled. Both halves keep the members with their histories.
+    pub fn split(&mut self, upper: u32) -> Self {
+        self.joining = None;
+        self.epoch = self.epoch.split();
+        self.advance();
+        Self { pg: PgId { index: upper, ..self.pg }, ..self.clone() }
+    }
+
     /// Skips [`RECOVERY_JUMP`] epochs and cancels any join, when the cluster is recovered from one
     /// surviving voter.
     ///
@@ -442,7 +452,7 @@ impl PgRecord {
         self.joining = None;
         let skipped = RECOVERY_JUMP;
         mutant!(EpochsNotSkipped => let skipped = 1);
-        self.epoch = PgEpoch(epoch.0.checked_add(skipped).expect("epochs exhausted"));
+        self.epoch = epoch.checked_add(skipped).expect("epochs exhausted");
     }
 
     /// Replaces the member list after a placement change.
@@ -517,7 +527,7 @@ impl PgRecord {
     }
 
     pub(super) fn advance(&mut self) {
-        self.epoch = self.epoch.next();
+        self.epoch = self.epoch.checked_add(1).expect("epochs exhausted");
         if self.layout.is_some() {
             // A joiner relies on all of its sources, so its resync lasts for one epoch (rule E10).
             let kept = self.joining.filter(|joining| joining.join_at == self.epoch);

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use shoal_types::split::PgMapping;
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,
     StoreOp, StoreReply, Version, VolumeId,
@@ -76,6 +77,9 @@ pub enum MemberEvent {
     /// A view of a PG of which this disk is or was a member. Older views are ignored. A view that
     /// names this disk as the joiner starts a resync, and any other view ends it.
     View(PgView),
+    /// The PGs of a policy have split (rule 44). This must precede their views, also after a start,
+    /// and ends their resyncs.
+    Split(PgMapping),
     /// Another member replied to a [`MemberOutput::RemoteRequest`].
     RemoteReply {
         /// The disk that replied.

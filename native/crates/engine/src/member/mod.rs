@@ -13,6 +13,7 @@
 //!
 //! - `write`, `read` and `control` serve heads.
 //! - `resync` copies a replica into this store, and serves the joiners of other stores.
+//! - `splits` divides the replicas when their PGs split.
 //! - `integrity` verifies replicas after a start, compares them for a scrub, and repairs blocks.
 //!
 //! Those parts do not call each other, except that a write registers with the resync that it
@@ -32,6 +33,7 @@ mod outbox;
 mod read;
 mod resync;
 mod shards;
+mod splits;
 mod state;
 mod write;
 
@@ -39,8 +41,8 @@ use std::collections::BTreeSet;
 
 use shoal_types::message::WriteRequest;
 use shoal_types::{
-    DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError, StoreOp,
-    StoreReply, VolumeId,
+    DiskId, LayerId, PgEpoch, PgId, PgView, PolicyId, Refusal, Reply, Request, StoreError, StoreOp,
+    StoreReply, VolumeId, mutant,
 };
 
 pub use api::{
@@ -60,6 +62,7 @@ use read::{BlockRead, ChainReads, ExtentList, ReadAccess};
 use resync::source::{self, CopyRead, JoinOpen};
 use resync::{JoinId, JoinStep, Resyncs};
 use shards::{Gather, Goal, LoadStep, ShardRead};
+use splits::{Phase, Splits};
 use state::{Replicas, Volumes};
 use write::WritePath;
 
@@ -74,6 +77,7 @@ pub struct Member {
     comparisons: Comparisons,
     repairs: Repairs,
     audits: Audits,
+    splits: Splits,
     outbox: Outbox,
 }
 
@@ -89,6 +93,7 @@ impl Member {
             comparisons: Comparisons::default(),
             repairs: Repairs::default(),
             audits: Audits::default(),
+            splits: Splits::default(),
             outbox: Outbox::default(),
         }
     }
@@ -99,11 +104,22 @@ impl Member {
     /// If a [`MemberEvent::Store`] has an unknown token, or a reply that does not match its
     /// operation.
     pub fn handle(&mut self, event: MemberEvent, outputs: &mut Vec<MemberOutput>) {
+        if self.splits.holds(&event) {
+            self.splits.hold(event);
+        } else {
+            self.dispatch(event);
+            self.continue_split();
+        }
+        self.outbox.drain_into(outputs);
+    }
+
+    fn dispatch(&mut self, event: MemberEvent) {
         let Self { replicas, volumes, outbox, .. } = self;
         match event {
             MemberEvent::Request { to, request } => self.on_request(to, request),
             MemberEvent::Store { token, result } => self.on_store(Key(token), result),
             MemberEvent::View(view) => self.on_view(view),
+            MemberEvent::Split(mapping) => self.splits.begin(mapping),
             MemberEvent::RemoteReply { disk, request_id, reply } => {
                 self.on_remote_reply(disk, Key(request_id), reply);
             }
@@ -116,6 +132,15 @@ impl Member {
             MemberEvent::ForgetLayer { layer } => volumes.forget_layer(layer, replicas, outbox),
             MemberEvent::ResetLayer { layer } => volumes.reset_layer(layer, replicas, outbox),
             MemberEvent::ForgetVolume { volume } => volumes.forget_volume(volume, replicas, outbox),
+            // A scrub may have listed the block before a split.
+            MemberEvent::Repair { pg, layer, block }
+                if self.splits.is_misplaced(pg, layer, block, volumes) =>
+            {
+                let outcome = RepairOutcome::Postponed;
+                outbox.emit(MemberOutput::RepairEnded { pg, layer, block, outcome });
+            }
+            MemberEvent::Audit { pg, layer, block }
+                if self.splits.is_misplaced(pg, layer, block, volumes) => {}
             MemberEvent::Repair { pg, layer, block } => {
                 self.repairs.start(BlockAt { pg, layer, block }, None, replicas, volumes, outbox);
             }
@@ -127,7 +152,6 @@ impl Member {
             MemberEvent::MarkUnfit { pg } => replicas.entry(pg).mark_unfit(),
             MemberEvent::StoreFenced => replicas.fence(),
         }
-        self.outbox.drain_into(outputs);
     }
 
     /// Sets the number of blocks that the store can still admit within its soft limit. Every write
@@ -146,6 +170,10 @@ impl Member {
     ///
     /// Returns `None` for other requests, for reads that would be refused, and for shards.
     pub fn approve_read<'a>(&self, request: &'a Request) -> Option<ApprovedRead<'a>> {
+        if self.splits.running().is_some() {
+            return None;
+        }
+        self.splits.check(request, &self.replicas, &self.volumes).ok()?;
         read::approve(request, &self.replicas, &self.volumes)
     }
 
@@ -201,6 +229,7 @@ impl Member {
 
     fn serve(&mut self, to: ReplyTo, request: Request) -> Result<(), Refusal> {
         let Self { replicas, volumes, outbox, .. } = self;
+        self.splits.check(&request, replicas, volumes)?;
         match request {
             Request::Write(write) if write::is_lost(&write) => write::read_own(to, write, outbox),
             Request::Write(write) => self.write(to, write)?,
@@ -501,6 +530,41 @@ impl Member {
     }
 }
 
+/// Splits (rule 44).
+impl Member {
+    /// Advances the running split once the store is idle, and then handles the events that it has held.
+    fn continue_split(&mut self) {
+        while let Some((mapping, phase)) = self.splits.running() {
+            if phase == Phase::Draining {
+                self.end_work_in(mapping.policy);
+            }
+            let is_busy = self.outbox.jobs().next().is_some();
+            mutant!(SplitWithoutDrain => let is_busy = is_busy && phase == Phase::Committing);
+            if is_busy {
+                return;
+            }
+            if phase == Phase::Draining {
+                self.replicas.split(mapping, &mut self.outbox);
+            }
+            self.splits.advance();
+            while let Some(event) = self.splits.release() {
+                self.dispatch(event);
+            }
+        }
+    }
+
+    /// Ends all work in a policy's PGs that waits for other members.
+    fn end_work_in(&mut self, policy: PolicyId) {
+        for pg in self.replicas.pgs_of(policy) {
+            self.comparisons.cancel(pg, &mut self.outbox);
+            self.resyncs.end(self.replicas.entry(pg), &mut self.outbox);
+        }
+        self.audits.cancel(|at, _| at.pg.policy == policy, &mut self.outbox);
+        self.repairs.postpone(policy, &mut self.outbox);
+        self.abandon_gathers(|pg, _| pg.policy == policy);
+    }
+}
+
 /// Changes of the cluster state and of the connections.
 impl Member {
     /// Starts and ends resyncs and comparisons. A view does not raise the epochs that the member
@@ -509,6 +573,9 @@ impl Member {
         let Self { replicas, outbox, .. } = self;
         let pg = view.pg;
         // Views arrive repeatedly, and not always in order.
+        if view.epoch.splits() != self.splits.count(pg.policy) {
+            return;
+        }
         let Some(replica) = replicas.set_view(view, outbox) else { return };
         self.comparisons.cancel(pg, outbox);
         self.resyncs.on_view(replica, outbox);

@@ -124,6 +124,7 @@ fn three_layers(sweep: Option<SweepTask>) -> Chain {
 
 fn flattening(lost: LostPgs) -> Chain {
     let placement = Placement {
+        volume: VolumeId(2),
         lineage: LineageId(2),
         policy: PolicyId(1),
         pg_count: 1,

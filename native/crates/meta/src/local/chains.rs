@@ -18,8 +18,8 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
     let tree = &volume.tree;
     let mut ancestors: Vec<Ancestor> =
         state.ancestors(volume).map(|parent| ancestor(state, parent)).collect::<Option<_>>()?;
-    if let Some(Conversion::Copying { policy, lineage, pg_count, layer }) = volume.conversion {
-        let placement = placement(state.policies().get(&policy)?, lineage, pg_count);
+    if let Some(Conversion::Copying { policy, lineage, layer }) = volume.conversion {
+        let placement = placement(state.policies().get(&policy)?, volume.id, lineage);
         ancestors.push(Ancestor {
             volume: volume.id,
             epoch: tree.epoch,
@@ -29,7 +29,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         });
     }
     let policy = state.policies().get(&volume.policy)?;
-    let own = placement(policy, volume.lineage, state.volume_pg_count(volume.id)?);
+    let own = placement(policy, volume.id, volume.lineage);
     let readable = tree.chain(tree.top);
     let (source, layers) = match ancestors.first() {
         Some(snapshot) if volume.reader.is_some() => {
@@ -64,15 +64,16 @@ fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {
         epoch: volume.tree.epoch,
         lost: state.losses().of(volume.lineage),
         layers: volume.tree.chain(volume.tree.snapshot(parent.snapshot)?.layer),
-        placement: placement(policy, volume.lineage, state.volume_pg_count(volume.id)?),
+        placement: placement(policy, volume.id, volume.lineage),
     })
 }
 
-fn placement(policy: &Policy, lineage: LineageId, pg_count: u32) -> Placement {
+fn placement(policy: &Policy, volume: VolumeId, lineage: LineageId) -> Placement {
     Placement {
+        volume,
         lineage,
         policy: policy.id,
-        pg_count,
+        pg_count: policy.pg_count,
         blocks_per_extent: policy.blocks_per_extent,
         layout: policy.layout(),
     }
@@ -192,15 +193,15 @@ impl ChainTracker {
         let is_current = (is_attached || volume.generation == self.generation)
             && granted.is_none_or(|epoch| epoch == volume.head.epoch);
         let old = std::mem::replace(&mut self.sent, chain.clone());
+        let pg_count = |chain: &Chain| chain.placement.map(|(placement, _)| placement.pg_count);
+        let has_same_pgs = pg_count(&old) == pg_count(&chain) && old.ancestors == chain.ancestors;
         if !is_current {
-            let is_same = old.live == chain.live
-                && old.ancestors == chain.ancestors
-                && old.lost == chain.lost;
+            let is_same = old.live == chain.live && has_same_pgs && old.lost == chain.lost;
             return (!is_same).then_some(HeadEvent::Revoked);
         }
         self.policies.insert(volume.policy);
         // While a recovery withholds views, no head has been granted that could use an old one.
-        let needs_views = old.ancestors != chain.ancestors && !state.inventory().is_open;
+        let needs_views = !has_same_pgs && !state.inventory().is_open;
         let views = if needs_views { self.views(state) } else { Vec::new() };
         Some(HeadEvent::Chain { chain: Box::new(chain), views })
     }

@@ -62,7 +62,7 @@ pub fn lost_blocks_on(state: &ClusterState, disk: DiskId) -> BTreeSet<(PgId, Lay
         let Some(pg_count) = state.volume_pg_count(*id) else { continue };
         let pg_of = |block: u64| {
             let extent = block / u64::from(policy.blocks_per_extent);
-            let index = placement_hash::pg_index(volume.lineage, extent, pg_count);
+            let index = placement_hash::pg_index(*id, extent, pg_count);
             PgId { policy: policy.id, index }
         };
         let blocks = damage.ranges.iter().flat_map(|range| range.first..range.end());

@@ -1,9 +1,10 @@
 //! Tracks which PG views a serving store has received, and when it may drop the data of PGs that
 //! moved to other disks.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-use shoal_types::{DiskId, PgEpoch, PgId, PgView};
+use shoal_types::split::PgMapping;
+use shoal_types::{DiskId, PgEpoch, PgId, PgView, PolicyId};
 
 use super::{admitted_pgs, blocked_by};
 use crate::state::ClusterState;
@@ -14,9 +15,12 @@ pub struct StoreViewTracker {
     /// PGs to which the store has been admitted (rule 30). A store cannot determine this itself:
     /// after a reformat it has none of the epochs with which it would reject old heads.
     admitted: HashSet<PgId>,
-    member_of: HashSet<PgId>,
-    /// PGs that have data on the disk and for which no view has been seen yet.
-    unseen: HashSet<PgId>,
+    /// PGs of which the disk is a member, each with the number of its splits.
+    member_of: HashMap<PgId, u8>,
+    /// Likewise, PGs that have data on the disk and for which no view has been seen yet.
+    unseen: HashMap<PgId, u8>,
+    /// The number of splits of each policy that the store has been sent.
+    splits: BTreeMap<PolicyId, u8>,
     /// PGs that the disk has left: the epoch of the latest view, and when it was seen, in ms.
     left: BTreeMap<PgId, (PgEpoch, u64)>,
 }
@@ -24,6 +28,8 @@ pub struct StoreViewTracker {
 /// An update for one store, which must apply the fields in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct StoreUpdate {
+    /// The policies whose PGs have split (rule 44).
+    pub mappings: Vec<PgMapping>,
     /// PGs in which the store is the last in-sync member but lost writes.
     pub blocked: Vec<PgId>,
     /// Abandoned PGs that restart on the store, which must drop what it holds of them (rule 40).
@@ -35,9 +41,10 @@ pub struct StoreUpdate {
 }
 
 impl StoreViewTracker {
-    /// Creates the tracker for a store that has data of the PGs in `held`.
-    pub fn at_start(held: Vec<PgId>) -> Self {
-        Self { unseen: held.into_iter().collect(), ..Self::default() }
+    /// Creates the tracker for a store that has data of the PGs in `held`, under these epochs.
+    pub fn at_start(held: &[(PgId, PgEpoch)]) -> Self {
+        let unseen = held.iter().map(|(pg, epoch)| (*pg, epoch.splits())).collect();
+        Self { unseen, ..Self::default() }
     }
 
     /// Builds the update for `disk` from `views`, which must come from `state`. A view is included
@@ -49,6 +56,7 @@ impl StoreViewTracker {
         views: &[PgView],
         now_ms: u64,
     ) -> StoreUpdate {
+        let mappings = self.follow_splits(state, views);
         let pgs = || views.iter().map(|view| view.pg);
         // A head's takeover can reveal that a serving store lost writes (rule 30). If the store is
         // the last in-sync member, nothing else stops it from serving.
@@ -64,15 +72,40 @@ impl StoreViewTracker {
             views.iter().filter(restarts_here).map(|view| (view.pg, view.epoch)).collect();
         let concerned = |view: &&PgView| self.observe(disk, view, now_ms);
         let views = views.iter().filter(concerned).cloned().collect();
-        StoreUpdate { blocked, emptied, views, admitted }
+        StoreUpdate { mappings, blocked, emptied, views, admitted }
+    }
+
+    /// Returns the mappings that `views` need and the store lacks. It then holds data of both halves of
+    /// each of its PGs, also of those to which it no longer belongs.
+    fn follow_splits(&mut self, state: &ClusterState, views: &[PgView]) -> Vec<PgMapping> {
+        let mut mappings = Vec::new();
+        for view in views {
+            let sent = self.splits.entry(view.pg.policy).or_default();
+            if view.epoch.splits() > *sent
+                && let Some(mapping) = state.pg_mapping(view.pg.policy)
+            {
+                *sent = mapping.splits;
+                mappings.push(mapping);
+            }
+        }
+        for mapping in &mappings {
+            let left = self.left.iter().map(|(pg, (epoch, _))| (*pg, epoch.splits()));
+            let known =
+                self.member_of.iter().chain(&self.unseen).map(|(pg, splits)| (*pg, *splits));
+            let held = known.chain(left).filter(|(pg, _)| pg.policy == mapping.policy);
+            let halves: Vec<PgId> =
+                held.flat_map(|(pg, splits)| mapping.descendants(pg, splits)).collect();
+            self.unseen.extend(halves.into_iter().map(|pg| (pg, mapping.splits)));
+        }
+        mappings
     }
 
     fn observe(&mut self, disk: DiskId, view: &PgView, now_ms: u64) -> bool {
         let is_member = view.members.contains(&disk);
-        let was_member = self.member_of.remove(&view.pg);
-        let held = self.unseen.remove(&view.pg) | self.left.remove(&view.pg).is_some();
+        let was_member = self.member_of.remove(&view.pg).is_some();
+        let held = self.unseen.remove(&view.pg).is_some() | self.left.remove(&view.pg).is_some();
         if is_member {
-            self.member_of.insert(view.pg);
+            self.member_of.insert(view.pg, view.epoch.splits());
         } else if was_member || held {
             self.left.insert(view.pg, (view.epoch, now_ms));
         }
@@ -114,11 +147,11 @@ mod tests {
 
     #[test]
     fn a_rejoined_pg_is_kept_and_a_leftover_pg_is_dropped() {
-        let mut tracker = StoreViewTracker::at_start(vec![PG]);
+        let mut tracker = StoreViewTracker::at_start(&[(PG, PgEpoch(1))]);
         assert!(tracker.observe(DISK, &view(1, &[]), 0));
         assert!(tracker.observe(DISK, &view(2, &[DISK]), 0));
         assert_eq!(tracker.take_left(60_000, 60_000), []);
-        let mut tracker = StoreViewTracker::at_start(vec![PG]);
+        let mut tracker = StoreViewTracker::at_start(&[(PG, PgEpoch(1))]);
         assert!(tracker.observe(DISK, &view(1, &[]), 0));
         assert_eq!(tracker.take_left(60_000, 60_000), [(PG, PgEpoch(1))]);
     }

@@ -398,10 +398,6 @@ impl ClusterState {
                 .values()
                 .flat_map(|group| &group.members)
                 .all(|member| self.volumes.contains_key(&member.volume));
-        let pg_counts = self.growth.volume_pg_counts.iter().all(|(volume, count)| {
-            let policy = self.volumes.get(volume).and_then(|v| self.policies.get(&v.policy));
-            count.is_power_of_two() && policy.is_some_and(|policy| *count < policy.pg_count)
-        });
         let disks = self.disks.values().all(|disk| self.peers.contains_key(&disk.peer));
         let mut with_settings = self.auto_grow.0.iter().chain(self.deferred_min_in_sync.keys());
         let settings = with_settings.all(|id| self.policies.contains_key(id));
@@ -414,7 +410,6 @@ impl ClusterState {
             && self.sites.mirrors.iter().all(is_mirror_valid)
             && self.integrity.is_valid(has_data)
             && volumes
-            && pg_counts
             && settings
             && heads
             && disks
@@ -431,7 +426,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 24, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 25, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {

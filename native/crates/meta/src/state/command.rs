@@ -467,7 +467,7 @@ commands! {
         peer_rate: Option<u64>,
     } => cluster.set_move_rates(*disk_rate, *peer_rate);
 
-    /// Increases the PG count of a policy. Existing volumes keep using only the old PGs.
+    /// Splits the PGs of a policy, on their present members, until it has `pg_count` (rule 43).
     46 => GrowPolicy {
         /// The policy to grow.
         policy: PolicyId,

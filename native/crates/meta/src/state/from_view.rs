@@ -53,10 +53,7 @@ impl ClusterState {
                 labels: index(disks, |one| (one.disk.id, one.labels.clone())),
             },
             fill: FillFactors(index(disks, |one| (one.disk.id, one.fill_factor))),
-            growth: Growth {
-                rates: view.movement.rates,
-                volume_pg_counts: index(volumes, |one| (one.volume.id, one.pg_count)),
-            },
+            growth: Growth { rates: view.movement.rates },
             auto_grow: AutoGrowPolicies(auto_grow.map(|one| one.policy.id).collect()),
             deferred_min_in_sync: policies.iter().filter_map(deferred).collect(),
             cluster_id: view.cluster_id,

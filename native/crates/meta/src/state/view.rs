@@ -150,7 +150,7 @@ pub struct VolumeView {
     /// The volume.
     #[serde(flatten)]
     pub volume: Volume,
-    /// The number of PGs over which the volume is spread. Its policy may have grown since.
+    /// The number of PGs over which the volume is spread, which is that of its policy.
     pub pg_count: u32,
 }
 

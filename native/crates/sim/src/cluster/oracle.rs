@@ -34,6 +34,8 @@ pub struct CommittedState {
     pub layers: BTreeMap<VolumeId, Vec<LayerId>>,
     /// In runs with snapshots, the policy and the lineage that each volume had last.
     pub placements: BTreeMap<VolumeId, (PolicyId, LineageId)>,
+    /// The highest number of PGs that each policy has had, in runs with metadata services.
+    pub pg_counts: BTreeMap<PolicyId, u32>,
 }
 
 #[derive(Debug)]
@@ -80,6 +82,7 @@ impl CommittedState {
             deleted: Deleted::default(),
             layers: BTreeMap::new(),
             placements: BTreeMap::new(),
+            pg_counts: BTreeMap::new(),
         }
     }
 
@@ -303,6 +306,7 @@ impl SimCluster {
         self.schedule(self.plan.reconcile_interval_us, Event::Reconcile);
         self.report_damage();
         if self.has_services() {
+            self.repeat_lost_splits();
             self.reconcile_services();
             return self.check_bounds();
         }

@@ -7,6 +7,7 @@ mod recovery;
 mod scenario;
 mod shared;
 mod snapshots;
+mod splits;
 
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
@@ -17,6 +18,7 @@ use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
 pub use shared::{FIRST_SHARED_SEED, SharedPlan};
 pub use snapshots::{FIRST_SNAPSHOT_SEED, SnapshotPlan};
+pub use splits::FIRST_SPLIT_SEED;
 
 /// The parameters of one run.
 #[derive(Clone, Debug)]
@@ -83,6 +85,8 @@ pub struct Plan {
     pub shared: Option<SharedPlan>,
     /// Whether the operator reviews each cluster recovery, instead of finishing it at once.
     pub reviews_recoveries: bool,
+    /// Relative weight of the operator's splits of PGs among the faults.
+    pub split_weight: u64,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -126,6 +130,9 @@ impl Plan {
         }
         if (FIRST_RECOVERY_SEED..FIRST_RECOVERY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_reviewed_recoveries(seed);
+        }
+        if (FIRST_SPLIT_SEED..FIRST_SPLIT_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_splits(seed);
         }
         Self::without_snapshots(seed)
     }
@@ -253,6 +260,7 @@ impl Plan {
             snapshots: None,
             shared: None,
             reviews_recoveries: false,
+            split_weight: 0,
             layout: None,
             second_policy: None,
         }

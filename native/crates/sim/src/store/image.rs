@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::erasure::{Area, row_at};
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
+use shoal_types::split::PgSplit;
 use shoal_types::store_op::Assignment;
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence,
@@ -91,6 +92,10 @@ impl Image {
                 self.marks.retain(|(of, _), _| of != pg);
                 Ok(StoreReply::Done)
             }
+            StoreOp::SplitPg(split) => {
+                self.split(*split);
+                Ok(StoreReply::Done)
+            }
             StoreOp::DeleteLayer { layer } => {
                 if let Some(volume) = self.layers.remove(layer) {
                     self.deleted.insert(*layer, volume);
@@ -108,6 +113,38 @@ impl Image {
             }
             reading => self.read(reading),
         }
+    }
+
+    fn split(&mut self, split: PgSplit) {
+        let (pg, upper) = (split.pg, split.upper());
+        let Some(epoch) = self.pgs.get(&pg).copied().filter(|epoch| *epoch != PgEpoch::ZERO) else {
+            return;
+        };
+        assert!(self.after(upper, None).next().is_none(), "{upper} has blocks before its split");
+        self.pgs.extend([(pg, epoch.split()), (upper, epoch.split())]);
+        let marks = self.marks.iter().filter(|((of, _), _)| *of == pg);
+        let marks: Vec<_> = marks.map(|((_, volume), marks)| ((upper, *volume), *marks)).collect();
+        self.marks.extend(marks);
+        let is_moved =
+            |key: &BlockKey, entry: &mut Entry| key.0 == pg && split.is_upper(entry.volume, key.2);
+        for ((_, layer, block), entry) in self.blocks.extract_if(.., is_moved).collect::<Vec<_>>() {
+            self.blocks.insert((upper, layer, block), entry);
+        }
+    }
+
+    /// Returns the entry of a block, also if the store has applied fewer or more splits than the key.
+    pub fn find(&self, (pg, layer, block): BlockKey) -> Option<&Entry> {
+        let others = self.pgs.keys().filter(|other| other.policy == pg.policy);
+        [&pg].into_iter().chain(others).find_map(|pg| self.blocks.get(&(*pg, layer, block)))
+    }
+
+    /// Returns the PG under which the store keeps the replica of a PG that has split `splits` times. That
+    /// is an ancestor if the store has missed a split.
+    pub fn holder_of(&self, pg: PgId, splits: u8) -> PgId {
+        let parent =
+            |pg: &PgId| Some(PgId { index: pg.index - (1 << pg.index.checked_ilog2()?), ..*pg });
+        let is_unsplit = |pg: &PgId| self.pgs.get(pg).is_some_and(|epoch| epoch.splits() < splits);
+        std::iter::successors(Some(pg), parent).find(is_unsplit).unwrap_or(pg)
     }
 
     /// `ModelStore` tracks corrupt blocks, so only lost blocks need a change here.

@@ -89,6 +89,16 @@ impl ModelStore {
         let reply = if self.corrupt.is_empty() { reply } else { self.apply_corruption(&op, reply) };
         let done = reply.as_ref().is_ok_and(|r| *r == StoreReply::Done);
         let changes = done && (was_lost || !matches!(op, StoreOp::Repair { .. }));
+        if let StoreOp::SplitPg(split) = &op {
+            let moved = |key: &BlockKey| (split.upper(), key.1, key.2);
+            let is_moved =
+                |key: &BlockKey| key.0 == split.pg && self.newest.holds_data(&moved(key));
+            self.corrupt = self
+                .corrupt
+                .iter()
+                .map(|key| if is_moved(key) { moved(key) } else { *key })
+                .collect();
+        }
         if done && !self.corrupt.is_empty() {
             let newest = &self.newest;
             self.corrupt.retain(|key| !is_replaced_by(key, &op) && newest.holds_data(key));

@@ -211,6 +211,17 @@ impl ProductionStore {
                 items.iter().for_each(|item| set((*pg, *layer, item.block), is_lost(item)));
             }
             StoreOp::Repair { pg, layer, block, .. } => set((*pg, *layer, *block), false),
+            StoreOp::SplitPg(split) => {
+                let layers = self.open_store().layers();
+                let is_moved = |(pg, layer, block): &BlockKey| {
+                    let volume = layers.iter().find(|row| row.0 == *layer).map(|row| row.1);
+                    *pg == split.pg && volume.is_some_and(|volume| split.is_upper(volume, *block))
+                };
+                let moved = |key: BlockKey| {
+                    if is_moved(&key) { (split.upper(), key.1, key.2) } else { key }
+                };
+                self.lost = std::mem::take(&mut self.lost).into_iter().map(moved).collect();
+            }
             StoreOp::DropPg { pg } => self.lost.retain(|(of, ..)| of != pg),
             StoreOp::DeleteLayer { layer } => self.lost.retain(|(_, of, _)| of != layer),
             _ => {}

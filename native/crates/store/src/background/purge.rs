@@ -30,6 +30,8 @@ pub(crate) struct Purge {
     /// to the next purge.
     pgs: BTreeSet<u32>,
     layers: BTreeSet<u32>,
+    /// The key spaces of those PGs. Live PGs may share them.
+    spaces: BTreeSet<u32>,
     forgotten: BTreeSet<u32>,
     /// The trees that have dead entries, each with the bits of its layers for [`PageSummary`].
     trees: BTreeMap<u32, u64>,
@@ -83,9 +85,11 @@ impl Store {
     /// revive a layer whose cells were freed.
     pub(crate) fn begin_purge(&mut self) -> Purge {
         let tables = &self.state.tables;
-        let unknown = self.state.index.pgs_from(0).filter(|pg| tables.live_pg(*pg).is_none());
+        let unknown = self.state.index.pgs_from(0).filter(|pg| tables.is_dead(*pg));
+        let pgs: BTreeSet<u32> = tables.dead_pgs().into_iter().chain(unknown).collect();
         let mut purge = Purge {
-            pgs: tables.dead_pgs().into_iter().chain(unknown).collect(),
+            spaces: pgs.iter().map(|pg| tables.space_of(*pg)).collect(),
+            pgs,
             layers: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             trees: BTreeMap::new(),
@@ -123,7 +127,7 @@ impl Store {
         let mut count = 0;
         for _ in 0..STEP_PAGES {
             let index = &mut self.state.index;
-            let dead_trees = |pg| (!purge.pgs.contains(&pg)).then_some(&purge.trees);
+            let dead_trees = |pg| (!purge.spaces.contains(&pg)).then_some(&purge.trees);
             let Some((keys, layers)) =
                 purge.cursor.and_then(|from| index.next_range(from, dead_trees))
             else {
@@ -157,7 +161,7 @@ impl Store {
     /// Removes the table rows of what was purged. The next fold logs the removals.
     fn end_purge(&mut self, purge: &Purge) {
         let state = &mut self.state;
-        purge.pgs.iter().for_each(|pg| state.tables.remove_pg(*pg));
+        purge.pgs.iter().for_each(|pg| state.tables.remove_purged_pg(*pg));
         for layer in &purge.layers {
             state.tables.mark_purged(*layer);
             state.layer_blocks.remove(layer);
@@ -171,7 +175,9 @@ impl Store {
 impl Purge {
     fn is_dead(&self, key: Key, tables: &Tables) -> bool {
         let layer = key.chunk.layer;
-        self.pgs.contains(&key.pg) || self.layers.contains(&layer) || tables.layer(layer).is_none()
+        self.pgs.contains(&tables.owner_of(key))
+            || self.layers.contains(&layer)
+            || tables.layer(layer).is_none()
     }
 }
 

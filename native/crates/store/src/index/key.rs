@@ -54,7 +54,7 @@ impl ChunkKey {
 /// Identifies a chunk of one layer within the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// The PG's local number.
+    /// The PG's key space: its local number, or that of its oldest ancestor if it comes from a split.
     pub pg: u32,
     pub chunk: ChunkKey,
 }

@@ -326,7 +326,7 @@ impl Scrub {
     /// Returns the PG and layer of a chunk, if both still exist and the layer is in scope.
     fn wanted(&self, key: Key, store: &Store) -> Option<(PgId, LayerId)> {
         let tables = &store.state.tables;
-        let pg = tables.live_pg(key.pg)?.pg;
+        let pg = tables.live_pg(tables.owner_of(key))?.pg;
         let layer = tables.layer(key.chunk.layer).filter(|layer| !layer.deleted)?.layer;
         let wants = self.layers.as_ref().is_none_or(|layers| layers.contains(&layer));
         wants.then_some((pg, layer))

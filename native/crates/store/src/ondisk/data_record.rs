@@ -8,6 +8,7 @@ use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId
 
 use crate::index::Stamp;
 use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::state::splits::SplitRow;
 
 /// Maximum number of blocks in one run.
 pub const RUN_BLOCKS_MAX: u16 = 256;
@@ -53,6 +54,7 @@ pub enum DataRecord {
         pg: PgId,
         epoch: PgEpoch,
     },
+    Split(SplitRow),
     Watermark {
         volume: VolumeId,
         pg: u32,
@@ -96,6 +98,7 @@ mod tag {
     pub const OPEN: u8 = 11;
     pub const NEWEST: u8 = 12;
     pub const PASS: u8 = 13;
+    pub const SPLIT: u8 = 14;
 }
 
 impl DataRecord {
@@ -113,6 +116,10 @@ impl DataRecord {
                 out.put_u32_le(pg.policy.0);
                 out.put_u32_le(pg.index);
                 out.put_u32_le(epoch.0);
+            }
+            Self::Split(row) => {
+                out.put_u8(tag::SPLIT);
+                row.encode(out);
             }
             Self::Watermark { volume, pg, watermark } => {
                 out.put_u8(tag::WATERMARK);
@@ -159,6 +166,7 @@ impl DataRecord {
                 pg: PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? },
                 epoch: r.pg_epoch().ok()?,
             },
+            tag::SPLIT => Self::Split(SplitRow::decode(r)?),
             tag::WATERMARK => Self::Watermark {
                 volume: VolumeId(r.u64().ok()?),
                 pg: r.u32().ok()?,

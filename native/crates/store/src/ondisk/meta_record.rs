@@ -10,6 +10,7 @@ use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId
 use crate::index::{ChunkKey, Encoded, Entry, KeyRange};
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::state::splits::SplitRow;
 use crate::state::tables::LayerRow;
 
 /// Size of a written cell (cell u40, checksum u32) and of a freed run (cell u40, length u8).
@@ -122,6 +123,7 @@ pub enum TableItem {
         pg: PgId,
         epoch: PgEpoch,
     },
+    Split(SplitRow),
     /// A PG's local number is no longer in use.
     PgGone {
         local: u32,
@@ -169,6 +171,7 @@ mod tag {
     pub const VOLUME_GONE: u8 = 12;
     pub const WATERMARKS_GONE: u8 = 13;
     pub const LOST: u8 = 14;
+    pub const SPLIT: u8 = 15;
 }
 
 impl<'a> MetaRecord<'a> {
@@ -202,6 +205,10 @@ impl TableItem {
                 out.put_u32_le(pg.policy.0);
                 out.put_u32_le(pg.index);
                 out.put_u32_le(epoch.0);
+            }
+            Self::Split(row) => {
+                out.put_u8(tag::SPLIT);
+                row.encode(out);
             }
             Self::PgGone { local } => {
                 out.put_u8(tag::PG_GONE);
@@ -259,6 +266,7 @@ impl TableItem {
                 pg: PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? },
                 epoch: r.pg_epoch().ok()?,
             },
+            tag::SPLIT => Self::Split(SplitRow::decode(r)?),
             tag::PG_GONE => Self::PgGone { local: r.u32().ok()? },
             tag::LAYER => {
                 let (local, tree) = (r.u32().ok()?, r.u32().ok()?);

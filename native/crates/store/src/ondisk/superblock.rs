@@ -21,9 +21,9 @@ const LABEL_MAGIC: [u8; 8] = *b"SHOAL\x01LG";
 /// The marker in cell 0 while a format is in progress. It declares the rest of the disk invalid.
 pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
 pub const FORMAT_MAJOR: u16 = 1;
-pub const FORMAT_MINOR: u16 = 5;
+pub const FORMAT_MINOR: u16 = 6;
 /// The oldest supported minor version. Versions 1.0 to 1.4 were never released.
-const FORMAT_MINOR_MIN: u16 = 5;
+const FORMAT_MINOR_MIN: u16 = 6;
 /// Blocks per chunk. This version supports only 32, the width of its block masks.
 pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
 /// CRC-32/AUTOSAR over the stored bytes, then layer and block.

@@ -49,8 +49,9 @@ impl Store {
     /// Returns the PGs of which an index page was lost. Their replicas must be dropped and rebuilt.
     pub fn damaged_pgs(&self) -> Vec<PgId> {
         let tables = &self.state.tables;
-        let mut pgs: Vec<_> =
-            tables.lost().filter_map(|keys| Some(tables.live_pg(keys.pg)?.pg)).collect();
+        let damaged = tables.lost().flat_map(|keys| tables.live_descendants(keys.pg));
+        let mut pgs: Vec<PgId> = damaged.map(|(_, pg)| pg).collect();
+        pgs.sort_unstable();
         pgs.dedup();
         pgs
     }

@@ -59,7 +59,8 @@ impl State {
         blocks: u64,
     ) -> Option<KeyRange> {
         let (pg, tree) = self.tables.pg_number(pg).zip(self.tables.tree_of(volume))?;
-        Some(BlockAt { pg, tree, layer: 0, block }.keys_of_all_layers(blocks))
+        let space = self.tables.space_of(pg);
+        Some(BlockAt { pg, space, tree, layer: 0, block }.keys_of_all_layers(blocks))
     }
 
     /// Returns the layer and the presence of each block. The layer of an absent block is 0. The pages

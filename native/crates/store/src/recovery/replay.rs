@@ -95,6 +95,7 @@ impl Replay {
                 tables.raise_head(volume, epoch);
             }
             DataRecord::Pg { local, pg, epoch } => tables.set_pg(local, pg, epoch),
+            DataRecord::Split(row) => tables.split_pg(row),
             DataRecord::Watermark { volume, pg, watermark } => {
                 if tables.has_pg(pg) {
                     tables.raise_watermark(volume, pg, watermark);
@@ -138,8 +139,9 @@ impl Replay {
             self.state.tables.raise_newest(row.volume, run.pg, run.stamp.version);
             return Ok(());
         }
+        let space = self.state.tables.space_of(run.pg);
         for i in 0..count {
-            let at = BlockAt { pg: run.pg, tree: row.tree, layer, block: run.block + i };
+            let at = BlockAt { pg: run.pg, space, tree: row.tree, layer, block: run.block + i };
             let content = content(run, &inline, i as usize);
             let has_cell = self.state.has_cell(at);
             let reserves = matches!(content, Content::Inline { .. }) && has_cell != Ok(true);

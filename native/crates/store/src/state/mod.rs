@@ -6,6 +6,7 @@ mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
 pub mod ordered_map;
+pub mod splits;
 pub mod tables;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,8 @@ pub enum Newest<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockAt {
     pub pg: u32,
+    /// The PG's key space, which is its own number unless it is the half of a split.
+    pub space: u32,
     pub tree: u32,
     pub layer: u32,
     pub block: u64,
@@ -59,8 +62,8 @@ impl BlockAt {
     }
 
     pub fn key(self) -> Key {
-        let Self { pg, tree, layer, block } = self;
-        Key { pg, chunk: ChunkKey { tree, chunk: (block / CHUNK) as u32, layer } }
+        let Self { space, tree, layer, block, .. } = self;
+        Key { pg: space, chunk: ChunkKey { tree, chunk: (block / CHUNK) as u32, layer } }
     }
 
     pub fn bit(self) -> usize {
@@ -76,7 +79,7 @@ impl BlockAt {
     /// Returns the keys of those chunks in all layers of the volume.
     pub fn keys_of_all_layers(self, count: u64) -> KeyRange {
         let chunk = |block: u64| (block / CHUNK) as u32;
-        KeyRange::of_chunks(self.pg, self.tree, chunk(self.block), chunk(self.block + count - 1))
+        KeyRange::of_chunks(self.space, self.tree, chunk(self.block), chunk(self.block + count - 1))
     }
 }
 
@@ -96,7 +99,8 @@ impl State {
     }
 
     pub fn has_pg_data(&self, pg: u32) -> bool {
-        self.index.has_pg(pg)
+        self.tables.space_of(pg) != pg
+            || self.index.has_pg(pg)
             || self.dirty.range(KeyRange::of_pg(pg)).next().is_some()
             || self.tables.is_lost(KeyRange::of_pg(pg))
             || self.tables.watermarks().any(|(_, of, _)| of == pg)

@@ -9,11 +9,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
-use crate::index::{ChunkKey, KeyRange};
+use crate::index::{ChunkKey, Key, KeyRange};
 use crate::ondisk::meta_record::TableItem;
 use crate::ondisk::root::LAYER_BLOCKS_BYTES;
 use crate::state::BlockAt;
 use crate::state::ordered_map::OrderedMap;
+use crate::state::splits::{SplitRow, SplitTree};
 use crate::write::change::Change;
 use shoal_types::fast_hash::FastSet;
 
@@ -72,6 +73,7 @@ pub struct WatermarkRow {
 pub enum RowKey {
     Next,
     Volume(VolumeId),
+    Split(u32),
     Pg(u32),
     Layer(u32),
     Watermark(VolumeId, u32),
@@ -83,10 +85,11 @@ impl RowKey {
         match self {
             Self::Next => 0,
             Self::Volume(_) => 1,
-            Self::Pg(_) => 2,
-            Self::Layer(_) => 3,
-            Self::Watermark(..) => 4,
-            Self::Lost(..) => 5,
+            Self::Split(_) => 2,
+            Self::Pg(_) => 3,
+            Self::Layer(_) => 4,
+            Self::Watermark(..) => 5,
+            Self::Lost(..) => 6,
         }
     }
 }
@@ -101,6 +104,8 @@ pub struct Tables {
     lost: BTreeSet<(u32, ChunkKey, ChunkKey)>,
     pgs: OrderedMap<u32, PgRow>,
     pg_numbers: OrderedMap<PgId, u32>,
+    splits: SplitTree,
+    /// The half of a split uses its ancestor's row until it raises a value.
     watermarks: OrderedMap<(VolumeId, u32), WatermarkRow>,
     next_layer: u32,
     next_pg: u32,
@@ -122,10 +127,26 @@ impl Tables {
         self.pg_numbers.get(&pg).copied()
     }
 
-    /// Returns the PG with this local number, unless a drop has given it a new one.
+    /// Returns the PG with this local number, unless a drop or a split has given it a new one.
     pub fn live_pg(&self, local: u32) -> Option<PgRow> {
         let row = self.pgs.get(&local)?;
         (self.pg_numbers.get(&row.pg) == Some(&local)).then_some(*row)
+    }
+
+    /// Returns the number under which the index and the dirty map keep a PG's chunks.
+    pub fn space_of(&self, pg: u32) -> u32 {
+        self.splits.space_of(pg)
+    }
+
+    /// Returns the number of the PG that owns a chunk.
+    pub fn owner_of(&self, key: Key) -> u32 {
+        let layer = self.splits.get(key.pg).and_then(|_| self.layer(key.chunk.layer));
+        layer.map_or(key.pg, |row| self.splits.owner_of(key.pg, row.volume, key.first_block()))
+    }
+
+    /// Iterates over the live PGs among the one with this number and its descendants.
+    pub fn live_descendants(&self, pg: u32) -> impl Iterator<Item = (u32, PgId)> + '_ {
+        self.splits.leaves(pg).into_iter().filter_map(|leaf| Some((leaf, self.live_pg(leaf)?.pg)))
     }
 
     pub fn layer_number(&self, layer: LayerId) -> Option<u32> {
@@ -149,7 +170,8 @@ impl Tables {
     pub fn locate(&self, pg: PgId, layer: LayerId, block: u64) -> Option<BlockAt> {
         let layer = self.layer_number(layer)?;
         let tree = self.layer(layer).filter(|row| !row.deleted)?.tree;
-        Some(BlockAt { pg: self.pg_number(pg)?, tree, layer, block })
+        let pg = self.pg_number(pg)?;
+        Some(BlockAt { pg, space: self.space_of(pg), tree, layer, block })
     }
 
     /// Returns the numbers and rows of a volume's layers, including deleted ones, oldest first.
@@ -192,7 +214,17 @@ impl Tables {
     }
 
     pub fn watermark_row(&self, volume: VolumeId, pg: u32) -> WatermarkRow {
-        self.watermarks.get(&(volume, pg)).copied().unwrap_or_default()
+        self.find_watermark(volume, pg).unwrap_or_default()
+    }
+
+    fn find_watermark(&self, volume: VolumeId, pg: u32) -> Option<WatermarkRow> {
+        self.splits.ancestry(pg).find_map(|pg| self.watermarks.get(&(volume, pg)).copied())
+    }
+
+    /// Returns the PG's own row, which begins with the inherited values.
+    fn own_watermark(&mut self, volume: VolumeId, pg: u32) -> &mut WatermarkRow {
+        let inherited = self.splits.parent_of(pg).map(|_| self.watermark_row(volume, pg));
+        self.watermarks.get_or_insert((volume, pg), inherited.unwrap_or_default())
     }
 
     pub fn watermarks(&self) -> impl Iterator<Item = (VolumeId, u32, WatermarkRow)> + '_ {
@@ -250,6 +282,26 @@ impl Tables {
         self.changed.extend([RowKey::Pg(local), RowKey::Next]);
     }
 
+    /// Retires a PG's number, and gives new ones to its halves. A replay restores the rows of halves
+    /// that were purged since, because it has restored their blocks from before the split too.
+    pub fn split_pg(&mut self, row: SplitRow) {
+        self.add_split(row);
+        row.halves().into_iter().for_each(|(local, pg)| self.set_pg(local, pg, row.epoch));
+    }
+
+    /// Adds the row of a split, and its halves unless they have newer numbers. The split is thereby
+    /// atomic, although the rows of the halves are logged separately.
+    fn add_split(&mut self, row: SplitRow) {
+        self.splits.insert(row);
+        self.pgs.get_or_insert(row.parent, PgRow { pg: row.split.pg, epoch: PgEpoch::ZERO });
+        self.changed.insert(RowKey::Split(row.parent));
+        for (local, pg) in row.halves() {
+            if self.pg_number(pg).is_none_or(|newest| newest < local) {
+                self.set_pg(local, pg, row.epoch);
+            }
+        }
+    }
+
     pub fn set_layer(&mut self, local: u32, row: LayerRow) {
         let old = self.layers.insert(local, row);
         let row = self.layers.get_mut(&local).expect("just inserted");
@@ -283,7 +335,7 @@ impl Tables {
 
     /// Raises a watermark. Returns whether it increased.
     pub fn raise_watermark(&mut self, volume: VolumeId, pg: u32, watermark: Version) -> bool {
-        let row = self.watermarks.get_or_insert((volume, pg), WatermarkRow::default());
+        let row = self.own_watermark(volume, pg);
         let raised = watermark > row.watermark;
         if raised {
             row.watermark = watermark;
@@ -294,7 +346,7 @@ impl Tables {
 
     /// Raises the newest version. Returns whether it increased.
     pub fn raise_newest(&mut self, volume: VolumeId, pg: u32, version: Version) -> bool {
-        let row = self.watermarks.get_or_insert((volume, pg), WatermarkRow::default());
+        let row = self.own_watermark(volume, pg);
         let raised = version > row.newest;
         if raised {
             row.newest = version;
@@ -303,8 +355,17 @@ impl Tables {
         raised
     }
 
-    /// Removes the rows of a purged PG number.
-    pub fn remove_pg(&mut self, local: u32) {
+    /// Removes the rows of a purged PG number, and those of its ancestors that have no half left.
+    pub fn remove_purged_pg(&mut self, local: u32) {
+        let parent = self.splits.parent_of(local);
+        self.remove_pg(local);
+        if let Some(parent) = parent.filter(|parent| self.is_dead(*parent)) {
+            self.remove_purged_pg(parent);
+        }
+    }
+
+    fn remove_pg(&mut self, local: u32) {
+        self.splits.remove(local);
         if let Some(row) = self.pgs.remove(&local)
             && self.pg_numbers.get(&row.pg) == Some(&local)
         {
@@ -373,7 +434,15 @@ impl Tables {
 
     /// Returns the numbers of dropped PGs that are not purged yet.
     pub fn dead_pgs(&self) -> Vec<u32> {
-        self.pgs.keys().copied().filter(|n| self.live_pg(*n).is_none()).collect()
+        self.pgs.keys().copied().filter(|local| self.is_dead(*local)).collect()
+    }
+
+    /// Returns whether a number belongs neither to a live PG nor to a split that still has a half.
+    pub fn is_dead(&self, local: u32) -> bool {
+        match self.splits.get(local) {
+            Some(row) => !row.halves().iter().any(|(half, _)| self.has_pg(*half)),
+            None => self.live_pg(local).is_none(),
+        }
     }
 
     pub fn deleted_layers(&self) -> impl Iterator<Item = (u32, &LayerRow)> + '_ {
@@ -403,12 +472,13 @@ impl Tables {
         &self,
         after: Option<RowKey>,
     ) -> impl Iterator<Item = (RowKey, TableItem)> + '_ {
-        let (mut watermark, mut layer, mut pg, mut volume) =
-            (Unbounded, Unbounded, Unbounded, Unbounded);
+        let (mut watermark, mut layer, mut pg, mut split, mut volume) =
+            (Unbounded, Unbounded, Unbounded, Unbounded, Unbounded);
         match after {
             Some(RowKey::Watermark(of, local)) => watermark = Excluded((of, local)),
             Some(RowKey::Layer(local)) => layer = Excluded(local),
             Some(RowKey::Pg(local)) => pg = Excluded(local),
+            Some(RowKey::Split(parent)) => split = Excluded(parent),
             Some(RowKey::Volume(of)) => volume = Excluded(of),
             Some(RowKey::Next | RowKey::Lost(..)) | None => {}
         }
@@ -417,9 +487,11 @@ impl Tables {
         let watermarks = watermarks.map(|((volume, pg), _)| RowKey::Watermark(*volume, *pg));
         let layers = self.layers.range((layer, Unbounded)).map(|(local, _)| RowKey::Layer(*local));
         let pgs = self.pgs.range((pg, Unbounded)).map(|(local, _)| RowKey::Pg(*local));
+        let splits = self.splits.parents_from(split).map(RowKey::Split);
         let volumes = self.volumes.range((volume, Unbounded)).map(|(of, _)| RowKey::Volume(*of));
         let keys = (watermarks.take_while(is_ahead).chain(layers.take_while(is_ahead)))
-            .chain(pgs.take_while(is_ahead).chain(volumes.take_while(is_ahead)))
+            .chain(pgs.take_while(is_ahead).chain(splits.take_while(is_ahead)))
+            .chain(volumes.take_while(is_ahead))
             .chain((after != Some(RowKey::Next)).then_some(RowKey::Next));
         keys.map(|key| (key, self.item(key).expect("the row exists")))
     }
@@ -431,6 +503,7 @@ impl Tables {
                 self.raise_head(volume, epoch);
             }
             TableItem::Pg { local, pg, epoch } => self.set_pg(local, pg, epoch),
+            TableItem::Split(row) => self.add_split(row),
             TableItem::PgGone { local } => self.remove_pg(local),
             TableItem::Layer { local, row } => self.set_layer(local, row),
             TableItem::Lost(keys) => self.add_lost(keys),
@@ -453,7 +526,7 @@ impl Tables {
     /// Returns an upper bound of the size of all rows in the root, in bytes.
     pub fn bytes(&self) -> u64 {
         let volumes = self.volumes.len() as u64 * VOLUME_BYTES;
-        let pgs = self.pgs.len() as u64 * PG_BYTES;
+        let pgs = self.pgs.len() as u64 * PG_BYTES + self.splits.len() as u64 * SplitRow::BYTES;
         let layers = self.layers.len() as u64 * LAYER_BYTES;
         let watermarks = self.watermarks.len() as u64 * WATERMARK_BYTES;
         volumes + pgs + layers + watermarks + self.lost.len() as u64 * LOST_BYTES + NEXT_BYTES
@@ -475,12 +548,15 @@ impl Tables {
                 None => LAYER_BYTES + self.volume_growth(*volume),
             },
             Change::DropPg { .. } => PG_BYTES,
+            Change::SplitPg(_) => 2 * PG_BYTES + SplitRow::BYTES,
             Change::DeleteLayer { .. } | Change::ForgetLayer { .. } => 0,
         }
     }
 
     fn pair_growth(&self, volume: VolumeId, pg: PgId) -> u64 {
-        let marked = |local| self.watermarks.contains_key(&(volume, local));
+        // A store that holds blocks of the volume in a PG must accept its discards and commits, so
+        // replacing an inherited row counts as no growth.
+        let marked = |local| self.find_watermark(volume, local).is_some();
         match self.pg_number(pg) {
             Some(local) if marked(local) => 0,
             _ => WATERMARK_BYTES + self.pg_growth(pg) + self.volume_growth(volume),
@@ -504,6 +580,7 @@ impl Tables {
                 let row = self.pgs.get(&local)?;
                 TableItem::Pg { local, pg: row.pg, epoch: row.epoch }
             }
+            RowKey::Split(parent) => TableItem::Split(*self.splits.get(parent)?),
             RowKey::Layer(local) => TableItem::Layer { local, row: *self.layers.get(&local)? },
             RowKey::Lost(pg, first, last) => {
                 self.lost.get(&(pg, first, last))?;

@@ -15,4 +15,5 @@ mod random_ops;
 mod recovery;
 mod resync_lists;
 mod space;
+mod splits;
 mod state_backup;

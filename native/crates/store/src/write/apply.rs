@@ -4,12 +4,14 @@
 //! decisions. The commit queue is the only caller.
 
 use bytes::Bytes;
+use shoal_types::split::PgSplit;
 use shoal_types::{BLOCK_BYTES, LayerId, PgEpoch, PgId, Raise, StoreError, VolumeId};
 
 use crate::index::{Key, NotCached, Stamp};
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::state::BlockAt;
 use crate::state::dirty::{Content, DirtyBlock};
+use crate::state::splits::SplitRow;
 use crate::state::tables::LayerRow;
 use crate::store::Store;
 use crate::write::change::{Assign, Change, PendingBody, PendingRun, WriteRaise};
@@ -41,6 +43,7 @@ impl Store {
             Change::DeleteLayer { layer } => self.apply_delete_layer(lsn, layer, draft),
             Change::ForgetLayer { layer } => self.apply_forget_layer(lsn, layer, draft),
             Change::DropPg { pg } => self.apply_drop_pg(lsn, pg, draft),
+            Change::SplitPg(split) => self.apply_split(split, draft),
         }
         Ok(())
     }
@@ -60,7 +63,8 @@ impl Store {
             assign.runs.iter().for_each(|run| self.release_run(run, 0..run.blocks()));
             return Err(StoreError::NoLayer);
         };
-        let origin = BlockAt { pg: self.pg_number(assign.pg, draft), tree, layer, block: 0 };
+        let pg = self.pg_number(assign.pg, draft);
+        let origin = BlockAt { pg, space: self.state.tables.space_of(pg), tree, layer, block: 0 };
         if let Some(cell) = assign.expected_cell
             && !self.is_in_cell(origin.with(assign.runs[0].block), cell)
         {
@@ -322,6 +326,18 @@ impl Store {
         self.state.tables.delete_layer(local, true);
         draft.push(&DataRecord::ForgetLayer { local });
         self.background.request_forget(lsn);
+    }
+
+    fn apply_split(&mut self, split: PgSplit, draft: &mut Draft) {
+        let tables = &mut self.state.tables;
+        let epoch = tables.pg_epoch(split.pg);
+        // The member may have been admitted to the PG without having stored anything.
+        let Some(parent) = tables.pg_number(split.pg).filter(|_| epoch != PgEpoch::ZERO) else {
+            return;
+        };
+        let row = SplitRow { parent, lower: tables.next_pg(), split, epoch: epoch.split() };
+        tables.split_pg(row);
+        draft.push(&DataRecord::Split(row));
     }
 
     /// Drops a PG by giving it a new local number. The data under the old number is unreachable

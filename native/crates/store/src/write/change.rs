@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{BlockState, Body, Encoding};
+use shoal_types::split::PgSplit;
 use shoal_types::store_op::Assignment;
 use shoal_types::{
     BLOCK_BYTES, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, Version,
@@ -33,6 +34,7 @@ pub enum Change {
     DeleteLayer { layer: LayerId },
     ForgetLayer { layer: LayerId },
     DropPg { pg: PgId },
+    SplitPg(PgSplit),
 }
 
 /// Assigns new content to blocks of one layer.
@@ -195,6 +197,7 @@ impl Change {
             | Self::DeleteLayer { layer: l }
             | Self::ForgetLayer { layer: l } => *l == layer,
             Self::DropPg { pg: p } => *p == pg,
+            Self::SplitPg(split) => split.pg == pg || split.upper() == pg,
         }
     }
 }
@@ -226,6 +229,7 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
         StoreOp::DeleteLayer { layer } => Ok(Change::DeleteLayer { layer }),
         StoreOp::ForgetLayer { layer } => Ok(Change::ForgetLayer { layer }),
         StoreOp::DropPg { pg } => Ok(Change::DropPg { pg }),
+        StoreOp::SplitPg(split) => check_split(split).map(Change::SplitPg),
         StoreOp::Read { .. }
         | StoreOp::ReadVersioned { .. }
         | StoreOp::Describe { .. }
@@ -338,6 +342,12 @@ fn lost_body(layer: LayerId, block: u64, crc: u32) -> PendingBody {
 /// from that of `LOST_MARKER`, so that reads fail.
 pub(crate) fn placeholder_crc(layer: LayerId, block: u64) -> u32 {
     !block_crc(layer, block, &LOST_MARKER) | 1
+}
+
+/// A chunk must lie in one extent, because its blocks share an index entry.
+fn check_split(split: PgSplit) -> Result<PgSplit, StoreError> {
+    let is_aligned = split.extent_len > 0 && u64::from(split.extent_len).is_multiple_of(CHUNK);
+    if is_aligned { Ok(split) } else { Err(StoreError::Unsupported) }
 }
 
 fn check_version(version: Version) -> Result<(), StoreError> {

@@ -102,6 +102,9 @@ impl Touched {
             | Change::DeleteLayer { layer }
             | Change::ForgetLayer { layer } => Self::Layer(*layer),
             Change::DropPg { pg } => Self::Pg(*pg),
+            Change::SplitPg(split) => {
+                return list.extend([split.pg, split.upper()].map(|pg| (number, Self::Pg(pg))));
+            }
             Change::Assign(_) | Change::Raise(_) => Self::Nothing,
         };
         list.push((number, touched));

@@ -121,6 +121,7 @@ pub(crate) fn releases_cells(change: &Change) -> bool {
         }
         Change::DropPg { .. } => true,
         Change::Raise(_)
+        | Change::SplitPg(_)
         | Change::OpenLayer { .. }
         | Change::DeleteLayer { .. }
         | Change::ForgetLayer { .. } => false,

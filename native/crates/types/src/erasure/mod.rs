@@ -26,6 +26,9 @@ pub const MESSAGE_ROWS_MAX: u32 = MESSAGE_BLOCKS_MAX / 2;
 /// the addresses from here on for the [`Area`]s.
 pub const AREA_BLOCKS: u64 = 1 << 35;
 
+/// The number of rows that share an index entry in a store.
+const CHUNK_ROWS: u64 = 32;
+
 /// A range of a layer's addresses in which a member keeps one entry per row, beside the row's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Area {
@@ -86,10 +89,22 @@ impl Layout {
         self.unit_blocks().div_ceil(self.data.into())
     }
 
+    /// Returns the distance between the first rows of two units. It is padded to whole chunks of a
+    /// store, so that no chunk spans two PGs after a split. Only tests have units below a chunk.
+    pub fn unit_stride(self) -> u64 {
+        let alignment = if self.unit_blocks() < CHUNK_ROWS { 1 } else { CHUNK_ROWS };
+        self.unit_rows().next_multiple_of(alignment)
+    }
+
+    /// Returns the distance between the first rows of two extents.
+    pub fn extent_len(self) -> u32 {
+        self.row_of(self.blocks_per_extent.into()) as u32
+    }
+
     /// Returns the row of a block.
     pub fn row_of(self, block: u64) -> u64 {
         let unit = self.unit_blocks();
-        block / unit * self.unit_rows() + block % unit / u64::from(self.data)
+        block / unit * self.unit_stride() + block % unit / u64::from(self.data)
     }
 
     /// Returns the data shard that holds a block.
@@ -102,10 +117,10 @@ impl Layout {
         self.row_of(blocks.start)..self.row_of(blocks.end - 1) + 1
     }
 
-    /// Returns the first block of a row.
+    /// Returns the first block of a row. For an unused row number, it is that of the next unit.
     pub fn first_block(self, row: u64) -> u64 {
-        let rows = self.unit_rows();
-        row / rows * self.unit_blocks() + row % rows * u64::from(self.data)
+        let (unit, stride) = (self.unit_blocks(), self.unit_stride());
+        row / stride * unit + (row % stride * u64::from(self.data)).min(unit)
     }
 
     /// Returns the blocks of a range of rows.
@@ -120,7 +135,7 @@ impl Layout {
 
     /// Returns the shard of `row` that the member at `position` holds. It rotates with the extent.
     pub fn shard_at(self, position: u8, row: u64) -> u8 {
-        let extent = self.first_block(row) / u64::from(self.blocks_per_extent);
+        let extent = row / u64::from(self.extent_len());
         placement_shards::shard_at(position, extent, self.width())
     }
 }

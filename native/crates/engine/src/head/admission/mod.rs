@@ -119,7 +119,7 @@ impl Admission {
         let owner = |part| Owner::Op { op: key, part };
         let lists = read::start_lists(effect.scope(), op.bytes.clone(), owner, subs, cx);
         op.deferred_effect = Some(effect);
-        op.listed_under = cx.layers.ancestor_changes();
+        op.listed_under = cx.layers.list_epoch();
         op.expect_parts(lists, Vec::new());
     }
 
@@ -187,7 +187,7 @@ impl Admission {
         match op.deferred_effect.take() {
             None => self.complete(key, &mut cx.env),
             Some(_) if op.has_failed() => self.complete(key, &mut cx.env),
-            Some(effect) if op.listed_under != cx.layers.ancestor_changes() => {
+            Some(effect) if op.listed_under != cx.layers.list_epoch() => {
                 self.list_extents(key, effect, subs, cx);
             }
             Some(effect) => self.split(key, &effect, true, subs, cx),

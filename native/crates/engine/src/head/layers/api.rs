@@ -114,11 +114,13 @@ pub struct Ancestor {
 /// The parameters that map a block of a volume to its PG.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
-    /// The lineage, which is hashed with an extent's index.
+    /// The volume, whose ID is hashed with an extent's index.
+    pub volume: VolumeId,
+    /// The lineage, which changes when the volume moves to another policy.
     pub lineage: LineageId,
     /// The policy that owns the PGs.
     pub policy: PolicyId,
-    /// The number of PGs that the volume uses; a power of two.
+    /// The number of the policy's PGs; a power of two. It doubles with each split.
     pub pg_count: u32,
     /// The size of an extent, in blocks.
     pub blocks_per_extent: u32,

@@ -40,19 +40,19 @@ pub(super) struct Layers {
     chain: Chain,
     /// The layer that receives new writes. It is below the top only until the head has cut.
     written: LayerId,
-    /// How often the ancestors have changed. An extent list must not span such a change.
-    ancestor_changes: u32,
+    /// How often the ancestors or the PGs have changed. An extent list must not span such a change.
+    list_epoch: u32,
 }
 
 impl Layers {
     pub(super) fn new(chain: Chain) -> Self {
-        Self { written: first_written(&chain), chain, ancestor_changes: 0 }
+        Self { written: first_written(&chain), chain, list_epoch: 0 }
     }
 
     /// Adopts a new chain and returns the old one. Writes stay in their layer until the cut moves them.
     pub(super) fn replace_chain(&mut self, chain: Chain) -> Chain {
         if chain.ancestors.len() != self.chain.ancestors.len() {
-            self.ancestor_changes += 1;
+            self.invalidate_lists();
         }
         std::mem::replace(&mut self.chain, chain)
     }
@@ -70,8 +70,13 @@ impl Layers {
         self.written
     }
 
-    pub(super) fn ancestor_changes(&self) -> u32 {
-        self.ancestor_changes
+    pub(super) fn list_epoch(&self) -> u32 {
+        self.list_epoch
+    }
+
+    /// Makes the requests that are listing extents begin again.
+    pub(super) fn invalidate_lists(&mut self) {
+        self.list_epoch += 1;
     }
 
     /// Returns the layer if the volume consists of only that one.

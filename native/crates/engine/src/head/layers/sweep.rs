@@ -138,6 +138,13 @@ impl Sweeper {
         }
     }
 
+    /// Lists the extents again if a list is open, because it now covers only a half of its PG.
+    pub(in crate::head) fn on_split(&mut self, subs: &mut SubRequests, cx: &mut Context) {
+        if let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.open_lists > 0) {
+            sweep.start_lists(subs, cx);
+        }
+    }
+
     /// Begins the chain's task or its next steps. `is_idle` is set if no client request is in flight.
     pub(in crate::head) fn advance(
         &mut self,
@@ -269,11 +276,15 @@ impl Sweep {
             reported: None,
             report_at_us: cx.env.now_us + PROGRESS_INTERVAL_US,
         };
-        let owner = |_| Owner::Sweep(SweepPart::List);
-        sweep.open_lists =
-            read::start_lists(sweep.listed_scope(), 0..cx.size_bytes, owner, subs, cx);
+        sweep.start_lists(subs, cx);
         cx.open_everywhere(sweep.target(cx));
         sweep
+    }
+
+    fn start_lists(&mut self, subs: &mut SubRequests, cx: &mut Context) {
+        let owner = |_| Owner::Sweep(SweepPart::List);
+        self.open_lists +=
+            read::start_lists(self.listed_scope(), 0..cx.size_bytes, owner, subs, cx);
     }
 
     fn is_flatten(&self) -> bool {

@@ -150,7 +150,7 @@ impl ReadScheme for ErasureCoded {
     }
 
     fn listed_size(&self, sub: &SubRequest, cx: &Context) -> u32 {
-        cx.pgs[sub.pg].layout().unit_rows() as u32
+        cx.pgs[sub.pg].layout().unit_stride() as u32
     }
 }
 

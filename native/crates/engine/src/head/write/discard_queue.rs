@@ -35,6 +35,14 @@ impl DiscardQueue {
         *running == sub.key
     }
 
+    /// Empties the queues, and returns the sub-requests that have waited, in a fixed order.
+    pub(super) fn take_waiting(&mut self) -> Vec<Key> {
+        let mut waiting: Vec<Key> =
+            self.queues.drain().flat_map(|(_, (_, behind))| behind).collect();
+        waiting.sort_unstable();
+        waiting
+    }
+
     /// Registers the end of a sub-request. If it was the running discard, returns the next one.
     pub(super) fn end(&mut self, sub: &SubRequest) -> Option<Key> {
         let (running, behind) =

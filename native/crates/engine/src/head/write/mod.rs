@@ -202,6 +202,11 @@ impl Writer {
         cx.ready.extend(self.discards.end(sub));
     }
 
+    /// Lets the waiting discards queue again, in the halves of their PGs.
+    pub(super) fn on_split(&mut self, cx: &mut Context) {
+        cx.ready.extend(self.discards.take_waiting());
+    }
+
     /// Continues a partial write whose old blocks have arrived. It holds their exclusive lock
     /// throughout.
     pub(super) fn merge(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {

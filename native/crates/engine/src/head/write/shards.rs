@@ -78,6 +78,11 @@ impl Uncommitted {
         self.floor = self.floor.max(version);
     }
 
+    /// Forgets the writes that the watermark has passed.
+    pub(in crate::head) fn forget_up_to(&mut self, watermark: Seq) {
+        self.writes.retain(|(seq, _)| *seq > watermark);
+    }
+
     /// Forgets the writes, because a collect round finds them again.
     pub(in crate::head) fn clear(&mut self) {
         self.writes.clear();
@@ -239,8 +244,7 @@ impl WriteScheme for ErasureCoded {
         if !sub.write.withdraw_seqs {
             pg.uncommitted.writes.push((sub.write.version.seq, sub.range()));
         }
-        let watermark = pg.seqs.watermark();
-        pg.uncommitted.writes.retain(|(seq, _)| *seq > watermark);
+        pg.uncommitted.forget_up_to(pg.seqs.watermark());
         cx.unpark(sub.pg);
     }
 }

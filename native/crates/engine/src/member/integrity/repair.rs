@@ -8,8 +8,8 @@
 use bytes::Bytes;
 use shoal_types::erasure::{AREA_BLOCKS, row_at};
 use shoal_types::{
-    BLOCK_BYTES, BlockState, DiskId, PgEpoch, PgId, Refusal, RepairSource, Reply, Request,
-    StoreError, StoreOp, checksum,
+    BLOCK_BYTES, BlockState, DiskId, PgEpoch, PgId, PolicyId, Refusal, RepairSource, Reply,
+    Request, StoreError, StoreOp, checksum,
 };
 
 use crate::common::{FastMap, Key};
@@ -102,6 +102,18 @@ impl Repairs {
                 self.request_data(at, replicas.get(at.pg), outbox);
             }
             Err(_) => self.finish(at, RepairOutcome::Postponed, outbox),
+        }
+    }
+
+    /// Postpones the repairs in a policy's PGs that wait for another replica.
+    pub fn postpone(&mut self, policy: PolicyId, outbox: &mut Outbox) {
+        let calls = self.running.iter().filter_map(|(at, repair)| Some((*at, repair.call?.0)));
+        let mut calls: Vec<_> = calls.filter(|(at, _)| at.pg.policy == policy).collect();
+        calls.sort_unstable();
+        for (at, call) in calls {
+            outbox.cancel_call(call);
+            self.get_mut(at).call = None;
+            self.finish(at, RepairOutcome::Postponed, outbox);
         }
     }
 

@@ -88,7 +88,7 @@ impl Plan {
 
         let mut is_full = joining.full;
         let mut follows_recovery =
-            joining.join_at.0.saturating_sub(joining.out_at.0) >= RECOVERY_JUMP;
+            joining.join_at.changes().saturating_sub(joining.out_at.changes()) >= RECOVERY_JUMP;
         let (method, sources): (&'static dyn Method, Vec<DiskId>) = if view.shards.is_some() {
             let (rebuild, sources) = Rebuild::choose(view, joining.disk, &connected, &disconnected);
             // A salvage gives up every row that it copies, so it must not copy them all.

@@ -127,12 +127,7 @@ impl Resyncs {
         {
             return resync.check_source(replica.current_view(), outbox);
         }
-        if let Some(resync) = self.running.remove(&pg) {
-            if resync.has_failed() {
-                *self.failures.entry(pg).or_default() += 1;
-            }
-            resync.end(replica, outbox);
-        }
+        self.end(replica, outbox);
         if replica.is_in_sync() {
             self.failures.remove(&pg);
         }
@@ -140,6 +135,16 @@ impl Resyncs {
             && let Err(reason) = self.start(joining, replica, outbox)
         {
             outbox.emit(MemberOutput::JoinFailed { pg, join_at: joining.join_at, reason });
+        }
+    }
+
+    /// Ends the replica's resync, if it has one.
+    pub fn end(&mut self, replica: &mut Replica, outbox: &mut Outbox) {
+        if let Some(resync) = self.running.remove(&replica.pg()) {
+            if resync.has_failed() {
+                *self.failures.entry(replica.pg()).or_default() += 1;
+            }
+            resync.end(replica, outbox);
         }
     }
 

@@ -17,6 +17,7 @@ mod read;
 use std::collections::BTreeMap;
 
 use shoal_types::erasure::Area;
+use shoal_types::split::PgSplit;
 use shoal_types::store_op::Assignment;
 use shoal_types::{
     Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, WriteOrigin, mutant,
@@ -221,6 +222,19 @@ impl Shards {
     pub fn forget_layer(&mut self, volume: VolumeId, layer: LayerId) {
         self.pending.remove(volume, |write| write.rows.layer == layer);
         self.suspects.retain(|(_, rows)| rows.layer != layer);
+    }
+
+    /// Removes and returns what belongs to the upper half of a split.
+    pub fn split_off(&mut self, split: PgSplit) -> Self {
+        let is_upper = |volume, rows: &Rows| split.is_upper(volume, rows.range.start);
+        let suspects = self.suspects.extract_if(.., |(volume, rows)| is_upper(*volume, rows));
+        Self {
+            pg: split.upper(),
+            suspects: suspects.collect(),
+            pending: self.pending.split_off(is_upper),
+            open_loads: self.open_loads,
+            join_watermarks: None,
+        }
     }
 
     /// Forgets all rows, because the store drops the PG's blocks.

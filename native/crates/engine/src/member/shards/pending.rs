@@ -224,6 +224,16 @@ impl PendingWrites {
         taken
     }
 
+    /// Removes and returns the writes whose rows `is_moved` selects.
+    pub(super) fn split_off(&mut self, is_moved: impl Fn(VolumeId, &Rows) -> bool) -> Self {
+        let mut moved = self.clone();
+        for volume in self.volumes() {
+            self.remove(volume, |write| is_moved(volume, &write.rows));
+            moved.remove(volume, |write| !is_moved(volume, &write.rows));
+        }
+        moved
+    }
+
     pub(super) fn clear(&mut self) {
         self.writes.clear();
     }

@@ -70,10 +70,14 @@ impl Recovered {
         let histories: BTreeMap<PgId, History> = own
             .map(|(_, pg, watermark, newest)| (*pg, History::from_marks(*watermark, *newest)))
             .collect();
+        let epochs: BTreeMap<PgId, PgEpoch> = self.pgs.iter().copied().collect();
         let replica = |(pg, history): (PgId, History)| {
             let until = history.in_sync_at;
             let is_partial = history.is_partial();
-            HeldReplica { pg, until, newest: newest(pg), is_partial }
+            // The store's bound may include the stamps of the other half of a split.
+            let has_split = epochs.get(&pg).is_some_and(|epoch| epoch.splits() > 0);
+            let newest = if has_split && !is_partial { newest(pg).min(until) } else { newest(pg) };
+            HeldReplica { pg, until, newest, is_partial }
         };
         histories.into_iter().map(replica).collect()
     }

@@ -1,6 +1,7 @@
 //! The store's replica of one PG: its epoch, view, marks and history, and whether it may serve.
 
 use shoal_types::message::CopyEntry;
+use shoal_types::split::PgSplit;
 use shoal_types::{
     DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp, Version, VolumeId, mutant,
 };
@@ -249,6 +250,30 @@ impl Replica {
         self.history = History::default();
         self.clear();
         outbox.submit(job, StoreOp::DropPg { pg: self.pg });
+    }
+}
+
+/// Splits (rule 44).
+impl Replica {
+    /// Makes this replica the lower half, and returns the upper one.
+    ///
+    /// Before the first view, only the cluster record at the start has marked replicas as unfit, and
+    /// it may have known the upper half already. `is_unfit` is that mark.
+    pub(super) fn split(&mut self, split: PgSplit, is_unfit: bool) -> Self {
+        assert_eq!(self.resync_epoch, None, "a resync does not span a split");
+        cover!("replica split");
+        self.epoch = self.epoch.split();
+        let shards = self.shards.as_mut().map(|shards| Box::new(shards.split_off(split)));
+        let marks = self.marks.clone();
+        mutant!(ChildWithoutWatermark => let marks = MarkTable::default());
+        Self {
+            pg: split.upper(),
+            is_unfit: is_unfit || (self.is_unfit && self.view.is_some()),
+            view: self.view.clone().map(|view| PgView { pg: split.upper(), ..view }),
+            marks,
+            shards,
+            ..*self
+        }
     }
 }
 

@@ -1,10 +1,12 @@
 //! The table of the replicas in one store, and the checks on whether the store may serve them at
 //! all (rules 30, 34).
 
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, VolumeId};
+use shoal_types::split::PgMapping;
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, PolicyId, Refusal, StoreOp, VolumeId};
 
 use super::Replica;
 use crate::common::FastMap;
+use crate::member::job::Job;
 use crate::member::outbox::Outbox;
 use crate::member::{MemberConfig, Recovered};
 
@@ -96,6 +98,30 @@ impl Replicas {
         }
         replica.set_view(view, outbox);
         Some(replica)
+    }
+
+    /// Returns the known PGs of a policy, in ascending order.
+    pub fn pgs_of(&self, policy: PolicyId) -> Vec<PgId> {
+        let mut pgs: Vec<PgId> =
+            self.table.keys().copied().filter(|pg| pg.policy == policy).collect();
+        pgs.sort_unstable();
+        pgs
+    }
+
+    /// Splits the replicas of a policy until they have reached `mapping` (rule 44). That includes
+    /// stale and dropped ones. A replica without an epoch has no blocks, and does not split.
+    pub fn split(&mut self, mapping: PgMapping, outbox: &mut Outbox) {
+        let mut due = self.pgs_of(mapping.policy);
+        while let Some(pg) = due.pop() {
+            let epoch = self.get(pg).epoch();
+            let split = mapping.next_split(pg, epoch.splits());
+            let Some(split) = split.filter(|_| epoch != PgEpoch::ZERO) else { continue };
+            let is_unfit = self.get(split.upper()).is_unfit();
+            let upper = self.entry(pg).split(split, is_unfit);
+            self.table.insert(split.upper(), upper);
+            outbox.submit(Job::Background, StoreOp::SplitPg(split));
+            due.extend([split.upper(), pg]);
+        }
     }
 
     /// Drops the pending shards of a layer whose blocks the store frees.

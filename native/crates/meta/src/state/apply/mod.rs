@@ -24,6 +24,7 @@ mod review;
 mod sharing;
 mod sites;
 mod snapshots;
+mod splits;
 mod table;
 mod tasks;
 mod tokens;

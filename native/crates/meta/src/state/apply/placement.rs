@@ -1,14 +1,14 @@
-//! Applies the commands that steer placement: rules, labels, fill factors, PG counts and rebalance
+//! Applies the commands that steer placement: rules, labels, fill factors and rebalance
 //! limits. The control plane computes the resulting PG tables later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::{DiskId, PolicyId, VolumeId};
 
-use crate::state::limits::{PG_COUNT_MAX, PGS_TOTAL_MAX, RATE_MAX};
+use crate::state::limits::RATE_MAX;
 use crate::state::{
     Applied, ClassRule, ClusterState, Command, Disk, FACTOR_MAX, FACTOR_MIN, FailureDomain, Fault,
-    Kind, MoveRates, Movement, Outcome, PgTable, Policy, Rejection, Rules, Touched, check_labels,
+    Kind, MoveRates, Movement, Outcome, Policy, Rejection, Rules, Touched, check_labels,
     check_min_in_sync,
 };
 
@@ -188,44 +188,6 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// Adds empty PGs, to which placement later assigns members; no data moves. Existing volumes
-    /// keep the PG count that they were written with, and only new volumes use the new count.
-    pub(in crate::state) fn grow_policy(
-        &mut self,
-        id: PolicyId,
-        expected: u32,
-        pg_count: u32,
-    ) -> Outcome {
-        let current = self.policy(id)?.pg_count;
-        if expected != current {
-            let (expected, current) = (u64::from(expected), u64::from(current));
-            return Err(Rejection::Stale { what: Kind::Policy, expected, current });
-        }
-        if !pg_count.is_power_of_two() || pg_count > PG_COUNT_MAX || pg_count < current {
-            return Err(Rejection::Invalid { what: Kind::Policy, fault: Fault::PgCount });
-        }
-        let pgs: usize = self.tables.values().map(PgTable::len).sum();
-        if pgs + (pg_count - current) as usize > PGS_TOTAL_MAX {
-            return Err(Rejection::Limit { what: Kind::Pg, max: PGS_TOTAL_MAX as u64 });
-        }
-        if pg_count == current {
-            return Ok(Applied::Done);
-        }
-        for volume in self
-            .volumes
-            .values()
-            .filter(|v| v.policy == id && v.reader.is_none() && !v.is_tombstone())
-        {
-            self.growth.volume_pg_counts.entry(volume.id).or_insert(current);
-        }
-        // The view of any other record shows the PG count of its policy.
-        self.volumes.mark_where(|v| v.policy == id && (v.reader.is_some() || v.is_tombstone()));
-        self.tables.get_mut(&id).expect("a policy has a table").grow(pg_count);
-        self.policies.get_mut(&id).expect("found above").pg_count = pg_count;
-        self.touch(Touched::Policy(id));
-        Ok(Applied::Done)
-    }
-
     /// Turns automatic growth on or off. The current PG count is unchanged.
     pub(in crate::state) fn set_policy_growth(
         &mut self,
@@ -254,8 +216,6 @@ impl ClusterState {
     /// Returns the number of PGs over which the volume's extents are spread, or `None` if the
     /// volume does not exist.
     pub fn volume_pg_count(&self, id: VolumeId) -> Option<u32> {
-        let volume = self.volumes.get(&id)?;
-        let newest = self.policies.get(&volume.policy)?.pg_count;
-        Some(self.growth.volume_pg_counts.get(&id).copied().unwrap_or(newest))
+        Some(self.policies.get(&self.volumes.get(&id)?.policy)?.pg_count)
     }
 }

@@ -40,12 +40,16 @@ impl ClusterState {
         if !is_reset && self.withhold_if_newer(id, replicas, layers) {
             return Ok(Applied::Done);
         }
-        let inventory = &mut self.history.inventory;
-        if !inventory.unreported.remove(&id) {
+        if !self.history.inventory.unreported.remove(&id) {
             return Ok(Applied::Done);
         }
+        self.adopt_splits(layers);
         let replicas = if lost_writes { &[] } else { replicas };
-        inventory.reports.insert(id, DiskReport::new(is_reset, replicas));
+        let replicas = self.for_current_pgs(layers, replicas.iter().map(|one| (one.pg, *one)));
+        let replicas: Vec<_> =
+            replicas.into_iter().map(|(pg, one)| HeldReplica { pg, ..one }).collect();
+        let inventory = &mut self.history.inventory;
+        inventory.reports.insert(id, DiskReport::new(is_reset, &replicas));
         if !inventory.is_open {
             let waiting = inventory.waiting.clone();
             self.compare_replicas(waiting);
@@ -174,7 +178,9 @@ impl ClusterState {
         }
         self.peer(peer)?.check_may_have_disks()?;
         check_text(Kind::Disk, path)?;
-        let mut changed = self.record_installed_epochs(id, epochs);
+        self.adopt_splits(layers);
+        let epochs = self.for_current_pgs(layers, epochs.iter().copied());
+        let mut changed = self.record_installed_epochs(id, &epochs);
         self.restored.missing.remove(&id);
         self.record_held_volumes(id, layers);
         self.adopt_layers(layers);

@@ -179,6 +179,6 @@ impl ClusterState {
         };
         let table = &self.tables[&volume.policy];
         (0..extents.min(volume.size_bytes.div_ceil(extent_bytes)))
-            .any(|extent| table.get(pg_index(volume.lineage, extent, pg_count)).is_some_and(serves))
+            .any(|extent| table.get(pg_index(id, extent, pg_count)).is_some_and(serves))
     }
 }

@@ -142,7 +142,7 @@ impl ClusterState {
         let table = self.tables.get_mut(&policy).expect("a policy has a table");
         let members: Vec<DiskId> = row.members.iter().chain(&row.leaving).copied().collect();
         let record = match table.get(row.index) {
-            None => PgRecord::for_incarnation(pg, &members, self.incarnation)
+            None => PgRecord::for_incarnation(pg, &members, self.incarnation, table.splits())
                 .with_layout(self.policies[&policy].layout()),
             Some(old) if old.layout.is_none() && old.members.iter().map(|m| m.disk).eq(members) => {
                 return None;

@@ -45,10 +45,17 @@ impl PgTable {
         self.slots.get_mut(index as usize)?.as_mut()
     }
 
-    /// Appends PGs without members.
-    pub(in crate::state) fn grow(&mut self, pg_count: u32) {
-        assert!(pg_count as usize >= self.slots.len(), "the PG count never shrinks");
-        self.slots.resize(pg_count as usize, None);
+    /// Returns how often the PGs have split since the first of them got members.
+    pub fn splits(&self) -> u8 {
+        self.records().next().map_or(0, |record| record.epoch.splits())
+    }
+
+    /// Splits each PG i of n into the PGs i and i + n.
+    pub(in crate::state) fn split(&mut self) {
+        let slots = (self.slots.len() as u32..).zip(&mut self.slots);
+        let upper = slots.map(|(index, slot)| slot.as_mut().map(|record| record.split(index)));
+        let upper: Vec<_> = upper.collect();
+        self.slots.extend(upper);
     }
 
     pub(in crate::state) fn set(&mut self, index: u32, record: PgRecord) {

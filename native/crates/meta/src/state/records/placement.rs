@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use shoal_types::{DiskId, PeerId, PolicyId, VolumeId};
+use shoal_types::{DiskId, PeerId, PolicyId};
 use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
@@ -172,13 +172,10 @@ pub struct MoveRates {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Growth {
     pub rates: MoveRates,
-    /// The PG count of each volume that is older than the last growth of its policy. An extent
-    /// never moves to another PG, because epochs, watermarks and store indexes are kept per PG.
-    pub volume_pg_counts: BTreeMap<VolumeId, u32>,
 }
 
 codec_struct!(MoveRates { disk_rate, peer_rate });
-codec_struct!(Growth { rates, volume_pg_counts });
+codec_struct!(Growth { rates });
 
 /// The policies whose PG count grows with the number of disks. All others keep the count that they
 /// were given.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use shoal_engine::head::{ChainReport, CutPhase, Stall, SweepTask};
 use shoal_engine::member::Recovered;
-use shoal_types::{ChainEpoch, LayerId, SnapshotId, VolumeId, mutant};
+use shoal_types::{ChainEpoch, LayerId, PgEpoch, PgId, SnapshotId, VolumeId, mutant};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
@@ -166,19 +166,25 @@ pub struct Schedule {
     pub lock_ms: Option<u64>,
 }
 
-/// The layers on one disk, each with its volume, as it reports them after a cluster recovery.
+/// The layers on one disk, each with its volume, and the splits that they are stored under. A disk
+/// reports them after a cluster recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct HeldLayers {
     /// The layers that are open.
     pub live: Vec<(VolumeId, LayerId)>,
     /// The layers that were deleted, but not yet forgotten.
     pub deleted: Vec<(VolumeId, LayerId)>,
+    /// How often each PG that has an epoch on the disk has split there.
+    #[serde(default)]
+    pub splits: Vec<(PgId, u8)>,
 }
 
 impl HeldLayers {
     /// Lists the layers that a store has recovered.
     pub fn of(store: &Recovered) -> Self {
-        Self { live: store.layers.clone(), deleted: store.deleted_layers.clone() }
+        let pgs = store.pgs.iter().filter(|(_, epoch)| *epoch != PgEpoch::ZERO);
+        let splits = pgs.map(|(pg, epoch)| (*pg, epoch.splits())).collect();
+        Self { live: store.layers.clone(), deleted: store.deleted_layers.clone(), splits }
     }
 }
 
@@ -219,4 +225,4 @@ codec_enum!(LayerReport: u8 {
 codec_struct!(SweepProgress { percent, stall });
 codec_enum!(SweepStall: u8 { 1 => NoSpace, 2 => Unreadable, 3 => Degraded });
 codec_struct!(Schedule { every_ms, keep, lock_ms });
-codec_struct!(HeldLayers { live, deleted });
+codec_struct!(HeldLayers { live, deleted, splits });

@@ -100,10 +100,8 @@ pub enum Conversion {
     Copying {
         /// The old policy.
         policy: PolicyId,
-        /// The lineage by which the old layer is placed.
+        /// The lineage of the old layer.
         lineage: LineageId,
-        /// The number of PGs over which the old layer is spread.
-        pg_count: u32,
         /// The old layer.
         layer: LayerId,
     },
@@ -379,7 +377,7 @@ codec_struct!(Volume {
 });
 codec_struct!(Recycled { name, deleted_ms, expires_ms });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
-codec_enum!(Conversion: u8 { 1 => Draining { policy }, 2 => Copying { policy, lineage, pg_count, layer } });
+codec_enum!(Conversion: u8 { 1 => Draining { policy }, 2 => Copying { policy, lineage, layer } });
 codec_struct!(Head { epoch, owner });
 codec_struct!(HeadOwner { peer, process, generation });
 codec_struct!(Attachment { peer, generation, via, read_only, queues, boot, no_probe });

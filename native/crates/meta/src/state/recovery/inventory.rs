@@ -95,10 +95,12 @@ impl RecoveryInventory {
             return Vec::new();
         }
         // The adopted state is one jump further back than the first abandoned incarnation.
-        let adopted =
-            record.epoch.0.saturating_sub(self.abandoned * RECOVERY_JUMP + RECOVERY_JUMP / 2);
+        let adopted = record
+            .epoch
+            .changes()
+            .saturating_sub(self.abandoned * RECOVERY_JUMP + RECOVERY_JUMP / 2);
         let has_diverged = |disk| match self.replica_state(disk, record.pg) {
-            ReplicaState::Valid { until, .. } => Some(until.0 > adopted),
+            ReplicaState::Valid { until, .. } => Some(until.changes() > adopted),
             _ => None,
         };
         let is_replaceable = record.is_served_by(|disk| has_diverged(disk) == Some(false));

@@ -1,6 +1,6 @@
-//! Tests of PG count growth and of rebalance rate limits.
+//! Tests of PG splits and of rebalance rate limits.
 
-use shoal_types::{DiskId, PgId, PolicyId, VolumeId};
+use shoal_types::{DiskId, PgId, PolicyId};
 
 use crate::state::fixture::{Cluster, POLICY, new_policy};
 use crate::state::*;
@@ -17,34 +17,22 @@ fn fault(rejection: Rejection) -> Fault {
 }
 
 #[test]
-fn a_volume_keeps_its_original_pg_count() {
+fn both_halves_inherit_the_record_of_their_pg() {
     let mut cluster = Cluster::new(3);
-    let (old, rows) = (VolumeId(1), cluster.state.tables()[&POLICY].clone());
-    cluster.ok(grow(8, 16));
-    assert_eq!(cluster.state.volume_pg_count(old), Some(8));
-    for index in 0..8 {
-        assert_eq!(cluster.state.tables()[&POLICY].get(index), rows.get(index), "PG {index}");
+    let (target, reason) = (Target::Disk(DiskId(3)), RemovalReason::SessionLapsed);
+    cluster.ok(Command::PgRemove { target, reason, only: None });
+    let before = cluster.state.tables()[&POLICY].clone();
+    cluster.ok(grow(8, 32));
+    for index in 0..32 {
+        let parent = before.get(index % 8).unwrap();
+        let pg = PgId { policy: POLICY, index };
+        let half = cluster.state.pg(pg).unwrap();
+        assert_eq!((half.pg, half.epoch), (pg, parent.epoch.next().next().with_splits(2)));
+        assert_eq!((&half.members, &half.in_sync), (&parent.members, &parent.in_sync));
     }
-    assert_eq!(cluster.state.tables()[&POLICY].records().count(), 8, "the new ones are empty");
-    let middle = cluster.create_volume("middle");
-    assert_eq!(cluster.state.volume_pg_count(middle), Some(16));
-    cluster.ok(grow(16, 64));
-    let new = cluster.create_volume("new");
-    let counts = [old, middle, new].map(|id| cluster.state.volume_pg_count(id));
-    assert_eq!(counts, [Some(8), Some(16), Some(64)]);
     let restored = ClusterState::decode(&cluster.state.encode()).unwrap();
-    assert_eq!(restored.volume_pg_count(old), Some(8));
     assert_eq!(restored.encode(), cluster.state.encode());
-    let json = state_json(&restored);
-    assert_eq!(
-        (&json["volumes"][0]["pg_count"], &json["policies"][0]["pg_count"]),
-        (&8.into(), &64.into())
-    );
-    cluster.ok(Command::DeleteVolume { volume: old });
-    let disks = (1..=3).map(DiskId).collect();
-    cluster.ok(Command::PurgeDone { volume: old, disks });
-    assert_eq!(cluster.state.volume_pg_count(old), None);
-    assert!(ClusterState::decode(&cluster.state.encode()).is_ok(), "no dangling reference remains");
+    assert_eq!(state_json(&restored)["volumes"][0]["pg_count"], 32, "existing volumes follow");
 }
 
 #[test]
@@ -71,21 +59,23 @@ fn counts_are_powers_of_two_that_only_grow() {
 }
 
 #[test]
-fn a_new_pg_can_be_assigned() {
-    let mut cluster = Cluster::new(3);
-    cluster.ok(grow(8, 32));
+fn a_half_moves_without_its_sibling() {
+    let mut cluster = Cluster::new(4);
+    cluster.ok(grow(8, 16));
+    let pg = |index| PgId { policy: POLICY, index };
+    let sibling = cluster.state.pg(pg(7)).unwrap().clone();
+    let mut members = sibling.view().members;
+    let target = (1..=4).map(DiskId).find(|disk| !members.contains(disk));
+    let leaving = members.pop().into_iter().collect();
+    members.extend(target);
     cluster.ok(Command::SetPgTable {
         policy: POLICY,
         expected_map_epoch: cluster.state.map_epoch(),
         algorithm_version: 1,
-        changes: TableDelta(vec![PgMembers {
-            index: 31,
-            members: vec![DiskId(2)],
-            leaving: vec![],
-        }]),
+        changes: TableDelta(vec![PgMembers { index: 15, members, leaving }]),
     });
-    let pg = cluster.state.pg(PgId { policy: POLICY, index: 31 }).unwrap();
-    assert_eq!(pg.view().members, [DiskId(2)]);
+    assert_ne!(cluster.state.pg(pg(15)).unwrap().members, sibling.members);
+    assert_eq!(cluster.state.pg(pg(7)), Some(&sibling));
 }
 
 #[test]

@@ -177,7 +177,7 @@ fn recovered_before_a_merge() -> (Cluster, HeldLayers) {
     after.ok(report(2, 100, 5));
     let tree = &record(&after, volume).tree;
     let (live, deleted) = (vec![(volume, tree.root().unwrap())], vec![(volume, tree.top)]);
-    (after, HeldLayers { live, deleted })
+    (after, HeldLayers { live, deleted, splits: vec![] })
 }
 
 fn report_layers(disk: u64, held: &HeldLayers) -> Command {
@@ -210,7 +210,8 @@ fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
     assert_eq!(layers_to_reset(&cluster.state, &held), [layer]);
 
     let root = held.live[0].1;
-    let misassigned = HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live };
+    let misassigned =
+        HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live, splits: vec![] };
     assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer, root], "and a purged root");
 }
 
@@ -220,6 +221,41 @@ fn the_mutant_of_rule_s16_is_detected() {
     enable(Some(Mutant::LateDiskDropsLayer));
     let test = a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery;
     let result = std::panic::catch_unwind(test);
+    enable(None);
+    assert!(result.is_err());
+}
+
+/// Rule 47. Disk 2 was down during the split, and has missed the writes that followed.
+#[test]
+fn a_split_that_the_survivor_has_missed_is_repeated() {
+    let mut cluster = recovered();
+    let mut split = report(1, 101, 5);
+    if let Command::ReportReplicas { replicas, layers, .. } = &mut split {
+        let epoch = PgEpoch(5).split();
+        let half =
+            |index| HeldReplica { pg: pg(index), until: epoch, newest: epoch, is_partial: false };
+        *replicas = (0..16).map(half).collect();
+        layers.splits = (0..16).map(|index| (pg(index), 1)).collect();
+    }
+    let mut whole = report(2, 101, 4);
+    if let Command::ReportReplicas { layers, .. } = &mut whole {
+        layers.splits = (0..8).map(|index| (pg(index), 0)).collect();
+    }
+    for command in [whole, split, report(3, 101, 0), Command::CloseInventory {}] {
+        cluster.ok(command);
+    }
+    assert_eq!(cluster.state.policies()[&POLICY].pg_count, 16);
+    for index in 0..16 {
+        let record = cluster.state.pg(pg(index)).unwrap();
+        assert_eq!((record.epoch.splits(), &record.in_sync[..]), (1, &[DiskId(1)][..]), "{index}");
+    }
+}
+
+#[test]
+fn the_mutant_of_rule_47_is_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    enable(Some(Mutant::SplitNotAdopted));
+    let result = std::panic::catch_unwind(a_split_that_the_survivor_has_missed_is_repeated);
     enable(None);
     assert!(result.is_err());
 }

@@ -227,26 +227,16 @@ fn a_delayed_eviction_does_not_leave_only_unavailable_members() {
     assert_eq!(in_sync(&cluster, 0), [1, 2]);
 }
 
-/// The survivor missed a growth of the policy, whose new PGs were then used. The policy grows again
-/// after the recovery.
+/// The survivor missed a split, whose halves were then used. The PGs split again after the recovery.
 #[test]
 fn pgs_unknown_to_the_survivor_start_above_their_old_epochs() {
     let survivor = Cluster::new(3);
     let grow = Command::GrowPolicy { policy: POLICY, expected: 8, pg_count: 16 };
-    let rows = |cluster: &mut Cluster| {
-        cluster.ok(grow.clone());
-        let members: Vec<DiskId> = [1, 2, 3].map(DiskId).into();
-        let row = |index| PgMembers { index, members: members.clone(), leaving: vec![] };
-        let expected_map_epoch = cluster.state.map_epoch();
-        let changes = TableDelta((8..16).map(row).collect());
-        let (policy, algorithm_version) = (POLICY, 1);
-        cluster.ok(Command::SetPgTable { policy, expected_map_epoch, algorithm_version, changes });
-    };
     let mut lost = Cluster::empty();
     // Drop the outcome cache, because the fixture numbers its proposals from 1 again.
     let known = || ClusterState::decode(&survivor.state.encode_for_disk()).unwrap();
     lost.state = known();
-    rows(&mut lost);
+    lost.ok(grow.clone());
     let reason = RemovalReason::SessionLapsed;
     lost.ok(Command::PgRemove { target: Target::Disk(DiskId(3)), reason, only: None });
     let installed = lost.state.pg(pg(9)).unwrap().epoch;
@@ -254,7 +244,7 @@ fn pgs_unknown_to_the_survivor_start_above_their_old_epochs() {
     let mut after = Cluster::empty();
     after.state = known().recover_from(PeerId(1), fixture::key(77), NOW_MS);
     after.ok(Command::CloseInventory {});
-    rows(&mut after);
+    after.ok(grow);
     let epoch = after.state.pg(pg(9)).unwrap().epoch;
     assert!(epoch > installed, "stores installed {installed:?}, and would always reject {epoch:?}");
 }

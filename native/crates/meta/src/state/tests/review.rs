@@ -47,7 +47,7 @@ fn report(disk: u64, until: u32, live: &[(VolumeId, LayerId)]) -> Command {
         log_position: 100,
         lost_writes: false,
         replicas: (0..8).map(replica).collect(),
-        layers: HeldLayers { live: live.to_vec(), deleted: vec![] },
+        layers: HeldLayers { live: live.to_vec(), ..HeldLayers::default() },
     }
 }
 

@@ -85,7 +85,7 @@ pub struct Serving {
     pub figures: RecoveryStats,
     pub is_fit: bool,
     /// The PGs of which it holds data or an epoch.
-    pub pgs: Vec<PgId>,
+    pub pgs: Vec<(PgId, PgEpoch)>,
 }
 
 /// One store of this peer, from the first attempt to open it until it is closed.
@@ -233,7 +233,7 @@ impl StoreEntry {
         self.figures = Some(serving.figures);
         self.is_fit = serving.is_fit;
         self.loss.on_opened();
-        self.sent_views = StoreViewTracker::at_start(serving.pgs);
+        self.sent_views = StoreViewTracker::at_start(&serving.pgs);
     }
 
     /// Records a failure to open the store, and fails the `disk.add` request that waits for it.

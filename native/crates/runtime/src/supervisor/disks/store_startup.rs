@@ -255,7 +255,7 @@ impl StoreStartup {
             sender.send(StoreMessage::ResetLayer(layer));
         }
         let position = Arc::new(AtomicU64::new(store.log_position()));
-        let pgs = state.pgs.iter().map(|(pg, _)| *pg).collect();
+        let pgs = state.pgs.clone();
         let file = Arc::new(file);
         let size_bytes = store.device_bytes();
         let store_max = store.device_bytes_max();

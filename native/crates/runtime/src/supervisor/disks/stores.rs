@@ -340,7 +340,12 @@ impl Stores {
         let Some(sender) = entry.sender().cloned() else { return };
         let now_ms = clock::now_ms();
         let update = self.context.meta.read(|state| entry.diff_views(state, disk, views, now_ms));
-        let Some(StoreUpdate { blocked, emptied, views, admitted }) = update else { return };
+        let Some(StoreUpdate { mappings, blocked, emptied, views, admitted }) = update else {
+            return;
+        };
+        for mapping in mappings {
+            sender.send(StoreMessage::Split(mapping));
+        }
         if !blocked.is_empty() {
             sender.send(StoreMessage::NeedsReformat(blocked));
         }

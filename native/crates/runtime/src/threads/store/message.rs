@@ -9,6 +9,7 @@ use bytes::Bytes;
 use shoal_engine::member::{JoinFailure, ResyncNeeded, VolumeChains};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
+use shoal_types::split::PgMapping;
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, StoreError, VolumeId};
 
 use super::join_clock::RunningJoin;
@@ -52,6 +53,8 @@ pub enum StoreMessage {
     DeleteLayer(VolumeId, LayerId),
     /// The chain epochs of all volumes, which must precede the deletions of the same cluster state.
     Chains(Arc<VolumeChains>),
+    /// The PGs of a policy have split. Their views follow.
+    Split(PgMapping),
     /// The PG has moved off this disk as of `epoch`.
     PgMovedAway { pg: PgId, epoch: PgEpoch },
     /// Drops the replica of a PG that was abandoned by `epoch`. [`StoreNotice::PgEmptied`] follows.

@@ -331,6 +331,7 @@ impl StoreThread {
             StoreMessage::Throttle(settings) => self.throttle.set(settings),
             StoreMessage::Class(class) => self.set_class(class),
             StoreMessage::Budget(budget) => self.set_budget(budget),
+            StoreMessage::Split(mapping) => self.member_events.push(MemberEvent::Split(mapping)),
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.scrubs.add(request),

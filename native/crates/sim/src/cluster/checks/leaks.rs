@@ -26,10 +26,12 @@ impl SimCluster {
                 return self.fail(reason);
             }
         }
+        let pg_count =
+            self.committed.pg_counts.values().copied().fold(self.plan.pg_count, u32::max);
         for head in self.heads.values() {
             let status = head.head.status();
             let max = SUB_REQUESTS_PER_OP * status.ops_in_flight
-                + SUB_REQUESTS_PER_PG * self.plan.pg_count
+                + SUB_REQUESTS_PER_PG * pg_count
                 + self.plan.snapshots.map_or(0, |_| SUB_REQUESTS_PER_SWEEP);
             if status.sub_requests_in_flight > max {
                 return self.fail(format!("a head has too many sub-requests: {status:?}"));

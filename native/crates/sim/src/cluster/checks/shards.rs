@@ -43,8 +43,7 @@ impl SimCluster {
             }
             let read = |address| {
                 Ok(image
-                    .blocks
-                    .get(&(pg, layer, address))
+                    .find((pg, layer, address))
                     .map_or(BlockState::Absent, |entry| entry.state.clone()))
             };
             held.push((disk, current_shard(rows.start, read).expect("an image has no errors")));

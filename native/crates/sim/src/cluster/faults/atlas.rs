@@ -7,7 +7,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_engine::member::Recovered;
 use shoal_meta::local::chain_of;
 use shoal_types::placement_hash::pg_index;
-use shoal_types::{BlockState, DiskId, LayerId, LineageId, PgId, PolicyId, VolumeId, mutant};
+use shoal_types::{BlockState, DiskId, LayerId, PgId, PolicyId, VolumeId, mutant};
 
 use crate::check::value::{SECTOR_BYTES, SECTORS, value_of};
 use crate::cluster::SimCluster;
@@ -17,25 +17,21 @@ use crate::store::OpenError;
 impl SimCluster {
     pub fn pg_of(&self, volume: VolumeId, block: u64) -> PgId {
         let extent = block / u64::from(self.plan.blocks_per_extent);
-        let (policy, lineage) = self
-            .committed
-            .placements
-            .get(&volume)
-            .copied()
-            .unwrap_or((PolicyId(1), LineageId(volume.0)));
-        PgId { policy, index: pg_index(lineage, extent, self.plan.pg_count) }
+        let policy =
+            self.committed.placements.get(&volume).map_or(PolicyId(1), |(policy, _)| *policy);
+        PgId { policy, index: pg_index(volume, extent, self.pg_count(policy)) }
     }
 
     /// Returns whether the cluster records the block as lost, in the volume or in an ancestor (rule 41).
     pub fn is_in_lost_range(&self, volume: VolumeId, block: u64) -> bool {
         let chain = self.newest(|state| chain_of(state, state.volumes().get(&volume)?));
         let Some(chain) = chain.flatten() else { return false };
-        block < chain.lost.end_in(self.pg_of(volume, block).index)
+        let pg_count = chain.placement.map_or(u32::MAX, |(placement, _)| placement.pg_count);
+        block < chain.lost.end_in(self.pg_of(volume, block).index % pg_count)
             || chain.ancestors.iter().any(|ancestor| {
                 let placement = &ancestor.placement;
                 let extent = block / u64::from(placement.blocks_per_extent);
-                block
-                    < ancestor.lost.end_in(pg_index(placement.lineage, extent, placement.pg_count))
+                block < ancestor.lost.end_in(pg_index(placement.volume, extent, placement.pg_count))
             })
     }
 
@@ -98,7 +94,7 @@ impl SimCluster {
                     continue;
                 }
                 let Some(image) = state.store.durable() else { continue };
-                let entry = image.blocks.get(&(pg, layer, block));
+                let entry = image.find((pg, layer, block));
                 let held = entry.map(|e| (e.version.head_epoch, held_value(&e.state, sector)));
                 // A later write may already have overwritten one block of a multi-block request.
                 let single = from / SECTORS == (from + count - 1) / SECTORS;

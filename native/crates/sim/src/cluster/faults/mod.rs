@@ -21,7 +21,7 @@ pub use peer_rollback::PeerRollback;
 /// Injects one fault. Returns `false` if there was no suitable target.
 type Apply = fn(&mut SimCluster) -> bool;
 
-fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 47] {
+fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 48] {
     let w = &plan.weights;
     let extra = &plan.scenario.weights;
     [
@@ -71,6 +71,7 @@ fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 47] {
         (extra.add_peer, "added peer", SimCluster::fault_add_peer),
         (extra.decommission, "decommissioned peer", SimCluster::fault_decommission),
         (extra.swapped_blocks, "swapped blocks", SimCluster::fault_swapped_blocks),
+        (plan.split_weight, "split", SimCluster::fault_split),
         (plan.peer_rollback_weight, "peer rolled back", SimCluster::fault_peer_rollback),
         (
             plan.snapshots.map_or(0, |plan| plan.stalled_supervisor_weight),

@@ -46,6 +46,16 @@ impl PeerRollback {
     pub fn record_write(&mut self, disk: DiskId, pg: PgId) {
         self.written.insert((disk, pg));
     }
+
+    /// Gives the half of a split what is known about its parent.
+    pub fn inherit(&mut self, parent: PgId, half: PgId) {
+        let written = self.written.iter().filter(|(_, pg)| *pg == parent);
+        let written: Vec<_> = written.map(|(disk, _)| (*disk, half)).collect();
+        self.written.extend(written);
+        let stale = self.stale.iter().filter(|((_, pg), _)| *pg == parent);
+        let stale: Vec<_> = stale.map(|((disk, _), epoch)| ((*disk, half), *epoch)).collect();
+        self.stale.extend(stale);
+    }
 }
 
 impl SimCluster {
@@ -131,6 +141,7 @@ impl SimCluster {
     }
 
     fn versions(&self, image: &Image, pg: PgId) -> Versions {
+        let pg = image.holder_of(pg, self.committed.records[&pg].epoch.splits());
         let marks = image.marks.iter().filter(|((of, volume), _)| {
             *of == pg
                 && self.committed.volumes.contains_key(volume)

@@ -2,12 +2,12 @@
 //! `SimCluster::committed` for the checkers and the fault atlas. It also checks head grants, and
 //! that all peers apply the same state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::PgRecord;
 use shoal_meta::local;
 use shoal_meta::state::{ClusterState, Volume};
-use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PolicyId, VolumeId};
 
 use super::number_of;
 use super::operator::UNUSED;
@@ -39,6 +39,7 @@ struct StateSummary {
     index: u64,
     map_epoch: MapEpoch,
     records: Vec<PgRecord>,
+    pg_counts: BTreeMap<PolicyId, u32>,
     volumes: Vec<(VolumeId, HeadEpoch, Option<u64>, u64)>,
     /// The highest ID of an existing volume.
     volume_max: u64,
@@ -63,6 +64,11 @@ impl StateSummary {
             index: state.index(),
             map_epoch: state.map_epoch(),
             records: changed.iter().filter_map(|view| state.pg(view.pg).cloned()).collect(),
+            pg_counts: state
+                .policies()
+                .values()
+                .map(|policy| (policy.id, policy.pg_count))
+                .collect(),
             volumes: active.map(|v| (v.id, v.head.epoch, owner(v), v.size_bytes)).collect(),
             volume_max: state.volumes().keys().next_back().map_or(0, |id| id.0),
             grants: state.volumes().values().map(Grant::of).collect(),
@@ -107,8 +113,11 @@ impl SimCluster {
         self.counts.commands += if index_step > INDEX_STEP_MAX { 0 } else { index_step };
         self.observe_absences(&summary.down);
         self.services().decommissions.observe_state(summary.disks);
+        summary.pg_counts.iter().for_each(|(policy, count)| self.observe_pg_count(*policy, *count));
         for record in summary.records {
-            self.observe_record(record);
+            for finest in self.finest_records(&record, summary.pg_counts[&record.pg.policy]) {
+                self.observe_record(finest);
+            }
         }
         if !summary.is_inventory_open {
             let services = self.meta.services_mut().expect("the run has metadata services");

@@ -18,6 +18,7 @@ mod recovery;
 mod shared;
 mod sim_peer;
 mod snapshots;
+mod splits;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -70,7 +70,7 @@ impl Plans {
         }
         // Blocks of a layer that no longer exists are left to the purge.
         let Some(row) = tables.layer(key.chunk.layer) else { return Ok(0) };
-        let watermark = tables.watermark_row(row.volume, key.pg).watermark;
+        let watermark = tables.watermark_row(row.volume, tables.owner_of(key)).watermark;
         mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
         let stored = index.get(key)?;
         let before = stored.map_or_else(|| Entry::new(key.chunk), Encoded::decode);

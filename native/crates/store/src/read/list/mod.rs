@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::{LayerId, PgId, StoreError, StoreOp, StoreReply};
 
-use crate::index::{Encoded, KeyRange, PageSummary, Pins};
+use crate::index::{ChunkKey, Encoded, Key, KeyRange, PageSummary, Pins};
 use crate::state::dirty::DirtyChunk;
 use crate::state::tables::{LayerRow, Tables};
 use crate::state::{CHUNK, State};
@@ -47,6 +47,8 @@ pub(crate) struct List {
 /// The part of one layer that is left to scan.
 #[derive(Clone, Copy)]
 struct Scan {
+    /// The number of the PG, which may own only a part of `keys`.
+    pg: u32,
     number: u32,
     row: LayerRow,
     keys: KeyRange,
@@ -125,13 +127,14 @@ impl List {
             self.after.filter(|(layer, _)| *layer == row.layer).map_or(0, |(_, block)| block);
         let lowest = if matches!(self.selection, Selection::Areas) { AREA_BLOCKS } else { 0 };
         let chunk = u32::try_from(resumed.max(lowest) / CHUNK).ok()?;
-        Some(Scan { number, row, keys: KeyRange::of_chunks(pg, row.tree, chunk, u32::MAX) })
+        let keys = KeyRange::of_chunks(tables.space_of(pg), row.tree, chunk, u32::MAX);
+        Some(Scan { pg, number, row, keys })
     }
 
     /// Lists the next chunks of a layer. Returns the work done, or `None` if a page has to be read.
     fn scan_segment(&mut self, scan: Scan, state: &mut State) -> Option<usize> {
-        let Scan { number, row, keys } = scan;
-        let watermark = state.tables.watermark_row(row.volume, keys.pg).watermark;
+        let Scan { pg, number, row, keys } = scan;
+        let watermark = state.tables.watermark_row(row.volume, pg).watermark;
         let filter = self.selection.filter(row.volume, watermark);
         let is_wanted = |page: &PageSummary| {
             page.may_hold(PageSummary::layer_bit(number)) && filter.may_accept(page)
@@ -156,7 +159,8 @@ impl List {
         }
         work += chunks.len() * STEP_WORK;
         for (chunk, (entry, dirty)) in chunks {
-            if !self.found.is_full() {
+            let key = Key { pg: keys.pg, chunk: ChunkKey { tree: row.tree, chunk, layer: number } };
+            if !self.found.is_full() && state.tables.owner_of(key) == pg {
                 let held = (entry.map(Encoded::decode), dirty);
                 self.found.add(filter, &row, u64::from(chunk) * CHUNK, held, self.after);
             }

@@ -49,14 +49,11 @@ impl ClusterState {
             // A cluster recovery has found layers that the state had missed.
             return self.drop_conversion(id);
         }
-        let pg_count = self.volume_pg_count(id).expect("a volume has a policy");
         let old = Conversion::Copying {
             policy: volume.policy,
             lineage: volume.lineage,
-            pg_count,
             layer: volume.tree.top,
         };
-        self.growth.volume_pg_counts.remove(&id);
         self.counters.lineage += 1;
         self.counters.layer += 1;
         let (lineage, root) = (LineageId(self.counters.lineage), LayerId(self.counters.layer));

@@ -123,7 +123,6 @@ impl ClusterState {
     fn make_tombstone(&mut self, id: VolumeId, mut purge: BTreeSet<DiskId>) {
         // A dropped layer may be on the disks of a former policy.
         purge.extend(self.volumes[&id].tree.dropped.iter().flat_map(|layer| &layer.purge));
-        self.growth.volume_pg_counts.remove(&id);
         self.integrity.forget_volume(id);
         self.clear_read_mode(id);
         self.losses.forget(self.volumes[&id].lineage);

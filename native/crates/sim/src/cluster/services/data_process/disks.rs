@@ -259,8 +259,7 @@ impl SimCluster {
         let state = self.disk(disk);
         let Some(mut recovered) = state.opened.take() else { return };
         recovered.unfit_pgs = unfit_pgs;
-        state.view_tracker =
-            StoreViewTracker::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
+        state.view_tracker = StoreViewTracker::at_start(&recovered.pgs);
         state.original = None;
         let deleted = recovered.deleted_layers.iter().map(|(_, layer)| *layer);
         state.dropped = deleted.filter(|layer| !reset.contains(layer)).collect();

@@ -66,8 +66,11 @@ impl SimCluster {
         let services = self.meta.services().expect("the run has metadata services");
         let Some(state) = services.sim_peers[peer as usize].state() else { return };
         let view_tracker = &mut self.disks.get_mut(&disk).expect("checked above").view_tracker;
-        let StoreUpdate { blocked, emptied, views, admitted } =
+        let StoreUpdate { mappings, blocked, emptied, views, admitted } =
             view_tracker.update(state, disk, views, now_ms);
+        for mapping in mappings {
+            self.member_event(disk, MemberEvent::Split(mapping));
+        }
         for pg in blocked {
             self.member_event(disk, MemberEvent::MarkUnfit { pg });
         }

@@ -29,7 +29,7 @@ pub struct Guarantees {
     possibly_stale: BTreeSet<PgId>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct AtRiskPg {
     /// The disks that hold every acknowledged write.
     complete: BTreeSet<DiskId>,
@@ -47,6 +47,15 @@ impl Guarantees {
             if record.count(at_risk.complete.iter().copied()) < record.needed() {
                 self.mark_possibly_stale(pg);
             }
+        }
+    }
+
+    /// Gives the half of a split the guarantees of its parent.
+    pub fn inherit(&mut self, parent: PgId, half: PgId) {
+        let at_risk = self.unresolved.get(&parent).cloned();
+        self.unresolved.extend(at_risk.map(|at_risk| (half, at_risk)));
+        for set in [&mut self.ever_at_risk, &mut self.possibly_stale] {
+            set.extend(set.contains(&parent).then_some(half));
         }
     }
 

@@ -269,8 +269,14 @@ impl SimCluster {
 
     fn begin_incarnation(&mut self, peer: u64, state: ClusterState, term: u64) {
         let (survivor, time_ms) = (id_of(peer), self.now_of(peer).wall_ms);
-        let records = state.tables().values().flat_map(|table| table.records());
-        let known: Vec<_> = records.cloned().collect();
+        let mut known = Vec::new();
+        for (policy, table) in state.tables() {
+            // The survivor's log may end with a split that was never committed.
+            self.observe_pg_count(*policy, table.len() as u32);
+            known.extend(
+                table.records().flat_map(|one| self.finest_records(one, table.len() as u32)),
+            );
+        }
         let mut state = state.recover_from(survivor, key(98), time_ms);
         if !self.plan.reviews_recoveries {
             let (id, command) = (

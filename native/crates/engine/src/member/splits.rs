@@ -1,0 +1,138 @@
+//! Applies the splits of a policy's PGs to one store (rules 44, 45).
+//!
+//! [`Splits`] knows the mapping that the store has reached in each policy, and refuses the requests
+//! of any other. While a split runs, it holds all events but the store's results, so that no
+//! operation spans the split.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use shoal_types::split::PgMapping;
+use shoal_types::{LayerId, PgEpoch, PgId, PolicyId, Refusal, Request, mutant};
+
+use super::MemberEvent;
+use super::state::{Replicas, Volumes};
+use crate::cover::cover;
+
+/// The splits of one store.
+#[derive(Clone, Debug, Default)]
+pub struct Splits {
+    /// The mapping of each policy that has split.
+    mappings: BTreeMap<PolicyId, PgMapping>,
+    running: Option<(PgMapping, Phase)>,
+    held: VecDeque<MemberEvent>,
+}
+
+/// What a running split waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The end of the store operations that began under the old mapping.
+    Draining,
+    /// The store's records of the split.
+    Committing,
+}
+
+/// The life cycle of a split.
+impl Splits {
+    /// Starts moving to a mapping, unless it has been reached.
+    pub fn begin(&mut self, mapping: PgMapping) {
+        assert!(self.running.is_none(), "the next split is held");
+        if mapping.splits > self.count(mapping.policy) {
+            self.running = Some((mapping, Phase::Draining));
+        }
+    }
+
+    pub fn running(&self) -> Option<(PgMapping, Phase)> {
+        self.running
+    }
+
+    /// Ends the current phase. The store must have no operation in flight.
+    pub fn advance(&mut self) {
+        match self.running.take().expect("a split is running") {
+            (mapping, Phase::Draining) => self.running = Some((mapping, Phase::Committing)),
+            (mapping, Phase::Committing) => _ = self.mappings.insert(mapping.policy, mapping),
+        }
+    }
+
+    /// Returns whether an event has to wait for the running split.
+    pub fn holds(&self, event: &MemberEvent) -> bool {
+        self.running.is_some() && !matches!(event, MemberEvent::Store { .. })
+    }
+
+    pub fn hold(&mut self, event: MemberEvent) {
+        self.held.push_back(event);
+    }
+
+    /// Returns the oldest held event, unless a split is running.
+    pub fn release(&mut self) -> Option<MemberEvent> {
+        if self.running.is_some() { None } else { self.held.pop_front() }
+    }
+}
+
+/// Checks against the current mapping.
+impl Splits {
+    /// Returns how often the store's PGs of a policy have split.
+    pub fn count(&self, policy: PolicyId) -> u8 {
+        self.mappings.get(&policy).map_or(0, |mapping| mapping.splits)
+    }
+
+    /// Returns whether an address belongs to another PG than `pg`.
+    pub fn is_misplaced(&self, pg: PgId, layer: LayerId, address: u64, volumes: &Volumes) -> bool {
+        let Some(mapping) = self.mappings.get(&pg.policy) else { return false };
+        volumes.owner(layer).is_some_and(|volume| mapping.pg_of(volume, address) != pg)
+    }
+
+    /// Refuses a request whose sender uses another mapping (rule 45).
+    pub fn check(
+        &self,
+        request: &Request,
+        replicas: &Replicas,
+        volumes: &Volumes,
+    ) -> Result<(), Refusal> {
+        mutant!(OldMappingAccepted => return Ok(()));
+        let by_epoch = |pg, epoch| self.check_epoch(pg, epoch, replicas);
+        let by_address = |pg, layer, address| {
+            let is_misplaced = self.is_misplaced(pg, layer, address, volumes);
+            if is_misplaced { Err(Refusal::Unfit) } else { Ok(()) }
+        };
+        match *request {
+            Request::Write(ref write) => by_epoch(write.pg, write.pg_epoch)
+                .and_then(|()| by_address(write.pg, write.layer, write.block)),
+            Request::WriteShard(ref write) => by_epoch(write.pg, write.pg_epoch)
+                .and_then(|()| by_address(write.pg, write.layer, write.row)),
+            Request::Chain(ref chain) => by_epoch(chain.pg, chain.pg_epoch),
+            Request::Confirm { ref pgs, .. } => {
+                pgs.iter().try_for_each(|&(pg, epoch)| by_epoch(pg, epoch))
+            }
+            Request::Settle { ref pgs, .. } => {
+                pgs.iter().try_for_each(|&(pg, epoch, _)| by_epoch(pg, epoch))
+            }
+            Request::Read { pg, pg_epoch: epoch, .. }
+            | Request::Extents { pg, pg_epoch: epoch, .. }
+            | Request::Install { pg, pg_epoch: epoch, .. }
+            | Request::Compare { pg, pg_epoch: epoch, .. }
+            | Request::JoinOpen { pg, join_at: epoch, .. }
+            | Request::CopyList { pg, join_at: epoch, .. }
+            | Request::CopyRecent { pg, join_at: epoch, .. } => by_epoch(pg, epoch),
+            // Repairs and scrubs send these without an epoch.
+            Request::CopyRead { pg, layer, block: address, .. }
+            | Request::ReadShards { pg, layer, row: address, .. }
+            | Request::Digest { pg, layer, block: address, .. } => by_address(pg, layer, address),
+            Request::ReadEntry { pg, entry, .. } => by_address(pg, entry.layer, entry.block),
+            Request::OpenLayer { .. } => Ok(()),
+        }
+    }
+
+    fn check_epoch(&self, pg: PgId, epoch: PgEpoch, replicas: &Replicas) -> Result<(), Refusal> {
+        let known = self.count(pg.policy);
+        if epoch.splits() > known {
+            cover!("request under a split that has not arrived");
+            return Err(Refusal::Unfit);
+        }
+        // After a start, a replica shows its splits before the mapping has arrived.
+        if epoch.splits() < known.max(replicas.get(pg).epoch().splits()) {
+            cover!("request under the mapping before a split");
+            return Err(Refusal::StalePg { seen: epoch.next() });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! The PGs that have split, by local number (docs/internals/store.md, "Splits").
+//!
+//! A split moves no entry. Both halves get new numbers, and share the *key space* of their oldest
+//! ancestor; the hash of a chunk's extent decides which of them owns it. [`Tables`](super::tables::Tables)
+//! owns this tree.
+
+use std::ops::Bound::{self, Unbounded};
+
+use bytes::BufMut;
+use shoal_types::fast_hash::FastMap;
+use shoal_types::split::PgSplit;
+use shoal_types::{PgEpoch, PgId, PolicyId, VolumeId};
+
+use crate::ondisk::codec::{GetLe, Reader};
+use crate::state::ordered_map::OrderedMap;
+
+/// The split of one PG, as the logs and the root record it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SplitRow {
+    /// The PG's number before the split.
+    pub parent: u32,
+    /// The number of the lower half. The upper one has the next.
+    pub lower: u32,
+    pub split: PgSplit,
+    /// The first epoch of both halves.
+    pub epoch: PgEpoch,
+}
+
+impl SplitRow {
+    /// Size of an encoded row with its tag, in bytes.
+    pub const BYTES: u64 = 29;
+
+    /// Returns the number and the ID of each half.
+    pub fn halves(&self) -> [(u32, PgId); 2] {
+        [(self.lower, self.split.pg), (self.lower + 1, self.split.upper())]
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let PgSplit { pg, pg_count, extent_len } = self.split;
+        let words =
+            [self.parent, self.lower, pg.policy.0, pg.index, pg_count, extent_len, self.epoch.0];
+        words.into_iter().for_each(|word| out.put_u32_le(word));
+    }
+
+    /// Returns `None` if the bytes are not a valid row.
+    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        let (parent, lower) = (r.u32().ok()?, r.u32().ok()?);
+        let pg = PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? };
+        let split = PgSplit { pg, pg_count: r.u32().ok()?, extent_len: r.u32().ok()? };
+        let is_valid = (parent..u32::MAX - 1).contains(&lower)
+            && parent != lower
+            && split.pg_count.is_power_of_two()
+            && (pg.index..1 << 31).contains(&split.pg_count)
+            && split.extent_len > 0;
+        is_valid.then_some(Self { parent, lower, split, epoch: r.pg_epoch().ok()? })
+    }
+}
+
+/// The tree of all splits that still have a half.
+#[derive(Default)]
+pub struct SplitTree {
+    /// The rows by parent.
+    rows: OrderedMap<u32, SplitRow>,
+    /// The parent of each half.
+    parents: FastMap<u32, u32>,
+}
+
+impl SplitTree {
+    pub fn insert(&mut self, row: SplitRow) {
+        self.parents.extend(row.halves().map(|(half, _)| (half, row.parent)));
+        self.rows.insert(row.parent, row);
+    }
+
+    pub fn remove(&mut self, parent: u32) {
+        for (half, _) in self.rows.remove(&parent).iter().flat_map(SplitRow::halves) {
+            self.parents.remove(&half);
+        }
+    }
+
+    /// Returns the split of the PG with this number, if it has split.
+    pub fn get(&self, parent: u32) -> Option<&SplitRow> {
+        self.rows.get(&parent)
+    }
+
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Iterates over the numbers of the PGs that have split, in ascending order.
+    pub fn parents_from(&self, first: Bound<u32>) -> impl Iterator<Item = u32> + '_ {
+        self.rows.range((first, Unbounded)).map(|(parent, _)| *parent)
+    }
+
+    pub fn parent_of(&self, half: u32) -> Option<u32> {
+        self.parents.get(&half).copied()
+    }
+
+    /// Iterates over a PG and its ancestors, nearest first.
+    pub fn ancestry(&self, pg: u32) -> impl Iterator<Item = u32> + '_ {
+        std::iter::successors(Some(pg), |half| self.parent_of(*half))
+    }
+
+    /// Returns the number under which the index and the dirty map keep a PG's chunks.
+    pub fn space_of(&self, pg: u32) -> u32 {
+        self.ancestry(pg).last().expect("the ancestry begins with the PG")
+    }
+
+    /// Returns the descendant of `space` that owns an address of a volume.
+    pub fn owner_of(&self, space: u32, volume: VolumeId, address: u64) -> u32 {
+        let mut pg = space;
+        while let Some(row) = self.rows.get(&pg) {
+            pg = row.lower + u32::from(row.split.is_upper(volume, address));
+        }
+        pg
+    }
+
+    /// Returns the descendants of a PG that have not split, or the PG itself if it has not.
+    pub fn leaves(&self, pg: u32) -> Vec<u32> {
+        match self.rows.get(&pg) {
+            Some(row) => [self.leaves(row.lower), self.leaves(row.lower + 1)].concat(),
+            None => vec![pg],
+        }
+    }
+}
