@@ -124,18 +124,29 @@ test('the first copy resumes after a cut link, and after the loss of its peer on
 test('increments arrive although connections are cut', async () => {
   await a.run('mirror set m --limit none')
   await underLoad(a, async () => {
-    // A receiver records no offset before 32 requests, so the stream of one volume must fit between cuts.
-    for (const link of a.links) link.cutEvery = 2_500_000
-    const wanted = (await b.snapshotsOf('data')).length + 8
+    for (const link of a.links) link.cutEvery = 400_000
+    const newest = async () => (await b.snapshotsOf('data')).at(-1)
     const cuts = () => a.links.reduce((sum, link) => sum + link.cuts, 0)
-    await until(
-      'more points',
-      async () => (await b.snapshotsOf('data')).length >= wanted && cuts() >= 2,
-    )
+    // The load outruns this link, so each point takes more connections than the one before.
+    for (let points = 0; points < 4 || cuts() < 4; points++) {
+      const previous = await newest()
+      await until('the next point', async () => (await newest()) !== previous)
+    }
     for (const link of a.links) link.cutEvery = Infinity
   })
   await a.run('mirror set m --every 1d')
   await a.sync('m')
+})
+
+test('contiguous data arrives although no connection carries a whole request', async () => {
+  const image = Buffer.alloc(4 * MiB)
+  await createVolume(a.api, 'dense', image.length)
+  await a.write('dense', image, MiB, noise(2, 3 * MiB))
+  for (const link of a.links) link.cutEvery = 400_000
+  await a.run('mirror create dense dense --to far --every 1d')
+  const { last_point } = await a.untilMirror('dense', 'the copy', one => one.last_point)
+  for (const link of a.links) link.cutEvery = Infinity
+  await b.assertContent(`dense@${last_point!.snapshot}`, image)
 })
 
 test('every snapshot at the destination equals its source, and the source keeps only its base', async () => {

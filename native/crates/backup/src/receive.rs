@@ -1,12 +1,13 @@
 //! Applies a stream to an exported volume. Records may have any alignment and order, and take effect
 //! as if they were applied one by one. The control process undoes a transfer that fails.
 
+use std::collections::VecDeque;
 use std::io::Read;
 use std::ops::Range;
 
 use shoal_nbd::client::{Client, ClientError};
 
-use crate::stream::{Reader, Record};
+use crate::stream::{Reader, Record, StreamError};
 use crate::{Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 
 /// The alignment that every export accepts.
@@ -21,7 +22,8 @@ const ZERO_BYTES_MAX: u64 = 256 << 20;
 /// The total of the latter is `stream_bytes`, and stays 0 if that is unknown.
 ///
 /// # Errors
-/// Any [`Error`]. The export then holds a part of the stream.
+/// Any [`Error`]. The export then holds a part of the stream. If the stream has failed, that part
+/// includes every whole block that was verified, and [`Job::position`] is its end.
 pub fn receive(
     job: &Job,
     export: &Export,
@@ -39,7 +41,7 @@ pub(crate) fn apply(
     stream_bytes: Option<u64>,
     zeroes_rest: bool,
 ) -> Result<Totals, Error> {
-    let mut target = Target { job, client: job.open(export, None)?, written_end: 0 };
+    let mut target = Target { job, client: job.open(export, None)?, ends: VecDeque::new() };
     let (size, mut totals) = (reader.header().size, Totals::default());
     let mut buffer = vec![0; REQUEST_BYTES_MAX as usize];
     while let Some(Record { offset, length, is_zero }) =
@@ -52,8 +54,11 @@ pub(crate) fn apply(
         }
         for piece in pieces(offset..offset + length, REQUEST_BYTES_MAX) {
             let data = &mut buffer[..(piece.end - piece.start) as usize];
-            // A transfer resumes behind the writes that have completed.
-            reader.fill(data).inspect_err(|_| drop(target.wait_until(0)))?;
+            if let Err((verified, error)) = fill_blocks(&mut reader, data) {
+                // The caller needs the stream's error. If a write fails too, the position stays before it.
+                _ = target.write_last(piece.start, &data[..verified]);
+                return Err(error.into());
+            }
             target.write(piece.start, data)?;
             totals.data_bytes += data.len() as u64;
             match reader.manifest() {
@@ -68,6 +73,18 @@ pub(crate) fn apply(
     }
     target.wait_until(0)?;
     Ok(totals)
+}
+
+/// Fills `data` from the current record. An error comes with the length of the whole blocks that
+/// precede it, which the reader has verified.
+fn fill_blocks(
+    reader: &mut Reader<impl Read>,
+    data: &mut [u8],
+) -> Result<(), (usize, StreamError)> {
+    for (index, block) in data.chunks_mut(BLOCK as usize).enumerate() {
+        reader.fill(block).map_err(|error| (index * BLOCK as usize, error))?;
+    }
+    Ok(())
 }
 
 /// Splits a range into pieces that each either lie within one block, or consist of whole blocks and
@@ -88,8 +105,8 @@ fn pieces(range: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
 struct Target<'a> {
     job: &'a Job,
     client: Client,
-    /// No request in flight extends beyond this byte.
-    written_end: u64,
+    /// The end of each write in flight, in bytes. They ascend from the oldest to the newest.
+    ends: VecDeque<u64>,
 }
 
 impl Target<'_> {
@@ -104,7 +121,17 @@ impl Target<'_> {
         self.client.start_read(start, BLOCK as u32)?;
         let mut block = self.client.complete()?.expect("started above").data;
         block[inside..inside + data.len()].copy_from_slice(data);
-        self.write(start, &block)
+        // The position must not pass this block, because the next record may change the rest of it.
+        self.client.start_write(start, &block)?;
+        self.client.complete().map(drop)
+    }
+
+    /// Writes the last blocks of a broken stream, if there are any, and completes all writes.
+    fn write_last(&mut self, offset: u64, blocks: &[u8]) -> Result<(), ClientError> {
+        if !blocks.is_empty() {
+            self.write(offset, blocks)?;
+        }
+        self.wait_until(0)
     }
 
     fn zero(&mut self, range: Range<u64>) -> Result<(), ClientError> {
@@ -122,15 +149,17 @@ impl Target<'_> {
 
     /// Waits until a request for `range` may start. NBD does not order requests that overlap.
     fn make_room(&mut self, range: Range<u64>) -> Result<(), ClientError> {
-        self.wait_until(if range.start < self.written_end { 0 } else { self.job.depth() - 1 })?;
-        self.written_end = range.end;
+        let may_overlap = self.ends.back().is_some_and(|end| range.start < *end);
+        self.wait_until(if may_overlap { 0 } else { self.job.depth() - 1 })?;
+        self.ends.push_back(range.end);
         Ok(())
     }
 
+    /// Completes the oldest writes, and advances the job's position past them.
     fn wait_until(&mut self, in_flight: usize) -> Result<(), ClientError> {
         while self.client.in_flight() > in_flight {
-            let oldest = self.client.complete()?.expect("a request is in flight");
-            self.job.set_position(oldest.offset);
+            self.client.complete()?;
+            self.job.set_position(self.ends.pop_front().expect("each write has its end"));
         }
         Ok(())
     }
@@ -139,6 +168,30 @@ impl Target<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stream::{Header, Manifest, Origin, Writer};
+
+    #[test]
+    fn a_broken_record_yields_only_the_blocks_of_verified_frames() {
+        let data: Vec<u8> = (0..REQUEST_BYTES_MAX).map(|at| (at % 251) as u8).collect();
+        let header = Header { from: None, to: Some("a".into()), size: 1 << 30 };
+        let origin = Origin { from: None, to: 1, block_size: 512 };
+        let manifest = Manifest { origin, data_bytes: REQUEST_BYTES_MAX };
+        let mut stream = Vec::new();
+        let mut writer = Writer::new(&mut stream, &header, Some(manifest)).unwrap();
+        writer.data(0, &data).unwrap();
+        writer.finish().unwrap();
+        let mut damaged = stream.clone();
+        damaged[250_000] ^= 1;
+
+        for input in [&stream[..250_000], &damaged] {
+            let (mut reader, mut buffer) = (Reader::new(input).unwrap(), vec![0; data.len()]);
+            reader.next_record().unwrap();
+            let (verified, _) = fill_blocks(&mut reader, &mut buffer).unwrap_err();
+            // Three frames of 64 KiB are intact, and the headers displace one block from them.
+            assert_eq!(verified, (192 << 10) - BLOCK as usize);
+            assert!(buffer[..verified] == data[..verified]);
+        }
+    }
 
     #[test]
     fn partial_blocks_are_split_from_whole_ones() {

@@ -10,6 +10,8 @@ use super::{Result, StreamError, malformed, read_fully};
 
 /// The largest payload of a frame.
 const PAYLOAD_BYTES_MAX: usize = 256 << 10;
+/// The payload at which a writer ends a frame. A cut link loses the frame that it interrupts.
+const PAYLOAD_BYTES: usize = 64 << 10;
 
 /// The running checksum. The stored checksums are left out of it, because a CRC that is fed its own
 /// value returns to a constant state.
@@ -57,10 +59,10 @@ impl<W: Write> FrameWriter<W> {
 
 impl<W: Write> Write for FrameWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.payload.len() == PAYLOAD_BYTES_MAX {
+        if self.payload.len() == PAYLOAD_BYTES {
             self.write_frame()?;
         }
-        let count = bytes.len().min(PAYLOAD_BYTES_MAX - self.payload.len());
+        let count = bytes.len().min(PAYLOAD_BYTES - self.payload.len());
         self.payload.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
