@@ -110,10 +110,17 @@ export const replicaRoutes = {
       endpoint: 'POST /v1/replicas/commit',
       ...internal,
       summary: 'Take the snapshots of a point that has arrived completely',
-      body: Type.Object({ key, revision }),
+      body: Type.Object({
+        key,
+        revision,
+        name: Type.String({
+          pattern: '^mirror-[0-9]{8}-[0-9]{6}-[0-9a-f]{4}$',
+          description: 'the name that the snapshots have at the sender',
+        }),
+      }),
       reply: ReportSchema,
     },
-    ({ services, body, signal }) => services.sites.receiver.commit(body.key, body.revision, signal),
+    ({ services, body, signal }) => services.sites.receiver.commit(body, signal),
   ),
   'channel.wait': define(
     {

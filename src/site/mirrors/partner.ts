@@ -46,6 +46,13 @@ export interface BeginReply {
   offsets: (number | null)[]
 }
 
+/** Completes an attempt. `name` is that of the sender's snapshots, which the copies get too. */
+export interface CommitRequest {
+  key: string
+  revision: number
+  name: string
+}
+
 /** One peer of the other cluster. Every method throws the `ShoalError` of that peer. */
 export interface Partner {
   url: string
@@ -55,7 +62,7 @@ export interface Partner {
   begin(request: BeginRequest): Promise<BeginReply>
   open(request: { key: string; revision: number; index: number }): Promise<ChannelOffer>
   wait(ticket: string, isBroken: boolean): Promise<unknown>
-  commit(request: { key: string; revision: number }): Promise<ReplicaReport>
+  commit(request: CommitRequest): Promise<ReplicaReport>
 }
 
 /** Returns what a side reports when the two meet. */

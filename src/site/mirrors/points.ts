@@ -14,7 +14,10 @@ import { type Span, timeStamp } from '../job.ts'
 /** A side reports at most this many points besides those that it holds. */
 const pointsMax = 256
 
-/** Returns the name that the snapshots of a point have on both sides. */
+/**
+ * Returns the name for the snapshots of a new point. It cannot be derived again later, because the point
+ * records the time of its commit, which may fall into another second.
+ */
 export function pointName({ id, taken_ms }: Pick<RecoveryPoint, 'id' | 'taken_ms'>): string {
   return `mirror-${timeStamp(taken_ms)}-${id.slice(0, 4)}`
 }

@@ -15,12 +15,13 @@ import { defaultRetention } from './mirror-view.ts'
 import {
   type BeginReply,
   type BeginRequest,
+  type CommitRequest,
   mayLearnFrom,
   type NewReplica,
   type ReplicaReport,
   summaryOf,
 } from './partner.ts'
-import { findByKey, pointName, pointsOf } from './points.ts'
+import { findByKey, pointsOf } from './points.ts'
 import { stepOf } from './sender.ts'
 
 const checkpointMs = 3_000
@@ -116,10 +117,13 @@ export class Receiver {
   }
 
   /** Makes a point visible whose volumes are all complete, and reports this side. */
-  async commit(key: string, revision: number, signal: AbortSignal): Promise<ReplicaReport> {
+  async commit(
+    { key, revision, name }: CommitRequest,
+    signal: AbortSignal,
+  ): Promise<ReplicaReport> {
     const { cluster } = this.#context
     const { mirror } = await this.#unpaused(key)
-    const name = pointName(incomingOf(mirror, revision).point)
+    incomingOf(mirror, revision)
     await awaitSealed(
       cluster,
       await cluster.propose(stepOf(mirror, { step: 'commit', revision, name })),

@@ -156,7 +156,7 @@ export class Sender {
       })
     }
     attempt.signal.throwIfAborted()
-    return partner.commit({ key, revision: begun.revision })
+    return partner.commit({ key, revision: begun.revision, name: spans[0]!.to.name })
   }
 
   /** The progress includes the earlier volumes of this attempt, whose bytes `done` counts. */
