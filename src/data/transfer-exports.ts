@@ -2,6 +2,7 @@
 // (docs/internals/formats/backup.md). Their records name the transfer as their owner, which keeps
 // them distinct from the operator's exports and lets a restarted peer undo a receive.
 import { ShoalError } from '../common/errors.ts'
+import { rejectionError } from './cluster-port.ts'
 import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from './state.ts'
 
 /** How the operator releases a temporary export. */
@@ -27,9 +28,25 @@ export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord
   const name = found && state.volumes.find(one => one.id === volume.id)?.name
   if (!found || !name) return
   if (state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) return
+  refuseIfReserved(state, volume.id, name)
   const holder = peerName(state, found.peer)
   throw new ShoalError('busy', `${name} is receiving a snapshot on ${holder}`, {
     next: 'wait until that command has ended, or interrupt it',
     data: { holder },
   })
+}
+
+/**
+ * A mirror or a restore is no command that the operator could wait for or interrupt. The error is the one
+ * that the cluster returns between the job's transfers.
+ */
+function refuseIfReserved({ sites }: ClusterState, id: number, name: string): void {
+  const reserved = (by: 'mirror' | 'restore', by_name: string) => {
+    const message = `volume ${name} is reserved by ${by} ${by_name}`
+    return rejectionError({ code: 'reserved', what: 'volume', name, by, by_name, message })
+  }
+  const mirror = sites.mirrors.find(one => one.volumes.includes(id))
+  if (mirror && mirror.state.role !== 'primary') throw reserved('mirror', mirror.name)
+  const restore = sites.restores.find(one => one.volume === id && !one.is_done)
+  if (restore) throw reserved('restore', restore.source.snapshot)
 }

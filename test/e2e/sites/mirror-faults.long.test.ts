@@ -101,6 +101,7 @@ test('the first copy resumes after a cut link, and after the loss of its peer on
   b.entry = 'p3'
   await underLoad(a, async () => {
     await isMoving()
+    assert.match(await b.run('export create data', exitCode.conflict), 'reserved by mirror m')
     a.setLinkDown(true)
     await a.waitFor('a warning', status => status.reasons.some(one => one.code === 'mirror_failed'))
     assert.equal(await b.snapshotsOf('data'), [])
