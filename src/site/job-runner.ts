@@ -93,6 +93,9 @@ export class JobRunner {
 
   /** Returns the time until the next job is due. */
   async #pass(): Promise<number> {
+    // An attempt that ends during this pass may have finished its job after the state was read.
+    // It then wakes the runner, and the next pass decides.
+    const wasRunning = new Set(this.#running.keys())
     const self = this.#selfId()
     const state = self === null ? null : await this.#cluster.state(stateAgeMsMax)
     const all = state && !state.removed && state.voters.includes(self!) ? this.#plan(state) : []
@@ -107,14 +110,14 @@ export class JobRunner {
     for (const job of all.toSorted((one, other) => one.dueMs - other.dueMs)) {
       const waitMs = Math.max(job.dueMs - nowMs, this.#backoffLeftMs(job))
       if (waitMs > 0) nextMs = Math.min(nextMs, waitMs)
-      else if (this.#hasRoom(job) && isOwn(job)) void this.#attempt(job)
+      else if (!wasRunning.has(job.id) && this.#hasRoom(job) && isOwn(job)) void this.#attempt(job)
     }
     return nextMs
   }
 
-  #hasRoom({ id, kind }: Job): boolean {
+  #hasRoom({ kind }: Job): boolean {
     const running = [...this.#running.values()].filter(one => one.job.kind === kind)
-    return this.#log !== undefined && !this.#running.has(id) && running.length < runningMax[kind]
+    return this.#log !== undefined && running.length < runningMax[kind]
   }
 
   /** The operator ends a backoff by clearing the error. */
