@@ -3,14 +3,16 @@
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { BackupStep } from '../../data/command.ts'
-import { findVolume } from '../../data/lookups.ts'
+import { findIntactVolume, findVolume, recycledNamed } from '../../data/lookups.ts'
 import { backupJobId, reservedVolumes, restoreJobId, volumeById } from '../../data/sites.ts'
 import type {
   BackupJobRecord,
   BackupSchedule,
   ClusterState,
   RestoreJobRecord,
+  VolumeRecord,
 } from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
 import { choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../job.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
@@ -110,10 +112,10 @@ export class Backups {
     return this.#change(volume, target, { step: 'schedule', schedule })
   }
 
-  /** Removes a schedule, and keeps its backups. */
+  /** Removes a schedule, and keeps its backups. The volume may be in the recycle bin. */
   async unschedule(name: string, target: string): Promise<void> {
     const state = await this.#context.cluster.state()
-    const { id } = findVolume(state, name)
+    const { id } = findJobOwner(state, name)
     const job = state.sites.backups.find(one => one.volume === id && one.target === target)
     if (!job?.schedule) {
       throw new ShoalError('not_found', `${name} has no backup schedule for ${target}`, {
@@ -136,7 +138,7 @@ export class Backups {
   async cancel(name: string): Promise<{ cancelled: 'restore' | 'notice' | 'backup' }> {
     const { cluster } = this.#context
     const state = await cluster.state()
-    const { id } = findVolume(state, name)
+    const { id } = findJobOwner(state, name)
     const restore = state.sites.restores.find(one => one.volume === id)
     if (restore) {
       await cluster.propose(restoreStep(id, { step: 'cancel' }))
@@ -299,6 +301,16 @@ export class Backups {
       reservedVolumes(state),
     )
   }
+}
+
+/**
+ * Looks up a volume whose jobs are to be ended. One in the recycle bin is found as `NAME~ID`, and also by
+ * its former name unless another volume has or had that name.
+ */
+function findJobOwner(state: ClusterState, name: string): VolumeRecord {
+  const deleted = recycledNamed(state, name)
+  const isUnambiguous = deleted.length === 1 && !volumeNamed(state, name)
+  return isUnambiguous ? deleted[0]! : findIntactVolume(state, name)
 }
 
 /** Returns the named backup, or else the newest. */

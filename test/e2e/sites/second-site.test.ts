@@ -138,6 +138,29 @@ test('the backups of two clusters under one name are not confused', async () => 
   await b.api.call('backup.restore', restore)
 })
 
+test('a schedule is removed while its volume is in the recycle bin', async () => {
+  const scheduled = async () =>
+    (await a.api.call('backup.status')).backups.filter(one => one.schedule).map(one => one.volume)
+  const scheduleAndDelete = async () => {
+    await createVolume(a.api, 'gone', MiB)
+    await a.run('backup schedule add gone --to nas --every 365d --keep 730d')
+    await a.backUp('gone', 'nas')
+    await a.api.call('volume.delete', { params: { name: 'gone' } })
+  }
+  const remove = (volume: string) =>
+    a.api.call('backup.unschedule', { params: { volume, target: 'nas' } })
+  await scheduleAndDelete()
+  await remove('gone')
+  assert.equal(await scheduled(), [])
+
+  await scheduleAndDelete()
+  await createVolume(a.api, 'gone', MiB)
+  assert.match(await remove('gone').then(String, String), 'has no backup schedule')
+  await remove((await scheduled())[0]!)
+  assert.equal(await scheduled(), [])
+  await a.api.call('backup_target.remove', { params: { name: 'nas' } })
+})
+
 test('send and receive work through the remote API', async () => {
   const access = async (site: Site) => {
     const body = { name: 'admin', role: 'admin', ttl_ms: 3_600_000 } as const
