@@ -2,6 +2,7 @@
 // crate, and ends with the line `N passed, N failed` (followed by `, N skipped` if any were).
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { Background } from './testing/background.ts'
 import { detailTail, line, type Result, summary, withoutSkips } from './testing/result.ts'
 import { allStages, type Stage } from './testing/stages.ts'
 import { includesTier, type Tier } from './testing/tiers.ts'
@@ -71,18 +72,20 @@ async function main(): Promise<void> {
   if (options.fast && options.long)
     exitWithUsageError('--fast and --long exclude each other', 'scripts/test --help')
   const tier = options.fast ? 'fast' : options.long ? 'long' : 'standard'
-  const stages = allStages(root, tier)
+  const results: Result[] = []
+  const report = (outcome: Result) => {
+    const result = process.env.CI ? withoutSkips(outcome) : outcome
+    results.push(result)
+    print(result)
+  }
+  const background = new Background(report)
+  const stages = allStages(root, tier, background)
   if (options.help) return console.log(usage(stages))
 
   process.env.PATH += `:${process.env.CARGO_HOME ?? `${process.env.HOME}/.cargo`}/bin`
-  const results: Result[] = []
-  for (const { stage, filter } of select(options.only, stages, tier)) {
-    for await (const outcome of stage.run(filter)) {
-      const result = process.env.CI ? withoutSkips(outcome) : outcome
-      results.push(result)
-      print(result)
-    }
-  }
+  for (const { stage, filter } of select(options.only, stages, tier))
+    for await (const outcome of stage.run(filter)) report(outcome)
+  await background.finish()
   const ranAny = results.some(result => result.passed + result.failed + result.skipped.length > 0)
   if (!ranAny) console.log('no test matches the filter; *.long.test.ts files need --long')
   console.log(`elapsed: ${Math.round(process.uptime())} s`)

@@ -1,10 +1,11 @@
 // The `rust` stage: builds and lints the workspace, then runs each crate's test programs.
 import { readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
+import type { Background } from './background.ts'
 import { clippyEnv } from './clippy.ts'
 import { runLimited } from './process.ts'
 import { failedOne, type Result, type Skip } from './result.ts'
-import { rustTestArgs, type Tier } from './tiers.ts'
+import { runsInBackground, rustTestArgs, type Tier } from './tiers.ts'
 
 const buildLimitMs = 30 * 60_000
 const programLimitMs = 15 * 60_000
@@ -18,12 +19,13 @@ interface TestProgram {
 /**
  * Yields one result per crate whose name contains `filter`, or one failure if the build or a lint
  * fails. The workspace is built as a whole, because building crate by crate would recompile
- * dependencies with different features.
+ * dependencies with different features. `background` runs and reports the crates that only compute.
  */
 export async function* runCargo(
   root: string,
   tier: Tier,
   filter: string | undefined,
+  background: Background,
 ): AsyncGenerator<Result> {
   const cwd = join(root, 'native')
   // Without --quiet, a progress message could land in the middle of a JSON line.
@@ -43,7 +45,10 @@ export async function* runCargo(
     const testArgs = rustTestArgs(tier, crate)
     if (!testArgs || (filter && !crate.includes(filter))) continue
     const paths = programs.filter(one => one.crate === crate).map(one => one.path)
-    yield await runCrate(join(cwd, 'crates', crate), crate, paths, testArgs)
+    const job = (run: typeof runLimited) =>
+      runCrate(run, join(cwd, 'crates', crate), crate, paths, testArgs)
+    if (runsInBackground(tier, crate)) background.add(job)
+    else yield await job(runLimited)
   }
 }
 
@@ -62,6 +67,7 @@ export function testPrograms(output: string): TestProgram[] {
 }
 
 async function runCrate(
+  runProgram: typeof runLimited,
   cwd: string,
   crate: string,
   programs: string[],
@@ -71,7 +77,7 @@ async function runCrate(
   const env = { ...process.env, CARGO_MANIFEST_DIR: cwd }
   const result: Result = { name, passed: 0, failed: 0, skipped: [], ms: 0, detail: '' }
   for (const program of programs) {
-    const run = await runLimited(program, args, { limitMs: programLimitMs, cwd, env })
+    const run = await runProgram(program, args, { limitMs: programLimitMs, cwd, env })
     const { passed, failed, ignored } = countTests(run.output)
     // A program that crashes or times out prints no summary. Count that as one failure.
     const crashed = run.code !== 0 && failed === 0 ? 1 : 0
@@ -80,7 +86,7 @@ async function runCrate(
     result.skipped.push(...ignored)
     result.ms += run.ms
     result.detail += run.output
-    if (run.timedOut) result.detail += `\nhit its limit of ${programLimitMs / 1000} s`
+    if (run.timedOut) result.detail += `\nhit its time limit after ${Math.round(run.ms / 1000)} s`
   }
   return result
 }

@@ -18,6 +18,8 @@ export interface Limits {
   env?: NodeJS.ProcessEnv
   /** Receives all output so far. After it returns true, the process has five seconds to exit. */
   isDone?: (output: string) => boolean
+  /** Receives the ID of the process, unless it failed to start. */
+  onStart?: (pid: number) => void
 }
 
 const outputCharsMax = 4 * 1024 * 1024
@@ -34,6 +36,7 @@ export function runLimited(command: string, args: string[], limits: Limits): Pro
     detached: true,
     stdio: ['ignore', 'pipe', 'pipe'],
   })
+  if (child.pid !== undefined) limits.onStart?.(child.pid)
   let output = ''
   let timedOut = false
   const expire = () => {

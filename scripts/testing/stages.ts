@@ -3,6 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
+import type { Background } from './background.ts'
 import { runCargo } from './cargo.ts'
 import { buildChecker } from './checker.ts'
 import { clippyEnv } from './clippy.ts'
@@ -42,7 +43,7 @@ const inProcess = { tier: 'fast', limitMs: 3 * minuteMs, concurrency: 2, needsAd
 const realPeers = { tier: 'standard', limitMs: 10 * minuteMs, needsAddon: true } as const
 
 /** Returns all stages, configured for `tier`. `root` is the repository's top directory. */
-export function allStages(root: string, tier: Tier): Stage[] {
+export function allStages(root: string, tier: Tier, background: Background): Stage[] {
   let addon: Promise<Finished> | undefined
   const uvu = (stage: UvuStage): Stage => ({
     name: stage.name,
@@ -62,7 +63,7 @@ export function allStages(root: string, tier: Tier): Stage[] {
     uvu({ ...inProcess, name: 'tidy', path: 'test/tidy.test.ts', needsAddon: false }),
     { name: 'style', tier: 'fast', run: filter => runStyle(root, filter) },
     { name: 'lint', tier: null, run: () => runLints(root) },
-    { name: 'rust', tier: 'fast', run: filter => runCargo(root, tier, filter) },
+    { name: 'rust', tier: 'fast', run: filter => runCargo(root, tier, filter, background) },
     uvu({ ...inProcess, name: 'unit', path: 'test/unit' }),
     uvu({ ...inProcess, name: 'golden', path: 'test/golden' }),
     { name: 'crash', tier: 'long', run: filter => runStateSpaces(root, crashEnumerations, filter) },

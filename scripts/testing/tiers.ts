@@ -19,6 +19,14 @@ export function includesFile(tier: Tier, path: string): boolean {
 /** Crates that the fast tier builds and lints, but does not test. */
 const slowCrates = ['sim']
 
+/** Crates whose tests take long and read no real clock, so that their speed cannot affect them. */
+const simulatedCrates = ['meta', 'sim', 'store']
+
+/** Whether a crate's tests run beside the later stages. Long tests measure latencies, and run alone. */
+export function runsInBackground(tier: Tier, crate: string): boolean {
+  return tier !== 'long' && simulatedCrates.includes(crate)
+}
+
 /**
  * The Rust tests that are too slow for the fast tier, by crate. Each key is a substring of test
  * paths, and its value is the shortest tier that runs those tests.

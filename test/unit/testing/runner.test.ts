@@ -4,8 +4,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { Background } from '../../../scripts/testing/background.ts'
 import { countTests, testPrograms } from '../../../scripts/testing/cargo.ts'
-import { passedOne, summary, withoutSkips } from '../../../scripts/testing/result.ts'
+import {
+  failedOne,
+  passedOne,
+  type Result,
+  summary,
+  withoutSkips,
+} from '../../../scripts/testing/result.ts'
 import { includesFile, includesTier, rustTestArgs } from '../../../scripts/testing/tiers.ts'
 import { runUvuFile, staticFault } from '../../../scripts/testing/uvu-file.ts'
 
@@ -104,6 +111,29 @@ runner('selects only test executables from the build output', () => {
     { crate: 'store', path: '/t/store-1' },
     { crate: 'sim', path: '/t/seeds-2' },
   ])
+})
+
+runner('reports every background job, and stops yielding when asked to finish', async () => {
+  const results: Result[] = []
+  const first = Promise.withResolvers<void>()
+  const background = new Background(result => {
+    results.push(result)
+    first.resolve()
+  })
+  const addPolicyProbe = (name: string) =>
+    background.add(async runProgram => {
+      const probe = ['-c', 'chrt --pid $$; exit 3']
+      const { code, ms, output } = await runProgram('sh', probe, { limitMs: 60_000 })
+      return failedOne(name, ms, `${/SCHED_\w+/.exec(output)} ${code}`)
+    })
+  addPolicyProbe('early')
+  await first.promise
+  addPolicyProbe('late')
+  await background.finish()
+  assert.equal(
+    results.map(one => one.detail),
+    ['SCHED_IDLE 3', 'SCHED_OTHER 3'],
+  )
 })
 
 runner('leaves the skips out of the last line when there are none', () => {
