@@ -1,6 +1,7 @@
 // Runs one uvu test file in its own process and parses its summary. It also fails three mistakes
 // that uvu accepts: a missing `.run()`, a leftover `.only`, and an open handle that prevents exit.
 import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
 
@@ -10,6 +11,14 @@ import { failedOne, type Result } from './result.ts'
 export const skipExitCode = 77
 
 const summaryPattern = /Total:\s+(\d+)\s+Passed:\s+(\d+)\s+Skipped:\s+(\d+)/
+
+/**
+ * Lets the test files share the work of stripping types and compiling. Unlike `NODE_COMPILE_CACHE`, this
+ * option does not reach the programs under test, which have their own cache.
+ */
+const cacheDir = join(import.meta.dirname, '../../node_modules/.cache/tests')
+const enableCache = `import { enableCompileCache } from 'node:module'; enableCompileCache(${JSON.stringify(cacheDir)})`
+const cacheOption = `--import=data:text/javascript,${encodeURIComponent(enableCache)}`
 
 /** A test file to run. `name` labels the result, and `root` is the working directory. */
 export interface UvuFile {
@@ -25,7 +34,7 @@ export interface UvuFile {
 export async function runUvuFile(file: UvuFile): Promise<Result> {
   const fault = staticFault(readFileSync(file.path, 'utf8'))
   if (fault) return failedOne(file.name, 0, fault)
-  const [command, ...args] = [...(file.prefix ?? []), process.execPath, file.path]
+  const [command, ...args] = [...(file.prefix ?? []), process.execPath, cacheOption, file.path]
   const run = await runLimited(command!, args, {
     limitMs: file.limitMs,
     cwd: file.root,
