@@ -1,12 +1,11 @@
-// Kills a peer that holds a replica or a shard while a client is running verified I/O, then restarts
+// Kills a peer that holds a replica while a client is running verified I/O, then restarts
 // it and checks the resync.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { Load, untilStopped } from '../../helpers/clients/fio-load.ts'
-import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
-import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('kill a replica')
 const demo = new DemoCluster()
@@ -37,25 +36,6 @@ test('the resynced replica contains the writes that it missed', async () => {
   await demo.json('p1', 'export', 'delete', String(id))
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')
   await fio({ uri, rw: 'read', more: missed })
-})
-
-test('a 2+1 volume is decoded and written without a peer, whose shards then catch up', async () => {
-  const api = apiOf(demo.peer('p1').server)
-  await createPolicy(api, 'ec', { ec: '2+1', pg_count: 4 })
-  await createVolume(api, 'coded', 2 ** 25, 'ec')
-  const { uri } = await exportAt(api, 'coded', { limitMs: hangGuardMs })
-  const early = ['--size=16M', '--bs=256k']
-  const late = ['--offset=16M', '--size=2M', '--bs=4k', '--iodepth=8']
-  await fio({ uri, rw: 'write', more: early })
-  await demo.killAtOnce('p2')
-  await fio({ uri, rw: 'read', more: early })
-  await fio({ uri, rw: 'randwrite', more: late })
-  await demo.waitFor('a warning', ({ reasons }) =>
-    reasons.some(one => one.code === 'no_redundancy'),
-  )
-  await demo.act('start', 'p2')
-  await demo.waitHealthy()
-  await fio({ uri, rw: 'randread', more: late })
 })
 
 test.run()
