@@ -1,6 +1,6 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
-// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure` or
-// `shared` measures and updates only that part. `--part large-disk` measures a store of `--gib`.
+// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`, `shared`
+// or `second-site` measures and updates only that part. `--part large-disk` measures a store of `--gib`.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -14,6 +14,7 @@ import { dataMemoryPeak, readCosts } from './costs.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
+import { measureSecondSite, siteHeading, withSiteSection } from './second-site.ts'
 import { measureShared, sharedHeading, withSharedSection } from './shared.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
 import { measureLargeDisk, measureStore, type StoreReport } from './store-alone.ts'
@@ -178,6 +179,8 @@ const { values } = parseArgs({
     /** `all`, or one part. The sections of a part that is not measured are preserved. */
     part: { type: 'string', default: 'all' },
     gib: { type: 'string', default: '2048' },
+    /** The size of the mirrored volume. */
+    mib: { type: 'string', default: '1024' },
   },
 })
 const path = join(import.meta.dirname, '../../../docs/internals/performance.md')
@@ -187,9 +190,12 @@ const io = wants('io') ? await bench(seconds) : undefined
 const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefined
 const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
 const shared = wants('shared') ? await measureShared(seconds) : undefined
+const second_site = wants('second-site')
+  ? await measureSecondSite(seconds, Number(values.mib))
+  : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
 const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
-const report = { ...io, snapshots, erasure, shared, ublk, large_disk }
+const report = { ...io, snapshots, erasure, shared, second_site, ublk, large_disk }
 process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
@@ -197,6 +203,7 @@ if (values.doc) {
     snapshotHeading,
     erasureHeading,
     sharedHeading,
+    siteHeading,
     ublkHeading,
     causesHeading,
     comparisonHeading,
@@ -206,5 +213,6 @@ if (values.doc) {
   if (snapshots) page = withSnapshotSection(page, snapshots)
   if (erasure) page = withErasureSection(page, erasure)
   if (shared) page = withSharedSection(page, shared)
+  if (second_site) page = withSiteSection(page, second_site)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
 }
