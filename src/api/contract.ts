@@ -13,6 +13,7 @@ import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
+import { ioLimitRoutes } from './routes/io-limits.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
@@ -38,6 +39,7 @@ export const routes = {
   ...scrubRoutes,
   ...volumeRoutes,
   ...recycleBinRoutes,
+  ...ioLimitRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
   ...mirrorRoutes,

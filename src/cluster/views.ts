@@ -2,6 +2,7 @@
 // policy's replicas. These are pure functions of the cluster state, shared by the services in this
 // folder and by the volume views.
 
+import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import { countUsable } from '../common/shards.ts'
 import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
 import { downDisks } from '../data/presence.ts'
@@ -76,6 +77,8 @@ export interface PolicyView {
   follows_peers: boolean
   /** The value to which `min_in_sync` rises once enough replicas are in sync, if any. */
   deferred_min_in_sync: number | null
+  /** The limits of each volume that has none of its own. */
+  limits: IoLimits
   blocks_per_extent: number
   volumes: number
   state: PolicyState
@@ -160,6 +163,7 @@ export function policyView(
     follows_disks: policy.follows_disks,
     follows_peers: policy.id === state.automatic_policy,
     deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
+    limits: limitsInForce(policy.limits),
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,
     state: currentState,

@@ -1,8 +1,10 @@
 // The operations of the Docker volume plugin, independent of HTTP. The plugin's volumes are those
 // with the label `docker.name`; it neither lists nor removes any other. `server.ts` calls this.
+
 import type { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
+import { parseLimits } from '../common/io-limits.ts'
 import type { Log } from '../common/log.ts'
 import { formatSize } from '../common/units.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
@@ -97,7 +99,14 @@ export class VolumeDriver {
    */
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
-    const options = parseOptions(given)
+    const limits = parseLimits(given)
+    await this.#createIfAbsent(name, parseOptions(given))
+    if (!limits) return
+    const params = { name: this.#cached(name)?.volume ?? name }
+    await this.#init.api.call('volume.limit', { params, body: limits })
+  }
+
+  async #createIfAbsent(name: string, options: VolumeOptions): Promise<void> {
     const state = await this.#refreshFromLeader()
     if (!this.#cached(name)) {
       try {

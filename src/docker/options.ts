@@ -18,7 +18,7 @@ export const fromLabel = 'docker.from'
 /** The file system of a volume that was created without the option `fs`. */
 export const defaultFs: FileSystemType = 'ext4'
 
-const optionNames = ['size', 'fs', 'policy', 'from']
+const optionNames = ['size', 'fs', 'policy', 'from', 'iops-max', 'bandwidth-max']
 const hashLength = 16
 const prefixLengthMax = 40
 

@@ -6,6 +6,7 @@ import { type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
+import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import type { Labels } from '../common/labels.ts'
 import { fullName, parentOf, policiesReadBy } from '../data/lookups.ts'
 import {
@@ -51,6 +52,8 @@ export interface VolumeView {
    * snapshots that clones depend on.
    */
   state: PolicyState | 'deleted' | 'deleting' | 'retained'
+  /** The limits in force, including those that come from the policy. */
+  limits: IoLimits
   /** Whether deleting the volume is refused. */
   protected: boolean
   /** Whether several peers may attach the volume at once. */
@@ -167,6 +170,7 @@ function viewOf(
     redundancy: policy ? redundancyText(policy) : 'unknown',
     conversion: conversionView(state, volume),
     state: isActive(volume) ? stateOf(volume) : deletionState(volume),
+    limits: limitsInForce(volume.limits, policy?.limits),
     protected: volume.protected,
     shared: volume.shared && !volume.is_handing_over,
     handover: volume.is_handing_over,

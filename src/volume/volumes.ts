@@ -2,9 +2,11 @@
 // and turns a refusal into advice for the operator. The API routes call this service.
 
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
+import { findPolicy } from '../cluster/policies/policies.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
+import { type IoLimits, type LimitChanges, limitsInForce } from '../common/io-limits.ts'
 import {
   checkLabelChanges,
   checkLabels,
@@ -261,6 +263,22 @@ export class Volumes {
     const { id } = findVolume(await this.#cluster.state(), name)
     await this.#cluster.propose({ type: 'set_protected', volume: id, protected: isProtected })
     return this.#find(name)
+  }
+
+  /** Changes the limits of a volume. Where it has none, those of its policy apply. */
+  async setLimits(name: string, changes: LimitChanges): Promise<VolumeView> {
+    const volume = findVolume(await this.#cluster.state(), name)
+    const limits = { ...limitsInForce(volume.limits), ...changes }
+    await this.#cluster.propose({ type: 'set_volume_limits', volume: volume.id, limits })
+    return this.#find(name)
+  }
+
+  /** Changes the limits that a policy gives to its volumes, and returns them. */
+  async setDefaultLimits(policyName: string, changes: LimitChanges): Promise<IoLimits> {
+    const policy = findPolicy(await this.#cluster.state(), policyName)
+    const limits = { ...limitsInForce(policy.limits), ...changes }
+    await this.#cluster.propose({ type: 'set_policy_limits', policy: policy.id, limits })
+    return limits
   }
 
   async #find(name: string): Promise<VolumeView> {

@@ -64,6 +64,8 @@ export const endpoints = {
   'volume.restore': 'POST /v1/deleted-volumes/:name/restore',
   'volume.purge': 'DELETE /v1/deleted-volumes/:name',
   'volume.protect': 'POST /v1/volumes/:name/protection',
+  'volume.limit': 'POST /v1/volumes/:name/limits',
+  'policy.limit': 'POST /v1/policies/:name/limits',
   'snapshot.list': 'GET /v1/snapshots',
   'snapshot.show': 'GET /v1/snapshots/:name',
   'snapshot.label': 'POST /v1/snapshots/:name/labels',

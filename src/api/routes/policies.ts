@@ -6,7 +6,17 @@ import { widthMax } from '../../common/erasure-code.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { PolicyCapacitySchema } from './capacity.ts'
-import { Default, DomainLimits, Flag, Labels, Name, Nullable, OrNull, PgCount } from './schemas.ts'
+import {
+  Default,
+  DomainLimits,
+  Flag,
+  Labels,
+  LimitsSchema,
+  Name,
+  Nullable,
+  OrNull,
+  PgCount,
+} from './schemas.ts'
 
 const policyFields = {
   name: Type.String(),
@@ -31,6 +41,7 @@ const policyFields = {
   ),
   follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
   follows_peers: Type.Boolean({ description: 'copies grows to 3 as peers with disks are added' }),
+  limits: LimitsSchema,
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),

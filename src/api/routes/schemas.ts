@@ -108,3 +108,9 @@ export const TaskSchema = Type.Object({
 export function toRemovalOptions(query: { force?: boolean; allow_degraded?: boolean }) {
   return { force: query.force === true, allow_degraded: query.allow_degraded === true }
 }
+
+/** I/O limits; null where there is none. */
+export const LimitsSchema = Type.Object({
+  iops_max: Nullable(Type.Integer({ minimum: 1, description: 'requests per second' })),
+  bandwidth_max: Nullable(Type.Integer({ minimum: 1, description: 'bytes per second' })),
+})

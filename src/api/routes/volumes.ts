@@ -9,6 +9,7 @@ import {
   Default,
   Flag,
   IfAbsent,
+  LimitsSchema,
   listQueryFields,
   Name,
   Nullable,
@@ -84,6 +85,7 @@ export const VolumeSchema = Type.Object({
     description:
       'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots',
   }),
+  limits: LimitsSchema,
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
   handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),

@@ -3,6 +3,7 @@
 
 import type { Reply } from '../../api/contract.ts'
 import { parseErasureCode } from '../../common/erasure-code.ts'
+import { formatLimits, type IoLimits } from '../../common/io-limits.ts'
 import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { capacityFields } from './capacity.ts'
@@ -63,6 +64,7 @@ export function formatVolume(volume: Volume): string {
     ['policy', formatVolumePolicy(volume)],
     ['redundancy', volume.redundancy],
     ['state', volume.state],
+    ...limitFields('limits', volume.limits),
     ...(volume.protected ? [['protected', 'yes'] as const] : []),
     ['block size', String(volume.block_size)],
     ...attachmentFields(volume),
@@ -282,9 +284,15 @@ export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
     ['pgs', formatPgCount(policy)],
     ['extent', formatSizeCell(policy.blocks_per_extent * 4096, false)],
     ['volumes', String(policy.volumes)],
+    ...limitFields('volume limits', policy.limits),
     ['state', policy.state],
     ...('capacity' in policy ? capacityFields(policy.capacity) : []),
   ])
+}
+
+function limitFields(label: string, limits: IoLimits): [string, string][] {
+  const text = formatLimits(limits)
+  return text === '' ? [] : [[label, text]]
 }
 
 function schemeField({ copies, ec, follows_peers }: Policy): [string, string] {

@@ -302,7 +302,8 @@ function withDraft(
   record: NewPolicyRecord,
   rules: Rules & Pick<PolicyRecord, 'follows_disks'>,
 ): ClusterState {
-  const draft = { ...record, ...rules, id: draftId, table_epoch: 0, pgs: [] }
+  const limits = { iops_max: null, bandwidth_max: null }
+  const draft = { ...record, ...rules, id: draftId, table_epoch: 0, limits, pgs: [] }
   return { ...state, policies: [...state.policies, draft] }
 }
 

@@ -3,9 +3,11 @@ import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
+import { limitFlags } from '../../cli/parse/limit-flags.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
 import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { formatLimits, parseLimits } from '../../common/io-limits.ts'
 
 export default class PolicySet extends ChangeCommand {
   static override summary = 'Change the replication or placement rules of a policy'
@@ -28,12 +30,14 @@ export default class PolicySet extends ChangeCommand {
     '<%= config.bin %> policy set fast --class nvme --labels new',
     '<%= config.bin %> policy set default --groups 256',
     '<%= config.bin %> policy set default --groups auto',
+    '<%= config.bin %> policy set bulk --iops-max 2000',
     '<%= config.bin %> policy set default --copies 2 --yes --confirm default',
   ]
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
   static override flags = {
     ...changeFlags,
     ...confirmFlags,
+    ...limitFlags,
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     copies: Flags.integer({ description: 'number of replicas of each block', min: 1, max: 7 }),
     // Accepted only so that the error can explain the alternative.
@@ -92,7 +96,19 @@ export default class PolicySet extends ChangeCommand {
       localize: flags.localize ?? null,
       ...parsePgCount(flags.groups),
     }
-    if (Object.values(change).every(value => value === null))
+    const isUnchanged = Object.values(change).every(value => value === null)
+    const body = parseLimits(flags)
+    if (body) {
+      if (!isUnchanged || flags['dry-run'])
+        throw new ShoalError('usage', 'limits cannot be combined with other options', {
+          next: 'set them in a command of their own',
+        })
+      const params = { name: args.name }
+      const limits = await this.client(flags).call('policy.limit', { params, body })
+      const text = `limits of each volume of ${args.name}: ${formatLimits(limits) || 'none'}`
+      return this.print(flags.json, limits, () => text)
+    }
+    if (isUnchanged)
       throw new ShoalError('usage', 'nothing to set', { next: 'add --help to list the settings' })
     if (!flags['dry-run']) await this.#confirmFewerReplicas(args.name, flags)
     const policySet = { type: 'policy_set' as const, policy: args.name, change }

@@ -2,7 +2,9 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
+import { limitFlags } from '../../cli/parse/limit-flags.ts'
 import { defaults } from '../../common/defaults.ts'
+import { parseLimits } from '../../common/io-limits.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { parseSize } from '../../common/units.ts'
 
@@ -15,6 +17,7 @@ export default class VolumeCreate extends ShoalCommand {
     '<%= config.bin %> volume create db0 --size 100GiB',
     '<%= config.bin %> volume create logs --size 1TiB --policy fast --block-size 4096',
     '<%= config.bin %> volume create gfs --size 1TiB --shared',
+    '<%= config.bin %> volume create batch --size 1TiB --iops-max 5000',
   ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
@@ -36,6 +39,7 @@ export default class VolumeCreate extends ShoalCommand {
       description: 'allow several peers to use the volume at once, for a cluster file system',
       default: false,
     }),
+    ...limitFlags,
     ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with the volume; may be repeated',
@@ -47,7 +51,9 @@ export default class VolumeCreate extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeCreate)
-    const volume = await this.client(flags).call('volume.create', {
+    const limits = parseLimits(flags)
+    const api = this.client(flags)
+    const created = await api.call('volume.create', {
       body: {
         name: args.name,
         size: parseSize(flags.size),
@@ -58,6 +64,8 @@ export default class VolumeCreate extends ShoalCommand {
         if_absent: flags['if-absent'],
       },
     })
+    const params = { name: created.name }
+    const volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
     this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

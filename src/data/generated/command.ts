@@ -18,6 +18,7 @@ import type {
   ExportOwner,
   FailureDomain,
   HeadEpoch,
+  IoLimits,
   JobStatus,
   LayerId,
   LineageId,
@@ -1100,6 +1101,22 @@ export type Command =
       volume: VolumeId
       /** Whether deleting it is rejected. */
       protected: boolean
+    }
+  | {
+      /** Replaces the I/O limits of a volume. */
+      type: 'set_volume_limits'
+      /** The volume to change. */
+      volume: VolumeId
+      /** Where a limit is missing, that of the policy applies. */
+      limits: IoLimits
+    }
+  | {
+      /** Replaces the I/O limits that a policy gives to each of its volumes. */
+      type: 'set_policy_limits'
+      /** The policy to change. */
+      policy: PolicyId
+      /** The new defaults. */
+      limits: IoLimits
     }
   | {
       /**

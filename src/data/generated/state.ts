@@ -660,6 +660,14 @@ export type IncomingPoint = {
   offsets: Array<number | null>
 }
 
+/** The limits that a volume has, or that a policy gives to those of its volumes that lack them. */
+export type IoLimits = {
+  /** Requests per second; not 0. */
+  iops_max: number | null
+  /** Bytes read and written per second; not 0. */
+  bandwidth_max: number | null
+}
+
 /** The failure of a job, for the operator. */
 export type JobError = {
   /** An error code of the API. */
@@ -965,6 +973,8 @@ export type PolicyRecord = {
   algorithm_version: number
   /** The map epoch at which the members of a PG last changed. */
   table_epoch: MapEpoch
+  /** The limits of each volume that has none of its own. */
+  limits: IoLimits
   /**
    * The maximum number of members of one PG per domain of each kind. An entry for the policy's
    * failure domain overrides its default of 1.
@@ -1368,6 +1378,8 @@ export type VolumeRecord = {
   fenced: Array<FencedAttachment>
   /** Metadata by key, set by the operator or a volume driver. */
   labels: { [key in string]: string }
+  /** The limits that override those of the policy. */
+  limits: IoLimits
   /** Whether deleting the volume is refused. */
   protected: boolean
   /**

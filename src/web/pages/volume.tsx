@@ -1,6 +1,8 @@
 // The page of one volume: its redundancy, properties, use, I/O, snapshots and schedules.
+
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
+import { formatLimits } from '../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
@@ -120,6 +122,7 @@ function Properties({ volume }: { volume: Volume }) {
     'Clone of': parent?.snapshot ?? false,
     'Block size': show.size(volume.block_size),
     Shared: volume.shared ? 'Yes' : 'No',
+    Limits: formatLimits(volume.limits) || false,
     Protected: volume.protected ? 'Yes' : 'No',
     Created: showTime(volume.created_at),
   }

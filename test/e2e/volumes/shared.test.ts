@@ -39,6 +39,18 @@ test('three peers write sectors of one block at once, and each reads all of them
   assert.equal([head, attachments.length], ['p1', 3])
 })
 
+test('a limit holds for the requests of all peers together', async () => {
+  await demo.json('p1', 'policy', 'set', 'small', '--iops-max', '10')
+  assert.equal((await show()).limits, { iops_max: 10, bandwidth_max: null })
+  const reads = Array.from({ length: 6 }, () => 'read 0 4k')
+  const startedMs = performance.now()
+  await Promise.all(Object.values(uris).map(uri => qemuIo(uri, ...reads)))
+  // A slow machine only makes this longer. Two requests are the burst.
+  assert.ok(performance.now() - startedMs >= 1_500)
+  await demo.json('p1', 'volume', 'set', 'gfs', '--iops-max', '1000000')
+  assert.is((await show()).limits.iops_max, 1_000_000)
+})
+
 test('a connected client gets no error when the peer of the head is killed', async () => {
   const client = await openClient(uris.p2)
   try {

@@ -34,7 +34,7 @@ function converting(): ClusterState {
   const state = codedCluster('2+1', 6, '1:0 2:1 3:2')
   state.policies.push({ ...makePolicy(2, 'old'), pg_count: 1, pgs: [makePg(0, [4, 5, 6])] })
   const volume = state.volumes[0]!
-  volume.conversion = { phase: 'copying', policy: 2, lineage: 9, pg_count: 1, layer: 9 }
+  volume.conversion = { phase: 'copying', policy: 2, lineage: 9, layer: 9 }
   volume.sweeps.copy.progress.percent = 50
   return state
 }

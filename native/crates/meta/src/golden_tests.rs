@@ -193,6 +193,8 @@ fn later_commands() -> Vec<Command> {
         Command::ExpireVolume { volume },
         Command::SetProtected { volume, protected: true },
         Command::RecordRequests { requests: vec![fixture::request(10, RequestOutcome::Failed)] },
+        Command::SetVolumeLimits { volume, limits: IoLimits { iops_max: Some(5), bandwidth_max: None } },
+        Command::SetPolicyLimits { policy: fixture::POLICY, limits: IoLimits::default() },
     ]
 }
 

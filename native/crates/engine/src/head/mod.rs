@@ -6,6 +6,7 @@
 //!
 //! `Head` owns the life cycle, and passes each event to the part that is responsible for it:
 //!
+//! - `throttle` holds client requests back while the volume exceeds its limits.
 //! - `admission` divides a client request into sub-requests, locks their blocks, and completes the
 //!   request when all of them have finished.
 //! - `write` and `read` run one sub-request. Each of their steps returns a `Next`, which
@@ -31,6 +32,7 @@ mod scheme;
 mod splits;
 mod sub_request;
 mod takeover;
+mod throttle;
 mod write;
 
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, mutant};
@@ -46,6 +48,7 @@ use pg::PgRef;
 use read::{FetchStep, Reader};
 use sub_request::{Next, Owner, Stage, SubRequests, Work};
 use takeover::Takeover;
+use throttle::Throttle;
 use write::{Target, Writer};
 
 pub use api::{
@@ -55,6 +58,7 @@ pub use api::{
 pub use layers::{
     Ancestor, Chain, ChainReport, CutOrder, CutPhase, LostPgs, Placement, Stall, SweepTask,
 };
+pub use throttle::RateLimits;
 
 /// After the takeover, the PGs are checked only once in this many ticks, because only a view can be
 /// missing.
@@ -73,6 +77,7 @@ pub struct Head {
     alarm: Alarm,
     cx: Context,
     subs: SubRequests,
+    throttle: Throttle,
     admission: Admission,
     writer: Writer,
     reader: Reader,
@@ -98,6 +103,7 @@ impl Head {
             announced: false,
             close_deadline_us: u64::MAX,
             alarm: Alarm::default(),
+            throttle: Throttle::new(config.chain.limits),
             cx: Context::new(config),
             subs: SubRequests::default(),
             admission: Admission::default(),
@@ -123,6 +129,7 @@ impl Head {
             self.handle_after_stop(event);
         } else {
             self.dispatch(event);
+            self.release_throttled();
             self.run_ready_work();
         }
         self.set_alarm();
@@ -188,7 +195,23 @@ impl Head {
     fn on_request(&mut self, op_id: u64, op: ClientOp) {
         if self.phase == HeadPhase::Closing {
             self.cx.env.refuse(op_id, ClientError::Closed);
-        } else {
+        } else if let Some(op) = self.throttle.hold(op_id, op) {
+            self.admit(op_id, op);
+        }
+    }
+
+    /// Admits the throttled requests whose turn has come. A release waits for all requests, and a
+    /// snapshot of a shared volume for all writes, so the limits are lifted during either.
+    fn release_throttled(&mut self) {
+        while self.throttle.has_requests() {
+            let is_lifted =
+                self.phase == HeadPhase::Closing || self.cx.layers.chain().cut.is_some();
+            let next = if is_lifted {
+                self.throttle.release_free()
+            } else {
+                self.throttle.release_due(self.cx.env.now_us)
+            };
+            let Some((op_id, op)) = next else { return };
             self.admit(op_id, op);
         }
     }
@@ -512,6 +535,7 @@ impl Head {
 impl Head {
     /// Applies a new chain together with the views of the same cluster state (rule S9).
     fn on_chain(&mut self, chain: Chain, views: Vec<PgView>) {
+        self.throttle.set_limits(chain.limits);
         let old = self.cx.layers.replace_chain(chain);
         self.follow_placement();
         let (subs, cx) = (&mut self.subs, &mut self.cx);
@@ -703,6 +727,7 @@ impl Head {
     /// Returns whether anything may have to be retried, reported or timed out.
     fn is_waiting(&self) -> bool {
         self.admission.len() > 0
+            || self.throttle.has_requests()
             || self.cx.links.has_outstanding()
             || self.writer.has_retries()
             || self.reader.is_waiting()
@@ -768,6 +793,7 @@ impl Head {
     fn fail_all(&mut self, error: ClientError) {
         self.admission.fail_all(error, &mut self.cx.env);
         self.drain.fail_all(error, &mut self.cx.env);
+        self.throttle.fail_all(error, &mut self.cx.env);
         self.cx.links.forget_all();
         self.cx.layers.drop_orders();
         self.cutter = Cutter::default();

@@ -9,5 +9,6 @@ mod roll_forward;
 mod shards;
 mod space;
 mod sweep;
+mod throttle;
 mod timeouts;
 mod trace;

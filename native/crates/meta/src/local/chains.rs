@@ -49,6 +49,12 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         sweep: state.permitted_sweep(volume),
         is_draining: matches!(volume.conversion, Some(Conversion::Draining { .. })),
         placement: Some((own, policy.min_in_sync.into())),
+        // Readers serve backups and mirrors, which have their own limits.
+        limits: if volume.reader.is_some() {
+            Default::default()
+        } else {
+            volume.limits.or(policy.limits)
+        },
         lost: state.losses().of(volume.lineage),
         readable,
         ancestors,

@@ -20,11 +20,11 @@ use crate::state::command_table::commands;
 use crate::state::{
     Address, AttachOptions, BackupStep, BackupTarget, BlockRange, CancellableTask,
     CertificateRequest, ClassRule, CloneOptions, Domains, Endpoint, ExportOwner, FailureDomain,
-    FenceReason, HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, MirrorSettings,
-    MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy, NewSnapshot, NewerState, PausableTask,
-    ReadMode, Redundancy, Remote, RemovalReason, RequestReport, RestoreSource, RestoreStep, Role,
-    Rules, Schedule, ScrubResult, Settings, Severity, StepKind, TableDelta, TakeBasis, Target,
-    TokenScope, Via, VolumeCopy,
+    FenceReason, HeldLayers, InSyncItem, IoLimits, JoinItem, LayerReport, MemberState,
+    MirrorSettings, MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy, NewSnapshot,
+    NewerState, PausableTask, ReadMode, Redundancy, Remote, RemovalReason, RequestReport,
+    RestoreSource, RestoreStep, Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind,
+    TableDelta, TakeBasis, Target, TokenScope, Via, VolumeCopy,
 };
 
 commands! {
@@ -876,6 +876,22 @@ commands! {
         /// The reports, oldest first.
         requests: Vec<RequestReport>,
     } => cluster.record_requests(requests);
+
+    /// Replaces the I/O limits of a volume.
+    103 => SetVolumeLimits {
+        /// The volume to change.
+        volume: VolumeId,
+        /// Where a limit is missing, that of the policy applies.
+        limits: IoLimits,
+    } => cluster.set_volume_limits(*volume, *limits);
+
+    /// Replaces the I/O limits that a policy gives to each of its volumes.
+    104 => SetPolicyLimits {
+        /// The policy to change.
+        policy: PolicyId,
+        /// The new defaults.
+        limits: IoLimits,
+    } => cluster.set_policy_limits(*policy, *limits);
 
     /// Records that a peer has a newer state than the one that the cluster was recovered from (rule 38).
     117 => ReportNewerState {

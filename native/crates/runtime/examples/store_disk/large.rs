@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use shoal_store::Budget;
 use shoal_types::checksum::block_crc;
+use shoal_types::rng::SeededRng;
 use shoal_types::{BLOCK_BYTES, Body, LayerId, PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
 
 use crate::bench::{BLOCKS_PER_EXTENT, Bench, LAYER, PGS, VOLUME, pg_of};
@@ -147,11 +148,13 @@ fn reads(bench: &mut Bench, blocks: u64) {
     let crc_reads = bench.store.stats().crc_reads - before.crc_reads;
     print("checksum_reads_per_128_kib", crc_reads as f64 / COUNT as f64);
 
+    // The sequence that aged the store would find its blocks in the overlay, and read no page.
+    let mut rng = SeededRng::new(2);
     let full = bench.store.budget();
     let index_bytes = before.memory.index + before.index_bytes / 10;
     bench.store.set_budget(Budget { index_bytes, ..full });
     let mut random = |count: u64| {
-        let blocks: Vec<u64> = (0..count).map(|_| bench.next_random() % blocks).collect();
+        let blocks: Vec<u64> = (0..count).map(|_| rng.below(blocks)).collect();
         let ops: Vec<_> = blocks.into_iter().map(|block| bench.read(block, 1)).collect();
         let before = bench.store.stats().index_reads;
         let seconds = run(bench, ops);

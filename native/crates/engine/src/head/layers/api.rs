@@ -7,6 +7,8 @@ use shoal_types::{
     BLOCK_BYTES, ChainEpoch, LayerId, LayerSet, Layout, LineageId, PolicyId, SnapshotId, VolumeId,
 };
 
+use crate::head::RateLimits;
+
 /// The layers that a head serves, as of one cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
@@ -35,6 +37,8 @@ pub struct Chain {
     /// Where the volume's own layers are stored, and that policy's `min_in_sync`. If this differs from
     /// the head's placement, the change of policy has been committed. `None` keeps the placement.
     pub placement: Option<(Placement, u32)>,
+    /// The limits of the clients' requests.
+    pub limits: RateLimits,
 }
 
 impl Chain {
@@ -51,6 +55,7 @@ impl Chain {
             sweep: None,
             is_draining: false,
             placement: None,
+            limits: RateLimits::default(),
         }
     }
 }

@@ -110,6 +110,7 @@ impl ClusterState {
             fencing: Vec::new(),
             fenced: Vec::new(),
             labels: BTreeMap::new(),
+            limits: Default::default(),
             protected: false,
             recycled: None,
             keeps_snapshots: false,

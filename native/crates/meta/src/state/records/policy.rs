@@ -7,7 +7,7 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::state::limits::{EXTENT_BLOCKS_MAX, PG_COUNT_MAX, REPLICAS_MAX};
-use crate::state::{DiskClass, Fault, Kind, Rejection, check_name};
+use crate::state::{DiskClass, Fault, IoLimits, Kind, Rejection, check_name};
 
 /// Determines how volumes are protected and where they are placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -35,6 +35,9 @@ pub struct Policy {
     pub algorithm_version: u32,
     /// The map epoch at which the members of a PG last changed.
     pub table_epoch: MapEpoch,
+    /// The limits of each volume that has none of its own.
+    #[serde(default)]
+    pub limits: IoLimits,
 }
 
 /// A policy that is about to be created.
@@ -188,6 +191,7 @@ impl NewPolicy {
             pg_count: self.pg_count,
             algorithm_version: self.algorithm_version,
             table_epoch: epoch,
+            limits: IoLimits::default(),
         }
     }
 }
@@ -212,6 +216,7 @@ codec_struct!(Policy {
     pg_count,
     algorithm_version,
     table_epoch,
+    limits,
 });
 codec_struct!(NewPolicy {
     name,

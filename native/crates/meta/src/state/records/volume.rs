@@ -9,7 +9,7 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{Hex, ProcessNonce};
-use crate::state::{Forwarder, LayerTree, Parent, Schedule, SweepStatus, Sweeps};
+use crate::state::{Forwarder, IoLimits, LayerTree, Parent, Schedule, SweepStatus, Sweeps};
 
 /// A volume, the tombstone of a deleted one, or the reader of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -66,6 +66,9 @@ pub struct Volume {
     pub fenced: Vec<Fenced>,
     /// Metadata by key, set by the operator or a volume driver.
     pub labels: BTreeMap<String, String>,
+    /// The limits that override those of the policy.
+    #[serde(default)]
+    pub limits: IoLimits,
     /// Whether deleting the volume is refused.
     pub protected: bool,
     /// Set while the volume is in the recycle bin. It is still active, so its data keeps its
@@ -371,6 +374,7 @@ codec_struct!(Volume {
     fencing,
     fenced,
     labels,
+    limits,
     protected,
     recycled,
     keeps_snapshots,

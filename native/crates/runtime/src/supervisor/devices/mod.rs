@@ -449,6 +449,7 @@ mod tests {
             shared: false,
             attachments: vec![Attachment::new(peer, generation, via)],
             forwarders: vec![],
+            limits: Default::default(),
             protected: false,
             recycled: None,
             keeps_snapshots: false,

@@ -1,0 +1,96 @@
+//! Holds client requests back to keep a volume within its limits
+//! (`docs/decisions/0037-the-head-enforces-limits.md`).
+//!
+//! Requests wait here in arrival order, before they have a lock or a version. The head's ticks
+//! release them; a tick is shorter than the burst, so no capacity is lost between two.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU64;
+
+use super::api::{ClientError, ClientOp};
+use super::context::Env;
+
+/// The time for which an idle volume saves up its rate, in nanoseconds.
+const BURST_NS: u64 = 100_000_000;
+
+/// The highest rates at which a head accepts requests. `None` is unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RateLimits {
+    /// Requests per second. A discard is one request, and a flush is free.
+    pub iops: Option<NonZeroU64>,
+    /// Bytes read and written per second.
+    pub bandwidth: Option<NonZeroU64>,
+}
+
+/// The requests that wait for their turn, each with its ID.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Throttle {
+    limits: RateLimits,
+    requests: TokenBucket,
+    bytes: TokenBucket,
+    waiting: VecDeque<(u64, ClientOp)>,
+}
+
+/// A token bucket that admits any amount unless it is in debt.
+#[derive(Clone, Copy, Debug, Default)]
+struct TokenBucket {
+    /// When everything that was taken has been paid for, in nanoseconds.
+    paid_at_ns: u64,
+}
+
+impl TokenBucket {
+    fn take(&mut self, amount: u64, rate: Option<NonZeroU64>, now_ns: u64) {
+        let Some(rate) = rate else { return };
+        let cost_ns = amount.saturating_mul(1_000_000_000).div_ceil(rate.get());
+        self.paid_at_ns =
+            self.paid_at_ns.max(now_ns.saturating_sub(BURST_NS)).saturating_add(cost_ns);
+    }
+}
+
+impl Throttle {
+    pub(super) fn new(limits: RateLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
+    /// Changes the limits. The debt under the old ones is forgiven, so the change applies at once.
+    pub(super) fn set_limits(&mut self, limits: RateLimits) {
+        if limits != self.limits {
+            *self = Self { waiting: std::mem::take(&mut self.waiting), ..Self::new(limits) };
+        }
+    }
+
+    /// Queues a new request of a limited volume. Otherwise it returns the request, for the caller to admit.
+    pub(super) fn hold(&mut self, op_id: u64, op: ClientOp) -> Option<ClientOp> {
+        let is_unlimited = self.limits == RateLimits::default() && self.waiting.is_empty();
+        if is_unlimited || matches!(op, ClientOp::Flush) {
+            return Some(op);
+        }
+        self.waiting.push_back((op_id, op));
+        None
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Returns the oldest request if its turn has come, and charges for it.
+    pub(super) fn release_due(&mut self, now_us: u64) -> Option<(u64, ClientOp)> {
+        let now_ns = now_us.saturating_mul(1000);
+        if self.requests.paid_at_ns.max(self.bytes.paid_at_ns) > now_ns {
+            return None;
+        }
+        let (op_id, op) = self.waiting.pop_front()?;
+        self.requests.take(1, self.limits.iops, now_ns);
+        self.bytes.take(op.data_bytes(), self.limits.bandwidth, now_ns);
+        Some((op_id, op))
+    }
+
+    /// Returns the oldest request without charging for it.
+    pub(super) fn release_free(&mut self) -> Option<(u64, ClientOp)> {
+        self.waiting.pop_front()
+    }
+
+    pub(super) fn fail_all(&mut self, error: ClientError, env: &mut Env) {
+        self.waiting.drain(..).for_each(|(op_id, _)| env.refuse(op_id, error));
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests of the limits of a volume's requests.
+
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use shoal_engine::head::*;
+use shoal_types::*;
+
+use super::harness::*;
+
+fn set_limits(harness: &mut Harness, iops: u64, bandwidth: u64, cut: Option<CutOrder>) {
+    let limits = RateLimits { iops: NonZeroU64::new(iops), bandwidth: NonZeroU64::new(bandwidth) };
+    let chain = Box::new(Chain { limits, cut, ..Chain::flat(LAYER) });
+    harness.event(HeadEvent::Chain { chain, views: vec![] });
+}
+
+/// Keeps `depth` writes of `blocks` in flight for ten seconds, with ticks only when the head asks for
+/// them. Returns how many complete per second.
+fn rate(iops: u64, bandwidth: u64, depth: u64, blocks: u64) -> u64 {
+    let mut harness = Harness::active(ReadMode::Lease);
+    set_limits(&mut harness, iops, bandwidth, None);
+    let (data, mut submitted) = (Bytes::from(vec![1; blocks as usize * 4096]), 0);
+    while harness.now_us < 10_000_000 {
+        while submitted < harness.done.len() as u64 + depth {
+            let offset = submitted * blocks % 64 * 4096;
+            harness.request(submitted, ClientOp::Write { offset, data: data.clone() });
+            submitted += 1;
+        }
+        harness.sent.retain(|(.., request)| written(request).is_some());
+        if harness.sent.is_empty() {
+            let due_us = harness.head.next_deadline_us().expect("waiting requests need a tick");
+            harness.advance(due_us - harness.now_us);
+        }
+        harness.answer_all(written);
+    }
+    assert!(harness.done.iter().all(|(_, result)| result.is_ok()));
+    harness.done.len() as u64 / 10
+}
+
+#[test]
+fn the_lower_of_the_two_limits_determines_the_rate() {
+    for (iops, bandwidth, depth, blocks, expected) in [
+        (500, 0, 1, 1, 500),
+        (500, 0, 32, 1, 500),
+        (500, 100 * 4096, 8, 1, 100),
+        (50, 100 * 4096, 8, 1, 50),
+        (0, 100 * 4096, 2, 32, 3),
+    ] {
+        let found = rate(iops, bandwidth, depth, blocks);
+        assert!(
+            found.abs_diff(expected) <= expected / 50,
+            "{found} instead of {expected} per second"
+        );
+    }
+}
+
+/// Returns a head that has completed one write, and holds three back for a second each.
+fn throttled() -> Harness {
+    let mut harness = Harness::active(ReadMode::Lease);
+    set_limits(&mut harness, 1, 0, None);
+    (0..4).for_each(|id| harness.write(id, id, 1));
+    harness.answer_all(written);
+    assert_eq!(harness.done.len(), 1);
+    harness
+}
+
+#[test]
+fn a_flush_is_not_held_back() {
+    let mut harness = throttled();
+    harness.request(9, ClientOp::Flush);
+    assert_eq!(harness.done.last().map(|(id, _)| *id), Some(9));
+}
+
+#[test]
+fn waiting_requests_start_when_the_limit_ends_or_something_depends_on_them() {
+    let cut = CutOrder { group: SnapshotId(1), layer: LAYER, phase: CutPhase::Cut };
+    let events: [&dyn Fn(&mut Harness); 3] = [
+        &|harness| set_limits(harness, 0, 0, None),
+        &|harness| set_limits(harness, 1, 0, Some(cut)),
+        &|harness| harness.event(HeadEvent::Close { deadline_us: 100 }),
+    ];
+    for event in events {
+        let mut harness = throttled();
+        event(&mut harness);
+        harness.answer_all(written);
+        assert_eq!(harness.done.iter().filter(|(_, result)| result.is_ok()).count(), 4);
+    }
+}
+
+#[test]
+fn a_fenced_head_fails_its_waiting_requests() {
+    let mut harness = throttled();
+    harness.event(HeadEvent::Revoked);
+    let failed =
+        harness.done.iter().filter(|(_, result)| matches!(result, Err(ClientError::Fenced)));
+    assert_eq!(failed.count(), 3);
+}

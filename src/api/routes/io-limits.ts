@@ -1,0 +1,38 @@
+// The API routes that limit the I/O of volumes. A token that is confined to some volumes cannot use
+// them, because it could lift the limits that its policy gives it.
+import { Type } from 'typebox'
+import { define } from '../route.ts'
+import { LimitsSchema, Name } from './schemas.ts'
+import { VolumeSchema } from './volumes.ts'
+
+const LimitChangesSchema = Type.Partial(LimitsSchema, {
+  description: 'null removes a limit; one that is not named stays',
+})
+
+const ByName = Type.Object({ name: Name })
+
+/** The routes of the I/O limits. */
+export const ioLimitRoutes = {
+  'volume.limit': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/limits',
+      role: 'operator',
+      summary: 'Limit the requests and bytes per second of a volume',
+      params: ByName,
+      body: LimitChangesSchema,
+      reply: VolumeSchema,
+    },
+    ({ services, params, body }) => services.volumes.setLimits(params.name, body),
+  ),
+  'policy.limit': define(
+    {
+      endpoint: 'POST /v1/policies/:name/limits',
+      role: 'admin',
+      summary: 'Set the limits of each volume of a policy that has none of its own',
+      params: ByName,
+      body: LimitChangesSchema,
+      reply: LimitsSchema,
+    },
+    ({ services, params, body }) => services.volumes.setDefaultLimits(params.name, body),
+  ),
+}
