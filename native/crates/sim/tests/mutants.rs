@@ -118,7 +118,7 @@ const DETECTED_WITHOUT_VERIFICATION: &[(Mutant, u64)] = &[
     (Mutant::RefusedWriteAccepted, 956),
     (Mutant::GrantBeforeState, 750),
     (Mutant::StaleReplicaTrusted, 49),
-    (Mutant::EvictionWithoutProbe, 374),
+    (Mutant::EvictionWithoutProbe, 1526),
     (Mutant::ReformattedStoreAdmitted, 2),
 ];
 
