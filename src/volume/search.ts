@@ -5,9 +5,16 @@ import type { StatsView } from '../cluster/stats/stats-view.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import type { Clock } from '../common/clock.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { type ClusterState, hasData, type VolumeRecord } from '../data/state.ts'
+import { fullName, parentOf } from '../data/lookups.ts'
+import {
+  type ClusterState,
+  hasData,
+  peerName,
+  policyName,
+  type VolumeRecord,
+} from '../data/state.ts'
 import type { MeasureVolumes } from './usage.ts'
-import { type VolumeView, volumeViews } from './volume-view.ts'
+import { type StateOf, type VolumeView, volumeStates } from './volume-view.ts'
 
 /** The columns by which the volumes can be sorted. */
 export const sortKeys = ['name', 'state', 'size', 'used', 'iops', 'throughput', 'deleted'] as const
@@ -44,8 +51,6 @@ export interface VolumeSearchInit {
   recentIo: () => Promise<StatsView>
 }
 
-type Entry = { record: VolumeRecord; view: VolumeView }
-
 /** How long the usage of a volume on the page counts as current. */
 const usageMs = 10_000
 /** How long a request waits for measurements. Later ones appear in the next reply. */
@@ -76,53 +81,58 @@ export class VolumeSearch {
   /** Returns the page, the number of matches, and how many of them have never been measured. */
   async find(query: SearchQuery) {
     const state = await this.#cluster.state(stateAgeMsMax)
-    const matches = this.#matches(state, query)
-    const isInUse = matches.some(({ record }) => record.attachments.length > 0)
+    const stateOf = volumeStates(state, this.#init.presenceOf)
+    const matches = this.#matches(state, stateOf, query)
+    const isInUse = matches.some(one => one.attachments.length > 0)
     const [stats] = await Promise.all([
       isInUse ? this.#init.recentIo() : null,
       query.sort === 'used' && this.#briefly(this.#measureAll(state)),
     ])
     const io = new Map(stats?.volumes.map(one => [one.name, one]))
-    const rows = matches.map(entry => ({ entry, row: this.#rowOf(entry, io) }))
-    const sign = query.descending ? -1 : 1
-    if (query.sort !== 'name')
-      rows.sort((a, b) => sign * (keyOf(a.row, query) - keyOf(b.row, query)))
-    else if (query.descending) rows.reverse()
-    const page = rows.slice(query.offset, query.offset + query.limit).map(one => one.entry)
-    const records = page.map(one => one.record)
-    await this.#briefly(this.#measure(state, records))
-    const isUnmeasured = ({ record }: Entry) => hasData(record) && !this.#usage.has(record.id)
+    const rowOf = (record: VolumeRecord) => this.#rowOf(state, record, stateOf(record), io)
+    const page = inOrder(matches, query, rowOf).slice(query.offset, query.offset + query.limit)
+    await this.#briefly(this.#measure(state, page))
     return {
       matches: matches.length,
-      unmeasured: matches.filter(isUnmeasured).length,
-      volumes: page.map(entry => this.#rowOf(entry, io)),
+      unmeasured: matches.filter(one => hasData(one) && !this.#usage.has(one.id)).length,
+      volumes: page.map(rowOf),
     }
   }
 
-  #matches(state: ClusterState, { match, deleted, parent }: SearchQuery): Entry[] {
+  /** Returns the matching volumes by name. It builds no `VolumeView`, which takes 0.1 s for 10,000. */
+  #matches(state: ClusterState, stateOf: StateOf, { match, deleted, parent }: SearchQuery) {
     if (this.#sorted?.volumes !== state.volumes) {
       const byName = state.volumes.toSorted((a, b) => collator.compare(a.name, b.name))
       this.#sorted = { volumes: state.volumes, byName }
     }
-    const records = this.#sorted.byName.filter(one => (one.recycled !== null) === deleted)
-    const views = volumeViews(state, this.#init.presenceOf, new Map(), records)
     const words = match.toLowerCase().split(/\s+/).filter(Boolean)
-    const isMatch = ({ view }: Entry) =>
-      (parent === undefined || view.parent?.snapshot === parent) &&
-      words.every(word => searchText(view).includes(word))
-    return records.map((record, i) => ({ record, view: views[i]! })).filter(isMatch)
+    const hasWords = (record: VolumeRecord) => {
+      const text = searchText(state, record, stateOf(record))
+      return words.every(word => text.includes(word))
+    }
+    return this.#sorted.byName.filter(
+      one =>
+        (one.recycled !== null) === deleted &&
+        (parent === undefined || parentName(state, one) === parent) &&
+        (words.length === 0 || hasWords(one)),
+    )
   }
 
-  #rowOf({ record, view }: Entry, io: Map<string, StatsView['volumes'][number]>): VolumeRow {
-    const rates = io.get(view.name)
+  #rowOf(
+    cluster: ClusterState,
+    record: VolumeRecord,
+    state: VolumeView['state'],
+    io: Map<string, StatsView['volumes'][number]>,
+  ): VolumeRow {
+    const rates = io.get(record.name)
     return {
-      name: view.name,
-      state: view.state,
-      size: view.size,
-      used: this.#usage.get(view.id)?.used?.bytes ?? null,
-      policy: view.policy,
-      protected: view.protected,
-      peers: view.attachments.map(one => one.peer),
+      name: record.name,
+      state,
+      size: record.size_bytes,
+      used: this.#usage.get(record.id)?.used?.bytes ?? null,
+      policy: policyName(cluster, record.policy),
+      protected: record.protected,
+      peers: peersOf(cluster, record),
       iops: rates ? Math.round(rates.read.iops + rates.write.iops) : null,
       throughput: rates ? rates.read.bytes_per_second + rates.write.bytes_per_second : null,
       deleted_ms: record.recycled?.deleted_ms ?? null,
@@ -167,22 +177,41 @@ export class VolumeSearch {
   }
 }
 
-function searchText({ name, policy, state, attachments, parent, labels }: VolumeView): string {
-  const pairs = Object.entries(labels).map(pair => pair.join('='))
+function peersOf(cluster: ClusterState, { attachments }: VolumeRecord): string[] {
+  return attachments.map(one => peerName(cluster, one.peer))
+}
+
+function parentName(cluster: ClusterState, record: VolumeRecord): string | null {
+  const parent = parentOf(cluster, record)
+  return parent && fullName(parent)
+}
+
+function searchText(cluster: ClusterState, record: VolumeRecord, state: string): string {
   const words = [
-    name,
-    policy,
+    record.name,
+    policyName(cluster, record.policy),
     state,
-    parent?.snapshot,
-    ...attachments.map(one => one.peer),
-    ...pairs,
+    parentName(cluster, record),
+    ...peersOf(cluster, record),
+    ...Object.entries(record.labels).map(pair => pair.join('=')),
   ]
   return words.join(' ').toLowerCase()
 }
 
+/** Sorts volumes that are in the order of their names, which then breaks the ties. */
+function inOrder(
+  byName: VolumeRecord[],
+  { sort, descending }: SearchQuery,
+  rowOf: (record: VolumeRecord) => VolumeRow,
+): VolumeRecord[] {
+  if (sort === 'name') return descending ? byName.toReversed() : byName
+  const sign = descending ? -1 : 1
+  const keyed = byName.map(record => ({ record, key: sign * keyOf(rowOf(record), sort) }))
+  return keyed.sort((a, b) => a.key - b.key).map(one => one.record)
+}
+
 /** An unknown value sorts below zero. */
-function keyOf(row: VolumeRow, { sort }: SearchQuery): number {
+function keyOf(row: VolumeRow, sort: Exclude<SearchQuery['sort'], 'name'>): number {
   if (sort === 'state') return statesWorstFirst.indexOf(row.state) >>> 0
-  if (sort === 'deleted') return row.deleted_ms ?? -1
-  return sort === 'name' ? 0 : (row[sort] ?? -1)
+  return (sort === 'deleted' ? row.deleted_ms : row[sort]) ?? -1
 }

@@ -111,7 +111,7 @@ export function volumeViews(
   usage: ReadonlyMap<number, Used> = new Map(),
   listed: readonly VolumeRecord[] = state.volumes.filter(volume => !volume.recycled),
 ): VolumeView[] {
-  const stateOf = statesOf(state, state.policies, presenceOf)
+  const stateOf = volumeStates(state, presenceOf)
   return listed.map(volume => viewOf(state, volume, usage.get(volume.id) ?? null, stateOf))
 }
 
@@ -123,20 +123,27 @@ export function volumeView(
   presenceOf: PresenceOf,
 ): VolumeView {
   const policies = state.policies.filter(one => policiesReadBy(state, volume).includes(one.id))
-  return viewOf(state, volume, used, statesOf(state, policies, presenceOf))
+  return viewOf(state, volume, used, volumeStates(state, presenceOf, policies))
 }
 
-type StateOf = (volume: VolumeRecord) => PolicyState
+/** Returns the state that a volume's view shows. */
+export type StateOf = (volume: VolumeRecord) => VolumeView['state']
 
-function statesOf(state: ClusterState, policies: PolicyRecord[], presenceOf: PresenceOf): StateOf {
+/** Scans the PGs of `policies` once. The result is valid for the volumes that read only from those. */
+export function volumeStates(
+  state: ClusterState,
+  presenceOf: PresenceOf,
+  policies: PolicyRecord[] = state.policies,
+): StateOf {
   const states = new Map(
     policies.map(one => [one.id, effectivePolicyState(state, one, presenceOf)]),
   )
   const cutOff = cutOffVolumes(state)
-  return volume =>
-    cutOff.has(volume.id)
-      ? 'blocked'
-      : worstState(policiesReadBy(state, volume).map(id => states.get(id) ?? 'empty'))
+  return volume => {
+    if (!isActive(volume)) return deletionState(volume)
+    if (cutOff.has(volume.id)) return 'blocked'
+    return worstState(policiesReadBy(state, volume).map(id => states.get(id) ?? 'empty'))
+  }
 }
 
 function viewOf(
@@ -166,7 +173,7 @@ function viewOf(
     policy: policyName(state, volume.policy),
     redundancy: policy ? redundancyText(policy) : 'unknown',
     conversion: conversionView(state, volume),
-    state: isActive(volume) ? stateOf(volume) : deletionState(volume),
+    state: stateOf(volume),
     protected: volume.protected,
     shared: volume.shared && !volume.is_handing_over,
     handover: volume.is_handing_over,
