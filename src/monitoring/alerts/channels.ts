@@ -92,14 +92,17 @@ async function sendMail(
   const auth = loginOf(url)!
   const secure = url.protocol === 'smtps:'
   const isLoopback = /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)
+  // A password crosses the network only to a verified server. Otherwise TLS is opportunistic
+  // (RFC 7435): most relays have a self-signed certificate, and plain text would be accepted too.
+  const isVerified = secure || (auth.user !== '' && !isLoopback)
   const transport = createTransport({
     host: url.hostname.replace(/^\[|\]$/g, ''),
     port: Number(url.port) || (secure ? 465 : auth.user ? 587 : 25),
     secure,
     ...(auth.user ? { auth } : {}),
-    // A password never crosses the network unencrypted. A local relay rarely has a valid certificate.
-    requireTLS: auth.user !== '' && !isLoopback,
-    ignoreTLS: isLoopback,
+    requireTLS: isVerified,
+    opportunisticTLS: !isVerified,
+    tls: { rejectUnauthorized: isVerified },
     connectionTimeout: timeoutMs,
     greetingTimeout: timeoutMs,
     socketTimeout: timeoutMs,
@@ -122,8 +125,12 @@ function describeFailure(
   error: Error & { responseCode?: number; code?: unknown },
   url: URL,
 ): string {
+  if (error.responseCode && error.code === 'ETLS')
+    return 'the server refused STARTTLS, without which the password is not sent'
   if (error.responseCode) return `the server replied with SMTP status ${error.responseCode}`
   if (error.name === 'TimeoutError') return `no reply within ${timeoutMs / 1000} s`
+  if (url.protocol === 'smtps:' && error.message.includes('wrong version number'))
+    return 'this port does not use implicit TLS; use smtp:// instead of smtps://'
   const cause = (error.cause ?? error) as typeof error
   let text = 'response' in cause ? 'the reply of the server is not valid' : cause.message
   for (const secret of [url.password, loginOf(url)?.pass, url.pathname.slice(1), url.search])
