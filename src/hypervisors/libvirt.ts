@@ -7,8 +7,10 @@ import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName } from '../common/names.ts'
+import { findHolders } from '../mount/holders.ts'
+import { withLock } from '../mount/lock.ts'
 import { outageCodes, retry } from '../mount/mounter.ts'
-import { parseXml, select, textAt } from './xml.ts'
+import { type Element, parseXml, select, textAt } from './xml.ts'
 
 const domainLabel = 'libvirt.domain'
 /** libvirt starts its autostart domains once, perhaps before the other peers have booted. */
@@ -30,7 +32,8 @@ export interface Domain {
 /** Finds the disks that are a link in `linkDir`, or an export on a socket of its own. */
 export function parseDomain(xml: string, linkDir: string): Domain {
   const domain = parseXml(xml, 'domain')
-  const disks = select(domain, 'devices/disk/source').flatMap((source): DomainDisk[] => {
+  const sources = select(domain, 'devices/disk').flatMap(sourcesOf)
+  const disks = sources.flatMap((source): DomainDisk[] => {
     const device = source.getAttribute('dev') ?? ''
     if (dirname(device) === linkDir) return [{ volume: basename(device), socket: null }]
     const socket = select(source, 'host')[0]?.getAttribute('socket') ?? ''
@@ -39,6 +42,11 @@ export function parseDomain(xml: string, linkDir: string): Domain {
     return isOwnSocket ? [{ volume: basename(socket, '.sock'), socket }] : []
   })
   return { uuid: textAt(domain, 'uuid'), disks }
+}
+
+/** Returns the source of a disk, followed by those of its backing chain. */
+function sourcesOf(layer: Element): Element[] {
+  return [...select(layer, 'source'), ...select(layer, 'backingStore').flatMap(sourcesOf)]
 }
 
 /** The volumes of one domain on this host. */
@@ -53,7 +61,7 @@ export class DomainVolumes {
 
   /**
    * Attaches all volumes, or none. Only an incoming migration may attach beside another host. Idempotent.
-   * @throws ShoalError `busy` if another host or another domain uses one of them.
+   * @throws ShoalError `busy` if another host, another domain or a mount on this host uses one of them.
    */
   async attach(isMigration: boolean): Promise<void> {
     const peer = (
@@ -61,20 +69,22 @@ export class DomainVolumes {
     ).peer
     const added: string[] = []
     try {
-      for (const disk of this.#domain.disks) {
-        const volume = await retry(
-          outageCodes,
-          () => this.#describe(disk.volume),
-          clusterWaitMs,
-          clusterRetryMs,
-        )
-        if (volume && this.#belongsToAnother(volume, peer)) throw usedByAnother(volume)
-        if (volume?.attachments.every(one => one.peer !== peer)) added.push(disk.volume)
-        const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
-        const source = volume?.attachments.find(one => one.peer !== peer)?.peer
-        await this.#attachOne(disk, isMigration && isOurs ? source : undefined)
-        if (volume && !volume.shared && !isOurs) await this.#claim(volume)
-      }
+      // The lock keeps a domain that starts at the same time from also finding the volume unused.
+      for (const disk of this.#domain.disks)
+        await withLock(disk.volume, async () => {
+          const volume = await retry(
+            outageCodes,
+            () => this.#describe(disk.volume),
+            clusterWaitMs,
+            clusterRetryMs,
+          )
+          if (volume && !volume.shared) await this.#refuseIfUsedHere(volume, peer)
+          if (volume?.attachments.every(one => one.peer !== peer)) added.push(disk.volume)
+          const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
+          const source = volume?.attachments.find(one => one.peer !== peer)?.peer
+          await this.#attachOne(disk, isMigration && isOurs ? source : undefined)
+          if (volume && !volume.shared && !isOurs) await this.#claim(volume)
+        })
     } catch (thrown) {
       // libvirt calls no further hook if it is the one for a migration that fails.
       await Promise.allSettled(added.map(name => this.#releaseOne(name)))
@@ -111,9 +121,20 @@ export class DomainVolumes {
   }
 
   /** The cluster keeps other hosts away, but an attach on the same host would succeed. */
-  #belongsToAnother({ shared, labels, attachments }: Volume, peer: string): boolean {
-    const owner = labels[domainLabel] ?? this.#domain.uuid
-    return !shared && owner !== this.#domain.uuid && attachments.some(one => one.peer === peer)
+  async #refuseIfUsedHere(volume: Volume, peer: string): Promise<void> {
+    const { name, labels, attachments } = volume
+    if (attachments.every(one => one.peer !== peer)) return
+    if ((labels[domainLabel] ?? this.#domain.uuid) !== this.#domain.uuid)
+      throw usedByAnother(volume)
+    // QEMU does not open a device exclusively, so the kernel would not stop it.
+    const device = (await this.#api.call('device.list')).find(
+      one => one.volume === name && one.kind !== 'export',
+    )
+    const holders = device ? await findHolders(device.path) : []
+    if (holders.length === 0) return
+    throw new ShoalError('busy', `${name} is held by ${holders.join(', ')} on this host`, {
+      next: 'unmount or deactivate that, and start the domain again',
+    })
   }
 
   async #claim({ name, id }: Volume): Promise<void> {

@@ -16,7 +16,7 @@ import { findAttachable, openAttachable } from '../data/readers.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
-import { findHolders } from './holders.ts'
+import { findHolders } from '../mount/holders.ts'
 import type { DeviceLinks } from './links.ts'
 
 /** Parameters of `shoal attach`. */

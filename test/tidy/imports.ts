@@ -13,7 +13,7 @@ const allowedImports: Record<string, readonly string[]> = {
   cluster: ['data', 'placement'],
   volume: ['data', 'cluster', 'native', 'placement'],
   disk: ['data', 'native'],
-  ublk: ['data', 'mount/mount-users', 'native'],
+  ublk: ['data', 'mount/holders', 'native'],
   doctor: ['data'],
   monitoring: ['data', 'cluster'],
   remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],

@@ -7,6 +7,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { packageRoot } from '../../../src/common/version.ts'
+import { DomainVolumes } from '../../../src/hypervisors/libvirt.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -24,6 +25,7 @@ const test = suite('libvirt')
 const demo = new DemoCluster()
 const hosts = new LoopHosts(demo)
 const daemons: ChildProcess[] = []
+const sockets: Record<string, string> = {}
 const api = () => apiOf(demo.peer('p3').server)
 const dirOf = (peer: string) => join(demo.dir, `libvirt-${peer}`)
 const uriOf = (peer: string) => `qemu+unix:///system?socket=${dirOf(peer)}/libvirt-sock`
@@ -47,7 +49,8 @@ async function startHost(peer: string): Promise<void> {
   const dir = dirOf(peer)
   for (const path of [join(dir, 'etc/hooks/qemu.d'), hosts.linkDir(peer)])
     mkdirSync(path, { recursive: true })
-  const hook = `#!/bin/sh\nexec ${shoalPath} libvirt-hook --server unix:${await hosts.listen(peer)} --link-dir /run/links -- "$@"\n`
+  sockets[peer] = await hosts.listen(peer)
+  const hook = `#!/bin/sh\nexec ${shoalPath} libvirt-hook --server unix:${sockets[peer]} --link-dir /run/links -- "$@"\n`
   writeFileSync(join(dir, 'etc/hooks/qemu.d/shoal'), hook, { mode: 0o755 })
   const uuid = `${peer.slice(1)}0000000-0000-4000-8000-000000000000`
   writeFileSync(
@@ -155,6 +158,28 @@ test('the guest migrates twice, and loses no write', async () => {
   await until('the release on p1', async () => (await users()) === 'boot: data:')
   const { uri } = await api().call('export.create', { body: { volume: 'boot', kind: 'nbd' } })
   assert.ok((await countedSectors(uri, demo.dir, true)) > 25)
+})
+
+const domainOnP1 = (uuid: string, volume: string) =>
+  new DomainVolumes(apiOf(sockets.p1!), { uuid, disks: [{ volume, socket: null }] })
+
+test('of two domains that start at once on one host, only one gets the volume', async () => {
+  await createVolume(api(), 'contested', 16 * 2 ** 20)
+  const starts = ['a', 'b'].map(uuid => failure(domainOnP1(uuid, 'contested').attach(false)))
+  const [loser, winner] = (await Promise.all(starts)).sort()
+  assert.match(loser!, 'in use by domain')
+  assert.is(winner, 'it succeeded')
+})
+
+test('a domain does not start while its volume is mounted on the host', async () => {
+  const [host, dir] = [apiOf(sockets.p1!), join(demo.dir, 'rescue')]
+  await createVolume(api(), 'rescued', 16 * 2 ** 20)
+  const body = { volume: 'rescued', via: 'auto', read_only: false, queues: 0 } as const
+  const { device } = await host.call('device.attach', { body })
+  await tool('sh', '-c', 'mkfs.ext4 -q "$0" && mount -m "$0" "$1"', device, dir)
+  assert.match(await failure(domainOnP1('a', 'rescued').attach(false)), `the mount at ${dir}`)
+  await tool('umount', dir)
+  await domainOnP1('a', 'rescued').attach(false)
 })
 
 test('the shipped script passes its arguments on, and ignores a domain without volumes', async () => {

@@ -28,6 +28,13 @@ test('it finds links and sockets of their own, and ignores other disks', () => {
   )
 })
 
+test('it finds a volume below the overlay of an external snapshot', () => {
+  const base = "<backingStore><source dev='/dev/shoal/a'/></backingStore>"
+  const overlays = `<source file='/2'/><backingStore><source file='/1'/>${base}</backingStore>`
+  const xml = `<domain><devices><disk>${overlays}</disk></devices></domain>`
+  assert.equal(parseDomain(xml, '/dev/shoal').disks, [{ volume: 'a', socket: null }])
+})
+
 test('other input is an error, and not a domain without disks', () => {
   for (const xml of ['', '<network/>'])
     assert.throws(() => parseDomain(xml, '/dev/shoal'), /not the XML/)

@@ -2,7 +2,7 @@
 // them with an exclusive open, which does not reveal the holder.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { foreignMountsOf } from '../mount/mount-users.ts'
+import { foreignMountsOf } from './mount-users.ts'
 
 const run = promisify(execFile)
 const lsblkTimeoutMs = 5_000
