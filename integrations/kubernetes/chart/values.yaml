@@ -26,7 +26,7 @@ controller:
 node:
   kubeletDir: /var/lib/kubelet
   # The directory of the daemon's socket on each host.
-  runDir: /run/shoal
+  runDir: /var/lib/shoal/run
   # Restrict this to the nodes that are Shoal peers.
   nodeSelector: {}
   tolerations:

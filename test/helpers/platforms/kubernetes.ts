@@ -121,7 +121,7 @@ export class Kubernetes {
     this.run('scheduler', 'kube-scheduler', ...common)
   }
 
-  /** Starts a node. `daemonDir` becomes its `/run/shoal`. */
+  /** Starts a node. `daemonDir` becomes its `/var/lib/shoal/run`. */
   async startNode(name: string, daemonDir: string): Promise<void> {
     const address = `10.0.1.${this.#nodes.push(name)}`
     await tool('ip', 'address', 'add', `${address}/32`, 'dev', 'lo')

@@ -28,13 +28,16 @@ spec:
             - --endpoint={{ $kubeletDir }}/plugins/{{ .Values.driverName }}/csi.sock
             - --kubelet-dir={{ $kubeletDir }}
             - --driver-name={{ .Values.driverName }}
-            - --server=unix:/run/shoal/shoal.sock
+            - --server=unix:/daemon/shoal.sock
           resources: {{ toJson .Values.node.resources }}
           volumeMounts:
             - { name: kubelet, mountPath: {{ $kubeletDir }}, mountPropagation: Bidirectional }
             - { name: devices, mountPath: /dev }
-            - { name: daemon, mountPath: /run/shoal }
+            - { name: daemon, mountPath: /daemon, readOnly: true }
+            - { name: locks, mountPath: /run/shoal }
       volumes:
         - { name: kubelet, hostPath: { path: {{ $kubeletDir }}, type: Directory } }
         - { name: devices, hostPath: { path: /dev, type: Directory } }
         - { name: daemon, hostPath: { path: {{ .Values.node.runDir }}, type: Directory } }
+        # The driver shares its locks with `shoal mount` on the host.
+        - { name: locks, hostPath: { path: /run/shoal, type: DirectoryOrCreate } }

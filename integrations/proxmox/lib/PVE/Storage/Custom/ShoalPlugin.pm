@@ -17,6 +17,7 @@ use PVE::Storage::Custom::Shoal::Client;
 use parent qw(PVE::Storage::Plugin);
 
 my ($API_OLDEST, $API_NEWEST) = (10, 15);
+my $DEFAULT_SOCKET = '/var/lib/shoal/run/shoal.sock';
 my $POLL_TIMEOUT_S = 5;
 my $PAGE_SIZE = 1000;
 my $ALIGN_BYTES = 4096;
@@ -53,7 +54,7 @@ sub properties {
             'The start of the names of the volumes. Each storage needs its own.',
             pattern => '[a-z0-9][a-z0-9._-]{0,23}',
         ),
-        'shoal-socket' => $text->("The daemon's API socket.", default => '/run/shoal/shoal.sock'),
+        'shoal-socket' => $text->("The daemon's API socket.", default => $DEFAULT_SOCKET),
         'shoal-link-dir' => $text->("The daemon's device.link_dir.", default => '/dev/shoal'),
     };
 }
@@ -72,7 +73,7 @@ sub on_add_hook {
 
 my sub call {
     my ($scfg, @request) = @_;
-    my $socket = $scfg->{'shoal-socket'} // '/run/shoal/shoal.sock';
+    my $socket = $scfg->{'shoal-socket'} // $DEFAULT_SOCKET;
     return PVE::Storage::Custom::Shoal::Client->new($socket)->call(@request);
 }
 

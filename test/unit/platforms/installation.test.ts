@@ -1,0 +1,29 @@
+// The drivers' defaults must fit a daemon that was installed from the package and has no configuration.
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { defaultDir } from '../../../src/cli/server-address.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+
+const test = suite('drivers on a default installation')
+const { run, apiSocket } = peerPaths(defaultDir)
+const read = (path: string) => readFileSync(join(packageRoot, path), 'utf8')
+
+test("the Helm chart mounts the directory of the daemon's socket", () => {
+  assert.is(/runDir: (.*)/.exec(read('integrations/kubernetes/chart/values.yaml'))![1], run)
+})
+
+test("the Proxmox plugin connects to the daemon's socket", () => {
+  const plugin = read('integrations/proxmox/lib/PVE/Storage/Custom/ShoalPlugin.pm')
+  assert.equal([...new Set(plugin.match(/[\w/]+\.sock\b/g))], [apiSocket])
+})
+
+test('the daemon stops after the services that shut guests and pods down', () => {
+  const units = read('systemd/shoal.service').match(/(?<=^Before=.*)[\w-]+(?=\.service)/gm)!
+  for (const name of ['libvirt-guests', 'pve-guests', 'kubelet'])
+    assert.ok(units.includes(name), name)
+})
+
+test.run()
