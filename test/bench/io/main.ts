@@ -1,6 +1,7 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
-// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure` or
-// `shared` measures and updates only that part. `--part large-disk` measures a store of `--gib`.
+// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`,
+// `shared` or `drivers` measures and updates only that part. `--part large-disk` measures a store of
+// `--gib`.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,6 +12,7 @@ import type { BenchView } from '../../../src/volume/bench.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
+import { driversHeading, measureDrivers, withDriversSection } from './drivers.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
@@ -187,9 +189,10 @@ const io = wants('io') ? await bench(seconds) : undefined
 const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefined
 const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
 const shared = wants('shared') ? await measureShared(seconds) : undefined
+const drivers = wants('drivers') ? await measureDrivers() : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
 const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
-const report = { ...io, snapshots, erasure, shared, ublk, large_disk }
+const report = { ...io, snapshots, erasure, shared, drivers, ublk, large_disk }
 process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
@@ -197,6 +200,7 @@ if (values.doc) {
     snapshotHeading,
     erasureHeading,
     sharedHeading,
+    driversHeading,
     ublkHeading,
     causesHeading,
     comparisonHeading,
@@ -206,5 +210,6 @@ if (values.doc) {
   if (snapshots) page = withSnapshotSection(page, snapshots)
   if (erasure) page = withErasureSection(page, erasure)
   if (shared) page = withSharedSection(page, shared)
+  if (drivers) page = withDriversSection(page, drivers)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
 }
