@@ -290,8 +290,8 @@ export function attachVolume(volume: string, status: Status): Action {
     run: async (client, form) => {
       const { via, queues } = defaults
       const body = { volume, via, queues, read_only: form.isSet('read_only') }
-      const { path } = await client.call('device.attach', { peer: form.text('peer'), body })
-      return `Attached ${volume} as ${path} on ${form.text('peer')}`
+      const { device } = await client.call('device.attach', { peer: form.text('peer'), body })
+      return `Attached ${volume} as ${device} on ${form.text('peer')}`
     },
   }
 }
