@@ -1,5 +1,6 @@
 // The table that every list uses, with its sorting, its selection of rows and its pages.
 import type { ComponentChildren } from 'preact'
+import { useEffect } from 'preact/hooks'
 import type { Query } from '../data/hooks.ts'
 import { setParameters, useParameter } from '../data/route.ts'
 import type { IconName } from './icon.tsx'
@@ -121,12 +122,18 @@ export function useOffset(): number {
   return pageLength * Math.max(0, (Number.parseInt(useParameter('page')[0], 10) || 1) - 1)
 }
 
-/** Moves between the pages of `total` rows. It renders nothing if they fit on the current one. */
+/**
+ * Moves between the pages of `total` rows, which is 0 while they are loading. It leaves a page whose
+ * rows have all been deleted, and renders nothing if the rows fit on the first.
+ */
 export function Pager({ total }: { total: number }) {
   const offset = useOffset()
-  if (offset === 0 && total <= pageLength) return null
   const [page, last] = [offset / pageLength + 1, Math.max(1, Math.ceil(total / pageLength))]
   const go = (to: number) => setParameters({ page: String(Math.min(to, last)) })
+  useEffect(() => {
+    if (total > 0 && page > last) go(last)
+  }, [total])
+  if (offset === 0 && total <= pageLength) return null
   return (
     <div class="pager line">
       <span class="muted">

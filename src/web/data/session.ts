@@ -55,7 +55,7 @@ export class Session {
 
   /**
    * Signs in. `onEnd` receives null after a sign-out, and otherwise the error that ended the session.
-   * @throws ShoalError if the token is rejected or the peer does not respond.
+   * @throws ShoalError if the token is rejected or may not read the status, or the peer does not respond.
    */
   static async open(token: string, onEnd: (reason: unknown) => void): Promise<Session> {
     // Other characters cannot be sent in a header.
@@ -66,6 +66,14 @@ export class Session {
     }
     const client = new ConsoleClient(token, () => sessionStorage.removeItem(tokenKey))
     const user = await client.call('token.whoami')
+    // A driver's or a mirror's token would have every refresh denied, and each denial is kept in the history.
+    await client.call('status.show').catch((error: ShoalError) => {
+      if (error.code !== 'denied') return
+      throw new ShoalError('denied', 'this token cannot use the console', {
+        why: error.why,
+        next: 'create another: shoal token create NAME --role viewer',
+      })
+    })
     sessionStorage.setItem(tokenKey, token)
     return new Session(token, user, onEnd)
   }

@@ -107,6 +107,12 @@ test('filters survive Back, and markup in a label is shown as text', async () =>
   await tab.see(/^1 volume$/)
 })
 
+test('a page beyond the last row leads to the last page', async () => {
+  await tab.go('Peers')
+  await tab.page.evaluate("location.hash = '#/volumes?page=2'")
+  await tab.link('marked').waitFor()
+})
+
 test('a killed peer and its recovery appear without a reload', async () => {
   await tab.go('Overview')
   await demo.act('kill', 'p3')
@@ -154,6 +160,13 @@ test('a session survives a reload, and ends when its token is revoked', async ()
   await tab.button('Sign out').waitFor()
   await api().call('token.revoke', { params: { name: 'alice' } })
   await tab.see('The token is not valid')
+  assert.is(await tab.page.evaluate('sessionStorage.length'), 0)
+})
+
+test("a driver's token is refused at the sign-in", async () => {
+  const body = { name: 'k8s', role: 'operator', prefix: 'k8s-', ttl_ms: 86_400_000 } as const
+  await tab.signIn((await api().call('token.create', { body })).token)
+  await tab.see('This token cannot use the console')
   assert.is(await tab.page.evaluate('sessionStorage.length'), 0)
 })
 
