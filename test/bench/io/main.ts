@@ -1,6 +1,7 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
-// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`, `shared`
-// or `second-site` measures and updates only that part. `--part large-disk` measures a store of `--gib`.
+// also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`,
+// `shared`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
+// measures a store of `--gib`.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,6 +12,7 @@ import type { BenchView } from '../../../src/volume/bench.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
+import { driversHeading, measureDrivers, withDriversSection } from './drivers.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
@@ -193,9 +195,10 @@ const shared = wants('shared') ? await measureShared(seconds) : undefined
 const second_site = wants('second-site')
   ? await measureSecondSite(seconds, Number(values.mib))
   : undefined
+const drivers = wants('drivers') ? await measureDrivers() : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
 const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
-const report = { ...io, snapshots, erasure, shared, second_site, ublk, large_disk }
+const report = { ...io, snapshots, erasure, shared, second_site, drivers, ublk, large_disk }
 process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
@@ -204,6 +207,7 @@ if (values.doc) {
     erasureHeading,
     sharedHeading,
     siteHeading,
+    driversHeading,
     ublkHeading,
     causesHeading,
     comparisonHeading,
@@ -214,5 +218,6 @@ if (values.doc) {
   if (erasure) page = withErasureSection(page, erasure)
   if (shared) page = withSharedSection(page, shared)
   if (second_site) page = withSiteSection(page, second_site)
+  if (drivers) page = withDriversSection(page, drivers)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
 }
