@@ -277,10 +277,50 @@ pub enum Mutant {
     BlockGivenUpAtOnce,
     /// A sweep gives up a block that a member which is out of sync may have.
     BlockGivenUpWhileDegraded,
+    /// A gateway sends a write although its session is not fresh (rule G5).
+    WriteWithoutPing,
+    /// A session's freshness counts from the answer to a ping, not from its sending (rule G5).
+    FreshFromPingArrival,
+    /// The admission accepts a write with an old stamp (rule G6).
+    StampIgnored,
+    /// A new head stops waiting for a write that it has refused as stale (rule G6).
+    StaleOpensBarrier,
+    /// A forwarder ignores a cancellation (rule G7).
+    AbortedWriteResent,
+    /// The admission checks a write's guard on arrival, not under its lock (rule G10).
+    GuardAtArrival,
+    /// A gateway reports a reservation conflict from its own record (rule G10).
+    ConflictNotValidated,
+    /// A change of the unit record is committed while other requests run (rule G11).
+    ChangeWithoutLock,
+    /// A resent change is not recognized in the unit record (rule G12).
+    ChangeReplayed,
+    /// A gateway ignores the aborts that the unit record orders (rule G13).
+    AbortOnlyLocal,
+    /// A forwarder resends the comparison of a decided write (rule G14).
+    CompareReplayed,
+    /// A new head locks decided writes together with other writes (rule G12).
+    DecidedNotFirst,
 }
 
 impl Mutant {
-    /// All mutants, for tests that iterate over them.
+    /// The mutants of gateways, which the simulator of crate `scsi` must detect.
+    pub const OF_GATEWAYS: [Self; 12] = [
+        Self::WriteWithoutPing,
+        Self::FreshFromPingArrival,
+        Self::StampIgnored,
+        Self::StaleOpensBarrier,
+        Self::AbortedWriteResent,
+        Self::GuardAtArrival,
+        Self::ConflictNotValidated,
+        Self::ChangeWithoutLock,
+        Self::ChangeReplayed,
+        Self::AbortOnlyLocal,
+        Self::CompareReplayed,
+        Self::DecidedNotFirst,
+    ];
+
+    /// All other mutants, for tests that iterate over them.
     pub const ALL: [Self; 134] = [
         Self::AbsentRolledAsZero,
         Self::ClearOverBase,

@@ -1,6 +1,8 @@
 //! The admission in front of one head. It decides when a forwarded request may enter the head, so
 //! that a write which is resent takes effect once (rules B3–B5), and it reports the forwarders for
-//! which others wait (rule B6).
+//! which others wait (rule B6). Its submodule `guards` adds the rules for the requests of gateways.
+
+mod guards;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +12,8 @@ use super::api::{
     Barrier, ForwarderId, FromHead, Notice, REQUEST_BYTES_MAX, Roster, SharedCommand, SharedTiming,
     WINDOW_BYTES, WINDOW_REQUESTS,
 };
-use crate::client::{ClientError, ClientOp, OpResult};
+use super::guarded::{UnitVersion, Verdict, Work, first_difference};
+use crate::client::{ClientError, ClientOp, ClientReply, OpResult};
 use crate::common::RangeLocks;
 use crate::cover::cover;
 
@@ -48,16 +51,26 @@ struct Sender {
     reports: u64,
 }
 
+impl Sender {
+    /// Notes that a write which the last join may have announced has arrived, or never will.
+    fn stop_expecting(&mut self, number: u64) {
+        self.announced.remove(&number);
+        self.must_resend &= !self.announced.is_empty();
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Stage {
     /// The request waits for the resent writes, or for the head to learn of a resize.
     Deferred,
     Locking,
-    /// The head has the request, or has dropped it because it is stopping.
+    /// The request holds its lock, but its guard is newer than the record that this peer knows.
+    Ahead,
+    /// The head has the request, or has dropped it because it is stopping. A change is being committed.
     Running,
     /// The write keeps its lock until its forwarder confirms this answer.
     Answered {
-        result: OpResult,
+        verdict: Verdict,
         at_us: u64,
     },
 }
@@ -67,7 +80,9 @@ struct Request {
     /// `None` once the forwarder has left the roster.
     from: Option<ForwarderId>,
     number: u64,
-    op: ClientOp,
+    work: Work,
+    /// Only the request of a gateway has one.
+    guard: Option<u64>,
     stage: Stage,
 }
 
@@ -77,6 +92,9 @@ pub(super) struct Admission {
     now_us: u64,
     head_epoch: HeadEpoch,
     size_bytes: u64,
+    unit: UnitVersion,
+    /// The change that is being committed, and its author.
+    committing: Option<(u64, (ForwarderId, u64))>,
     senders: BTreeMap<ForwarderId, Sender>,
     links: BTreeMap<u64, ForwarderId>,
     /// Whether all writes that were sent to earlier heads have been resent and locked.
@@ -102,6 +120,8 @@ impl Admission {
             now_us,
             head_epoch: roster.head_epoch,
             size_bytes: roster.size_bytes,
+            unit: roster.unit,
+            committing: None,
             senders: BTreeMap::new(),
             links: BTreeMap::new(),
             is_open: false,
@@ -153,6 +173,7 @@ impl Admission {
             self.links.retain(|_, sender| *sender != id);
         }
         self.add_senders(roster, false);
+        self.on_unit(roster.unit);
         if std::mem::replace(&mut self.size_bytes, roster.size_bytes) != roster.size_bytes {
             self.lock_deferred();
         }
@@ -193,14 +214,20 @@ impl Admission {
     pub(super) fn on_request(&mut self, link: u64, number: u64, op: ClientOp) {
         let Some(&id) = self.links.get(&link) else { return };
         mutant!(DuplicateApplied => self.abandon_number(id, number));
-        let sender = self.senders.get_mut(&id).expect("a link has a sender");
-        if let Some(&key) = sender.requests.get(&number) {
+        if let Some(&key) = self.senders[&id].requests.get(&number) {
             cover!("forwarded request is a duplicate");
             return self.repeat_answer(key);
         }
-        let bytes = op.data_bytes();
+        self.accept(link, number, Work::Io(op), None);
+    }
+
+    /// Records a request that is new to this head, and queues its lock.
+    fn accept(&mut self, link: u64, number: u64, work: Work, guard: Option<u64>) {
+        let id = self.links[&link];
+        let sender = self.senders.get_mut(&id).expect("a link has a sender");
+        let bytes = work.data_bytes();
         let is_valid = bytes <= REQUEST_BYTES_MAX
-            && !matches!(op, ClientOp::Flush)
+            && !matches!(work, Work::Io(ClientOp::Flush))
             && sender.requests.len() < WINDOWS_MAX * WINDOW_REQUESTS
             && sender.bytes < WINDOWS_MAX as u64 * WINDOW_BYTES;
         if !is_valid {
@@ -211,9 +238,10 @@ impl Admission {
         self.next_key += 1;
         sender.requests.insert(number, key);
         sender.bytes += bytes;
-        sender.announced.remove(&number);
-        sender.must_resend &= !sender.announced.is_empty();
-        self.requests.insert(key, Request { from: Some(id), number, op, stage: Stage::Deferred });
+        sender.stop_expecting(number);
+        let stage = Stage::Deferred;
+        self.requests.insert(key, Request { from: Some(id), number, work, guard, stage });
+        mutant!(GuardAtArrival => self.exempt_from_guard(key));
         self.lock(key);
     }
 
@@ -227,12 +255,14 @@ impl Admission {
     /// Queues the lock of a deferred request, unless it has to stay deferred.
     fn lock(&mut self, key: u64) {
         let request = self.requests.get_mut(&key).expect("the request exists");
-        let range = request.op.range();
-        if !self.is_open || range.end > self.size_bytes {
+        let range = request.work.range();
+        let is_change = matches!(request.work, Work::Change(_));
+        if !self.is_open || (range.end > self.size_bytes && !is_change) {
             return;
         }
         request.stage = Stage::Locking;
-        if self.locks.acquire(key, range, request.op.is_write()) {
+        mutant!(ChangeWithoutLock => if is_change && self.committing.is_none() { return self.granted.push(key) });
+        if self.locks.acquire(key, range, request.work.is_exclusive()) {
             self.granted.push(key);
         }
     }
@@ -240,44 +270,64 @@ impl Admission {
     /// Writes lock first, so that no read sees a resent write before it is applied again (rule B5).
     fn lock_deferred(&mut self) {
         let deferred = self.requests.iter().filter(|(_, r)| matches!(r.stage, Stage::Deferred));
-        let mut order: Vec<_> = deferred.map(|(key, r)| (!r.op.is_write(), *key)).collect();
+        let mut order: Vec<_> = deferred.map(|(key, r)| (self.lock_rank(r), *key)).collect();
         order.sort_unstable();
         order.into_iter().for_each(|(_, key)| self.lock(key));
     }
 
     pub(super) fn on_completed(&mut self, key: u64, result: OpResult) {
-        let Some(request) = self.requests.get_mut(&key) else { return };
+        let Some(request) = self.requests.get(&key) else { return };
         let is_head_stopping = match result {
             Err(ClientError::Fenced | ClientError::Closed) => true,
-            Err(ClientError::Deleted) => !matches!(request.op, ClientOp::Changes { .. }),
+            Err(ClientError::Deleted) => {
+                !matches!(request.work, Work::Io(ClientOp::Changes { .. }))
+            }
             _ => false,
         };
         // The outcome is unknown, so the lock stays. The next head answers the request.
         if is_head_stopping {
             return;
         }
-        let keeps_lock = request.op.is_write() && request.from.is_some();
+        let verdict = match (&request.work, result) {
+            (Work::Compare { expected, .. }, Ok(ClientReply::Read(found))) => {
+                let difference = first_difference(&found, expected);
+                difference.map_or(Verdict::Matched, |offset| Verdict::Differs { offset })
+            }
+            (_, result) => Verdict::Done(result),
+        };
+        self.conclude(key, verdict);
+    }
+
+    /// Answers a request that holds its lock.
+    fn conclude(&mut self, key: u64, verdict: Verdict) {
+        let request = self.requests.get_mut(&key).expect("the request exists");
+        let keeps_lock = request.work.is_exclusive() && request.from.is_some();
         if keeps_lock {
-            request.stage = Stage::Answered { result, at_us: self.now_us };
+            request.stage = Stage::Answered { verdict, at_us: self.now_us };
             self.repeat_answer(key);
             mutant!(UnlockBeforeConfirm => self.unlock(key));
         } else {
-            self.answer(key, result);
+            self.answer(key, verdict);
             self.remove(key);
         }
     }
 
     fn repeat_answer(&mut self, key: u64) {
-        if let Stage::Answered { result, .. } = &self.requests[&key].stage {
-            self.answer(key, result.clone());
+        if let Stage::Answered { verdict, .. } = &self.requests[&key].stage {
+            self.answer(key, verdict.clone());
         }
     }
 
-    fn answer(&mut self, key: u64, result: OpResult) {
-        let Request { from, number, .. } = self.requests[&key];
+    fn answer(&mut self, key: u64, verdict: Verdict) {
+        let Request { from, number, guard, .. } = self.requests[&key];
         if let Some(link) = from.and_then(|id| self.senders[&id].link) {
             let is_urgent = self.is_awaited(key);
-            let message = FromHead::Answer { number, result, is_urgent };
+            let message = match (guard, verdict) {
+                (None, Verdict::Done(result)) => FromHead::Answer { number, result, is_urgent },
+                (_, verdict) => {
+                    FromHead::Verdict { number, verdict, stamp: self.now_us, is_urgent }
+                }
+            };
             self.out.push_back(SharedCommand::Reply { link, message });
         }
     }
@@ -306,7 +356,7 @@ impl Admission {
         let request = self.requests.get_mut(&key).expect("the request exists");
         if let Some(sender) = request.from.take().and_then(|id| self.senders.get_mut(&id)) {
             sender.requests.remove(&request.number);
-            sender.bytes -= request.op.data_bytes();
+            sender.bytes -= request.work.data_bytes();
         }
     }
 
@@ -318,7 +368,7 @@ impl Admission {
 
     /// Releases or cancels the lock of a request. One that is still deferred has none.
     fn unlock(&mut self, key: u64) {
-        let range = self.requests[&key].op.range();
+        let range = self.requests[&key].work.range();
         if self.locks.contains(key, range.clone()) {
             self.locks.release(key, range, &mut self.granted);
         }
@@ -326,7 +376,7 @@ impl Admission {
 
     /// Returns whether another request waits for the lock of this one.
     fn is_awaited(&self, key: u64) -> bool {
-        self.locks.is_awaited(key, self.requests[&key].op.range())
+        self.locks.is_awaited(key, self.requests[&key].work.range())
     }
 
     pub(super) fn on_barrier(&mut self, barrier: Barrier) {
@@ -341,19 +391,31 @@ impl Admission {
         if !self.is_open {
             self.open_if_resent();
         }
-        for key in self.granted.drain(..) {
+        // A request that is refused releases its lock, which can grant further ones.
+        let mut next = 0;
+        while let Some(&key) = self.granted.get(next) {
+            next += 1;
             // The request may have been abandoned after its lock was granted.
-            if let Some(request) = self.requests.get_mut(&key) {
-                request.stage = Stage::Running;
-                self.out.push_back(SharedCommand::Submit { op_id: key, op: request.op.clone() });
+            if self.requests.contains_key(&key) && self.passes_guard(key) {
+                self.start(key);
             }
         }
+        self.granted.clear();
         self.pass_barriers();
         self.report_at_us = if self.has_waiters() {
             self.report_at_us.min(self.now_us + self.timing.report_us)
         } else {
             u64::MAX
         };
+    }
+
+    fn start(&mut self, key: u64) {
+        let request = self.requests.get_mut(&key).expect("the request exists");
+        request.stage = Stage::Running;
+        match request.work.head_op() {
+            Some(op) => self.out.push_back(SharedCommand::Submit { op_id: key, op }),
+            None => self.begin_commit(key),
+        }
     }
 
     fn open_if_resent(&mut self) {
@@ -369,7 +431,8 @@ impl Admission {
 
     fn pass_barriers(&mut self) {
         if self.wants_departed {
-            let has_writes = self.requests.values().any(|r| r.from.is_none() && r.op.is_write());
+            let has_writes =
+                self.requests.values().any(|r| r.from.is_none() && r.work.has_effect());
             mutant!(FenceBeforeDrain => let has_writes = false);
             if !has_writes {
                 self.wants_departed = false;
@@ -378,7 +441,7 @@ impl Admission {
         }
         if self.is_open
             && let Some(before) = self.confirm_before
-            && !self.requests.range(..before).any(|(_, request)| request.op.is_write())
+            && !self.requests.range(..before).any(|(_, request)| request.work.has_effect())
         {
             self.confirm_before = None;
             self.pass(Barrier::Confirmed);
@@ -392,6 +455,7 @@ impl Admission {
 
     fn has_waiters(&self) -> bool {
         self.confirm_before.is_some()
+            || self.committing.is_some()
             || self.locks.has_waiters()
             || (!self.is_open && !self.requests.is_empty())
     }
@@ -408,6 +472,7 @@ impl Admission {
             return;
         }
         self.report_at_us = u64::MAX;
+        self.request_commit();
         let blocking = self.senders.iter().filter(|(_, sender)| self.is_blocking(sender));
         let blocking: Vec<ForwarderId> = blocking.map(|(id, _)| *id).collect();
         for (id, sender) in &mut self.senders {

@@ -1,0 +1,181 @@
+//! The requests of a gateway, which serves a shared volume to initiators that retry on other paths
+//! (`docs/internals/iscsi.md`). This module has their types. The forwarder's `gateway_requests`
+//! sends them, and the admission checks their guards and stamps. None of these interprets SCSI.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::api::ForwarderId;
+use crate::client::{ClientOp, OpResult, Segment};
+
+/// How long the admission accepts a stamp, in microseconds on its own clock (rule G6).
+pub const STAMP_US: u64 = 2_000_000;
+/// The size of the largest unit record, in bytes.
+pub const RECORD_BYTES_MAX: usize = 256 << 10;
+
+/// The version of a volume's unit record (rule G9).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnitVersion {
+    /// Grows with each change of the record, and with each revocation of access.
+    pub revision: u64,
+    /// The forwarder and the number of the last [`Work::Change`] that was committed.
+    pub author: Option<(ForwarderId, u64)>,
+}
+
+/// What a gateway asks of its forwarder.
+#[derive(Clone, Debug)]
+pub enum GatewayRequest {
+    /// Starts a request, which ends with one [`SharedCommand::Verdict`](super::SharedCommand).
+    Submit {
+        /// An ID chosen by the gateway.
+        op_id: u64,
+        /// The session on whose behalf the request is sent.
+        session: u64,
+        /// The time from which the request must not be sent any more, if it has an effect (rule G5).
+        fresh_until_us: u64,
+        /// The revision under which the gateway allowed the request (rule G10).
+        guard: u64,
+        /// The operation.
+        op: GuardedOp,
+    },
+    /// Replaces `fresh_until_us` in all requests of a session.
+    Renew {
+        /// The session.
+        session: u64,
+        /// The new time, which may be earlier than the old one.
+        fresh_until_us: u64,
+    },
+    /// Stops sending a request. It ends with [`Verdict::Cancelled`] once it is ordered or dead, which
+    /// is [`STAMP_US`] later at the latest even if that verdict takes longer (rule G7).
+    Cancel {
+        /// The ID of the request, which may have ended already.
+        op_id: u64,
+    },
+}
+
+/// An operation of a gateway, with at most [`REQUEST_BYTES_MAX`](super::REQUEST_BYTES_MAX) of data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GuardedOp {
+    /// Anything but a flush.
+    Io(ClientOp),
+    /// Writes `data` at byte `offset` if the range equals `expected`, atomically (rule G14).
+    CompareAndWrite {
+        /// The start of the range, in bytes.
+        offset: u64,
+        /// The contents that the range must have.
+        expected: Bytes,
+        /// The new contents, of the same length.
+        data: Bytes,
+    },
+    /// Replaces the unit record while no other request runs (rule G11).
+    Change(Bytes),
+}
+
+/// What a forwarder asks of the admission.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// Anything but a flush.
+    Io(ClientOp),
+    /// Compares a range, and keeps its lock after a match.
+    Compare {
+        /// The start of the range, in bytes.
+        offset: u64,
+        /// The contents that the range must have.
+        expected: Bytes,
+    },
+    /// The write that follows a match. It has the number of the comparison, and inherits its lock.
+    Decided {
+        /// The start of the range, in bytes.
+        offset: u64,
+        /// The new contents.
+        data: Bytes,
+    },
+    /// Replaces the unit record.
+    Change(Bytes),
+}
+
+impl Work {
+    /// Returns the byte range to lock.
+    pub(super) fn range(&self) -> Range<u64> {
+        match self {
+            Self::Io(op) => op.range(),
+            Self::Compare { offset, expected: data } | Self::Decided { offset, data } => {
+                *offset..offset.saturating_add(data.len() as u64)
+            }
+            Self::Change(_) => 0..u64::MAX,
+        }
+    }
+
+    /// Returns whether the request locks exclusively, and until its answer is confirmed (rule B4).
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.has_effect() || matches!(self, Self::Compare { .. })
+    }
+
+    /// Returns whether the request changes the volume or its record, and so must not arrive late.
+    pub(super) fn has_effect(&self) -> bool {
+        match self {
+            Self::Io(op) => op.is_write(),
+            Self::Compare { .. } => false,
+            Self::Decided { .. } | Self::Change(_) => true,
+        }
+    }
+
+    /// Returns the most data that the request or its answer carries, in bytes.
+    pub(super) fn data_bytes(&self) -> u64 {
+        match self {
+            Self::Io(op) => op.data_bytes(),
+            Self::Compare { expected: data, .. } | Self::Decided { data, .. } => data.len() as u64,
+            Self::Change(record) => record.len() as u64,
+        }
+    }
+
+    /// Returns the operation that the head performs. A change needs none.
+    pub(super) fn head_op(&self) -> Option<ClientOp> {
+        match self.clone() {
+            Self::Io(op) => Some(op),
+            Self::Compare { offset, expected } => {
+                Some(ClientOp::Read { offset, len: expected.len() as u32 })
+            }
+            Self::Decided { offset, data } => Some(ClientOp::Write { offset, data }),
+            Self::Change(_) => None,
+        }
+    }
+}
+
+/// The answer to a request of a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The request has run. A committed change counts as written.
+    Done(OpResult),
+    /// The guard is older than the record, so the request did not run.
+    Behind,
+    /// The comparison failed, and nothing was written.
+    Differs {
+        /// The position of the first differing byte in the range.
+        offset: u32,
+    },
+    /// The request is ordered or dead. Its outcome is unknown.
+    Cancelled,
+    /// The comparison succeeded. The forwarder does not pass this on.
+    Matched,
+    /// The stamp was too old, so the request was not accepted. The forwarder does not pass this on.
+    Stale,
+}
+
+/// Returns the position of the first byte in which the result of a read differs from `expected`.
+pub fn first_difference(segments: &[Segment], expected: &[u8]) -> Option<u32> {
+    let mut start = 0;
+    for segment in segments {
+        let mut wanted = expected.iter().skip(start).take(segment.len());
+        let found = match segment {
+            Segment::Data(data) => wanted.zip(data.iter()).position(|(a, b)| a != b),
+            _ => wanted.position(|byte| *byte != 0),
+        };
+        if let Some(at) = found {
+            return Some((start + at) as u32);
+        }
+        start += segment.len();
+    }
+    None
+}
