@@ -1,0 +1,288 @@
+//! Drives connections with an initiator that builds its PDUs by hand.
+
+use std::io::IoSlice;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use shoal_types::buffer::BufferPool;
+use shoal_types::checksum::crc32c;
+use shoal_types::rng::SeededRng;
+
+use crate::chap::{decode, encode};
+use crate::parameters::{find, parse};
+use crate::pdu::{Digests, FINAL, Header, Input, NO_TAG, SEGMENT_BYTES, opcode};
+use crate::*;
+
+struct Hosts;
+
+impl Directory for Hosts {
+    fn look_up(&self, initiator: &str, _: IpAddr, target: Option<&str>) -> Lookup {
+        let (user, secret) = ("user".to_owned(), "secret".to_owned());
+        let chap = Credentials { user, secret, mutual_secret: Some("mutual".to_owned()) };
+        match (initiator, target) {
+            (_, Some("gone")) => Lookup::NotFound,
+            (_, Some("starting")) => Lookup::NotReady,
+            ("open", _) => Lookup::Granted { credentials: None, tag: 7 },
+            ("chap", _) => Lookup::Granted { credentials: Some(chap), tag: 7 },
+            _ => Lookup::Denied,
+        }
+    }
+
+    fn list(&self, _: &str) -> Vec<Listing> {
+        let portals = vec![("10.0.0.1:3260".to_owned(), 7)];
+        (0..40).map(|n| Listing { name: format!("iqn.{n}"), portals: portals.clone() }).collect()
+    }
+}
+
+struct Initiator {
+    target: Connection,
+    digests: Digests,
+    command_sn: u32,
+    /// Everything that was sent, for the fuzzer.
+    sent: Vec<u8>,
+}
+
+type Pdu = (Header, Vec<u8>);
+
+const TO_OPERATIONAL: u8 = 0x81;
+const TO_FULL_FEATURE: u8 = 0x87;
+
+impl Initiator {
+    fn new() -> Self {
+        let source = Ipv4Addr::LOCALHOST.into();
+        let target = Connection::new(Arc::new(Hosts), source, [9; 33], BufferPool::new(0));
+        Self { target, digests: Digests::default(), command_sn: u32::MAX - 1, sent: Vec::new() }
+    }
+
+    fn logged_in(keys: &str) -> Self {
+        let mut initiator = Self::new();
+        initiator.login(TO_FULL_FEATURE, &format!("InitiatorName=OPEN TargetName=t {keys}"));
+        initiator.digests = Digests { header: keys.contains("CRC"), data: keys.contains("CRC") };
+        initiator
+    }
+
+    fn feed(&mut self, mut bytes: &[u8]) -> Vec<Event> {
+        self.sent.extend(bytes);
+        let mut events = Vec::new();
+        while !bytes.is_empty()
+            && let Some(space) = self.target.receive_buffer()
+        {
+            let count = space.len().min(bytes.len()).min(1000);
+            space[..count].copy_from_slice(bytes.split_off(..count).unwrap());
+            self.target.received(count);
+            while let Some(event) = self.target.next_event(5) {
+                self.target.accept();
+                events.push(event);
+            }
+        }
+        events
+    }
+
+    fn send(&mut self, mut header: Header, data: &[u8]) -> Vec<Event> {
+        header = header.with(4, data.len() as u32).with(24, self.command_sn);
+        if !header.is_immediate() && header.opcode() != opcode::DATA_OUT {
+            self.command_sn = self.command_sn.wrapping_add(1);
+        }
+        let mut data = data.to_vec();
+        data.resize(data.len().next_multiple_of(4), 0);
+        let seal = |part: &[u8], has_digest: bool| {
+            let digest = crc32c(part).to_le_bytes();
+            [part, if has_digest && !part.is_empty() { &digest } else { &[] }].concat()
+        };
+        self.feed(&[seal(&header.0, self.digests.header), seal(&data, self.digests.data)].concat())
+    }
+
+    fn receive(&mut self) -> Vec<Pdu> {
+        let (mut input, mut pdus) = (Input::new(), Vec::new());
+        input.end_login(self.digests, SEGMENT_BYTES);
+        let mut slices = [IoSlice::new(&[]); 1024];
+        let count = self.target.slices(&mut slices);
+        let bytes: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
+        self.target.advance(bytes.len());
+        input.space()[..bytes.len()].copy_from_slice(&bytes);
+        input.received(bytes.len());
+        while let Some((header, data)) = input.next_pdu().unwrap() {
+            pdus.push((header, data.to_vec()));
+        }
+        pdus
+    }
+
+    /// Returns the status, the flags and the text of the response, if there is one.
+    fn login(&mut self, flags: u8, keys: &str) -> Option<(u32, u8, Vec<u8>)> {
+        self.send(Header::new(0x40 | opcode::LOGIN, flags, 1), keys.replace(' ', "\0").as_bytes());
+        self.receive().pop().map(|(header, text)| (header.word(36) >> 16, header.0[1], text))
+    }
+
+    /// Runs CHAP with SHA-256, and returns the last response.
+    fn prove(&mut self, user: &str, secret: &str, more: &str) -> (u32, u8, Vec<u8>) {
+        let first =
+            self.login(TO_OPERATIONAL, "InitiatorName=chap TargetName=t AuthMethod=None,CHAP");
+        assert_eq!(first.unwrap().1, 0, "the login must stay in the security stage");
+        let (_, _, text) = self.login(TO_OPERATIONAL, "CHAP_A=8,7,5").unwrap();
+        let challenge = decode(find(&parse(&text).unwrap(), "CHAP_C").unwrap()).unwrap();
+        let proof = encode(&Sha256::digest([&[9], secret.as_bytes(), &challenge].concat()));
+        self.login(TO_OPERATIONAL, &format!("CHAP_N={user} CHAP_R={proof} {more}")).unwrap()
+    }
+
+    fn data_out(&mut self, r2t: &Header, data_sn: u32, offset: u32, data: &[u8]) -> Vec<Event> {
+        let is_last = offset + data.len() as u32 == r2t.word(40) + r2t.word(44);
+        let header = Header::new(opcode::DATA_OUT, if is_last { FINAL } else { 0 }, r2t.tag());
+        self.send(header.with(20, r2t.word(20)).with(36, data_sn).with(40, offset), data)
+    }
+}
+
+fn command(flags: u8, tag: u32, expected_bytes: u32) -> Header {
+    Header::new(opcode::COMMAND, FINAL | flags, tag).with(20, expected_bytes)
+}
+
+#[test]
+fn logins_without_access_are_refused_and_an_unready_gateway_stays_silent() {
+    for (keys, status) in [
+        ("InitiatorName=stranger TargetName=t", Some(0x0202)),
+        ("InitiatorName=stranger SessionType=Discovery", Some(0x0202)),
+        ("InitiatorName=open TargetName=gone", Some(0x0203)),
+        ("InitiatorName=open", Some(0x0207)),
+        ("InitiatorName", Some(0x0200)),
+        ("InitiatorName=chap TargetName=t", Some(0x0201)),
+        ("InitiatorName=chap TargetName=t AuthMethod=None", Some(0x0201)),
+        ("InitiatorName=open TargetName=starting", None),
+    ] {
+        for flags in [TO_OPERATIONAL, TO_FULL_FEATURE, 0x83] {
+            let mut initiator = Initiator::new();
+            assert_eq!(initiator.login(flags, keys).map(|reply| reply.0), status, "{keys}");
+            assert!(initiator.target.is_ending());
+        }
+    }
+}
+
+#[test]
+fn chap_cannot_be_skipped_once_it_has_begun() {
+    let mut initiator = Initiator::new();
+    initiator.login(TO_OPERATIONAL, "InitiatorName=chap TargetName=t AuthMethod=CHAP");
+    assert_eq!(initiator.login(TO_FULL_FEATURE, "").unwrap().0, 0x0201);
+}
+
+#[test]
+fn chap_checks_the_name_and_the_secret_and_refuses_a_reflection() {
+    assert_eq!(Initiator::new().prove("user", "secret", ""), (0, TO_OPERATIONAL, Vec::new()));
+    assert_eq!(Initiator::new().prove("user", "wrong", "").0, 0x0201);
+    assert_eq!(Initiator::new().prove("other", "secret", "").0, 0x0201);
+    let reflected = format!("CHAP_I=1 CHAP_C={}", encode(&[9; 32]));
+    assert_eq!(Initiator::new().prove("user", "secret", &reflected).0, 0x0201);
+    let (_, _, text) = Initiator::new().prove("user", "secret", "CHAP_I=1 CHAP_C=0bAgM=");
+    let proof = encode(&Sha256::digest(b"\x01mutual\x02\x03"));
+    assert_eq!(parse(&text).unwrap(), [("CHAP_N", TARGET_USER), ("CHAP_R", &proof)]);
+}
+
+/// Writes 2,500 bytes in bursts of 1,024 and reads them back, with digests.
+fn write_and_read() -> Initiator {
+    let keys =
+        "HeaderDigest=CRC32C DataDigest=CRC32C MaxBurstLength=1024 MaxRecvDataSegmentLength=600";
+    let mut initiator = Initiator::logged_in(keys);
+    let written: Vec<u8> = (0..2500).map(|n| n as u8).collect();
+    let mut events = initiator.send(command(0x20, 2, 2500), &written[..501]);
+    while let Some((r2t, _)) = initiator.receive().pop() {
+        let (start, end) = (r2t.word(40), r2t.word(40) + r2t.word(44));
+        assert!(events.is_empty() && end - start <= 1024);
+        initiator.data_out(&r2t, 0, start, &written[start as usize..][..100]);
+        events =
+            initiator.data_out(&r2t, 1, start + 100, &written[start as usize + 100..end as usize]);
+    }
+    let data = Bytes::from(written.clone());
+    assert_eq!(
+        events,
+        [Event::Command { tag: 2, lun: 0, cdb: [0; 16], data: data.clone(), mark: 5 }]
+    );
+    initiator.send(command(0x40, 3, 2499), &[]);
+    let data = vec![data.slice(..7), data.slice(7..)];
+    initiator
+        .target
+        .complete(3, Completion { data, transfer_bytes: 2500, ..Completion::default() });
+    let pdus = initiator.receive();
+    let layout: Vec<_> = pdus.iter().map(|(header, _)| (header.0[1], header.word(40))).collect();
+    assert_eq!(layout, [(0, 0), (0x80, 600), (0, 1024), (0x80, 1624), (0x85, 2048)]);
+    assert_eq!(pdus.into_iter().flat_map(|pdu| pdu.1).collect::<Vec<_>>(), written[..2499]);
+    initiator
+}
+
+#[test]
+fn data_is_transferred_in_bursts_and_a_wrong_digest_ends_the_connection() {
+    let mut initiator = write_and_read();
+    assert_eq!(initiator.feed(&[&command(0, 4, 0).0[..], &[0; 4]].concat()), []);
+    assert_eq!(initiator.target.fault(), Some(Fault::Digest));
+}
+
+#[test]
+fn an_oversized_pdu_ends_the_connection_before_its_data_arrives() {
+    for (mut initiator, length) in [(Initiator::new(), 8193), (Initiator::logged_in(""), 262_145)] {
+        initiator.feed(&Header::new(opcode::LOGIN, 0, 1).with(4, length).0);
+        assert_eq!(initiator.target.fault(), Some(Fault::Oversized));
+    }
+}
+
+#[test]
+fn commands_beyond_the_window_are_ignored_until_one_completes() {
+    let mut initiator = Initiator::logged_in("");
+    assert_eq!((0..65).flat_map(|tag| initiator.send(command(0, tag, 0), &[])).count(), 64);
+    initiator.command_sn -= 1;
+    initiator.target.complete(0, Completion::default());
+    assert_eq!(initiator.send(command(0, 64, 0), &[]).len(), 1);
+}
+
+#[test]
+fn an_aborted_write_does_not_run_when_its_data_arrives() {
+    let mut initiator = Initiator::logged_in("");
+    initiator.send(command(0x20, 2, 512), &[]);
+    let (r2t, _) = initiator.receive().remove(0);
+    let events =
+        initiator.send(Header::new(0x40 | opcode::MANAGEMENT, FINAL | 1, 3).with(20, 2), &[]);
+    assert_eq!(events, [Event::Manage { tag: 3, function: Function::AbortTask(2) }]);
+    assert_eq!(initiator.data_out(&r2t, 0, 0, &[1; 512]), []);
+    assert!(initiator.receive().is_empty() && !initiator.target.is_ending());
+}
+
+#[test]
+fn a_long_list_of_targets_is_sent_in_parts() {
+    let mut initiator = Initiator::new();
+    let keys = "InitiatorName=chap SessionType=Discovery MaxRecvDataSegmentLength=512";
+    initiator.login(TO_FULL_FEATURE, keys);
+    let (mut text, mut transfer_tag, mut request) = (Vec::new(), NO_TAG, &b"SendTargets=All\0"[..]);
+    while text.is_empty() || transfer_tag != NO_TAG {
+        initiator.send(Header::new(opcode::TEXT, FINAL, 2).with(20, transfer_tag), request);
+        let (header, part) = initiator.receive().remove(0);
+        assert!(part.len() <= 512);
+        text.extend(part);
+        transfer_tag = header.word(20);
+        request = &[];
+    }
+    assert_eq!(
+        parse(&text).unwrap()[78..],
+        [("TargetName", "iqn.39"), ("TargetAddress", "10.0.0.1:3260,7")]
+    );
+    assert_eq!(initiator.send(command(0, 3, 0), &[]), [], "discovery admits no commands");
+}
+
+#[test]
+fn corrupt_streams_never_panic_or_bypass_chap() {
+    let mut chap = Initiator::new();
+    chap.prove("user", "wrong", "");
+    chap.login(TO_FULL_FEATURE, "");
+    let mut plain = Initiator::logged_in("");
+    plain.send(Header::new(opcode::COMMAND, 0x20, 2).with(20, 64), &[1; 16]);
+    plain.data_out(&Header::new(0, 0, 2).with(20, NO_TAG).with(44, 64), 0, 16, &[2; 48]);
+    for opcode in [opcode::NOP_OUT, opcode::MANAGEMENT, opcode::TEXT, opcode::LOGOUT] {
+        plain.send(Header::new(opcode, FINAL | 1, opcode.into()).with(20, NO_TAG), b"SendTargets=");
+    }
+    let mut rng = SeededRng::new(1);
+    for stream in [chap.sent, plain.sent, write_and_read().sent] {
+        for _ in 0..1_000 {
+            let mut bytes = stream.clone();
+            rng.corrupt(&mut bytes);
+            for event in Initiator::new().feed(&bytes) {
+                assert!(!matches!(event, Event::LoggedIn(login) if login.credentials.is_some()));
+            }
+        }
+    }
+}
