@@ -1,0 +1,86 @@
+//! Tracks until when a session may write, and when it must be pinged or closed (rule G5).
+//!
+//! An initiator that answers a ping had not abandoned the connection when the ping was sent. It
+//! repeats a write elsewhere 5 s after abandoning it at the earliest. The 2 s of freshness and the 2 s
+//! of a stamp together stay below that.
+
+use shoal_types::mutant;
+
+const FRESH_US: u64 = 2_000_000;
+const PING_INTERVAL_US: u64 = 1_000_000;
+const SILENCE_US_MAX: u64 = 10_000_000;
+
+/// What a session needs now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Due {
+    Ping(u32),
+    Close,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Freshness {
+    until_us: u64,
+    /// The token of the last ping.
+    token: u32,
+    /// When that ping was sent, if it is unanswered.
+    pinged_us: Option<u64>,
+    next_ping_us: u64,
+    /// The number of tasks that write, and since when there have been some.
+    writers: u32,
+    writing_since_us: u64,
+}
+
+impl Freshness {
+    pub(super) fn until_us(&self) -> u64 {
+        self.until_us
+    }
+
+    pub(super) fn add_writer(&mut self, now_us: u64) {
+        if self.writers == 0 {
+            self.writing_since_us = now_us;
+        }
+        self.writers += 1;
+    }
+
+    pub(super) fn remove_writer(&mut self) {
+        self.writers -= 1;
+    }
+
+    /// Forgets all answers, including that to a ping in flight.
+    pub(super) fn expire(&mut self) {
+        self.until_us = 0;
+        self.pinged_us = None;
+        self.next_ping_us = 0;
+    }
+
+    /// Returns whether `token` answers the last ping.
+    pub(super) fn on_pong(&mut self, token: u32, now_us: u64) -> bool {
+        let Some(sent_us) = self.pinged_us.take_if(|_| token == self.token) else { return false };
+        mutant!(FreshFromPingArrival => let sent_us = now_us);
+        self.until_us = sent_us + FRESH_US;
+        true
+    }
+
+    /// Returns when [`Self::take_due`] has work. An idle initiator owes no answer, because some
+    /// serve their connection only while they wait for a command.
+    pub(super) fn deadline_us(&self) -> u64 {
+        match self.pinged_us {
+            _ if self.writers == 0 => u64::MAX,
+            Some(sent_us) => sent_us.max(self.writing_since_us) + SILENCE_US_MAX,
+            None => self.next_ping_us,
+        }
+    }
+
+    pub(super) fn take_due(&mut self, now_us: u64) -> Option<Due> {
+        if now_us < self.deadline_us() {
+            return None;
+        }
+        if self.pinged_us.is_some() {
+            return Some(Due::Close);
+        }
+        self.token = (self.token + 1) % u32::MAX;
+        self.pinged_us = Some(now_us);
+        self.next_ping_us = now_us + PING_INTERVAL_US;
+        Some(Due::Ping(self.token))
+    }
+}

@@ -1,0 +1,292 @@
+//! One gateway's part of a logical unit: its sessions, their unit attentions, and their tasks. The
+//! transport passes it the initiators' requests, and executes its [`Action`]s. Rule numbers refer to
+//! `docs/internals/iscsi.md`. Times are in microseconds, on the clock of the volume's forwarder.
+
+mod api;
+mod freshness;
+mod tasks;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use shoal_engine::shared::{GatewayRequest, STAMP_US};
+use shoal_types::mutant;
+
+pub use api::{AbortMark, Action, Command, Management, SessionEnd, UnitView};
+use freshness::{Due, Freshness};
+use tasks::{Job, Task, TaskId};
+
+use crate::{Holder, Nexus, Sense};
+
+/// How long a cancelled write may still be accepted. The margin covers the drift of the head's clock.
+const CANCEL_US: u64 = STAMP_US + STAMP_US / 20;
+
+#[derive(Clone, Debug)]
+struct Session {
+    /// The session in the form in which it would hold a RESERVE(6).
+    identity: Holder,
+    is_read_only: bool,
+    has_logged_out: bool,
+    attentions: VecDeque<Sense>,
+    mark: AbortMark,
+    freshness: Freshness,
+}
+
+impl Session {
+    fn raise(&mut self, attention: Sense) {
+        if !self.attentions.contains(&attention) {
+            self.attentions.push_back(attention);
+        }
+    }
+}
+
+/// A write that was cancelled, and may be neither ordered nor dead yet (rule G7).
+#[derive(Clone, Debug)]
+struct Cancelled {
+    op_id: u64,
+    initiator: String,
+    dead_at_us: u64,
+}
+
+/// One gateway's state of one logical unit, for the lifetime of one forwarder.
+#[derive(Debug)]
+pub struct Gateway {
+    now_us: u64,
+    view: UnitView,
+    sessions: BTreeMap<u64, Session>,
+    tasks: BTreeMap<TaskId, Task>,
+    /// The task of each request in flight, by its `op_id`.
+    requests: BTreeMap<u64, TaskId>,
+    last_op_id: u32,
+    cancelled: Vec<Cancelled>,
+    /// The answers that wait for the cancelled writes of their session's initiator.
+    delayed: Vec<(u64, Action)>,
+    /// No timer expires earlier.
+    due_us: u64,
+    actions: VecDeque<Action>,
+}
+
+impl Gateway {
+    /// Creates a gateway without sessions.
+    pub fn new(view: UnitView) -> Self {
+        Self {
+            now_us: 0,
+            view,
+            sessions: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            last_op_id: 0,
+            cancelled: Vec::new(),
+            delayed: Vec::new(),
+            due_us: u64::MAX,
+            actions: VecDeque::new(),
+        }
+    }
+
+    /// Removes and returns the oldest action. The caller takes all of them after each input.
+    pub fn next_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    /// Returns the time at which the caller must call [`Self::tick`], if any.
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        Some(self.due_us).filter(|at_us| *at_us != u64::MAX)
+    }
+
+    /// Returns the value for [`Command::mark`].
+    pub fn abort_mark(&self, session: u64) -> AbortMark {
+        self.sessions.get(&session).map(|session| session.mark).unwrap_or_default()
+    }
+
+    /// Begins a session, and ends an earlier one of the same nexus. [`Action::Opened`] follows.
+    pub fn open(
+        &mut self,
+        now_us: u64,
+        id: u64,
+        initiator: &str,
+        isid: [u8; 6],
+        is_read_only: bool,
+    ) {
+        self.now_us = now_us;
+        let nexus = Nexus { initiator: initiator.to_owned(), isid, tag: self.view.unit.tag };
+        for other in self.session_ids() {
+            let session = self.sessions.get_mut(&other).expect("listed above");
+            if session.identity.nexus == nexus {
+                self.evict(other, SessionEnd::Reinstated);
+            } else if session.identity.nexus.initiator == initiator {
+                // The initiator may have abandoned that session, and be about to repeat its writes.
+                session.freshness.expire();
+                self.forward(GatewayRequest::Renew { session: other, fresh_until_us: 0 });
+                self.check_freshness(other);
+            }
+        }
+        let session = Session {
+            identity: Holder { nexus, forwarder: self.view.forwarder, session: id },
+            is_read_only,
+            has_logged_out: false,
+            attentions: [Sense::POWER_ON_OR_RESET].into(),
+            mark: AbortMark::default(),
+            freshness: Freshness::default(),
+        };
+        assert!(self.sessions.insert(id, session).is_none(), "the ID of a session is not reused");
+        self.delayed.push((id, Action::Opened { session: id }));
+        self.release_delayed();
+    }
+
+    /// Ends a session whose connection is gone. Does nothing if the session has ended already.
+    pub fn close(&mut self, now_us: u64, session: u64) {
+        self.now_us = now_us;
+        if self.sessions.contains_key(&session) {
+            self.abort_tasks(session, None);
+            self.sessions.remove(&session);
+            self.delayed.retain(|(id, _)| *id != session);
+            self.release_abandoned_unit();
+        }
+    }
+
+    fn evict(&mut self, session: u64, reason: SessionEnd) {
+        self.actions.push_back(Action::Close { session, reason });
+        self.close(self.now_us, session);
+    }
+
+    /// Starts a command. It is ignored if its session has ended.
+    pub fn on_command(&mut self, now_us: u64, session: u64, command: Command) {
+        self.now_us = now_us;
+        self.start((session, command.tag), Job::Command(command));
+    }
+
+    /// Starts the management request `tag`, which ends with [`Action::Managed`].
+    pub fn manage(&mut self, now_us: u64, id: u64, tag: u32, request: Management) {
+        self.now_us = now_us;
+        // The gateway may just have closed the session.
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let only = match request {
+            // A host that may not write must not abort the writes of others.
+            Management::Reset if session.is_read_only => None,
+            Management::Reset => {
+                self.abort_tasks(id, None);
+                return self.start((id, tag), Job::Reset);
+            }
+            Management::AbortTask(task) => Some(task),
+            Management::AbortTaskSet | Management::Logout => None,
+        };
+        session.has_logged_out |= request == Management::Logout;
+        self.abort_tasks(id, only);
+        self.release_abandoned_unit();
+        self.delayed.push((id, Action::Managed { session: id, tag, is_done: true }));
+        self.release_delayed();
+    }
+
+    /// Handles the answer to an [`Action::Ping`].
+    pub fn on_pong(&mut self, now_us: u64, id: u64, token: u32) {
+        self.now_us = now_us;
+        if let Some(session) = self.sessions.get_mut(&id)
+            && session.freshness.on_pong(token, now_us)
+        {
+            let fresh_until_us = session.freshness.until_us();
+            self.forward(GatewayRequest::Renew { session: id, fresh_until_us });
+            self.resume_tasks((id, 0)..=(id, u32::MAX));
+            self.check_freshness(id);
+        }
+    }
+
+    /// Follows the cluster state. The record's events are applied before any task uses its revision
+    /// (rule G13).
+    pub fn set_view(&mut self, now_us: u64, mut view: UnitView) {
+        self.now_us = now_us;
+        // While the head moves, initiators keep the paths that they have.
+        view.unit.optimized = view.unit.optimized.or(self.view.unit.optimized);
+        let old = std::mem::replace(&mut self.view, view);
+        let UnitView { unit, record, .. } = &self.view;
+        let events: Option<Vec<_>> = record.events_since(&old.record).map(Iterator::collect);
+        for session in self.sessions.values_mut() {
+            let nexus = session.identity.nexus.clone();
+            for effect in events.iter().flatten().flat_map(|event| event.effects_on(&nexus)) {
+                mutant!(AbortOnlyLocal => if effect.aborts_tasks() { continue });
+                session.mark.0 += u64::from(effect.aborts_tasks());
+                session.raise(effect.attention());
+            }
+            if unit.size_bytes != old.unit.size_bytes {
+                session.raise(Sense::CAPACITY_CHANGED);
+            }
+            if unit.optimized != old.unit.optimized {
+                session.raise(Sense::ACCESS_STATE_CHANGED);
+            }
+        }
+        if events.is_none() {
+            self.session_ids().into_iter().for_each(|id| self.evict(id, SessionEnd::MissedEvents));
+        }
+        self.resume_tasks(..);
+        self.release_abandoned_unit();
+        self.release_delayed();
+    }
+
+    /// Fires the expired timers.
+    pub fn tick(&mut self, now_us: u64) {
+        self.now_us = now_us;
+        self.cancelled.retain(|write| now_us < write.dead_at_us);
+        self.due_us = self.cancelled.iter().map(|write| write.dead_at_us).min().unwrap_or(u64::MAX);
+        self.session_ids().into_iter().for_each(|id| self.check_freshness(id));
+        self.release_delayed();
+    }
+
+    fn session_ids(&self) -> Vec<u64> {
+        self.sessions.keys().copied().collect()
+    }
+
+    fn forward(&mut self, request: GatewayRequest) {
+        self.actions.push_back(Action::Forward(request));
+    }
+
+    fn check_freshness(&mut self, id: u64) {
+        // The gateway's own task has no session.
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        match session.freshness.take_due(self.now_us) {
+            Some(Due::Close) => return self.evict(id, SessionEnd::Silent),
+            Some(Due::Ping(token)) => self.actions.push_back(Action::Ping { session: id, token }),
+            None => {}
+        }
+        self.due_us = self.due_us.min(session.freshness.deadline_us());
+    }
+
+    /// Ends all tasks of a session, or `only` one, without a status.
+    fn abort_tasks(&mut self, session: u64, only: Option<u32>) {
+        let range = (session, only.unwrap_or(0))..=(session, only.unwrap_or(u32::MAX));
+        for id in self.tasks.range(range).map(|(id, _)| *id).collect::<Vec<_>>() {
+            if let Some(op_id) = self.remove_task(id) {
+                self.forward(GatewayRequest::Cancel { op_id });
+                let initiator = self.sessions[&session].identity.nexus.initiator.clone();
+                let dead_at_us = self.now_us + CANCEL_US;
+                self.cancelled.push(Cancelled { op_id, initiator, dead_at_us });
+                self.due_us = self.due_us.min(dead_at_us);
+            }
+            self.actions.push_back(Action::Dropped { session, tag: id.1 });
+        }
+    }
+
+    fn release_delayed(&mut self) {
+        let Self { sessions, cancelled, view, .. } = self;
+        let is_ready = |(id, _): &mut (u64, Action)| {
+            let Session { identity, has_logged_out, .. } = &sessions[id];
+            let must_release = *has_logged_out && view.record.holder.as_ref() == Some(identity);
+            !must_release && cancelled.iter().all(|one| one.initiator != identity.nexus.initiator)
+        };
+        self.actions.extend(self.delayed.extract_if(.., is_ready).map(|(_, action)| action));
+    }
+
+    /// Returns whether the record names a RESERVE(6) whose session or forwarder has ended.
+    fn is_unit_abandoned(&self) -> bool {
+        self.view.record.holder.as_ref().is_some_and(|holder| {
+            if holder.forwarder == self.view.forwarder {
+                self.sessions.get(&holder.session).is_none_or(|session| session.has_logged_out)
+            } else {
+                !self.view.forwarders.contains(&holder.forwarder)
+            }
+        })
+    }
+
+    fn release_abandoned_unit(&mut self) {
+        if self.is_unit_abandoned() && !self.tasks.contains_key(&tasks::RELEASE) {
+            self.start(tasks::RELEASE, Job::Release);
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The life of a task. It is decided under the gateway's current record, sends one guarded request at
+//! a time, and is decided again if the admission finds that record outdated (rule G10).
+
+use std::ops::RangeBounds;
+
+use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpResult};
+use shoal_engine::shared::{GatewayRequest, GuardedOp, Verdict, first_difference};
+use shoal_types::mutant;
+
+use super::{Action, Command, Gateway, SessionEnd};
+use crate::commands::{self, Cdb, Context, INQUIRY, REPORT_LUNS, REQUEST_SENSE, Step, Then};
+use crate::{Response, Sense, Status};
+
+/// The session and the tag of a task.
+pub(super) type TaskId = (u64, u32);
+
+/// The gateway's own task, which releases an abandoned RESERVE(6).
+pub(super) const RELEASE: TaskId = (0, 0);
+
+#[derive(Debug)]
+pub(super) enum Job {
+    Command(Command),
+    Reset,
+    Release,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The task is decided when the session or the record changes, from this revision on.
+    Waiting {
+        revision: u64,
+    },
+    Sent {
+        op_id: u64,
+        guard: u64,
+        kind: Kind,
+        then: Then,
+    },
+    /// Its change is committed. The response waits until the gateway knows this revision, so that the
+    /// change's events cannot hit the initiator's next command.
+    Committed {
+        revision: u64,
+        response: Response,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Read,
+    Write,
+    Change,
+}
+
+#[derive(Debug)]
+pub(super) struct Task {
+    job: Job,
+    stage: Stage,
+    /// The number of its requests that have succeeded.
+    progress: u32,
+    /// Whether its session's freshness counts it as a writer.
+    is_writer: bool,
+}
+
+impl Gateway {
+    pub(super) fn start(&mut self, id: TaskId, job: Job) {
+        if id != RELEASE && self.sessions.get(&id.0).is_none_or(|session| session.has_logged_out) {
+            return;
+        }
+        if self.tasks.contains_key(&id) {
+            return self.evict(id.0, SessionEnd::DuplicateTag);
+        }
+        let stage = Stage::Waiting { revision: 0 };
+        self.tasks.insert(id, Task { job, stage, progress: 0, is_writer: false });
+        self.resume(id);
+    }
+
+    pub(super) fn resume_tasks(&mut self, range: impl RangeBounds<TaskId>) {
+        let ids: Vec<TaskId> = self.tasks.range(range).map(|(id, _)| *id).collect();
+        ids.into_iter().for_each(|id| self.resume(id));
+    }
+
+    fn resume(&mut self, id: TaskId) {
+        // An earlier task may have ended the session.
+        let Some(task) = self.tasks.get(&id) else { return };
+        match &task.stage {
+            Stage::Waiting { revision } if *revision <= self.view.revision => self.advance(id),
+            Stage::Committed { revision, response } if *revision <= self.view.revision => {
+                self.finish(id, response.clone());
+            }
+            _ => {}
+        }
+    }
+
+    fn advance(&mut self, id: TaskId) {
+        match self.decide(id) {
+            None => {}
+            Some(Step::Finish(response)) => self.finish(id, response),
+            Some(Step::Validate(response)) => {
+                let is_conflict = response.status == Status::ReservationConflict;
+                mutant!(ConflictNotValidated => if is_conflict { return self.finish(id, response) });
+                let probe = ClientOp::Read { offset: 0, len: self.view.unit.block_bytes };
+                self.send(id, GuardedOp::Io(probe), Then::Validated(response));
+            }
+            Some(Step::Request(GuardedOp::Change(_), _)) if !self.view.has_leader => {
+                self.finish(id, Status::Busy.into());
+            }
+            Some(Step::Request(op, then)) => self.send(id, op, then),
+        }
+    }
+
+    /// Returns the next step of a task, or `None` if it waits for the release of the unit.
+    fn decide(&mut self, id: TaskId) -> Option<Step> {
+        let is_abandoned = self.is_unit_abandoned();
+        let (task, record) = (&self.tasks[&id], &self.view.record);
+        let commit = |next: crate::UnitRecord| {
+            Step::Request(GuardedOp::Change(next.encode()), Then::Respond(Response::good(0)))
+        };
+        let command = match &task.job {
+            Job::Command(command) => command,
+            Job::Reset => return Some(commit(record.reset(&self.sessions[&id.0].identity.nexus))),
+            Job::Release if is_abandoned => {
+                let mut next = record.clone();
+                next.holder = None;
+                return Some(commit(next));
+            }
+            Job::Release => return Some(Step::Finish(Response::good(0))),
+        };
+        let session = self.sessions.get_mut(&id.0).expect("a session outlives its tasks");
+        let context = Context {
+            cdb: Cdb(command.cdb),
+            data: &command.data,
+            progress: task.progress,
+            unit: &self.view.unit,
+            record,
+            session: &session.identity,
+            is_read_only: session.is_read_only,
+        };
+        if command.lun != 0 {
+            return Some(Step::Finish(commands::for_absent_unit(&context)));
+        }
+        // A command that has not begun can still report an attention, even the one that aborted it.
+        let reports = task.progress == 0 && !matches!(command.cdb[0], INQUIRY | REPORT_LUNS);
+        if reports && let Some(attention) = session.attentions.pop_front() {
+            return Some(Step::Finish(match command.cdb[0] {
+                REQUEST_SENSE => commands::request_sense(&context.cdb, attention),
+                _ => attention.into(),
+            }));
+        }
+        if command.mark != session.mark {
+            return Some(Step::Finish(Status::TaskAborted.into()));
+        }
+        if is_abandoned && commands::depends_on_reservations(&context.cdb) {
+            return None;
+        }
+        Some(match commands::next_step(&context) {
+            // A conflict would claim that nothing was written.
+            Step::Validate(_) if task.progress > 0 => Step::Finish(Status::TaskAborted.into()),
+            step => step,
+        })
+    }
+
+    /// Sends a request. One that writes waits until its session is fresh (rule G5).
+    fn send(&mut self, id: TaskId, op: GuardedOp, then: Then) {
+        let kind = match &op {
+            GuardedOp::Io(op) if !op.is_write() => Kind::Read,
+            GuardedOp::Io(_) | GuardedOp::CompareAndWrite { .. } => Kind::Write,
+            GuardedOp::Change(_) => Kind::Change,
+        };
+        let task = self.tasks.get_mut(&id).expect("the task exists");
+        let mut fresh_until_us = u64::MAX;
+        if kind != Kind::Read
+            && let Some(session) = self.sessions.get_mut(&id.0)
+        {
+            if !std::mem::replace(&mut task.is_writer, true) {
+                session.freshness.add_writer(self.now_us);
+            }
+            fresh_until_us = session.freshness.until_us();
+        }
+        let is_fresh = self.now_us < fresh_until_us;
+        mutant!(WriteWithoutPing => let is_fresh = true);
+        if is_fresh {
+            self.last_op_id = self.last_op_id.wrapping_add(1);
+            let (op_id, guard) = (u64::from(self.last_op_id), self.view.revision);
+            task.stage = Stage::Sent { op_id, guard, kind, then };
+            self.requests.insert(op_id, id);
+            self.forward(GatewayRequest::Submit {
+                op_id,
+                session: id.0,
+                fresh_until_us,
+                guard,
+                op,
+            });
+        }
+        if kind != Kind::Read {
+            self.check_freshness(id.0);
+        }
+    }
+
+    /// Handles the end of a [`GatewayRequest::Submit`].
+    pub fn on_verdict(&mut self, now_us: u64, op_id: u64, verdict: Verdict) {
+        self.now_us = now_us;
+        let Some(id) = self.requests.remove(&op_id) else {
+            // The task was aborted. A forwarder that has stopped proves nothing about its write.
+            if !matches!(verdict, Verdict::Done(Err(error)) if is_unknown(error)) {
+                self.cancelled.retain(|write| write.op_id != op_id);
+            }
+            return self.release_delayed();
+        };
+        let task = self.tasks.get_mut(&id).expect("a task outlives its request");
+        let waiting = Stage::Waiting { revision: 0 };
+        let Stage::Sent { guard, kind, then, .. } = std::mem::replace(&mut task.stage, waiting)
+        else {
+            unreachable!("the task has sent the request");
+        };
+        match (verdict, then) {
+            (Verdict::Behind, _) => task.stage = Stage::Waiting { revision: guard + 1 },
+            (Verdict::Done(Err(error)), _) if is_unknown(error) => {
+                // No record can be committed any more, so the gateway's own task just stays.
+                task.stage = Stage::Sent { op_id, guard, kind, then: Then::Continue };
+                if id != RELEASE {
+                    self.evict(id.0, SessionEnd::Detached);
+                }
+            }
+            (Verdict::Done(Ok(_)), Then::Continue) => task.progress += 1,
+            (Verdict::Done(Ok(_)), Then::Respond(response)) if kind == Kind::Change => {
+                task.stage = Stage::Committed { revision: guard + 1, response };
+            }
+            (Verdict::Done(result), then) => self.finish(id, self.conclude(result, kind, then)),
+            (Verdict::Differs { offset }, _) => self.finish(id, miscompare(offset)),
+            (verdict, _) => unreachable!("a request that was not cancelled ends with {verdict:?}"),
+        }
+        self.resume(id);
+    }
+
+    fn conclude(&self, result: OpResult, kind: Kind, then: Then) -> Response {
+        let segments = match (result, &then) {
+            (Ok(ClientReply::Read(segments)), _) => segments,
+            (Ok(_), _) | (Err(_), Then::Validated(_)) => Vec::new(),
+            (Err(ClientError::NoSpace), _) => return Sense::SPACE_ALLOCATION_FAILED.into(),
+            (Err(ClientError::OutOfRange), _) => return Sense::LBA_OUT_OF_RANGE.into(),
+            (Err(ClientError::ReadOnly), _) => return Sense::WRITE_PROTECTED.into(),
+            (Err(_), _) if kind == Kind::Read => return Sense::READ_ERROR.into(),
+            (Err(_), _) => return Sense::WRITE_ERROR.into(),
+        };
+        match then {
+            Then::Respond(response) | Then::Validated(response) => response,
+            Then::ReturnData => commands::conclude_read(segments),
+            Then::Verify(expected) => first_difference(&segments, &expected)
+                .map_or(Response::good(expected.len() as u32), miscompare),
+            Then::ReturnLbaStatus { lba, allocation_bytes } => {
+                commands::lba_status(&self.view.unit, lba, allocation_bytes, &segments)
+            }
+            Then::Continue => unreachable!("the task is not finished"),
+        }
+    }
+
+    fn finish(&mut self, id: TaskId, response: Response) {
+        let (session, tag) = id;
+        let is_done = response.status == Status::Good;
+        let action = match self.tasks[&id].job {
+            Job::Command(_) => Some(Action::Respond { session, tag, response }),
+            Job::Reset => Some(Action::Managed { session, tag, is_done }),
+            Job::Release => None,
+        };
+        self.remove_task(id);
+        self.actions.extend(action);
+        if id == RELEASE && is_done {
+            // The new record may already name the next holder that has gone.
+            self.release_abandoned_unit();
+        }
+    }
+
+    /// Forgets a task. Returns the ID of its request in flight, if that has an effect.
+    pub(super) fn remove_task(&mut self, id: TaskId) -> Option<u64> {
+        let task = self.tasks.remove(&id).expect("the task exists");
+        if task.is_writer {
+            let session = self.sessions.get_mut(&id.0).expect("a session outlives its tasks");
+            session.freshness.remove_writer();
+        }
+        let Stage::Sent { op_id, kind, .. } = task.stage else { return None };
+        self.requests.remove(&op_id);
+        (kind != Kind::Read).then_some(op_id)
+    }
+}
+
+/// Returns whether an error leaves the outcome unknown, so that no status may be sent (rule G8).
+fn is_unknown(error: ClientError) -> bool {
+    matches!(error, ClientError::Fenced | ClientError::Closed | ClientError::Deleted)
+}
+
+fn miscompare(offset: u32) -> Response {
+    Sense { information: Some(offset), ..Sense::MISCOMPARE }.into()
+}
