@@ -18,6 +18,9 @@ import type {
   ExportOwner,
   FailureDomain,
   HeadEpoch,
+  HostAccess,
+  HostChap,
+  HostRecord,
   JobStatus,
   LayerId,
   LineageId,
@@ -30,6 +33,7 @@ import type {
   PeerId,
   PgEpoch,
   PolicyId,
+  PortalReport,
   ReadMode,
   RecoveryPoint,
   Redundancy,
@@ -38,6 +42,7 @@ import type {
   Role,
   ScheduleRecord,
   ScrubResult,
+  SealedSecrets,
   SettingsRecord,
   Severity,
   SnapshotId,
@@ -1301,6 +1306,114 @@ export type Command =
       /** The disk and its drive. */
       drive: DriveRecord
     }
+  | {
+      /** Sets or removes the address at which a peer accepts iSCSI initiators. Idempotent. */
+      type: 'set_portal'
+      /** The peer. */
+      peer: PeerId
+      /** An IP address and a port. `None` removes a portal that no target uses. */
+      address: string | null
+    }
+  | {
+      /** Records whether a peer listens at its portal. */
+      type: 'report_portal'
+      /** The peer. */
+      peer: PeerId
+      /** The current address of the portal, for compare-and-set. */
+      address: string
+      /** The result. */
+      report: PortalReport
+    }
+  | {
+      /** Adds an iSCSI host. Its name and its initiators must be unused. */
+      type: 'create_host'
+      /** The host. */
+      host: HostRecord
+    }
+  | {
+      /** Changes an iSCSI host. An absent field is left unchanged. */
+      type: 'update_host'
+      /** The name of the host. */
+      name: string
+      /** Replaces all initiators. */
+      initiators: Array<string> | null
+      /** Replaces all networks. */
+      networks: Array<string> | null
+      /** Replaces the CHAP secrets. */
+      chap: HostChap | null
+      /** Whether the host needs no authentication any more. */
+      remove_chap: boolean
+    }
+  | {
+      /** Removes an iSCSI host that no target lists. */
+      type: 'delete_host'
+      /** The name of the host. */
+      name: string
+    }
+  | {
+      /** Gives a peer its copy of a host's CHAP secrets, unless it has one. */
+      type: 'add_host_secrets'
+      /** The name of the host. */
+      name: string
+      /** The ID of the current secrets, for compare-and-set. */
+      id: string
+      /** The copy. */
+      copy: SealedSecrets
+    }
+  | {
+      /** Exports a volume over iSCSI, and makes it shared. Only its gateways can attach it from then on. */
+      type: 'create_target'
+      /** A volume without attachments. */
+      volume: VolumeId
+      /** The iSCSI name, which must be unused. */
+      name: string
+      /** The gateways, which must have portals. */
+      peers: Array<PeerId>
+      /** The hosts that may log in. */
+      access: Array<HostAccess>
+    }
+  | {
+      /** Changes an iSCSI target, and ends the attachments of the peers that no longer serve it. */
+      type: 'update_target'
+      /** The volume of the target. */
+      volume: VolumeId
+      /** New gateways, which must have portals. */
+      add_peers: Array<PeerId>
+      /** The gateways to remove. */
+      remove_peers: Array<PeerId>
+      /** The hosts to add or to change. */
+      grant: Array<HostAccess>
+      /** The names of the hosts to remove. */
+      revoke: Array<string>
+      /** Whether the gateways serve the target. `None` leaves that unchanged. */
+      is_enabled: boolean | null
+    }
+  | {
+      /** Deletes an iSCSI target with its reservations, and ends the attachments of its gateways. */
+      type: 'delete_target'
+      /** The volume of the target. */
+      volume: VolumeId
+    }
+  | {
+      /** Attaches the volume of an enabled iSCSI target to one of its gateways. Idempotent. */
+      type: 'attach_gateway'
+      /** The volume of the target. */
+      volume: VolumeId
+      /** The gateway. */
+      peer: PeerId
+    }
+  | {
+      /** Replaces the unit record of an iSCSI target, which holds its SCSI reservations. */
+      type: 'commit_unit'
+      /** The volume of the target. */
+      volume: VolumeId
+      /** The current revision, for compare-and-set. */
+      expected: number
+      /** The gateway's request and the current head, or `None` if the operator clears the record. */
+      author: UnitAuthor | null
+      /** The new record. */
+      record: Array<number>
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -1350,6 +1463,10 @@ export type Fault =
   | 'recycled'
   | 'not_recycled'
   | 'not_expired'
+  | 'iscsi_name'
+  | 'network'
+  | 'socket_address'
+  | 'iscsi_target'
 
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
@@ -1894,6 +2011,8 @@ export type RejectionSubject =
   | 'target'
   | 'backup'
   | 'restore'
+  | 'portal'
+  | 'host'
 
 /** The reason for an eviction. */
 export type RemovalReason =
@@ -1962,6 +2081,18 @@ export type TableDelta = Array<PgMembers>
 
 /** The leader's reason to conclude that the previous head can no longer serve reads. */
 export type TakeBasis = 'free' | 'own' | 'lease_over' | 'confirmed'
+
+/** The request of a gateway that changes a unit record, and the head that proposes it. */
+export type UnitAuthor = {
+  /** The head that holds the lock of the whole volume. */
+  head_epoch: HeadEpoch
+  /** The generation of the gateway's attachment. */
+  generation: number
+  /** The epoch of its forwarder. */
+  epoch: number
+  /** The number of the request. */
+  number: number
+}
 
 /** A volume that a mirror or a restore creates. */
 export type VolumeCopy = {

@@ -318,6 +318,8 @@ export type ClusterState = {
   snapshot_groups: Array<SnapshotGroup>
   /** All exports. */
   exports: Array<ExportRecord>
+  /** The iSCSI portals, hosts and targets. */
+  iscsi: Iscsi
   /** The join tokens, by hash. */
   tokens: Array<TokenRecord>
   /** The tokens of the remote API, by name. */
@@ -603,6 +605,14 @@ export type ForwarderRecord = {
   is_running: boolean
 }
 
+/** A peer that serves a target. */
+export type GatewayRecord = {
+  /** The peer, which has a portal. */
+  peer: PeerId
+  /** Its portal group tag. */
+  tag: number
+}
+
 /** One volume of a [`SnapshotGroup`]. */
 export type GroupMember = {
   /** The volume. */
@@ -640,6 +650,36 @@ export type HeadRecord = {
   owner: HeadOwner | null
 }
 
+/** The permission of a host to use a target. */
+export type HostAccess = {
+  /** The name of the host. */
+  host: string
+  /** Whether it may neither write nor reserve. */
+  read_only: boolean
+}
+
+/** The CHAP secrets of a host. */
+export type HostChap = {
+  /** A random number that changes with the secrets. */
+  id: string
+  /** Whether there is a second secret, with which targets authenticate themselves. */
+  is_mutual: boolean
+  /** The secrets, once for each peer that has had a portal. */
+  copies: Array<SealedSecrets>
+}
+
+/** A machine that may be given access to targets (rule G15). */
+export type HostRecord = {
+  /** Unique within the cluster. It is also the host's CHAP user name. */
+  name: string
+  /** The iSCSI names of its initiators, in lower case. No other host has one of them. */
+  initiators: Array<string>
+  /** The networks from which it may connect, as `address/bits`. An empty list admits all. */
+  networks: Array<string>
+  /** Its CHAP secrets, if it must authenticate itself. */
+  chap: HostChap | null
+}
+
 /** One or more failures in quick succession. Lists of incidents are sorted by `began_ms`. */
 export type Incident = {
   /** The ID of the peer or disk that failed, depending on the list. */
@@ -660,6 +700,36 @@ export type IncomingPoint = {
   overwrites: boolean
   /** For each volume, the byte from which the transfer resumes; absent once it is complete. */
   offsets: Array<number | null>
+}
+
+/** The configuration of iSCSI. It contains no secret in the clear. */
+export type Iscsi = {
+  /** The portals, at most one per peer. */
+  portals: Array<PortalRecord>
+  /** The hosts, oldest first. */
+  hosts: Array<HostRecord>
+  /** The targets, oldest first, at most one per volume. */
+  targets: Array<IscsiTarget>
+}
+
+/** A shared volume that is served over iSCSI (rule G1). */
+export type IscsiTarget = {
+  /** Drawn from the IDs of exports. */
+  id: number
+  /** The volume. */
+  volume: VolumeId
+  /** The iSCSI name, which is unique within the cluster. */
+  name: string
+  /** The peers that serve it, by ascending tag. */
+  gateways: Array<GatewayRecord>
+  /** The newest portal group tag. Tags are never reused (rule G2). */
+  last_tag: number
+  /** The hosts that may log in. */
+  access: Array<HostAccess>
+  /** Whether the gateways serve it. A cluster recovery clears this (rule G9). */
+  is_enabled: boolean
+  /** Whether the volume stays shared when the target is deleted. */
+  was_shared: boolean
 }
 
 /** The failure of a job, for the operator. */
@@ -975,6 +1045,24 @@ export type PolicyRecord = {
   localize: Localize | null
 }
 
+/** The address at which a peer accepts initiators. */
+export type PortalRecord = {
+  /** The peer that listens. */
+  peer: PeerId
+  /** An IP address and a port. */
+  address: string
+  /** The result of the peer's last attempt to listen there, once it has made one. */
+  report: PortalReport | null
+}
+
+/** What a peer reports about its portal. */
+export type PortalReport = {
+  /** The X25519 key to which CHAP secrets are sealed for the peer (rule G16). */
+  sealing_key: string
+  /** Why the peer cannot listen, if it cannot. */
+  error: string | null
+}
+
 /**
  * How a head keeps reads linearizable across a takeover (`docs/internals/protocol.md`, rules 28
  * and 29).
@@ -1159,6 +1247,14 @@ export type ScrubResult = {
   postponed: number
   /** The corrupt metadata pages, which were rewritten. */
   metadata: number
+}
+
+/** CHAP secrets that only one peer can read. */
+export type SealedSecrets = {
+  /** That peer. */
+  peer: PeerId
+  /** The sealed box, in base64. */
+  sealed: string
 }
 
 /** The cluster-wide settings. */

@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 183;
+const LAST_OF_LEVEL_1: u16 = 220;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -58,6 +58,7 @@ fn every_command() -> Vec<Command> {
         site_commands(),
         driver_commands(),
         alert_commands(),
+        iscsi_commands(),
     ]
     .concat()
 }
@@ -248,6 +249,29 @@ fn alert_commands() -> Vec<Command> {
         Command::RecordAlerts { expected: 0, active, notification: Some(notification) },
         Command::RecordAlertDelivery { target: "ops".into(), notification: "n1".into(), failure: Some("f".into()) },
         Command::SetDrive { drive: Drive { disk: DiskId(2), model: "m".into(), serial: "s".into() } },
+    ]
+}
+
+#[rustfmt::skip]
+fn iscsi_commands() -> Vec<Command> {
+    let (volume, peer, name) = (VolumeId(5), PeerId(3), || "esx1".to_owned());
+    let copy = SealedSecrets { peer, sealed: "box".into() };
+    let chap = Some(HostChap { id: Hex([1; 8]), is_mutual: true, copies: vec![copy.clone()] });
+    let (initiators, networks) = (vec!["iqn.a".to_owned()], vec!["10.0.0.0/8".to_owned()]);
+    let access = vec![HostAccess { host: name(), read_only: true }];
+    let author = Some(UnitAuthor { head_epoch: HeadEpoch(1), generation: 2, epoch: 3, number: 4 });
+    vec![
+        Command::SetPortal { peer, address: Some("10.0.0.1:3260".into()) },
+        Command::ReportPortal { peer, address: "10.0.0.1:3260".into(), report: PortalReport { sealing_key: Hex([2; 32]), error: Some("e".into()) } },
+        Command::CreateHost { host: Host { name: name(), initiators: initiators.clone(), networks: networks.clone(), chap: chap.clone() } },
+        Command::UpdateHost { name: name(), initiators: Some(initiators), networks: Some(networks), chap, remove_chap: false },
+        Command::DeleteHost { name: name() },
+        Command::AddHostSecrets { name: name(), id: Hex([1; 8]), copy },
+        Command::CreateTarget { volume, name: "iqn.t".into(), peers: vec![peer], access: access.clone() },
+        Command::UpdateTarget { volume, add_peers: vec![peer], remove_peers: vec![PeerId(4)], grant: access, revoke: vec![name()], is_enabled: Some(true) },
+        Command::DeleteTarget { volume },
+        Command::AttachGateway { volume, peer },
+        Command::CommitUnit { volume, expected: 6, author, record: vec![7] },
     ]
 }
 

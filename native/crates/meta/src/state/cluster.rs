@@ -58,6 +58,9 @@ pub struct ClusterState {
     pub(super) volumes: VolumeTable,
     pub(super) snapshot_groups: BTreeMap<SnapshotId, SnapshotGroup>,
     pub(super) exports: BTreeMap<u64, Export>,
+    pub(super) iscsi: super::Iscsi,
+    /// The unit record of each iSCSI target.
+    pub(super) units: BTreeMap<VolumeId, super::StoredUnit>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
     pub(super) api: ApiAccess,
     pub(super) sites: super::Sites,
@@ -129,6 +132,8 @@ impl ClusterState {
             volumes: VolumeTable::default(),
             snapshot_groups: BTreeMap::new(),
             exports: BTreeMap::new(),
+            iscsi: Default::default(),
+            units: BTreeMap::new(),
             tokens: BTreeMap::new(),
             api: ApiAccess::default(),
             sites: Default::default(),
@@ -412,6 +417,7 @@ impl ClusterState {
         let is_mirror_valid = |mirror: &super::Mirror| !mirror.volumes.is_empty();
         if tables
             && self.sites.mirrors.iter().all(is_mirror_valid)
+            && self.iscsi.targets.iter().all(|target| has_data(target.volume))
             && self.integrity.is_valid(has_data)
             && volumes
             && pg_counts
@@ -431,7 +437,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 24, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 25, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -462,6 +468,8 @@ codec_struct!(ClusterState {
     volumes,
     snapshot_groups,
     exports,
+    iscsi,
+    units,
     tokens,
     api,
     sites,

@@ -1061,6 +1061,114 @@ commands! {
         /// The disk and its drive.
         drive: super::Drive,
     } => cluster.set_drive(drive);
+
+    /// Sets or removes the address at which a peer accepts iSCSI initiators. Idempotent.
+    210 => SetPortal {
+        /// The peer.
+        peer: PeerId,
+        /// An IP address and a port. `None` removes a portal that no target uses.
+        address: Option<String>,
+    } => cluster.set_portal(*peer, address.as_deref());
+
+    /// Records whether a peer listens at its portal.
+    211 => ReportPortal {
+        /// The peer.
+        peer: PeerId,
+        /// The current address of the portal, for compare-and-set.
+        address: String,
+        /// The result.
+        report: super::PortalReport,
+    } => cluster.report_portal(*peer, address, report);
+
+    /// Adds an iSCSI host. Its name and its initiators must be unused.
+    212 => CreateHost {
+        /// The host.
+        host: super::Host,
+    } => cluster.create_host(host);
+
+    /// Changes an iSCSI host. An absent field is left unchanged.
+    213 => UpdateHost {
+        /// The name of the host.
+        name: String,
+        /// Replaces all initiators.
+        initiators: Option<Vec<String>>,
+        /// Replaces all networks.
+        networks: Option<Vec<String>>,
+        /// Replaces the CHAP secrets.
+        chap: Option<super::HostChap>,
+        /// Whether the host needs no authentication any more.
+        remove_chap: bool,
+    } => cluster.update_host(command);
+
+    /// Removes an iSCSI host that no target lists.
+    214 => DeleteHost {
+        /// The name of the host.
+        name: String,
+    } => cluster.delete_host(name);
+
+    /// Gives a peer its copy of a host's CHAP secrets, unless it has one.
+    215 => AddHostSecrets {
+        /// The name of the host.
+        name: String,
+        /// The ID of the current secrets, for compare-and-set.
+        id: Hex<8>,
+        /// The copy.
+        copy: super::SealedSecrets,
+    } => cluster.add_host_secrets(name, *id, copy);
+
+    /// Exports a volume over iSCSI, and makes it shared. Only its gateways can attach it from then on.
+    216 => CreateTarget {
+        /// A volume without attachments.
+        volume: VolumeId,
+        /// The iSCSI name, which must be unused.
+        name: String,
+        /// The gateways, which must have portals.
+        peers: Vec<PeerId>,
+        /// The hosts that may log in.
+        access: Vec<super::HostAccess>,
+    } => cluster.create_target(command);
+
+    /// Changes an iSCSI target, and ends the attachments of the peers that no longer serve it.
+    217 => UpdateTarget {
+        /// The volume of the target.
+        volume: VolumeId,
+        /// New gateways, which must have portals.
+        add_peers: Vec<PeerId>,
+        /// The gateways to remove.
+        remove_peers: Vec<PeerId>,
+        /// The hosts to add or to change.
+        grant: Vec<super::HostAccess>,
+        /// The names of the hosts to remove.
+        revoke: Vec<String>,
+        /// Whether the gateways serve the target. `None` leaves that unchanged.
+        is_enabled: Option<bool>,
+    } => cluster.update_target(command);
+
+    /// Deletes an iSCSI target with its reservations, and ends the attachments of its gateways.
+    218 => DeleteTarget {
+        /// The volume of the target.
+        volume: VolumeId,
+    } => cluster.delete_target(*volume);
+
+    /// Attaches the volume of an enabled iSCSI target to one of its gateways. Idempotent.
+    219 => AttachGateway {
+        /// The volume of the target.
+        volume: VolumeId,
+        /// The gateway.
+        peer: PeerId,
+    } => cluster.attach_gateway(*volume, *peer);
+
+    /// Replaces the unit record of an iSCSI target, which holds its SCSI reservations.
+    220 => CommitUnit {
+        /// The volume of the target.
+        volume: VolumeId,
+        /// The current revision, for compare-and-set.
+        expected: u64,
+        /// The gateway's request and the current head, or `None` if the operator clears the record.
+        author: Option<super::UnitAuthor>,
+        /// The new record.
+        record: Vec<u8>,
+    } => cluster.commit_unit(*volume, *expected, *author, record);
 }
 
 impl Command {

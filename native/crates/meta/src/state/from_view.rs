@@ -37,6 +37,8 @@ impl ClusterState {
             peers: index(&view.peers, |peer| (peer.id, peer.clone())),
             snapshot_groups: index(&view.snapshot_groups, |group| (group.id, group.clone())),
             exports: index(&view.exports, |export| (export.id, export.clone())),
+            iscsi: view.iscsi.clone(),
+            units: index(&view.iscsi.targets, |target| (target.volume, Default::default())),
             tokens: index(&view.tokens, |token| (token.hash, token.clone())),
             api: ApiAccess {
                 tokens: index(&view.api_tokens, |token| (token.name.clone(), token.clone())),
@@ -116,7 +118,8 @@ fn counters(view: &StateView) -> Counters {
         lineage: highest(&view.volumes, |one| one.volume.lineage.0),
         layer: highest(&view.volumes, |one| one.volume.tree.stored().max()).unwrap_or_default().0,
         snapshot: highest(&view.volumes, |one| highest(&one.volume.tree.snapshots, |s| s.id.0)),
-        export: highest(&view.exports, |export| export.id),
+        export: highest(&view.exports, |export| export.id)
+            .max(highest(&view.iscsi.targets, |target| target.id)),
         event: highest(&view.events, |event| event.id),
     }
 }

@@ -46,6 +46,14 @@ pub const BACKUP_JOBS_MAX: usize = 16_384;
 pub const MISSING_RANGES_MAX: usize = 256;
 /// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
+/// The number of iSCSI targets.
+pub const ISCSI_TARGETS_MAX: usize = 10_000;
+/// The number of gateways of one iSCSI target.
+pub const GATEWAYS_MAX: usize = 8;
+/// The number of iSCSI hosts.
+pub const HOSTS_MAX: usize = 4_096;
+/// The number of initiators of one host, and of its networks.
+pub const HOST_ENTRIES_MAX: usize = 64;
 /// The number of unexpired join tokens, and the number of API tokens.
 pub const TOKENS_MAX: usize = 1_024;
 /// The number of addresses of one peer's remote API, and of the hosts in its certificate.

@@ -50,6 +50,10 @@ pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
     Scrub, ScrubResult,
 };
+pub use records::iscsi::{
+    Gateway, Host, HostAccess, HostChap, Iscsi, IscsiTarget, Network, Portal, PortalReport,
+    SealedSecrets, StoredUnit, UnitAuthor,
+};
 pub use records::layers::{DroppedLayer, Layer, LayerTree, Parent, Snapshot, SnapshotState};
 pub use records::losses::{Loss, Losses};
 pub use records::maintenance::{Maintenance, Settings};

@@ -395,6 +395,10 @@ pub enum Kind {
     Backup,
     /// The restore of a backup.
     Restore,
+    /// An iSCSI portal.
+    Portal,
+    /// An iSCSI host.
+    Host,
 }
 
 /// The validation rule that a command violates.
@@ -487,6 +491,14 @@ pub enum Fault {
     NotRecycled,
     /// The volume's time in the recycle bin has not ended.
     NotExpired,
+    /// An iSCSI name has the wrong syntax.
+    IscsiName,
+    /// A network has the wrong syntax.
+    Network,
+    /// The address of a portal has the wrong syntax, or names no single machine.
+    SocketAddress,
+    /// The volume is an iSCSI target.
+    IscsiTarget,
 }
 
 impl Fault {
@@ -543,6 +555,12 @@ impl Fault {
             Self::Recycled => "it is in the recycle bin",
             Self::NotRecycled => "it is not in the recycle bin",
             Self::NotExpired => "its time in the recycle bin has not ended",
+            Self::IscsiName => {
+                "an iSCSI name begins with iqn., eui. or naa., and has at most 223 of a-z, 0-9, '-', '.', ':' and '_'"
+            }
+            Self::Network => "a network has the form 10.0.0.0/24",
+            Self::SocketAddress => "it needs one IP address and a port, such as 10.0.0.1:3260",
+            Self::IscsiTarget => "it is exported over iSCSI; delete that export first",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -575,6 +593,8 @@ impl fmt::Display for Kind {
             Self::Target => "backup target",
             Self::Backup => "backup job",
             Self::Restore => "restore",
+            Self::Portal => "iSCSI portal",
+            Self::Host => "host",
         })
     }
 }
@@ -661,6 +681,8 @@ codec_enum!(Kind: u8 {
     27 => Remote, 28 => Mirror, 29 => Target, 30 => Backup, 31 => Restore,
     67 => Alert,
     68 => AlertTarget,
+    90 => Portal,
+    91 => Host,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,
@@ -683,6 +705,10 @@ codec_enum!(Fault: u8 {
     61 => Recycled,
     62 => NotRecycled,
     63 => NotExpired,
+    90 => IscsiName,
+    91 => Network,
+    92 => SocketAddress,
+    93 => IscsiTarget,
 });
 
 impl Codec for Outcome {

@@ -56,6 +56,8 @@ pub struct StateView {
     pub snapshot_groups: Vec<SnapshotGroup>,
     /// All exports.
     pub exports: Vec<Export>,
+    /// The iSCSI portals, hosts and targets.
+    pub iscsi: super::Iscsi,
     /// The join tokens, by hash.
     pub tokens: Vec<Token>,
     /// The tokens of the remote API, by name.
@@ -223,6 +225,7 @@ impl ClusterState {
             readers: Vec::new(),
             snapshot_groups: self.snapshot_groups.values().cloned().collect(),
             exports: self.exports.values().cloned().collect(),
+            iscsi: self.iscsi.clone(),
             tokens: self.tokens.values().cloned().collect(),
             api_tokens: self.api.tokens.values().cloned().collect(),
             api_ca: self.api.ca.clone(),

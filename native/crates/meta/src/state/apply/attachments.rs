@@ -50,6 +50,15 @@ impl ClusterState {
     }
 
     fn attachable(&self, id: VolumeId, peer: PeerId) -> Result<&Volume, Rejection> {
+        self.check_not_a_target(id)?;
+        self.check_may_attach(id, peer)
+    }
+
+    pub(super) fn check_may_attach(
+        &self,
+        id: VolumeId,
+        peer: PeerId,
+    ) -> Result<&Volume, Rejection> {
         let volume = self.active(id)?;
         check_not_recycled(volume)?;
         self.peer(peer)?;
@@ -63,7 +72,7 @@ impl ClusterState {
     }
 
     /// Returns the attachment of `peer`. If it has none, it gets one without a device.
-    fn ensure_attachment(&mut self, id: VolumeId, peer: PeerId) -> &mut Attachment {
+    pub(super) fn ensure_attachment(&mut self, id: VolumeId, peer: PeerId) -> &mut Attachment {
         let volume = self.volume_mut(id);
         if volume.attachment_of(peer).is_none() {
             volume.job = None;

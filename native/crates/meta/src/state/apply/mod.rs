@@ -11,6 +11,7 @@ mod faults;
 mod heads;
 mod in_sync;
 mod integrity;
+mod iscsi;
 mod labels;
 mod losses;
 mod maintenance;

@@ -76,6 +76,7 @@ impl ClusterState {
         }
         self.peers.remove(&id);
         self.api.endpoints.remove(&id);
+        self.iscsi.forget_peer(id);
         self.history.remove(id, key);
         self.maintenance.forget_peer(id);
         self.faults.forget_peer(id);

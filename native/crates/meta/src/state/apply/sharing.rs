@@ -11,6 +11,9 @@ use crate::state::{
 
 impl ClusterState {
     pub(in crate::state) fn set_shared(&mut self, id: VolumeId, shared: bool) -> Outcome {
+        if !shared {
+            self.check_not_a_target(id)?;
+        }
         if self.writable(id)?.attachments.len() > 1 && !shared {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shared });
         }
@@ -90,7 +93,7 @@ impl ClusterState {
 }
 
 /// Checks that `head_epoch` is the current head, and that its own attachment has not ended.
-fn check_head(volume: &Volume, head_epoch: HeadEpoch) -> Result<(), Rejection> {
+pub(super) fn check_head(volume: &Volume, head_epoch: HeadEpoch) -> Result<(), Rejection> {
     if volume.head.epoch != head_epoch {
         let expected = u64::from(head_epoch.0);
         let current = u64::from(volume.head.epoch.0);

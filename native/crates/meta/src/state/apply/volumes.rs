@@ -155,6 +155,7 @@ impl ClusterState {
     pub(super) fn check_deletable(&self, id: VolumeId) -> Result<(), Rejection> {
         let volume = self.active(id)?;
         self.check_not_mirrored(id)?;
+        self.check_not_a_target(id)?;
         if volume.protected {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Protected });
         }

@@ -11,6 +11,7 @@ pub mod event;
 pub mod export;
 pub mod faults;
 pub mod integrity;
+pub mod iscsi;
 pub(super) mod layers;
 pub mod leases;
 pub mod losses;

@@ -46,6 +46,8 @@ impl ClusterState {
         self.authority_key = authority_key;
         // The certificates depend on the old authority, and the lost voters may have revoked tokens.
         self.api = Default::default();
+        // A reservation key that the lost voters have preempted may be back.
+        self.iscsi.targets.iter_mut().for_each(|target| target.is_enabled = false);
         let jump = JUMP * u64::from(skipped + 1);
         self.index += jump;
         self.history.branch = Branch::new(self.time_ms.max(time_ms), survivor);

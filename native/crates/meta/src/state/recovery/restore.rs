@@ -138,6 +138,9 @@ impl ClusterState {
     /// Devices and exports were lost with their peers. Their generations are never reused.
     fn end_all_attachments(&mut self) {
         self.exports.clear();
+        for portal in self.iscsi.portals.clone() {
+            self.iscsi.forget_peer(portal.peer);
+        }
         self.tokens.clear();
         self.volumes.remove_where(|volume| volume.reader.is_some());
         self.leases.confirmed.clear();

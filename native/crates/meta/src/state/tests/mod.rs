@@ -11,6 +11,7 @@ mod faults;
 mod growth;
 mod integrity;
 mod inventory;
+mod iscsi;
 mod locks;
 mod losses;
 mod mirror_exploration;
