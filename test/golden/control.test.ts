@@ -81,6 +81,10 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'counters.get': {},
   'time.get': {},
   'policy.usage': {},
+  'iscsi.seal': { secret: 's', mutual_secret: null },
+  'iscsi.status': { volume: 5 },
+  'iscsi.reservations': { volume: 5 },
+  'iscsi.clear': { volume: 5 },
 }
 
 const headerBytes = 4

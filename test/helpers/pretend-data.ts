@@ -214,6 +214,15 @@ export class PretendData {
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
     'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
     'net.check_mtu': () => [],
+    'iscsi.seal': () => ({ id: '0'.repeat(16), is_mutual: false, copies: [] }),
+    'iscsi.status': () => ({ designator: '6'.repeat(32), gateways: [] }),
+    'iscsi.reservations': () => ({
+      generation: 0,
+      reservation_type: null,
+      registrations: [],
+      reserved_by: null,
+    }),
+    'iscsi.clear': () => ({}),
     'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),
     'volume.detach': ({ volume }) => {

@@ -30,6 +30,8 @@ import type {
   ExportRecord,
   FaultsRecord,
   HeadEpoch,
+  HostChap,
+  Iscsi,
   LayerId,
   LossRecord,
   MapEpoch,
@@ -344,6 +346,14 @@ export type DataMethods = {
   'export.create': { params: CreateExportParams; result: CreatedExport }
   /** Deletes an export. The last export of a volume without a device also ends its attachment. */
   'export.delete': { params: DeleteExportParams; result: Empty }
+  /** Encrypts the CHAP secrets of a host for every peer that has reported an iSCSI portal. */
+  'iscsi.seal': { params: SealParams; result: HostChap }
+  /** Returns the sessions of an iSCSI target, from all gateways that reply within a second. */
+  'iscsi.status': { params: TargetParams; result: TargetStatus }
+  /** Returns the SCSI reservations of an iSCSI target, as this peer has applied them. */
+  'iscsi.reservations': { params: TargetParams; result: Reservations }
+  /** Removes all SCSI reservations and registrations of an iSCSI target. */
+  'iscsi.clear': { params: TargetParams; result: Empty }
   /** Lists the devices and exports of this peer. A volume that is both appears twice. */
   'device.list': { params: Empty; result: Array<ServedDevice> }
   /** Returns the status of this peer's stores, heads and joining members. */
@@ -479,6 +489,16 @@ export type ErrorData =
 /** The protocol of a new export. */
 export type ExportKind = 'nbd'
 
+/** What one gateway does for a target. */
+export type GatewayStatus = {
+  /** The gateway's peer. */
+  peer: PeerId
+  /** Whether it accepts logins. */
+  is_serving: boolean
+  /** Its sessions, oldest first. */
+  sessions: Array<IscsiSession>
+}
+
 /** The parameters of `state.get`. */
 export type GetStateParams = {
   /** The `tag` of the state that the client already has. */
@@ -545,6 +565,18 @@ export type IoCounters = {
   volumes: Array<VolumeCounters>
   /** The stores that replied in time. */
   disks: Array<DiskCounters>
+}
+
+/** An initiator that is logged in. */
+export type IscsiSession = {
+  /** The iSCSI name of the initiator. */
+  initiator: string
+  /** The initiator's session ID. */
+  isid: string
+  /** The address and port from which it has connected. */
+  source: string
+  /** When it logged in, in ms since the Unix epoch on the gateway's clock. */
+  since_ms: number
 }
 
 /** The parameters of `cluster.join`. */
@@ -777,6 +809,20 @@ export type RecoveredCluster = {
   incarnation: number
 }
 
+/** A registration for persistent reservations. */
+export type RegisteredKey = {
+  /** The key, most significant byte first. */
+  key: string
+  /** The iSCSI name of the initiator. */
+  initiator: string
+  /** The initiator's session ID. */
+  isid: string
+  /** The portal group tag of the gateway, or 0 for all gateways. */
+  tag: number
+  /** Whether it holds the persistent reservation. */
+  is_holder: boolean
+}
+
 /** The reason why a command was rejected. A rejected command changes nothing. */
 export type RejectionReason =
   | {
@@ -930,6 +976,18 @@ export type RejectionReason =
       used_bytes: number
     }
 
+/** The SCSI reservations of a volume. */
+export type Reservations = {
+  /** The PRgeneration. */
+  generation: number
+  /** The type code of the persistent reservation, if there is one. */
+  reservation_type: number | null
+  /** The registered keys. */
+  registrations: Array<RegisteredKey>
+  /** The initiator that holds a RESERVE(6), if one does. */
+  reserved_by: string | null
+}
+
 /** The parameters of `disk.resize`. */
 export type ResizeDiskParams = {
   /** A disk of this peer. */
@@ -1014,6 +1072,14 @@ export type ScrubProgress = {
   bad_blocks: number
   /** The estimated remaining time, in seconds. */
   eta_s: number | null
+}
+
+/** The parameters of `iscsi.seal`. */
+export type SealParams = {
+  /** The CHAP secret with which a host authenticates itself. */
+  secret: string
+  /** The secret with which targets authenticate themselves to the host. */
+  mutual_secret: string | null
 }
 
 /** The state of a head or a device. `device` and `gone` occur only in `head.changed` events. */
@@ -1216,6 +1282,8 @@ export type StateView = {
   snapshot_groups: Array<SnapshotGroup>
   /** All exports. */
   exports: Array<ExportRecord>
+  /** The iSCSI portals, hosts and targets. */
+  iscsi: Iscsi
   /** The join tokens, by hash. */
   tokens: Array<TokenRecord>
   /** The tokens of the remote API, by name. */
@@ -1401,6 +1469,20 @@ export type StoreUsageParams = {
 export type StoreUsages = {
   /** The running stores, by disk. */
   disks: { [key in DiskId]: StoreUsage }
+}
+
+/** The parameters of the methods that concern one iSCSI target. */
+export type TargetParams = {
+  /** The volume of the target. */
+  volume: VolumeId
+}
+
+/** The gateways of a target that have replied. */
+export type TargetStatus = {
+  /** The NAA designator by which initiators recognize the volume. */
+  designator: string
+  /** The status of each of those gateways. */
+  gateways: Array<GatewayStatus>
 }
 
 /** The progress of a long operation. */

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::service::TimeReport;
-use shoal_meta::state::HistoryEntry;
+use shoal_meta::state::{HistoryEntry, HostChap};
 use ts_rs::TS;
 
 use crate::params::*;
@@ -115,6 +115,14 @@ methods! {
     "export.create" => CreateExport(CreateExportParams) -> CreatedExport;
     /// Deletes an export. The last export of a volume without a device also ends its attachment.
     "export.delete" => DeleteExport(DeleteExportParams) -> Empty;
+    /// Encrypts the CHAP secrets of a host for every peer that has reported an iSCSI portal.
+    "iscsi.seal" => SealSecrets(SealParams) -> HostChap;
+    /// Returns the sessions of an iSCSI target, from all gateways that reply within a second.
+    "iscsi.status" => GetTargetStatus(TargetParams) -> TargetStatus;
+    /// Returns the SCSI reservations of an iSCSI target, as this peer has applied them.
+    "iscsi.reservations" => GetReservations(TargetParams) -> Reservations;
+    /// Removes all SCSI reservations and registrations of an iSCSI target.
+    "iscsi.clear" => ClearReservations(TargetParams) -> Empty;
     /// Lists the devices and exports of this peer. A volume that is both appears twice.
     "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;
     /// Returns the status of this peer's stores, heads and joining members.

@@ -331,3 +331,21 @@ pub struct ShutdownParams {
     /// The time allowed for the shutdown, in milliseconds from now.
     pub deadline_ms: u64,
 }
+
+/// The parameters of `iscsi.seal`.
+#[derive(Clone, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct SealParams {
+    /// The CHAP secret with which a host authenticates itself.
+    pub secret: String,
+    /// The secret with which targets authenticate themselves to the host.
+    pub mutual_secret: Option<String>,
+}
+
+/// The parameters of the methods that concern one iSCSI target.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct TargetParams {
+    /// The volume of the target.
+    pub volume: VolumeId,
+}

@@ -7,6 +7,7 @@ use std::thread;
 
 use shoal_control::DataConfig;
 use shoal_types::buffer::BufferPool;
+use shoal_wire::identity::sealed_box::OpeningKey;
 use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::MemberKeys;
 
@@ -124,6 +125,8 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         meta,
         io_threads: Vec::new(),
         exports: Arc::new(ExportDirectory::default()),
+        targets: Arc::default(),
+        opening_key: Arc::new(OpeningKey::of(&identity)),
         open_stores,
         slow_log: Arc::new(SlowLog::default()),
         pool,
@@ -153,6 +156,7 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
             thread: index,
             threads: senders.clone(),
             exports: context.exports.clone(),
+            targets: context.targets.clone(),
             pool: context.pool.clone(),
         };
         let volumes = VolumeParts {

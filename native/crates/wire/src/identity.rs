@@ -7,6 +7,7 @@ pub mod file;
 pub mod join;
 mod membership;
 mod public_key;
+pub mod sealed_box;
 mod secret_key;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,10 @@ pub use token::{JoinToken, TOKEN_ADDRESSES_MAX, TokenError, TokenSecret};
 use aws_lc_rs::digest::{SHA256, digest};
 
 /// Returns the first `N` bytes of the SHA-256 of the concatenated `parts`.
-fn short_hash<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
+///
+/// # Panics
+/// If `N` exceeds 32.
+pub fn short_hash<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let hash = digest(&SHA256, &parts.concat());
     *hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
 }

@@ -4,11 +4,13 @@
 mod cluster;
 mod counters;
 mod disk;
+mod iscsi;
 mod status;
 mod volume;
 
 pub use cluster::*;
 pub use counters::*;
 pub use disk::*;
+pub use iscsi::*;
 pub use status::*;
 pub use volume::*;

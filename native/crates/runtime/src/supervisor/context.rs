@@ -11,6 +11,7 @@ use shoal_meta::hex::Hex;
 use shoal_meta::state::{Command, Outcome, Severity};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PeerId, VolumeId};
+use shoal_wire::identity::sealed_box::OpeningKey;
 
 use super::errors::no_cluster;
 use super::{Event, EventSender, Followup, PeerFiles, StoreDirectory};
@@ -19,6 +20,7 @@ use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, Listener, TrustRoot};
 use crate::ring::Sender;
 use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::iscsi::TargetDirectory;
 use crate::threads::io::fronts::nbd::ExportDirectory;
 use crate::threads::meta::{MetaError, MetaHandle};
 
@@ -38,6 +40,10 @@ pub struct Context {
     pub io_threads: Vec<Sender<IoMessage>>,
     /// The exports that NBD clients can select.
     pub exports: Arc<ExportDirectory>,
+    /// The iSCSI hosts, targets and sessions.
+    pub targets: Arc<TargetDirectory>,
+    /// Opens the secrets that the cluster state holds for this peer.
+    pub opening_key: Arc<OpeningKey>,
     /// The stores that other peers can connect to.
     pub open_stores: Arc<StoreDirectory>,
     pub slow_log: Arc<SlowLog>,

@@ -10,6 +10,7 @@
 //! | [`disks`] | the local stores: opening, health, adding and removing | |
 //! | [`volumes`] | the local heads and NBD exports | |
 //! | [`devices`] | the local ublk and kernel NBD devices | heads |
+//! | [`gateways`] | the iSCSI portal, and what its targets publish | heads (read-only) |
 //! | [`integrity`] | scrubs and lost blocks | stores (read-only) |
 //! | [`membership`] | this peer's credentials, and the admission of other peers | |
 //! | [`recovery`] | starting a new incarnation of the cluster | heads, disks |
@@ -26,6 +27,7 @@ mod devices;
 mod disks;
 mod errors;
 mod event;
+mod gateways;
 mod integrity;
 mod membership;
 mod peer_files;
@@ -53,6 +55,7 @@ pub use disks::{DEFAULT_MEMORY_BYTES, StoreDirectory};
 use disks::{Disks, Resyncs};
 use event::Followup;
 pub use event::{Event, EventSender, event_channel};
+use gateways::Gateways;
 use integrity::Integrity;
 pub use membership::{ConnectionRouter, install_credentials};
 use membership::{Membership, StartupSync};
@@ -82,6 +85,7 @@ pub struct Supervisor {
     resyncs: Resyncs,
     heads: Heads,
     devices: Devices,
+    gateways: Gateways,
     integrity: Integrity,
     shutdown: Shutdown,
     state_queries: StateQueries,
@@ -105,6 +109,7 @@ impl Supervisor {
             resyncs: Resyncs::new(context.clone()),
             heads: Heads::new(context.clone()),
             devices: Devices::new(context.clone()),
+            gateways: Gateways::new(context.clone()),
             integrity: Integrity::new(context.clone()),
             shutdown: Shutdown::new(context.clone()),
             state_queries: StateQueries::new(context.clone()),
@@ -206,6 +211,9 @@ impl Supervisor {
         self.heads.tick();
         self.disks.tick_stores(&mut self.startup);
         self.devices.tick(&mut self.heads);
+        if self.startup.is_current() {
+            self.gateways.reconcile(&self.heads);
+        }
         if !self.shutdown.has_begun() {
             self.membership.announce_return(self.disks.stores());
         }
@@ -261,6 +269,7 @@ impl Supervisor {
         }
         self.heads.reconcile(&self.disks.stores().ids(), &mut self.devices);
         self.devices.reconcile(&mut self.heads, &mut self.startup);
+        self.gateways.reconcile(&self.heads);
         self.disks.reconcile_purges();
         self.integrity.reconcile(self.disks.stores());
         self.disks.reconcile_health();

@@ -23,6 +23,7 @@ pub use state::StateQueries;
 pub use status::Reporter;
 
 use super::errors::{meta_error, no_cluster};
+use super::gateways::requests as iscsi;
 use super::membership::StartupSync;
 use super::recovery::{from_disks, quorum_loss};
 use super::volumes::exports;
@@ -74,6 +75,14 @@ impl Supervisor {
             Request::GetStoreUsage(params, to) => self.peer_queries.stores(&params, to, &reporter),
             Request::CreateExport(params, to) => exports::create(context, &params, to),
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),
+            Request::SealSecrets(params, to) => to.answer(iscsi::seal(context, &params)),
+            Request::GetTargetStatus(params, to) => {
+                self.peer_queries.target(params.volume, to, &reporter)
+            }
+            Request::GetReservations(params, to) => {
+                to.answer(iscsi::reservations(context, params.volume))
+            }
+            Request::ClearReservations(params, to) => iscsi::clear(context, params.volume, to),
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),

@@ -1,6 +1,6 @@
-//! Queries to the data processes of other peers, for `volume.usage`, `policy.usage`, `store.usage`
-//! and `status.get`. The replies only inform the control process, and the protocol does not depend on
-//! them. A peer that does not reply in time is left out.
+//! Queries to the data processes of other peers, for `volume.usage`, `policy.usage`, `store.usage`,
+//! `iscsi.status` and `status.get`. The replies only inform the control process, and the protocol does
+//! not depend on them. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,6 +14,7 @@ use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
 use super::status::{Reporter, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
+use crate::supervisor::gateways::requests::{local_status, target_status};
 use crate::threads::meta::{MetaMessage, PeerMessage};
 
 /// How long a query waits for replies.
@@ -33,6 +34,8 @@ enum Query {
     Joins,
     /// The bytes that each disk stores under each policy.
     Policies,
+    /// The sessions of the iSCSI target of the volume with this ID.
+    Target(VolumeId),
 }
 
 /// A control request that waits for the replies to a query.
@@ -41,6 +44,7 @@ enum Waiter {
     Stores(Option<VolumeId>, Responder<reply::StoreUsages>),
     Policies(Responder<reply::PolicyUsage>),
     Status(Responder<reply::DataStatus>),
+    Target(VolumeId, Responder<reply::TargetStatus>),
 }
 
 /// This peer's queries that wait for replies.
@@ -94,6 +98,20 @@ impl PeerQueries {
         self.send(peers, Query::Policies, Waiter::Policies(responder), reporter);
     }
 
+    /// Handles `iscsi.status`, which covers the gateways of the target.
+    pub fn target(
+        &mut self,
+        volume: VolumeId,
+        responder: Responder<reply::TargetStatus>,
+        reporter: &Reporter,
+    ) {
+        let target = self.context.meta.read(|state| state.iscsi().target(volume).cloned());
+        let gateways = target.flatten().into_iter().flat_map(|target| target.gateways);
+        let me = self.context.peer_id();
+        let peers = gateways.map(|gateway| gateway.peer).filter(|peer| Some(*peer) != me).collect();
+        self.send(peers, Query::Target(volume), Waiter::Target(volume, responder), reporter);
+    }
+
     fn resolve(&self, volume: &params::VolumeRef) -> Result<VolumeId, ControlError> {
         match volume {
             params::VolumeRef::Name(name) => self.context.find_volume(name),
@@ -132,6 +150,9 @@ impl PeerQueries {
             }
             Ok(Query::Joins) => PeerMessage::reply(message.id, &self.local_resyncs(reporter)),
             Ok(Query::Policies) => PeerMessage::reply(message.id, &reporter.policy_usage()),
+            Ok(Query::Target(volume)) => {
+                PeerMessage::reply(message.id, &local_status(&self.context, volume))
+            }
             // The query comes from a later version.
             Err(_) => return,
         };
@@ -159,6 +180,9 @@ impl PeerQueries {
                         parse_replies::<BTreeMap<DiskId, BTreeMap<PolicyId, u64>>>(replies);
                     disks.extend(remote.flatten());
                     responder.answer(Ok(reply::PolicyUsage { disks }));
+                }
+                Waiter::Target(volume, responder) => {
+                    responder.answer(target_status(&self.context, volume, parse_replies(replies)));
                 }
                 Waiter::Status(responder) => {
                     let mut status = reporter.status();

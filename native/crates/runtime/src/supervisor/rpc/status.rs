@@ -194,6 +194,7 @@ impl<'a> Reporter<'a> {
                 store_metrics(&mut out, disk, &report);
             }
         }
+        self.context.targets.render(&mut out);
         let traffic = self.context.meta.shared().log_traffic();
         let (polls, published) = (traffic.polls_received, traffic.deltas_published);
         out.add("shoal_log_polls_received_total", "Requests for log entries.", "", polls);

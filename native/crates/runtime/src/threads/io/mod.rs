@@ -124,6 +124,9 @@ impl IoThread {
         for Submission { port, id, op } in requests {
             self.volumes.submit(port, id.into(), op, &mut self.context);
         }
+        for (port, request) in self.fronts.take_forwarded() {
+            self.volumes.forward(port, request, &mut self.context);
+        }
     }
 
     /// Executes the volumes' commands, and passes each result to the front end of its request.

@@ -5,6 +5,7 @@
 //! [`FrontEnd`], or [`stream::Protocol`] if its clients connect through a socket, and is added to
 //! [`FRONT_ENDS`]. Its tests invoke `front_end_suite!`; `tests/memory.rs` is a complete example.
 
+pub mod iscsi;
 pub mod load;
 pub mod nbd;
 mod stream;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::vec::Drain;
 
 use shoal_engine::client::{ClientOp, OpResult};
+use shoal_engine::shared::{GatewayRequest, Verdict};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{BLOCK_BYTES, VolumeId};
 
@@ -32,6 +34,7 @@ const FRONT_ENDS: &[Constructor] = &[
     ublk::front_end,
     nbd::front_end,
     load::front_end,
+    iscsi::front_end,
     #[cfg(test)]
     tests::memory::front_end,
 ];
@@ -43,6 +46,7 @@ pub struct FrontParts {
     /// The senders of all I/O threads, including this one.
     pub threads: Vec<Sender<IoMessage>>,
     pub exports: Arc<nbd::ExportDirectory>,
+    pub targets: Arc<iscsi::TargetDirectory>,
     pub pool: BufferPool,
 }
 
@@ -58,6 +62,11 @@ pub trait FrontEnd: Any {
     /// `ClientError::Closed` means that the port is being removed, and that the outcome is unknown.
     /// That must not reach an application as an error, because the volume usually returns.
     fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed>;
+
+    /// Like [`Self::on_result`], for a request of [`FrontIo::forward`] that ended without a result.
+    fn on_verdict(&mut self, _key: u64, verdict: Verdict, _io: &mut FrontIo) -> Option<Completed> {
+        unreachable!("only the request of a gateway ends with {verdict:?}")
+    }
 
     /// Handles a change of any volume on this thread, even if the front end has no client of it.
     fn on_change(&mut self, change: VolumeChange, io: &mut FrontIo);
@@ -169,6 +178,7 @@ pub struct FrontIo<'a> {
     pub ports: &'a Ports,
     front: u8,
     requests: &'a mut Vec<Submission>,
+    forwarded: &'a mut Vec<(PortKey, GatewayRequest)>,
 }
 
 impl FrontIo<'_> {
@@ -179,6 +189,17 @@ impl FrontIo<'_> {
     /// If `key` has more than 56 bits.
     pub fn submit(&mut self, port: PortKey, key: u64, op: ClientOp) {
         self.requests.push(Submission { port, id: OpId::new(self.front, key), op });
+    }
+
+    /// Queues the request of a gateway for a port's forwarder. Its `op_id` is a key as in
+    /// [`Self::submit`].
+    pub fn forward(&mut self, port: PortKey, mut request: GatewayRequest) {
+        if let GatewayRequest::Submit { op_id, .. } | GatewayRequest::Cancel { op_id } =
+            &mut request
+        {
+            *op_id = OpId::new(self.front, *op_id).into();
+        }
+        self.forwarded.push((port, request));
     }
 
     /// Drops the requests of this front end that have not reached their ports yet, and returns their
@@ -218,11 +239,16 @@ impl FrontMessage {
 pub struct Fronts {
     list: Vec<Box<dyn FrontEnd>>,
     requests: Vec<Submission>,
+    forwarded: Vec<(PortKey, GatewayRequest)>,
 }
 
 impl Fronts {
     pub fn new(parts: &FrontParts) -> Self {
-        Self { list: FRONT_ENDS.iter().map(|build| build(parts)).collect(), requests: Vec::new() }
+        Self {
+            list: FRONT_ENDS.iter().map(|build| build(parts)).collect(),
+            requests: Vec::new(),
+            forwarded: Vec::new(),
+        }
     }
 
     pub fn on_completion(
@@ -254,15 +280,23 @@ impl Fronts {
         self.requests.drain(..)
     }
 
+    /// Removes and returns the queued requests of gateways, in order.
+    pub fn take_forwarded(&mut self) -> Drain<'_, (PortKey, GatewayRequest)> {
+        self.forwarded.drain(..)
+    }
+
     pub fn on_result(
         &mut self,
         id: OpId,
-        result: OpResult,
+        verdict: Verdict,
         context: &mut IoContext,
         ports: &Ports,
     ) -> Option<Completed> {
         let (front, mut io) = self.select(id.front(), context, ports);
-        front.on_result(id.key(), result, &mut io)
+        match verdict {
+            Verdict::Done(result) => front.on_result(id.key(), result, &mut io),
+            other => front.on_verdict(id.key(), other, &mut io),
+        }
     }
 
     /// Delivers a message to its front end.
@@ -309,7 +343,7 @@ impl Fronts {
 
     /// Returns whether no request is queued.
     pub fn is_settled(&self) -> bool {
-        self.requests.is_empty()
+        self.requests.is_empty() && self.forwarded.is_empty()
     }
 
     fn indices(&self) -> std::ops::Range<u8> {
@@ -328,6 +362,7 @@ impl Fronts {
             ports,
             front,
             requests: &mut self.requests,
+            forwarded: &mut self.forwarded,
         };
         (self.list[usize::from(front)].as_mut(), io)
     }

@@ -23,8 +23,8 @@ use shoal_engine::client::{ClientOp, OpResult};
 use shoal_types::VolumeId;
 use slab::Slab;
 
-use listeners::Listeners;
-use socket::Socket;
+pub use listeners::Listeners;
+pub use socket::Socket;
 
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
 use crate::ring::{FrontTag, Sender};
@@ -37,8 +37,8 @@ const CLIENTS_MAX: usize = 1024;
 const NEGOTIATION_TIMEOUT_US: u64 = 10_000_000;
 
 /// The details of this front end's ring tags. The key is that of a listener or a client.
-const ACCEPT: u16 = 0;
-const RECV: u16 = 1;
+pub const ACCEPT: u16 = 0;
+pub const RECV: u16 = 1;
 const SEND: u16 = 2;
 
 /// The server's side of one byte stream, without its socket. A layer such as TLS can wrap one

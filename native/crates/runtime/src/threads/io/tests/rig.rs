@@ -208,8 +208,13 @@ impl Rig {
 
     fn send_roster(&mut self, size_bytes: u64) {
         let forwarders = vec![(self.forwarder(), PEER)];
-        let roster =
-            Roster { size_bytes, head_epoch: self.head_epoch, owner: Some(PEER), forwarders };
+        let roster = Roster {
+            size_bytes,
+            head_epoch: self.head_epoch,
+            owner: Some(PEER),
+            forwarders,
+            unit: Default::default(),
+        };
         self.send_shared(SharedMessage::Event(SharedEvent::Roster(roster)));
     }
 
@@ -405,6 +410,7 @@ fn threads(exports: &Arc<ExportDirectory>) -> Vec<IoThread> {
             reactor: Reactor::new(64, inbox.wake_fd()).unwrap(),
             inbox,
             fronts: FrontParts {
+                targets: Arc::default(),
                 thread: index,
                 threads: senders.clone(),
                 exports: exports.clone(),

@@ -14,9 +14,9 @@ mod shared;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use shoal_engine::client::{ClientError, ClientOp, OpResult};
+use shoal_engine::client::{ClientError, ClientOp};
 use shoal_engine::head::{HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
-use shoal_engine::shared::SharedEvent;
+use shoal_engine::shared::{GatewayRequest, SharedEvent, Verdict};
 pub use shoal_meta::local::HeadKey;
 use shoal_types::buffer::BufferPool;
 use shoal_types::{PgView, VolumeId};
@@ -77,7 +77,8 @@ pub struct VolumeParts {
 pub struct Finished {
     port: PortKey,
     op_id: u64,
-    result: OpResult,
+    /// Always [`Verdict::Done`], unless the request is that of a gateway.
+    verdict: Verdict,
     trace: OpTrace,
 }
 
@@ -124,11 +125,26 @@ impl Volumes {
             Some(Route::Forwarder { .. }) => {
                 self.shared.dispatch(now_us, port, SharedEvent::Request { op_id, op });
             }
-            None => {
-                let result = Err(ClientError::Closed);
-                self.refused.push_back(Finished { port, op_id, result, trace: OpTrace::default() });
+            None => self.refuse(port, op_id),
+        }
+    }
+
+    /// Passes the request of a gateway to a port's forwarder. One that is submitted ends like those of
+    /// [`Self::submit`].
+    pub fn forward(&mut self, port: PortKey, request: GatewayRequest, context: &mut IoContext) {
+        if let GatewayRequest::Submit { op_id, .. } = request {
+            context.busy_poll.on_started(context.now_us);
+            if !self.ports.get(port).is_some_and(|one| matches!(one.route, Route::Forwarder { .. }))
+            {
+                return self.refuse(port, op_id);
             }
         }
+        self.shared.dispatch(context.now_us, port, SharedEvent::Gateway(request));
+    }
+
+    fn refuse(&mut self, port: PortKey, op_id: u64) {
+        let verdict = Verdict::Done(Err(ClientError::Closed));
+        self.refused.push_back(Finished { port, op_id, verdict, trace: OpTrace::default() });
     }
 
     /// Executes the commands of heads and forwarders until a client request finishes, and returns that
@@ -159,12 +175,12 @@ impl Volumes {
         &self,
         finished: Finished,
         context: &mut IoContext,
-        deliver: impl FnOnce(u64, OpResult, &mut IoContext) -> Option<Completed>,
+        deliver: impl FnOnce(u64, Verdict, &mut IoContext) -> Option<Completed>,
     ) {
-        let Finished { port, op_id, result, trace } = finished;
+        let Finished { port, op_id, verdict, trace } = finished;
         context.busy_poll.on_finished(context.now_us);
-        let failed = result.is_err();
-        if let Some(completed) = deliver(op_id, result, context)
+        let failed = matches!(verdict, Verdict::Done(Err(_)));
+        if let Some(completed) = deliver(op_id, verdict, context)
             && let Some(port) = self.ports.get(port)
         {
             // Read the clock again, because the latency includes part of this iteration.
@@ -186,7 +202,9 @@ impl Volumes {
                 self.network.start_request(disk, request, context);
             }
             HeadCommand::Complete { op_id, result, trace } => match self.heads.requester(key) {
-                Requester::Clients(port) => return Some(Finished { port, op_id, result, trace }),
+                Requester::Clients(port) => {
+                    return Some(Finished { port, op_id, verdict: Verdict::Done(result), trace });
+                }
                 Requester::Admission(port) => {
                     context.busy_poll.on_finished(now_us);
                     self.shared.dispatch(now_us, port, SharedEvent::Completed { op_id, result });

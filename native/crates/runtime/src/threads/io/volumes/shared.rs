@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use shoal_engine::client::ClientOp;
 use shoal_engine::head::HeadStatus;
-use shoal_engine::shared::{Notice, SharedCommand, SharedEvent, SharedVolume};
+use shoal_engine::shared::{Notice, SharedCommand, SharedEvent, SharedVolume, Verdict};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::forward::{encode_from_head, encode_to_head};
 use shoal_wire::hello::Purpose;
@@ -258,7 +258,11 @@ impl SharedVolumes {
         let hosted = self.volumes.get_mut(&key)?;
         match command {
             SharedCommand::Complete { op_id, result, trace } => {
-                return Some(LocalWork::Complete(Finished { port: key, op_id, result, trace }));
+                let verdict = Verdict::Done(result);
+                return Some(LocalWork::Complete(Finished { port: key, op_id, verdict, trace }));
+            }
+            SharedCommand::Verdict { op_id, verdict, trace } => {
+                return Some(LocalWork::Complete(Finished { port: key, op_id, verdict, trace }));
             }
             SharedCommand::Submit { op_id, op } => {
                 return Some(LocalWork::Submit { head: hosted.head?, op_id, op });

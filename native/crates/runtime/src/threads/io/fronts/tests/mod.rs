@@ -14,6 +14,7 @@ pub struct Host {
     /// Initially, it holds [`PORT`] for volume 1.
     pub ports: Ports,
     pub requests: Vec<Submission>,
+    pub forwarded: Vec<(PortKey, GatewayRequest)>,
     pub parts: FrontParts,
     /// Receives the messages to this thread and to a second one.
     pub inbox: Mailbox<IoMessage>,
@@ -27,10 +28,12 @@ impl Host {
             reactor: Reactor::new(64, inbox.wake_fd()).unwrap(),
             ports: Ports::with(PORT, VolumeId(1)),
             requests: Vec::new(),
+            forwarded: Vec::new(),
             parts: FrontParts {
                 thread: 0,
                 threads: vec![sender; 2],
                 exports: Arc::default(),
+                targets: Arc::default(),
                 pool: BufferPool::new(1 << 20),
             },
             inbox,
@@ -44,6 +47,7 @@ impl Host {
             ports: &self.ports,
             front: 0,
             requests: &mut self.requests,
+            forwarded: &mut self.forwarded,
         }
     }
 

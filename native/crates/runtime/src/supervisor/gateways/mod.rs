@@ -1,0 +1,221 @@
+//! This peer's role as an iSCSI gateway (docs/internals/iscsi.md). [`Gateways`] follows the cluster
+//! state: it opens the portal, attaches the volumes of its targets, and publishes the hosts, targets
+//! and unit records to the I/O threads, which serve the initiators.
+
+mod portal;
+pub mod requests;
+mod secrets;
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use shoal_engine::shared::ForwarderId;
+use shoal_meta::state::{ClusterState, Command, IscsiTarget, Network};
+use shoal_scsi::{Unit, UnitRecord, UnitView};
+use shoal_types::{PeerId, VolumeId};
+use shoal_wire::identity::short_hash;
+
+use portal::PortalListener;
+use secrets::Secrets;
+
+use super::Context;
+use super::volumes::{HeadState, Heads};
+use crate::os::clock;
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::iscsi::{self, HostEntry, Place, Table, TargetEntry};
+use crate::threads::io::volumes::PortKey;
+
+/// The interval at which a proposal is repeated for as long as the state calls for it.
+const RETRY_MS: u64 = 1_000;
+
+/// What a proposal is about. Proposals about the same subject are sent once per [`RETRY_MS`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Subject {
+    Portal(String),
+    /// The attachment of a volume that has this generation.
+    Attachment(VolumeId, u64),
+    Secrets(String, PeerId),
+}
+
+/// Everything on which the published table and views depend.
+#[derive(PartialEq, Eq)]
+struct Inputs {
+    index: u64,
+    has_leader: bool,
+    /// The port and the generation of each forwarder that a head has accepted.
+    ready: BTreeMap<VolumeId, (PortKey, u64)>,
+}
+
+pub struct Gateways {
+    context: Rc<Context>,
+    portal: PortalListener,
+    secrets: Secrets,
+    /// The inputs of the last pass, unless it has left something to retry.
+    settled: Option<Inputs>,
+    /// The views that the I/O threads have.
+    views: BTreeMap<PortKey, UnitView>,
+    proposed_at_ms: HashMap<Subject, u64>,
+}
+
+impl Gateways {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self {
+            portal: PortalListener::default(),
+            secrets: Secrets::new(&context.opening_key),
+            settled: None,
+            views: BTreeMap::new(),
+            proposed_at_ms: HashMap::new(),
+            context,
+        }
+    }
+
+    /// Brings the gateway into agreement with the cluster state, which must be current. Idempotent.
+    pub fn reconcile(&mut self, heads: &Heads) {
+        let context = self.context.clone();
+        let has_leader = context.meta.shared().leader().is_some();
+        let passed = context
+            .peer_id()
+            .and_then(|me| context.meta.read(|state| self.follow(state, me, has_leader, heads)));
+        let proposals = passed.unwrap_or_else(|| self.withdraw());
+        let now_ms = clock::now_ms();
+        self.proposed_at_ms.retain(|_, at_ms| now_ms < *at_ms + RETRY_MS);
+        for (subject, command) in proposals {
+            self.proposed_at_ms.entry(subject).or_insert_with(|| {
+                context.propose_best_effort(command);
+                now_ms
+            });
+        }
+    }
+
+    /// Stops being a gateway. It has nothing to propose.
+    fn withdraw(&mut self) -> Vec<(Subject, Command)> {
+        self.settled = None;
+        self.portal.close(&self.context);
+        self.publish(Table::default(), Vec::new());
+        Vec::new()
+    }
+
+    /// Returns the commands that the state calls for.
+    fn follow(
+        &mut self,
+        state: &ClusterState,
+        me: PeerId,
+        has_leader: bool,
+        heads: &Heads,
+    ) -> Vec<(Subject, Command)> {
+        let Some(portal) = state.iscsi().portal(me) else { return self.withdraw() };
+        let active = HeadState::Granted { is_active: true };
+        let ready = heads.iter().filter(|(_, entry)| entry.is_shared() && entry.state == active);
+        let ready = ready.map(|(volume, entry)| (volume, (PortKey(entry.key), entry.generation)));
+        let inputs = Inputs { index: state.index(), has_leader, ready: ready.collect() };
+        if self.settled.as_ref() == Some(&inputs) {
+            return Vec::new();
+        }
+        let (mut table, mut views) = (Table::default(), Vec::new());
+        let mut proposals = self.secrets.follow(state.iscsi(), me);
+        for host in &state.iscsi().hosts {
+            let entry = Arc::new(HostEntry {
+                name: host.name.clone(),
+                networks: host.networks.iter().filter_map(|text| Network::parse(text)).collect(),
+                proof: self.secrets.proof(host),
+            });
+            table.hosts.extend(host.initiators.iter().map(|name| (name.clone(), entry.clone())));
+        }
+        for target in &state.iscsi().targets {
+            let served = self.serve(state, target, me, &inputs);
+            let place = served.as_ref().map(|(place, _)| *place);
+            let (portals, access) = (portals_of(state, target), target.access.clone());
+            table.targets.insert(target.name.clone(), TargetEntry { portals, access, place });
+            views.extend(served);
+            proposals.extend(attachment_needed(state, target, me));
+        }
+        // The portal opens last, so that no initiator is refused by an empty table.
+        self.publish(table, views);
+        proposals.extend(self.portal.follow(&self.context, portal));
+        self.settled = (proposals.is_empty() && self.portal.is_listening()).then_some(inputs);
+        proposals
+    }
+
+    /// Returns where and how this peer serves a target, if it does.
+    fn serve(
+        &self,
+        state: &ClusterState,
+        target: &IscsiTarget,
+        me: PeerId,
+        inputs: &Inputs,
+    ) -> Option<(Place, UnitView)> {
+        if !target.is_enabled {
+            return None;
+        }
+        let tag = target.tag_of(me)?;
+        let (volume, stored) = (state.volumes().get(&target.volume)?, state.unit(target.volume)?);
+        let &(port, generation) = inputs.ready.get(&volume.id)?;
+        let running = volume.forwarders.iter().filter(|one| one.is_running);
+        let forwarders: Vec<_> = running
+            .map(|one| ForwarderId { generation: one.generation, epoch: one.epoch })
+            .collect();
+        let unit = Unit {
+            designator: designator(state, volume.id),
+            target_name: target.name.clone(),
+            size_bytes: volume.size_bytes,
+            block_bytes: volume.block_size,
+            tag,
+            tags: target.gateways.iter().map(|gateway| gateway.tag).collect(),
+            optimized: volume.head.owner.and_then(|owner| target.tag_of(owner.peer)),
+        };
+        let view = UnitView {
+            unit,
+            revision: stored.revision,
+            record: UnitRecord::decode(&stored.record)?,
+            forwarder: *forwarders.iter().find(|one| one.generation == generation)?,
+            forwarders,
+            has_leader: inputs.has_leader,
+        };
+        let thread = self.context.io_thread_of(volume.id);
+        Some((Place { volume: volume.id, tag, thread, port }, view))
+    }
+
+    /// The sessions that have lost their access are closed before their gateway learns of the revision
+    /// that revoked it (rule G15).
+    fn publish(&mut self, table: Table, views: Vec<(Place, UnitView)>) {
+        if self.context.targets.replace(table) {
+            self.context.send_to_io_threads(|| IoMessage::Front(iscsi::check_sessions()));
+        }
+        let known = std::mem::take(&mut self.views);
+        for (Place { thread, port, .. }, view) in views {
+            if known.get(&port) != Some(&view) {
+                let message = IoMessage::Front(iscsi::set_view(port, view.clone()));
+                self.context.io_threads[thread].send(message);
+            }
+            self.views.insert(port, view);
+        }
+    }
+}
+
+fn portals_of(state: &ClusterState, target: &IscsiTarget) -> Vec<(String, u16)> {
+    let address = |peer| Some(state.iscsi().portal(peer)?.address.clone());
+    target.gateways.iter().filter_map(|one| Some((address(one.peer)?, one.tag))).collect()
+}
+
+/// A gateway attaches its volume by itself, also after it was fenced (rule G8).
+fn attachment_needed(
+    state: &ClusterState,
+    target: &IscsiTarget,
+    peer: PeerId,
+) -> Option<(Subject, Command)> {
+    let volume = state.volumes().get(&target.volume)?;
+    let is_gateway = target.is_enabled && target.tag_of(peer).is_some();
+    let command = Command::AttachGateway { volume: volume.id, peer };
+    let subject = Subject::Attachment(volume.id, volume.generation);
+    (is_gateway && volume.attachment_of(peer).is_none()).then_some((subject, command))
+}
+
+/// Returns the NAA 6 designator of a volume. The cluster's ID is random and the volume's is never
+/// reused, so it survives a renaming and a new export, and a clone has its own (rule G3).
+fn designator(state: &ClusterState, volume: VolumeId) -> [u8; 16] {
+    let (cluster, volume) = (state.cluster_id().0, volume.0.to_be_bytes());
+    let mut designator: [u8; 16] = short_hash(&[b"shoal-naa-1", &cluster, &volume]);
+    designator[0] = 0x60 | designator[0] & 0x0f;
+    designator
+}

@@ -1,0 +1,66 @@
+//! The CHAP secrets of hosts (rule G16). The cluster state has them sealed to each peer with a portal.
+//! This module opens this peer's copies, and seals new ones for the peers that lack theirs.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use shoal_iscsi::Credentials;
+use shoal_meta::hex::Hex;
+use shoal_meta::state::{Command, Host, Iscsi, Portal, SealedSecrets};
+use shoal_types::PeerId;
+use shoal_wire::identity::sealed_box::{OpeningKey, seal};
+
+use super::Subject;
+use crate::os::random;
+use crate::threads::io::fronts::iscsi::Proof;
+
+/// Separates the host's secret from the mutual one in a box.
+pub(super) const SEPARATOR: char = '\n';
+
+pub(super) struct Secrets {
+    key: Arc<OpeningKey>,
+    /// The contents of this peer's boxes, by the ID of the secrets.
+    opened: HashMap<Hex<8>, String>,
+}
+
+impl Secrets {
+    pub(super) fn new(key: &Arc<OpeningKey>) -> Self {
+        Self { key: key.clone(), opened: HashMap::new() }
+    }
+
+    /// Opens this peer's new boxes. Returns the commands that give other peers theirs.
+    pub(super) fn follow(&mut self, iscsi: &Iscsi, me: PeerId) -> Vec<(Subject, Command)> {
+        let (mut known, mut proposals) = (std::mem::take(&mut self.opened), Vec::new());
+        for (host, chap) in iscsi.hosts.iter().filter_map(|host| Some((host, host.chap.as_ref()?)))
+        {
+            let copy_of = |peer| chap.copies.iter().find(|copy| copy.peer == peer);
+            let open = || String::from_utf8(self.key.open(&copy_of(me)?.sealed)?).ok();
+            let Some(secrets) = known.remove(&chap.id).or_else(open) else { continue };
+            let lacking = iscsi.portals.iter().filter(|portal| copy_of(portal.peer).is_none());
+            for copy in lacking.filter_map(|portal| seal_for(portal, &secrets)) {
+                let subject = Subject::Secrets(host.name.clone(), copy.peer);
+                let (name, id) = (host.name.clone(), chap.id);
+                proposals.push((subject, Command::AddHostSecrets { name, id, copy }));
+            }
+            self.opened.insert(chap.id, secrets);
+        }
+        proposals
+    }
+
+    pub(super) fn proof(&self, host: &Host) -> Proof {
+        let Some(chap) = &host.chap else { return Proof::None };
+        let Some(secrets) = self.opened.get(&chap.id) else { return Proof::Unknown };
+        let mut secrets = secrets.split(SEPARATOR).map(str::to_owned);
+        let secret = secrets.next().expect("a split has a first part");
+        Proof::Chap(Credentials { user: host.name.clone(), secret, mutual_secret: secrets.next() })
+    }
+}
+
+/// Returns the box for a portal's peer, unless that has not reported its key yet.
+pub(super) fn seal_for(portal: &Portal, secrets: &str) -> Option<SealedSecrets> {
+    let key = portal.report.as_ref()?.sealing_key;
+    Some(SealedSecrets {
+        peer: portal.peer,
+        sealed: seal(&key.0, secrets.as_bytes(), &random::bytes())?,
+    })
+}

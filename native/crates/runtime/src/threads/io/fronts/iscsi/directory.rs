@@ -1,0 +1,193 @@
+//! The hosts and targets that this peer knows as a gateway, and its sessions. The supervisor replaces
+//! the table and reads the sessions; the I/O threads decide logins by the table.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use shoal_control::reply::IscsiSession;
+use shoal_iscsi::{Credentials, Directory, Listing, Lookup};
+use shoal_meta::state::{HostAccess, Network};
+use shoal_types::VolumeId;
+
+use crate::metrics::Exposition;
+use crate::threads::io::volumes::PortKey;
+
+/// How a host proves its identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Proof {
+    None,
+    Chap(Credentials),
+    /// It must use CHAP, but this peer has no copy of its secrets yet.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostEntry {
+    pub name: String,
+    pub networks: Vec<Network>,
+    pub proof: Proof,
+}
+
+/// Where this peer serves a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    pub volume: VolumeId,
+    pub tag: u16,
+    /// The index of the I/O thread that has the port.
+    pub thread: usize,
+    pub port: PortKey,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetEntry {
+    pub portals: Vec<(String, u16)>,
+    pub access: Vec<HostAccess>,
+    /// `None` unless this peer serves the target now.
+    pub place: Option<Place>,
+}
+
+/// The hosts by the names of their initiators, and all targets of the cluster by name.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Table {
+    pub hosts: HashMap<String, Arc<HostEntry>>,
+    pub targets: BTreeMap<String, TargetEntry>,
+}
+
+/// The terms of a session. It is closed when the table no longer yields the same ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub place: Place,
+    pub is_read_only: bool,
+    pub credentials: Option<Credentials>,
+}
+
+impl Table {
+    fn host(&self, initiator: &str, source: IpAddr) -> Result<(&str, Option<Credentials>), Lookup> {
+        let host = self.hosts.get(initiator).ok_or(Lookup::Denied)?;
+        if !host.networks.is_empty() && !host.networks.iter().any(|one| one.contains(source)) {
+            return Err(Lookup::Denied);
+        }
+        match &host.proof {
+            Proof::None => Ok((&host.name, None)),
+            Proof::Chap(credentials) => Ok((&host.name, Some(credentials.clone()))),
+            Proof::Unknown => Err(Lookup::NotReady),
+        }
+    }
+
+    pub fn grant(&self, initiator: &str, source: IpAddr, target: &str) -> Result<Grant, Lookup> {
+        let (host, credentials) = self.host(initiator, source)?;
+        let target = self.targets.get(target).ok_or(Lookup::NotFound)?;
+        let access = target.access.iter().find(|one| one.host == host).ok_or(Lookup::Denied)?;
+        let place = target.place.ok_or(Lookup::NotReady)?;
+        Ok(Grant { place, is_read_only: access.read_only, credentials })
+    }
+}
+
+/// What the supervisor and the I/O threads share about iSCSI.
+#[derive(Debug, Default)]
+pub struct TargetDirectory {
+    table: Mutex<Arc<Table>>,
+    sessions: Mutex<BTreeMap<u64, (VolumeId, IscsiSession)>>,
+    logins: AtomicU64,
+    /// The number of connections that this peer has ended, by the label of the reason.
+    closed: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+/// The entry of a session in the directory, which is removed when this is dropped.
+pub struct ListedSession {
+    /// Unique within the process, and never 0.
+    pub id: u64,
+    directory: Arc<TargetDirectory>,
+}
+
+impl Drop for ListedSession {
+    fn drop(&mut self) {
+        lock(&self.directory.sessions).remove(&self.id);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl TargetDirectory {
+    pub fn table(&self) -> Arc<Table> {
+        lock(&self.table).clone()
+    }
+
+    /// Replaces the table, and returns whether it has changed.
+    pub fn replace(&self, table: Table) -> bool {
+        let is_new = *self.table() != table;
+        if is_new {
+            *lock(&self.table) = Arc::new(table);
+        }
+        is_new
+    }
+
+    pub fn add_session(self: &Arc<Self>, volume: VolumeId, session: IscsiSession) -> ListedSession {
+        let id = self.logins.fetch_add(1, Ordering::Relaxed) + 1;
+        lock(&self.sessions).insert(id, (volume, session));
+        ListedSession { id, directory: self.clone() }
+    }
+
+    pub fn sessions_of(&self, volume: VolumeId) -> Vec<IscsiSession> {
+        let sessions = lock(&self.sessions);
+        sessions.values().filter(|(of, _)| *of == volume).map(|(_, one)| one.clone()).collect()
+    }
+
+    pub fn is_serving(&self, volume: VolumeId) -> bool {
+        self.table().targets.values().any(|one| one.place.is_some_and(|at| at.volume == volume))
+    }
+
+    pub fn count_closed(&self, reason: &'static str) {
+        *lock(&self.closed).entry(reason).or_default() += 1;
+    }
+
+    /// Adds the metrics of iSCSI. A peer that knows no target has none.
+    pub fn render(&self, out: &mut Exposition) {
+        let table = self.table();
+        if table.targets.is_empty() {
+            return;
+        }
+        let mut counts: HashMap<VolumeId, u64> = HashMap::new();
+        lock(&self.sessions).values().for_each(|(of, _)| *counts.entry(*of).or_default() += 1);
+        for (name, target) in &table.targets {
+            let Some(place) = target.place else { continue };
+            let (labels, count) = (format!("target=\"{name}\""), counts.get(&place.volume));
+            out.add("shoal_iscsi_sessions", "Sessions of a target.", &labels, count.unwrap_or(&0));
+        }
+        let logins = self.logins.load(Ordering::Relaxed);
+        out.add("shoal_iscsi_logins_total", "Logins to targets that succeeded.", "", logins);
+        for (reason, count) in lock(&self.closed).iter() {
+            let (help, labels) =
+                ("Connections that the gateway ended.", format!("reason=\"{reason}\""));
+            out.add("shoal_iscsi_connections_closed_total", help, &labels, count);
+        }
+    }
+}
+
+impl Directory for TargetDirectory {
+    fn look_up(&self, initiator: &str, source: IpAddr, target: Option<&str>) -> Lookup {
+        let table = self.table();
+        let granted = match target {
+            Some(name) => {
+                table.grant(initiator, source, name).map(|g| (g.credentials, g.place.tag))
+            }
+            None => table.host(initiator, source).map(|(_, credentials)| (credentials, 0)),
+        };
+        granted
+            .map_or_else(|other| other, |(credentials, tag)| Lookup::Granted { credentials, tag })
+    }
+
+    fn list(&self, initiator: &str) -> Vec<Listing> {
+        let table = self.table();
+        let Some(host) = table.hosts.get(initiator) else { return Vec::new() };
+        let targets = table.targets.iter();
+        let permitted = targets.filter(|(_, one)| one.access.iter().any(|a| a.host == host.name));
+        permitted
+            .map(|(name, one)| Listing { name: name.clone(), portals: one.portals.clone() })
+            .collect()
+    }
+}

@@ -1,0 +1,129 @@
+//! The logical units of one I/O thread. [`Units`] owns their gateways and timers, and passes their
+//! requests to the forwarders. It leaves the actions that concern a connection to the front end.
+
+use std::collections::{BTreeMap, HashMap};
+
+use shoal_engine::client::OpKind;
+use shoal_engine::shared::{GatewayRequest, GuardedOp, Verdict};
+use shoal_scsi::{Action, Gateway, UnitView};
+use slab::Slab;
+
+use crate::threads::io::fronts::FrontIo;
+use crate::threads::io::volumes::{Completed, PortKey};
+
+struct Unit {
+    gateway: Gateway,
+    /// The key in `Units::requests` of each of the gateway's requests.
+    keys: HashMap<u64, usize>,
+}
+
+/// A request in flight.
+struct Request {
+    port: PortKey,
+    op_id: u64,
+    /// What the metrics record. A change of the unit record is not I/O.
+    measured: Option<Completed>,
+}
+
+#[derive(Default)]
+pub struct Units {
+    units: BTreeMap<PortKey, Unit>,
+    requests: Slab<Request>,
+    /// No gateway has an earlier deadline.
+    due_us: Option<u64>,
+}
+
+impl Units {
+    pub fn gateway(&mut self, port: PortKey) -> Option<&mut Gateway> {
+        self.units.get_mut(&port).map(|unit| &mut unit.gateway)
+    }
+
+    pub fn set_view(&mut self, port: PortKey, view: UnitView, now_us: u64) {
+        match self.gateway(port) {
+            Some(gateway) => gateway.set_view(now_us, view),
+            None => {
+                self.units.insert(port, Unit { gateway: Gateway::new(view), keys: HashMap::new() });
+            }
+        }
+    }
+
+    pub fn contains(&self, port: PortKey) -> bool {
+        self.units.contains_key(&port)
+    }
+
+    pub fn remove(&mut self, port: PortKey) {
+        self.units.remove(&port);
+    }
+
+    /// Forwards a gateway's requests up to its next other action, and returns that.
+    pub fn next_action(&mut self, port: PortKey, io: &mut FrontIo) -> Option<Action> {
+        let Unit { gateway, keys } = self.units.get_mut(&port)?;
+        self.due_us = self.due_us.into_iter().chain(gateway.next_deadline_us()).min();
+        loop {
+            let mut request = match gateway.next_action()? {
+                Action::Forward(request) => request,
+                other => return Some(other),
+            };
+            match &mut request {
+                GatewayRequest::Submit { op_id, op, .. } => {
+                    let measured = measured(op);
+                    let key = self.requests.insert(Request { port, op_id: *op_id, measured });
+                    keys.insert(*op_id, key);
+                    *op_id = key as u64;
+                }
+                GatewayRequest::Cancel { op_id } => *op_id = keys[op_id] as u64,
+                GatewayRequest::Renew { .. } => {}
+            }
+            io.forward(port, request);
+        }
+    }
+
+    /// Passes a verdict to its gateway. Returns the port, and what the metrics record.
+    pub fn on_verdict(
+        &mut self,
+        key: u64,
+        verdict: Verdict,
+        now_us: u64,
+    ) -> (PortKey, Option<Completed>) {
+        let Request { port, op_id, measured } = self.requests.remove(key as usize);
+        let has_run = matches!(verdict, Verdict::Done(_));
+        if let Some(unit) = self.units.get_mut(&port) {
+            unit.keys.remove(&op_id);
+            unit.gateway.on_verdict(now_us, op_id, verdict);
+        }
+        (port, if has_run { measured } else { None })
+    }
+
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    /// Fires the expired timers. The caller must take the actions of all ports that this returns.
+    pub fn tick(&mut self, now_us: u64) -> Vec<PortKey> {
+        if self.due_us.take_if(|due_us| *due_us <= now_us).is_none() {
+            return Vec::new();
+        }
+        let mut ticked = Vec::new();
+        for (port, Unit { gateway, .. }) in &mut self.units {
+            match gateway.next_deadline_us() {
+                Some(at_us) if at_us <= now_us => {
+                    gateway.tick(now_us);
+                    ticked.push(*port);
+                }
+                later => self.due_us = self.due_us.into_iter().chain(later).min(),
+            }
+        }
+        ticked
+    }
+}
+
+fn measured(op: &GuardedOp) -> Option<Completed> {
+    let (kind, range) = match op {
+        GuardedOp::Io(op) => (op.kind(), op.range()),
+        GuardedOp::CompareAndWrite { offset, data, .. } => {
+            (OpKind::Write, *offset..offset + data.len() as u64)
+        }
+        GuardedOp::Change(_) => return None,
+    };
+    Some(Completed { kind, offset: range.start, length: range.end - range.start })
+}
