@@ -13,6 +13,7 @@ import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
+import { iscsiRoutes } from './routes/iscsi.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
@@ -45,6 +46,7 @@ export const routes = {
   ...backupRoutes,
   ...benchRoutes,
   ...deviceRoutes,
+  ...iscsiRoutes,
   ...statusRoutes,
   ...statsRoutes,
   ...trendRoutes,

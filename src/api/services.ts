@@ -34,6 +34,7 @@ import type { Clones } from '../volume/clones.ts'
 import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
 import type { Flattens } from '../volume/flatten.ts'
+import type { IscsiService } from '../volume/iscsi/service.ts'
 import type { RecycleBin } from '../volume/recycle-bin.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { VolumeSearch } from '../volume/search.ts'
@@ -78,6 +79,7 @@ export interface Services {
   bench: Bench
   devices: Devices
   exports: Exports
+  iscsi: IscsiService
   tokens: ApiTokens
   remote: RemoteApi
   forwarder: Forwarder

@@ -19,6 +19,8 @@ export async function awaitDeviceGrowth(
   limitMs = growthMs,
 ): Promise<string[]> {
   const { name, size, attached, exports } = volume
+  if (exports.some(one => one.kind === 'iscsi'))
+    return ['iSCSI hosts see the new size after a rescan; on Linux: iscsiadm -m session --rescan']
   const notes = exports.length > 0 ? ['NBD clients see the new size when they next connect'] : []
   if (!attached || attached.via === 'export') return notes
   const isOwn = (one: Device) =>

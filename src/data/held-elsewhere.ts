@@ -2,6 +2,7 @@
 // one peer at a time may attach or export it; these functions name that peer and tell the operator
 // how to release the volume.
 import { ShoalError } from '../common/errors.ts'
+import { targetOf } from './iscsi.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from './state.ts'
 import { isTransferExport, transferAdvice } from './transfer-exports.ts'
 
@@ -45,6 +46,11 @@ export function attachedElsewhereError(
 export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): void {
   const held = findHolder(state, volume)
   if (!held) return
+  if (targetOf(state, volume.id)) {
+    throw new ShoalError('busy', `${volume.name} is exported over iSCSI`, {
+      next: `log its hosts out, then: shoal export delete ${volume.name}; or, to keep the settings: shoal export set ${volume.name} --disable`,
+    })
+  }
   const peers = volume.attachments.map(one => peerName(state, one.peer))
   throw new ShoalError('busy', `${volume.name} is ${held.how} on ${held.holder}`, {
     ...(peers.length > 1 && { why: `all its users must release it: ${peers.join(', ')}` }),
@@ -60,7 +66,9 @@ export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): voi
  * @param peer Selects one attachment of a shared volume; by default the oldest.
  */
 export function releaseAdvice(state: ClusterState, volume: VolumeRecord, peer?: number): string {
-  return formatAdvice(volume, findHolder(state, volume, peer)!)
+  const held = findHolder(state, volume, peer)!
+  if (!targetOf(state, volume.id)) return formatAdvice(volume, held)
+  return `shoal export set ${volume.name} --remove-peer ${held.holder}`
 }
 
 function formatAdvice(volume: VolumeRecord, { holder, isDown, release }: Holder): string {

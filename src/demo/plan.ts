@@ -28,6 +28,8 @@ export interface DemoPeer {
   gossip_port: number
   /** The port of the remote API. A peer without one does not serve it. */
   api_port?: number
+  /** The port of the iSCSI portal. A peer without one is no gateway. */
+  iscsi_port?: number
   /** The number of disks added so far. If one of them is missing, the operator removed it. */
   disks?: number
   /** Set if the operator removed the peer: `leaving` while its data is rebuilt, then `gone`. */
@@ -74,7 +76,7 @@ export function countMissingPeers({ peers }: DemoRequest, present: Demo | undefi
 
 /**
  * Extends the `present` demo, if any, to satisfy the request. A demo only grows. `freePort` is
- * called three times per new peer.
+ * called four times per new peer.
  * @throws ShoalError as `checkRequest` does.
  */
 export function planDemo(
@@ -89,7 +91,7 @@ export function planDemo(
     const name = peerName(peers.length)
     const dir = join(request.dir, name)
     const ports = { data_port: freePort(), gossip_port: freePort(), api_port: freePort() }
-    peers.push({ name, id: null, dir, ...ports })
+    peers.push({ name, id: null, dir, ...ports, iscsi_port: freePort() })
   }
   return {
     format: 1,
@@ -165,6 +167,11 @@ export function serverOf(peer: DemoPeer): string {
 /** Returns the address of the peer's remote API, or null if it has none. */
 export function urlOf({ api_port }: DemoPeer): string | null {
   return api_port === undefined ? null : `https://127.0.0.1:${api_port}`
+}
+
+/** Returns the address of the peer's iSCSI portal, or null if it has none. */
+export function portalOf({ iscsi_port }: DemoPeer): string | null {
+  return iscsi_port === undefined ? null : `127.0.0.1:${iscsi_port}`
 }
 
 /** The memory budget per peer, small enough to run three peers on a small machine. */

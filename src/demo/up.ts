@@ -22,6 +22,7 @@ import {
   missingDisks,
   planDemo,
   policyName,
+  portalOf,
   volumeName,
   volumeSize,
 } from './plan.ts'
@@ -55,6 +56,7 @@ export async function demoUp(request: DemoRequest, report: Report): Promise<Demo
     await createPolicy(demo, disks, report)
     const volume = demo.has_volume ? await serveVolume(demo, report) : null
     await Promise.all(members(demo).map(peer => awaitExports(demo, peer)))
+    await Promise.all(members(demo).map(peer => openPortal(peer, report)))
     await awaitVoters(demo)
     await Promise.all(members(demo).map(peer => awaitRemoteApi(peer, report)))
     return demoView(demo, volume)
@@ -108,7 +110,7 @@ async function prepare(
   random: Random,
 ): Promise<Demo> {
   if (!present) requireEmpty(request.dir)
-  const ports = await findFreePorts(3 * countMissingPeers(request, present), random)
+  const ports = await findFreePorts(4 * countMissingPeers(request, present), random)
   const demo = planDemo(request, present, () => ports.pop()!)
   writeDemo(demo)
   return demo
@@ -192,6 +194,19 @@ async function awaitDisks(demo: Demo, wanted: number): Promise<void> {
   throw new ShoalError('timeout', `${first.name} does not see all ${wanted} disks`, {
     next: 'check the peers: shoal demo status',
   })
+}
+
+/** Gives a peer its iSCSI portal. The demo is usable without it, so a failure is only reported. */
+async function openPortal(peer: DemoPeer, report: Report): Promise<void> {
+  const [api, address] = [apiOf(peer), portalOf(peer)]
+  try {
+    const portals = await api.call('portal.list')
+    if (address === null || portals.some(one => one.peer === peer.name)) return
+    await api.call('portal.set', { params: { name: peer.name }, body: { address } })
+  } catch (thrown) {
+    if (!(thrown instanceof ShoalError)) throw thrown
+    report(`${peer.name}: no iSCSI portal: ${thrown.message}`)
+  }
 }
 
 /** Waits for more than one voter, because the demo suggests killing a peer next. */

@@ -11,6 +11,7 @@ import {
   dockerSocketOf,
   members,
   nextCommands,
+  portalOf,
   serverOf,
   urlOf,
   volumeName,
@@ -30,6 +31,8 @@ export interface DemoPeerView {
   ca_file: string
   /** The socket of the peer's volume plugin. */
   docker_socket: string
+  /** The address at which the peer accepts iSCSI initiators. */
+  iscsi_portal: string | null
   dir: string
 }
 
@@ -67,6 +70,7 @@ export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
         url: urlOf(peer),
         ca_file: peerPaths(peer.dir).caCertificate,
         docker_socket: dockerSocketOf(peer),
+        iscsi_portal: portalOf(peer),
         dir: peer.dir,
       }
     }),

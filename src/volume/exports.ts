@@ -1,6 +1,6 @@
 // Implements the `shoal export` operations. An export serves a volume to NBD clients on a Unix
 // socket of this peer. The data process serves it; this service validates requests and explains
-// refusals.
+// refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../common/clock.ts'
@@ -12,12 +12,14 @@ import {
   isAttachedElsewhere,
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
+import { targetOf } from '../data/iscsi.ts'
 import type { CreateExportParams } from '../data/protocol.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
 import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from '../data/state.ts'
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
+import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
-import { type ExportView, exportView } from './volume-view.ts'
+import { type ExportView, exportView, targetAsExport } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
 const servePollMs = 10
@@ -54,7 +56,8 @@ export class Exports {
 
   async list(): Promise<ExportView[]> {
     const state = await this.#cluster.state()
-    return state.exports.map(one => exportView(state, one))
+    const targets = state.iscsi.targets.map(one => targetAsExport(state, one))
+    return [...state.exports.map(one => exportView(state, one)), ...targets]
   }
 
   /**
@@ -174,12 +177,14 @@ export class Exports {
   }
 
   /**
-   * Deletes an export of this peer.
+   * Deletes an NBD export of this peer, or an iSCSI export.
    * @throws ShoalError `not_found`; `conflict` if another peer serves it; `busy` if it belongs to a
    *   transfer, which could then not be undone.
    */
   async delete(id: number, force: boolean): Promise<void> {
     const state = await this.#cluster.state()
+    const target = state.iscsi.targets.find(one => one.id === id)
+    if (target) return deleteTarget(this.#cluster, target, force)
     const found = state.exports.find(one => one.id === id)
     if (!found) {
       throw new ShoalError('not_found', `export ${id} does not exist`, {
@@ -206,6 +211,11 @@ export class Exports {
   async deleteOfVolume(name: string, force: boolean): Promise<ExportView> {
     const state = await this.#cluster.state()
     const { id } = findAttachable(state, name, this.#init.selfId())
+    const target = targetOf(state, id)
+    if (target) {
+      await deleteTarget(this.#cluster, target, force)
+      return targetAsExport(state, target)
+    }
     const all = lastingExports(state, id)
     const found = all.find(one => one.peer === this.#init.selfId()) ?? all[0]
     if (!found) {

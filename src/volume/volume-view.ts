@@ -7,7 +7,9 @@ import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
 import type { Labels } from '../common/labels.ts'
-import { fullName, parentOf, policiesReadBy } from '../data/lookups.ts'
+import { iscsiUri, targetOf } from '../data/iscsi.ts'
+import { fullName, parentOf, policiesReadBy, volumeWithId } from '../data/lookups.ts'
+import type { IscsiTarget } from '../data/state.ts'
 import {
   type ClusterState,
   conversionOf,
@@ -176,9 +178,7 @@ function viewOf(
     fencing: volume.fencing.map(one => peerName(state, one.peer)),
     fenced: volume.fenced.map(one => peerName(state, one.peer)),
     // Only an attached volume has exports.
-    exports: (attachments.length > 0 ? state.exports : [])
-      .filter(one => one.volume === volume.id)
-      .map(one => exportView(state, one)),
+    exports: attachments.length > 0 ? exportsOf(state, volume.id) : [],
     parent: parent && {
       snapshot: fullName(parent),
       deleted: parent.snapshot.state === 'deleted',
@@ -226,6 +226,24 @@ export function exportView(state: ClusterState, record: ExportRecord): ExportVie
     kind: isTransferExport(record) ? 'transfer' : 'nbd',
     uri: nbdUri(name, record.endpoint.path),
   }
+}
+
+/** Describes an iSCSI target as an export. `peer` lists its gateways, and `uri` is the first one's. */
+export function targetAsExport(state: ClusterState, target: IscsiTarget): ExportView {
+  const [first] = target.gateways
+  return {
+    id: target.id,
+    volume: volumeWithId(state, target.volume)!.name,
+    peer: target.gateways.map(one => peerName(state, one.peer)).join(','),
+    kind: 'iscsi',
+    uri: first ? iscsiUri(state, target, first.peer) : '',
+  }
+}
+
+function exportsOf(state: ClusterState, volume: number): ExportView[] {
+  const target = targetOf(state, volume)
+  if (target) return [targetAsExport(state, target)]
+  return state.exports.filter(one => one.volume === volume).map(one => exportView(state, one))
 }
 
 /**

@@ -48,6 +48,7 @@ import {
   slowDiskFindings,
 } from './disk-findings.ts'
 import { failureDomainFindings } from './failure-domain-violations.ts'
+import { iscsiFindings } from './iscsi-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
@@ -173,6 +174,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...noSpaceFindings(input.movement),
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
+    ...iscsiFindings(state),
     ...alertTargetFindings(state),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
@@ -188,12 +190,7 @@ export function clusterStatus(input: StatusInput): StatusView {
   const findings = state.has_newer_state ? [ownNewerStateFinding] : own
   return {
     health: worst(findings.map(finding => finding.health)),
-    reasons: findings.map(({ health, code, message, next }) => ({
-      code,
-      severity: health,
-      message,
-      next,
-    })),
+    reasons: findings.map(toReason),
     cluster: {
       name: state.name,
       id: state.cluster_id,
@@ -220,6 +217,10 @@ export function clusterStatus(input: StatusInput): StatusView {
     volumes: volumeCounts(input, availabilities),
     tasks: allTasks(input, bytesPerMember(state, usedBytesOf(spaces))),
   }
+}
+
+function toReason({ health, code, message, next }: Finding) {
+  return { code, severity: health, message, next }
 }
 
 function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]): Finding[] {

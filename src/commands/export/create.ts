@@ -1,19 +1,26 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
+import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportCreate extends ShoalCommand {
-  static override summary = 'Export a volume over NBD on a unix socket of this peer'
+  static override summary = 'Export a volume over NBD on this peer, or over iSCSI'
   static override description =
-    'Prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
+    'NBD is served on a unix socket of this peer. ' +
+    'The command prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
     'exports the volume, it prints the existing URI. If another peer holds the volume, the ' +
     "command is refused until that peer's lease expires, after which this peer takes the " +
     'volume over. A snapshot is exported read-only, on any number of peers at once.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
-    'set reconnect-delay on the drive, for example to 600 seconds.'
+    'set reconnect-delay on the drive, for example to 600 seconds.\n\n' +
+    'With --iscsi, several peers serve the volume at once as its gateways, and the command prints ' +
+    'the URI of each path. Only the named hosts may log in; see shoal host create. The gateways ' +
+    'need portals; see shoal peer set. The volume cannot be attached while it has this export.'
   static override examples = [
     '<%= config.bin %> export create db0 --nbd --json',
     '<%= config.bin %> export create db0@monday --nbd',
+    '<%= config.bin %> export create vm0 --iscsi --host esx1,esx2',
   ]
   static override args = {
     volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),
@@ -24,12 +31,41 @@ export default class ExportCreate extends ShoalCommand {
     }),
     ...attachmentFlags,
     'own-socket': Flags.boolean({ description: 'use a socket that serves only this export' }),
-    nbd: Flags.boolean({ description: 'export over NBD (the default)', default: true }),
+    nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
+    iscsi: Flags.boolean({
+      description: 'export over iSCSI',
+      exclusive: ['nbd', 'takeover', 'own-socket', 'handover-from', 'transient'],
+    }),
+    ...accessFlags,
+    peer: listFlag(
+      'peer that serves the export; for iSCSI up to eight (default: three are chosen)',
+      'NAME',
+    ),
+    target: Flags.string({
+      description: 'iSCSI name of the target (default: derived from the cluster and the volume)',
+      helpValue: 'IQN',
+      dependsOn: ['iscsi'],
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportCreate)
-    const created = await this.client(flags).call('export.create', {
+    const { peer: peers = [], host: hosts = [], 'read-only-host': readers = [], ...server } = flags
+    if (flags.iscsi) {
+      const access = { hosts, read_only_hosts: readers }
+      const body = { volume: args.volume, ...access, peers, target: flags.target ?? null }
+      const target = await this.client(server).call('iscsi.create', { body })
+      this.print(flags.json, target, () => target.uris.join('\n'))
+      if (target.hosts.length === 0)
+        this.note(`no host has access yet; next: shoal export set ${args.volume} --host NAME`)
+      if (target.paths.length === 1) this.note('the export has one gateway, and fails with it')
+      return
+    }
+    if (peers.length > 1 || hosts.length + readers.length > 0)
+      throw new ShoalError('usage', 'only an iSCSI export has hosts or several peers', {
+        next: 'add --iscsi',
+      })
+    const created = await this.client({ ...server, peer: peers[0] }).call('export.create', {
       body: {
         volume: args.volume,
         kind: 'nbd',

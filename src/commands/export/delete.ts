@@ -4,8 +4,9 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportDelete extends ShoalCommand {
-  static override summary = 'Delete an export on this peer'
-  static override description = 'The volume and its data are kept.'
+  static override summary = 'Delete an NBD export of this peer, or an iSCSI export'
+  static override description =
+    'The volume and its data are kept. The SCSI reservations of an iSCSI export are deleted with it.'
   static override examples = [
     '<%= config.bin %> export delete db0',
     '<%= config.bin %> export delete 1',

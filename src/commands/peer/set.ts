@@ -1,19 +1,23 @@
 import { Args, Flags } from '@oclif/core'
-import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { ChangeCommand, type ChangeValues, changeFlags } from '../../cli/change-command.ts'
 import { parseNames, parsePairs } from '../../cli/parse/lists.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 export default class PeerSet extends ChangeCommand {
-  static override summary = 'Set the rack and zone of peers'
+  static override summary = 'Set the rack and zone of peers, or the iSCSI portal of one'
   static override description =
     'Data moves as needed for policies that separate replicas by rack or zone. A peer ' +
     'without a rack or zone forms its own failure domain at that level. To move a rack to ' +
     'another zone, name all of its peers in one command. The settings peer.rack and ' +
-    'peer.zone apply only when a peer joins.'
+    'peer.zone apply only when a peer joins.\n\n' +
+    'A peer with a portal accepts iSCSI initiators at that address, and can be a gateway of ' +
+    'exports. A portal by itself exposes no volume.'
   static override examples = [
     '<%= config.bin %> peer set p3 --domain rack=r2 --dry-run',
     '<%= config.bin %> peer set p3 --domain rack=r2,zone=west',
     '<%= config.bin %> peer set p3 --domain rack=,zone=',
     '<%= config.bin %> peer set p1,p2,p3 --domain zone=west',
+    '<%= config.bin %> peer set p1 --iscsi-portal 10.0.0.1:3260',
   ]
   static override args = {
     peers: Args.string({ required: true, description: 'comma-separated peer names' }),
@@ -22,12 +26,20 @@ export default class PeerSet extends ChangeCommand {
     ...changeFlags,
     domain: Flags.string({
       description: 'rack=NAME,zone=NAME; either may be omitted',
-      required: true,
+    }),
+    'iscsi-portal': Flags.string({
+      description: 'IP address and port (default: 3260) for iSCSI initiators, or "none"',
+      helpValue: 'ADDRESS',
+      exclusive: ['domain'],
     }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerSet)
+    if (flags['iscsi-portal'] !== undefined)
+      return this.#setPortal(parseNames(args.peers), flags['iscsi-portal'], flags)
+    if (flags.domain === undefined)
+      throw new ShoalError('usage', 'nothing to change', { next: 'add --domain or --iscsi-portal' })
     const domains = parsePairs(flags.domain, ['rack', 'zone'])
     const change = {
       type: 'peer_domains' as const,
@@ -36,5 +48,18 @@ export default class PeerSet extends ChangeCommand {
       zone: domains.get('zone') ?? null,
     }
     await this.change(change, flags, `updated ${args.peers}`)
+  }
+
+  async #setPortal([name, ...others]: string[], address: string, flags: ChangeValues) {
+    if (name === undefined || others.length > 0 || flags['dry-run'])
+      throw new ShoalError('usage', '--iscsi-portal takes exactly one peer, and has no dry run')
+    const [api, params] = [this.client(flags), { name }]
+    if (address === 'none') {
+      await api.call('portal.remove', { params })
+      return this.print(flags.json, { removed: name }, () => `${name} has no iSCSI portal`)
+    }
+    const portal = await api.call('portal.set', { params, body: { address } })
+    const verb = portal.state === 'listening' ? 'listens' : 'has not responded yet, and will listen'
+    this.print(flags.json, portal, () => `${name} ${verb} for iSCSI on ${portal.address}`)
   }
 }

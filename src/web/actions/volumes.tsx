@@ -332,7 +332,9 @@ export function exportVolume(volume: string | null, status: Status): Action {
 }
 
 /** `shoal export delete` */
-export function deleteExport({ id, volume, peer }: Reply<'export.create'>): Action {
+export function deleteExport({ id, volume, peer, kind }: Reply<'export.create'>): Action {
+  // An iSCSI export has several peers, and any peer can delete it.
+  const on = kind === 'iscsi' ? {} : { peer }
   return {
     label: 'Unexport',
     title: `Delete the export of ${volume} on ${peer}`,
@@ -342,10 +344,11 @@ export function deleteExport({ id, volume, peer }: Reply<'export.create'>): Acti
     fields: [
       { name: 'force', label: 'Disconnect the clients that are using it', type: 'checkbox' },
     ],
-    command: form => `shoal export delete ${id} --peer ${peer}${form.flags({ force: 'force' })}`,
+    command: form =>
+      `shoal export delete ${id}${on.peer ? ` --peer ${peer}` : ''}${form.flags({ force: 'force' })}`,
     run: async (client, form) => {
       await client.call('export.delete', {
-        peer,
+        ...on,
         params: { id },
         query: { force: form.isSet('force') },
       })

@@ -1,7 +1,9 @@
 // The exports of all peers, with the addresses for their clients.
+
 import type { Reply } from '../../api/contract.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { deleteExport, exportVolume } from '../actions/volumes.tsx'
+import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, FirstRowsNote, Table, useFirstRows } from '../components/table.tsx'
 import { PageHeader, SearchField } from '../components/ui.tsx'
 import { useQuery, useStatus } from '../data/hooks.ts'
@@ -11,7 +13,7 @@ const columns: Column<Reply<'export.create'>>[] = [
     header: 'Volume',
     cell: row => <a href={`#/volumes/${row.volume.split('@')[0]}`}>{row.volume}</a>,
   },
-  { header: 'Peer', cell: row => <a href={`#/peers/${row.peer}`}>{row.peer}</a> },
+  { header: 'Peer', cell: row => <PeerLinks names={row.peer} /> },
   { header: 'Kind', cell: row => row.kind },
   { header: 'Address', class: 'wide', cell: row => <code>{row.uri}</code> },
   {

@@ -1,9 +1,11 @@
 // The page of one volume: its redundancy, properties, use, I/O, snapshots and schedules.
+
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
+import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
 import { IoCharts } from '../components/trends.tsx'
 import {
@@ -166,7 +168,7 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
     })),
   ]
   const columns: Column<(typeof rows)[number]>[] = [
-    { header: 'Peer', cell: row => <a href={`#/peers/${row.peer}`}>{row.peer}</a> },
+    { header: 'Peer', cell: row => <PeerLinks names={row.peer} /> },
     { header: 'As', cell: row => row.kind },
     { header: 'Address', class: 'wide', cell: row => row.uri && <code>{row.uri}</code> },
     {

@@ -47,11 +47,12 @@ demo('names peers p1, p2, … each with its own directory and ports', () => {
       peer.data_port,
       peer.gossip_port,
       peer.api_port,
+      peer.iscsi_port,
     ]),
     [
-      ['p1', '/d/p1', 20_000, 20_001, 20_002],
-      ['p2', '/d/p2', 20_003, 20_004, 20_005],
-      ['p3', '/d/p3', 20_006, 20_007, 20_008],
+      ['p1', '/d/p1', 20_000, 20_001, 20_002, 20_003],
+      ['p2', '/d/p2', 20_004, 20_005, 20_006, 20_007],
+      ['p3', '/d/p3', 20_008, 20_009, 20_010, 20_011],
     ],
   )
 })
@@ -115,7 +116,7 @@ demo('writes a configuration that the daemon accepts', () => {
   writeFileSync(path, peerSettings(peer))
   const config = loadConfig({ file: path })
   assert.is(config['peer.name'], 'p2')
-  assert.is(config['net.listen'], '127.0.0.1:20003')
+  assert.is(config['net.listen'], '127.0.0.1:20004')
 })
 
 demo('reads back demo.json and rejects invalid contents', () => {

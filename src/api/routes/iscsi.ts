@@ -1,0 +1,243 @@
+// The API routes for iSCSI: portals, hosts, targets and SCSI reservations. The `export.*` routes list
+// and delete targets together with the other exports.
+import { Type } from 'typebox'
+import { findHost, hostView } from '../../volume/iscsi/hosts.ts'
+import { portalView } from '../../volume/iscsi/portals.ts'
+import { pathStates } from '../../volume/iscsi/target-view.ts'
+import { define } from '../route.ts'
+import { Default, Flag, Name, Nullable, OrNull } from './schemas.ts'
+
+const ByName = Type.Object({ name: Name })
+const Strings = Type.Array(Type.String())
+const Names = (description: string) =>
+  Default(Type.Array(Name, { maxItems: 4096, description }), [])
+
+const PortalSchema = Type.Object({
+  peer: Type.String(),
+  address: Type.String(),
+  state: Type.Enum(['pending', 'listening', 'failed']),
+  error: Nullable(Type.String({ description: 'why the peer cannot listen' })),
+})
+
+const ChapMode = Type.Enum(['none', 'one_way', 'mutual'])
+const Initiators = Type.Array(Name, { minItems: 1, maxItems: 64, description: 'iSCSI names' })
+
+const hostFields = {
+  name: Type.String(),
+  initiators: Strings,
+  networks: Strings,
+  chap: ChapMode,
+  volumes: Strings,
+}
+
+const ChangedHostSchema = Type.Object({
+  ...hostFields,
+  credentials: Nullable(
+    Type.Object(
+      {
+        user: Type.String(),
+        secret: Type.String(),
+        mutual_user: Nullable(Type.String()),
+        mutual_secret: Nullable(Type.String()),
+      },
+      { description: 'the new CHAP credentials, which are not shown again' },
+    ),
+  ),
+})
+
+const hostSettings = {
+  networks: OrNull(
+    Type.Array(Name, { maxItems: 64, description: 'ADDRESS/BITS; none admits all' }),
+  ),
+  chap: OrNull(ChapMode),
+  secret: OrNull(Type.String({ pattern: '^[!-~]{12,64}$', description: 'default: generated' })),
+}
+
+const SessionSchema = Type.Object({
+  host: Nullable(Type.String()),
+  initiator: Type.String(),
+  isid: Type.String(),
+  source: Type.String(),
+  since: Type.String(),
+})
+
+const TargetSchema = Type.Object({
+  id: Type.Integer(),
+  volume: Type.String(),
+  kind: Type.Literal('iscsi'),
+  target: Type.String({ description: 'the iSCSI name' }),
+  wwid: Type.String({ description: 'the name of the device in multipath' }),
+  enabled: Type.Boolean(),
+  uris: Strings,
+  hosts: Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
+  paths: Type.Array(
+    Type.Object({
+      peer: Type.String(),
+      tag: Type.Integer({ description: 'the portal group tag' }),
+      portal: Type.String(),
+      uri: Type.String(),
+      state: Type.Enum([...pathStates]),
+      sessions: Type.Array(SessionSchema),
+    }),
+  ),
+})
+
+const grants = {
+  hosts: Names('the hosts that may read and write'),
+  read_only_hosts: Names('the hosts that may only read'),
+}
+
+const ReservationsSchema = Type.Object({
+  volume: Type.String(),
+  generation: Type.Integer(),
+  type: Nullable(Type.String({ description: 'the type of the persistent reservation' })),
+  reserved_by: Nullable(Type.String({ description: 'the initiator that holds a RESERVE(6)' })),
+  registrations: Type.Array(
+    Type.Object({
+      key: Type.String(),
+      initiator: Type.String(),
+      isid: Type.String(),
+      peer: Nullable(Type.String({ description: 'the gateway; null for all of them' })),
+      holder: Type.Boolean(),
+    }),
+  ),
+})
+
+/** The `portal.*`, `host.*`, `iscsi.*` and `reservation.*` routes. */
+export const iscsiRoutes = {
+  'portal.list': define(
+    {
+      endpoint: 'GET /v1/iscsi/portals',
+      summary: 'List the iSCSI portals',
+      reply: Type.Array(PortalSchema),
+    },
+    async ({ services }) => {
+      const state = await services.cluster.state()
+      return state.iscsi.portals.map(one => portalView(state, one))
+    },
+  ),
+  'portal.set': define(
+    {
+      endpoint: 'POST /v1/iscsi/portals/:name',
+      summary: 'Set the address at which a peer accepts iSCSI initiators',
+      params: ByName,
+      body: Type.Object({ address: Name }),
+      reply: PortalSchema,
+    },
+    ({ services, params, body }) => services.iscsi.setPortal(params.name, body.address),
+  ),
+  'portal.remove': define(
+    {
+      endpoint: 'DELETE /v1/iscsi/portals/:name',
+      summary: 'Remove the iSCSI portal of a peer',
+      params: ByName,
+    },
+    ({ services, params }) => services.iscsi.removePortal(params.name).then(() => null),
+  ),
+  'host.list': define(
+    {
+      endpoint: 'GET /v1/hosts',
+      summary: 'List the iSCSI hosts',
+      reply: Type.Array(Type.Object(hostFields)),
+    },
+    async ({ services }) => {
+      const state = await services.cluster.state()
+      return state.iscsi.hosts.map(one => hostView(state, one))
+    },
+  ),
+  'host.show': define(
+    {
+      endpoint: 'GET /v1/hosts/:name',
+      summary: 'Show an iSCSI host',
+      params: ByName,
+      reply: Type.Object(hostFields),
+    },
+    async ({ services, params }) => {
+      const state = await services.cluster.state()
+      return hostView(state, findHost(state, params.name))
+    },
+  ),
+  'host.create': define(
+    {
+      endpoint: 'POST /v1/hosts',
+      summary: 'Add an iSCSI host',
+      body: Type.Object({ name: Name, initiators: Initiators, ...hostSettings }),
+      reply: ChangedHostSchema,
+    },
+    ({ services, body }) => services.iscsi.createHost(body.name, body),
+  ),
+  'host.set': define(
+    {
+      endpoint: 'POST /v1/hosts/:name/settings',
+      summary: 'Change an iSCSI host; null leaves a field unchanged',
+      params: ByName,
+      body: Type.Object({ initiators: OrNull(Initiators), ...hostSettings }),
+      reply: ChangedHostSchema,
+    },
+    ({ services, params, body }) => services.iscsi.setHost(params.name, body),
+  ),
+  'host.delete': define(
+    { endpoint: 'DELETE /v1/hosts/:name', summary: 'Remove an iSCSI host', params: ByName },
+    ({ services, params }) => services.iscsi.deleteHost(params.name).then(() => null),
+  ),
+  'iscsi.create': define(
+    {
+      endpoint: 'POST /v1/iscsi/targets',
+      role: 'operator',
+      summary: 'Export a volume over iSCSI',
+      body: Type.Object({
+        volume: Name,
+        ...grants,
+        peers: Names('the gateways; by default, up to three are chosen'),
+        target: OrNull(Name),
+      }),
+      reply: TargetSchema,
+    },
+    ({ services, body }) => services.iscsi.createTarget(body),
+  ),
+  'iscsi.show': define(
+    {
+      endpoint: 'GET /v1/iscsi/targets/:name',
+      summary: "Show the paths and sessions of a volume's iSCSI export",
+      params: ByName,
+      reply: TargetSchema,
+    },
+    ({ services, params }) => services.iscsi.showTarget(params.name),
+  ),
+  'iscsi.set': define(
+    {
+      endpoint: 'POST /v1/iscsi/targets/:name/settings',
+      role: 'operator',
+      summary: "Change the hosts or gateways of a volume's iSCSI export",
+      params: ByName,
+      body: Type.Object({
+        ...grants,
+        remove_hosts: Names('the hosts that lose their access'),
+        add_peers: Names('new gateways'),
+        remove_peers: Names('the gateways to remove'),
+        enabled: OrNull(Type.Boolean()),
+        force: Flag('disable the export although initiators are logged in'),
+      }),
+      reply: TargetSchema,
+    },
+    ({ services, params, body }) => services.iscsi.setTarget(params.name, body),
+  ),
+  'reservation.show': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/reservations',
+      summary: 'Show the SCSI reservations of a volume',
+      params: ByName,
+      reply: ReservationsSchema,
+    },
+    ({ services, params }) => services.iscsi.showReservations(params.name),
+  ),
+  'reservation.clear': define(
+    {
+      endpoint: 'DELETE /v1/volumes/:name/reservations',
+      role: 'operator',
+      summary: 'Remove all SCSI reservations and registrations of a volume',
+      params: ByName,
+    },
+    ({ services, params }) => services.iscsi.clearReservations(params.name).then(() => null),
+  ),
+}

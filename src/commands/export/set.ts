@@ -1,0 +1,46 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatTarget } from '../../cli/format/iscsi.ts'
+import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
+import { ShoalError } from '../../common/errors.ts'
+
+export default class ExportSet extends ShoalCommand {
+  static override summary = 'Change the hosts or gateways of an iSCSI export'
+  static override description =
+    'Hosts and gateways that are not named keep their settings. A host that loses its access ' +
+    'cannot write any more when the command returns. Hosts find a new gateway at their next ' +
+    'discovery.\n\n' +
+    'A disabled export keeps its settings and reservations, and detaches the volume, for example ' +
+    'for a rollback. A cluster recovery disables all iSCSI exports.'
+  static override examples = [
+    '<%= config.bin %> export set vm0 --host esx2 --remove-host esx1',
+    '<%= config.bin %> export set vm0 --add-peer p4 --remove-peer p1',
+  ]
+  static override args = { name: Args.string({ required: true, description: 'volume name' }) }
+  static override flags = {
+    ...accessFlags,
+    'remove-host': listFlag('host that loses its access', 'NAME'),
+    'add-peer': listFlag('peer that becomes a gateway', 'NAME'),
+    'remove-peer': listFlag('peer that stops being a gateway', 'NAME'),
+    enable: Flags.boolean({ description: 'serve the export again', exclusive: ['disable'] }),
+    disable: Flags.boolean({ description: 'stop serving the export' }),
+    force: Flags.boolean({ description: 'disable the export even if initiators are logged in' }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(ExportSet)
+    const lists = {
+      hosts: flags.host ?? [],
+      read_only_hosts: flags['read-only-host'] ?? [],
+      remove_hosts: flags['remove-host'] ?? [],
+      add_peers: flags['add-peer'] ?? [],
+      remove_peers: flags['remove-peer'] ?? [],
+    }
+    const enabled = flags.enable || flags.disable ? flags.enable === true : null
+    if (enabled === null && Object.values(lists).flat().length === 0)
+      throw new ShoalError('usage', 'nothing to change', { next: 'shoal export set --help' })
+    const body = { ...lists, enabled, force: flags.force === true }
+    const target = await this.client(flags).call('iscsi.set', { params: args, body })
+    this.print(flags.json, target, () => formatTarget(target))
+  }
+}

@@ -1,0 +1,15 @@
+import { Args } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+
+export default class HostDelete extends ShoalCommand {
+  static override summary = 'Remove an iSCSI host'
+  static override description = 'The command is refused while an export lists the host.'
+  static override examples = ['<%= config.bin %> host delete esx1']
+  static override args = { name: Args.string({ required: true, description: 'host name' }) }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(HostDelete)
+    await this.client(flags).call('host.delete', { params: args })
+    this.print(flags.json, { deleted: args.name }, () => `deleted host ${args.name}`)
+  }
+}

@@ -1,0 +1,156 @@
+// Implements the `shoal host` operations. A host is a machine that may be given access to iSCSI
+// targets (docs/internals/iscsi.md, rules G15 and G16).
+import { randomBytes } from 'node:crypto'
+import { isIP } from 'node:net'
+import { sleep } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { checkName } from '../../common/names.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { volumeWithId } from '../../data/lookups.ts'
+import type { ClusterState, HostChap, HostRecord } from '../../data/state.ts'
+
+/** After this time, no write that a gateway had accepted before a revocation is still on its way. */
+export const revocationMs = 4_000
+/** The name under which targets authenticate themselves (native/crates/iscsi/src/chap.rs). */
+const targetUser = 'shoal'
+
+/** Who authenticates: nobody, the host, or the host and the target. */
+export type ChapMode = 'none' | 'one_way' | 'mutual'
+
+/** The settings of a host. Null leaves one unchanged. */
+export interface HostSettings {
+  initiators: string[] | null
+  networks: string[] | null
+  /** A mode other than `none` replaces the secrets. */
+  chap: ChapMode | null
+  /** The host's secret; by default it is generated. */
+  secret: string | null
+}
+
+/** A host as the API shows it. `volumes` are those that it may use. */
+export interface HostView {
+  name: string
+  initiators: string[]
+  networks: string[]
+  chap: ChapMode
+  volumes: string[]
+}
+
+/** New CHAP credentials, which cannot be read again. */
+export interface Credentials {
+  user: string
+  secret: string
+  mutual_user: string | null
+  mutual_secret: string | null
+}
+
+/** Builds the API's representation of a host. */
+export function hostView(state: ClusterState, host: HostRecord): HostView {
+  const { name, initiators, networks, chap } = host
+  const targets = state.iscsi.targets.filter(one => one.access.some(({ host }) => host === name))
+  const volumes = targets.map(one => volumeWithId(state, one.volume)!.name)
+  const mode = chap?.is_mutual ? 'mutual' : 'one_way'
+  return { name, initiators, networks, chap: chap ? mode : 'none', volumes }
+}
+
+/** @throws ShoalError `not_found` if there is no host of this name. */
+export function findHost(state: ClusterState, name: string): HostRecord {
+  const found = state.iscsi.hosts.find(one => one.name === name)
+  if (found) return found
+  throw new ShoalError('not_found', `host ${name} does not exist`, {
+    next: `list the hosts with shoal host list, or add it: shoal host create ${name} --initiator IQN`,
+  })
+}
+
+/**
+ * Adds a host, and returns it with its credentials if it has any.
+ * @throws ShoalError `exists` if its name or one of its initiators is taken.
+ */
+export async function createHost(cluster: ClusterPort, name: string, settings: HostSettings) {
+  const state = await cluster.state()
+  if (state.iscsi.hosts.some(one => one.name === checkName('host', name))) {
+    throw new ShoalError('exists', `host ${name} already exists`, {
+      next: `change it with: shoal host set ${name}`,
+    })
+  }
+  const initiators = checkInitiators(state, name, settings.initiators ?? [])
+  const networks = (settings.networks ?? []).map(withPrefixLength)
+  const { chap, credentials } = await newSecrets(cluster, name, settings)
+  const host = { name, initiators, networks, chap }
+  await cluster.propose({ type: 'create_host', host })
+  return { ...hostView(state, host), credentials }
+}
+
+/**
+ * Changes a host. Gateways close the sessions that the new settings do not admit.
+ * @throws ShoalError `not_found`; `exists` if another host has one of the initiators.
+ */
+export async function setHost(cluster: ClusterPort, name: string, settings: HostSettings) {
+  const before = await cluster.state()
+  const isInUse = hostView(before, findHost(before, name)).volumes.length > 0
+  const initiators = settings.initiators && checkInitiators(before, name, settings.initiators)
+  const networks = settings.networks?.map(withPrefixLength) ?? null
+  const { chap, credentials } = await newSecrets(cluster, name, settings)
+  const remove_chap = settings.chap === 'none'
+  await cluster.propose({ type: 'update_host', name, initiators, networks, chap, remove_chap })
+  if (isInUse) await sleep(revocationMs)
+  const state = await cluster.state()
+  return { ...hostView(state, findHost(state, name)), credentials }
+}
+
+/** @throws ShoalError `not_found`; `busy` while a target lists the host. */
+export async function deleteHost(cluster: ClusterPort, name: string): Promise<void> {
+  const state = await cluster.state()
+  const { volumes } = hostView(state, findHost(state, name))
+  if (volumes.length > 0) {
+    throw new ShoalError('busy', `host ${name} has access to ${volumes.slice(0, 5).join(', ')}`, {
+      next: `for each of its volumes: shoal export set ${volumes[0]} --remove-host ${name}`,
+    })
+  }
+  await cluster.propose({ type: 'delete_host', name })
+}
+
+/** iSCSI names are compared in lower case (RFC 3722). */
+function checkInitiators(state: ClusterState, host: string, given: string[]): string[] {
+  const initiators = [...new Set(given.map(one => one.toLowerCase()))]
+  for (const other of state.iscsi.hosts.filter(one => one.name !== host)) {
+    const taken = other.initiators.find(one => initiators.includes(one))
+    if (taken === undefined) continue
+    throw new ShoalError('exists', `${taken} is an initiator of host ${other.name}`, {
+      next: 'give each machine its own name; cloned machines often share /etc/iscsi/initiatorname.iscsi',
+    })
+  }
+  return initiators
+}
+
+function withPrefixLength(network: string): string {
+  const version = isIP(network)
+  return version === 0 ? network : `${network}/${version === 4 ? 32 : 128}`
+}
+
+/** Windows accepts secrets of 12 to 16 characters. These have 96 random bits. */
+function generateSecret(): string {
+  return randomBytes(12).toString('base64url')
+}
+
+async function newSecrets(
+  cluster: ClusterPort,
+  user: string,
+  settings: HostSettings,
+): Promise<{ chap: HostChap | null; credentials: Credentials | null }> {
+  if (settings.chap === null || settings.chap === 'none') {
+    if (settings.secret === null) return { chap: null, credentials: null }
+    throw new ShoalError('usage', 'a secret needs CHAP', { next: 'add --chap' })
+  }
+  const secret = settings.secret ?? generateSecret()
+  const mutual_secret = settings.chap === 'mutual' ? generateSecret() : null
+  const chap = await cluster.data.request('iscsi.seal', { secret, mutual_secret })
+  if (chap.copies.length === 0) {
+    throw new ShoalError('conflict', 'no peer has an iSCSI portal yet', {
+      why: 'CHAP secrets are stored encrypted for the peers that have one',
+      next: 'shoal peer set PEER --iscsi-portal ADDRESS',
+    })
+  }
+  const mutual_user = mutual_secret === null ? null : targetUser
+  return { chap, credentials: { user, secret, mutual_user, mutual_secret } }
+}
