@@ -1,0 +1,27 @@
+// Runs libiscsi's iscsi-test-cu. That program counts a test as passed if the target lacks its command,
+// so every skip must be listed here with its reason.
+import * as assert from 'uvu/assert'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+
+/** The texts of the allowed `[SKIPPED]` lines, each with the reason. */
+const allowedSkips: [RegExp, string][] = [
+  [/^--allow-sanitize flag is not set/, 'SANITIZE is not supported'],
+  [/^(EXTENDEDCOPY|RECEIVE_?COPY_?RESULTS?) is not implemented/, 'copy offload is not supported'],
+  [/^READDEFECTDATA1[02] is not implemented/, 'a volume has no defect list'],
+  [/^(ORWRITE|WRITEATOMIC16) is not implemented/, 'these optional commands are not supported'],
+  [/^(Logical unit|Media) is not removable/, 'a volume is a fixed disk'],
+  [/^Logical unit is not write-protected/, 'the test needs a read-only host'],
+  [/^WRITESAME1[06] does not support 0-blocks/, 'the block limits demand a length (WSNZ)'],
+]
+
+/** Runs suites or single tests, such as `Read16` or `Read16.Simple`, on two paths of one volume. */
+export async function runSuites(uris: [string, string], names: string[]): Promise<void> {
+  const tests = names.map(name => `ALL.${name}`).join(',')
+  const output = await tool('iscsi-test-cu', '--dataloss', '--fail', '--test', tests, ...uris)
+  const summaries = [...output.matchAll(/^ +tests +\d+ +(\d+) +\d+ +(\d+)/gm)]
+  const sum = (column: number) => summaries.reduce((total, one) => total + Number(one[column]), 0)
+  assert.ok(sum(1) >= names.length && sum(2) === 0, output)
+  const skips = [...output.matchAll(/\[SKIPPED\] (.*)/g)].map(match => match[1]!)
+  const unexpected = skips.filter(text => !allowedSkips.some(([pattern]) => pattern.test(text)))
+  assert.equal([...new Set(unexpected)], [])
+}

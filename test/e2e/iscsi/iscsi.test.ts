@@ -1,0 +1,120 @@
+// Exports a volume over iSCSI on three gateways, and uses it with libiscsi's conformance suite, with
+// QEMU, and with an initiator that abandons a paused gateway. iscsi.long.test.ts runs the whole suite.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import {
+  Initiator,
+  opcodes,
+  statuses,
+  writeCommand,
+} from '../../helpers/clients/iscsi-initiator.ts'
+import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { IscsiCluster, initiators } from '../../helpers/cluster/iscsi-cluster.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
+import { sleep } from '../../helpers/sleep.ts'
+import { runSuites } from './conformance.ts'
+
+const test = suite('iSCSI')
+const cluster = new IscsiCluster()
+/** How long Linux waits after abandoning a path before it repeats a write on another one. */
+const recoveryTimeoutMs = 5_000
+
+before(test, () => cluster.start())
+test.after(() => cluster.down())
+
+test("libiscsi's tests of reservations, multipath and block commands pass across two gateways", async () => {
+  const { other, head } = await cluster.paths()
+  await runSuites(
+    [other.uri, head.uri],
+    [
+      'Inquiry.Standard',
+      'Inquiry.BlockLimits',
+      'Mandatory',
+      'ModeSense6.AllPages',
+      'ReadCapacity16',
+      'ReportSupportedOpcodes',
+      'Read16.ZeroBlocks',
+      'WriteSame16.InvalidDataOutSize',
+      'Unmap.VPD',
+      'CompareAndWrite.DpoFua',
+      'iSCSIResiduals.Write16Residuals',
+      'PrinReadKeys',
+      'ProutRegister',
+      'ProutReserve',
+      'ProutClear',
+      'ProutPreempt',
+      'Reserve6.Simple',
+      'Reserve6.2Initiators',
+      'MultipathIO.Reset',
+    ],
+  )
+})
+
+test('QEMU writes with CHAP through one gateway, and reads through another', async () => {
+  const { other, head } = await cluster.paths()
+  const as = (password: string, { portal, uri }: typeof head) => {
+    const login = { user: 'qemu', password, 'initiator-name': initiators.qemu }
+    const lun = { portal, target: uri.split('/')[3], lun: 0 }
+    return `json:${JSON.stringify({ file: { driver: 'iscsi', transport: 'tcp', ...lun, ...login } })}`
+  }
+  const changes = ['write -P 7 1M 3M', 'write -z 2M 4k', 'discard 3M 64k']
+  await qemuIo(as(cluster.secret, other), ...changes)
+  const contents = ['-P 7 1M 1M', '-P 0 2M 4k', '-P 7 2052k 1020k', '-P 0 3M 64k']
+  await qemuIo(as(cluster.secret, head), ...contents.map(range => `read ${range}`))
+  assert.match(
+    await qemuIo(as('wrongwrongwrong', head), 'read 0 512').then(String, String),
+    /Authentication/,
+  )
+})
+
+test('QEMU reads and writes through the URIs of the export', async () => {
+  const { other, head } = await cluster.paths()
+  await qemuIo(other.uri, 'write -P 9 8M 64k')
+  await qemuIo(head.uri, 'read -P 9 8M 64k')
+})
+
+test('an unknown initiator and a malformed PDU end their own connections only', async () => {
+  const { head } = await cluster.paths()
+  const session = await Initiator.login(head.uri, initiators.a)
+  assert.match(
+    await Initiator.login(head.uri, 'iqn.2026-01.test:x').then(String, String),
+    /status 202/,
+  )
+  const garbage = await Initiator.connect(head.uri)
+  garbage.socket.write(Buffer.alloc(48, 0xff))
+  assert.is(await garbage.receive(), null)
+  assert.is(await session.write(0, 1), statuses.good)
+  session.socket.destroy()
+  const listed = await tool('iscsi-ls', '-i', initiators.a, `iscsi://${head.portal}`)
+  assert.is(listed.match(/Portal:/g)?.length, 3, listed)
+})
+
+test('a write that waited in a paused gateway does not overwrite newer data', async () => {
+  const { other, head } = await cluster.paths()
+  const abandoned = await Initiator.login(other.uri, initiators.a)
+  const working = await Initiator.login(head.uri, initiators.a)
+  assert.is(await abandoned.write(9, 1), statuses.good)
+  assert.is(await abandoned.read(9), 1)
+  const pids = [cluster.demo.peer(other.peer).data_pid!]
+  await pause(pids)
+  try {
+    abandoned.start(...writeCommand(9, 2))
+    await sleep(recoveryTimeoutMs)
+    assert.equal(
+      [await working.write(9, 2), await working.write(9, 3)],
+      [statuses.good, statuses.good],
+    )
+  } finally {
+    resume(pids)
+  }
+  // The gateway has the write now. It asks for a sign of life, unless it has closed the session.
+  assert.is((await abandoned.receive())?.opcode ?? opcodes.ping, opcodes.ping)
+  // A read through the resumed gateway is ordered after everything that this gateway has forwarded.
+  const later = await cluster.login(other.uri, initiators.b)
+  assert.equal([await later.read(9), await working.read(9)], [3, 3])
+  for (const session of [abandoned, working, later]) session.socket.destroy()
+})
+
+test.run()
