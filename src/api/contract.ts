@@ -14,6 +14,7 @@ import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
 import { ioLimitRoutes } from './routes/io-limits.ts'
+import { iscsiRoutes } from './routes/iscsi.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
@@ -47,6 +48,7 @@ export const routes = {
   ...backupRoutes,
   ...benchRoutes,
   ...deviceRoutes,
+  ...iscsiRoutes,
   ...statusRoutes,
   ...statsRoutes,
   ...trendRoutes,

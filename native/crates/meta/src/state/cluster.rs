@@ -58,6 +58,9 @@ pub struct ClusterState {
     pub(super) volumes: VolumeTable,
     pub(super) snapshot_groups: BTreeMap<SnapshotId, SnapshotGroup>,
     pub(super) exports: BTreeMap<u64, Export>,
+    pub(super) iscsi: super::Iscsi,
+    /// The unit record of each iSCSI target.
+    pub(super) units: BTreeMap<VolumeId, super::StoredUnit>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
     pub(super) api: ApiAccess,
     pub(super) sites: super::Sites,
@@ -129,6 +132,8 @@ impl ClusterState {
             volumes: VolumeTable::default(),
             snapshot_groups: BTreeMap::new(),
             exports: BTreeMap::new(),
+            iscsi: Default::default(),
+            units: BTreeMap::new(),
             tokens: BTreeMap::new(),
             api: ApiAccess::default(),
             sites: Default::default(),
@@ -408,6 +413,7 @@ impl ClusterState {
         let is_mirror_valid = |mirror: &super::Mirror| !mirror.volumes.is_empty();
         if tables
             && self.sites.mirrors.iter().all(is_mirror_valid)
+            && self.iscsi.targets.iter().all(|target| has_data(target.volume))
             && self.integrity.is_valid(has_data)
             && volumes
             && settings
@@ -457,6 +463,8 @@ codec_struct!(ClusterState {
     volumes,
     snapshot_groups,
     exports,
+    iscsi,
+    units,
     tokens,
     api,
     sites,

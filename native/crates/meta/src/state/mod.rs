@@ -51,6 +51,10 @@ pub use records::integrity::{
     Scrub, ScrubResult,
 };
 pub use records::io_limits::IoLimits;
+pub use records::iscsi::{
+    Gateway, Host, HostAccess, HostChap, Iscsi, IscsiTarget, Network, Portal, PortalReport,
+    SealedSecrets, StoredUnit, UnitAuthor,
+};
 pub use records::layers::{DroppedLayer, Layer, LayerTree, Parent, Snapshot, SnapshotState};
 pub use records::losses::{Loss, Losses};
 pub use records::maintenance::{Maintenance, Settings};

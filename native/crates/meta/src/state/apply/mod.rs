@@ -12,6 +12,7 @@ mod heads;
 mod in_sync;
 mod integrity;
 mod io_limits;
+mod iscsi;
 mod labels;
 mod losses;
 mod maintenance;

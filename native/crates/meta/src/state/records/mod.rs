@@ -12,6 +12,7 @@ pub mod export;
 pub mod faults;
 pub mod integrity;
 pub mod io_limits;
+pub mod iscsi;
 pub(super) mod layers;
 pub mod leases;
 pub mod losses;
