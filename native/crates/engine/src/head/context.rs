@@ -165,7 +165,7 @@ impl Context {
     /// Iterates over the levels for which the chain has another number of PGs, each with that number.
     pub(super) fn changed_pg_counts(&self) -> impl Iterator<Item = (u8, u32)> + '_ {
         let chain = self.layers.chain();
-        let own = chain.placement.filter(|_| !self.layers.is_read_only());
+        let own = if self.layers.is_read_only() { None } else { chain.placement };
         let inherited = (1..).zip(chain.ancestors.iter().map(|ancestor| ancestor.placement));
         let levels = own.map(|(placement, _)| (0, placement)).into_iter().chain(inherited);
         let counts = levels.map(|(level, placement)| (level, placement.pg_count));

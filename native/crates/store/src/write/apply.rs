@@ -332,9 +332,10 @@ impl Store {
         let tables = &mut self.state.tables;
         let epoch = tables.pg_epoch(split.pg);
         // The member may have been admitted to the PG without having stored anything.
-        let Some(parent) = tables.pg_number(split.pg).filter(|_| epoch != PgEpoch::ZERO) else {
+        if epoch == PgEpoch::ZERO {
             return;
-        };
+        }
+        let parent = tables.pg_number(split.pg).expect("a PG with an epoch has a number");
         let row = SplitRow { parent, lower: tables.next_pg(), split, epoch: epoch.split() };
         tables.split_pg(row);
         draft.push(&DataRecord::Split(row));

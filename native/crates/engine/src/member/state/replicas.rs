@@ -114,8 +114,10 @@ impl Replicas {
         let mut due = self.pgs_of(mapping.policy);
         while let Some(pg) = due.pop() {
             let epoch = self.get(pg).epoch();
-            let split = mapping.next_split(pg, epoch.splits());
-            let Some(split) = split.filter(|_| epoch != PgEpoch::ZERO) else { continue };
+            if epoch == PgEpoch::ZERO {
+                continue;
+            }
+            let Some(split) = mapping.next_split(pg, epoch.splits()) else { continue };
             let is_unfit = self.get(split.upper()).is_unfit();
             let upper = self.entry(pg).split(split, is_unfit);
             self.table.insert(split.upper(), upper);
