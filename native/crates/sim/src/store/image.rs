@@ -104,14 +104,18 @@ impl Image {
                 Ok(StoreReply::Done)
             }
             StoreOp::ForgetLayer { layer } => {
-                self.remove_blocks(|key| key.1 == *layer);
-                let live = self.layers.remove(layer);
-                if let Some(volume) = self.deleted.remove(layer).or(live) {
-                    self.forget_volume(volume);
-                }
+                self.forget_layer(*layer);
                 Ok(StoreReply::Done)
             }
             reading => self.read(reading),
+        }
+    }
+
+    fn forget_layer(&mut self, layer: LayerId) {
+        self.remove_blocks(|key| key.1 == layer);
+        let live = self.layers.remove(&layer);
+        if let Some(volume) = self.deleted.remove(&layer).or(live) {
+            self.forget_volume(volume);
         }
     }
 
