@@ -14,7 +14,7 @@ export const revocationMs = 4_000
 /** The name under which targets authenticate themselves (native/crates/iscsi/src/chap.rs). */
 const targetUser = 'shoal'
 
-/** Who authenticates: nobody, the host, or the host and the target. */
+/** The CHAP mode: none, one-way (the host authenticates) or mutual. */
 export type ChapMode = 'none' | 'one_way' | 'mutual'
 
 /** The settings of a host. Null leaves one unchanged. */

@@ -1,4 +1,4 @@
-//! The model disk, and the checks of what is applied to it and of what initiators are told.
+//! The model disk, and the checks of its writes and of the responses to initiators.
 //!
 //! Each attempt of a write has its own value, and each REGISTER its own key, so every effect can be
 //! traced to its attempt. The order of effects is known, and needs no search.
