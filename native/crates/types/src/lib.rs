@@ -8,6 +8,7 @@
 pub mod buffer;
 pub mod chain;
 pub mod checksum;
+pub mod cipher;
 pub mod epoch;
 pub mod erasure;
 pub mod fast_hash;
@@ -32,4 +33,4 @@ pub use geometry::BLOCK_BYTES;
 pub use id::{DiskId, LayerId, LineageId, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
 pub use message::{BlockState, Body, Refusal, Reply, Request, Role, WriteOrigin};
 pub use pg::PgView;
-pub use store_op::{CopyItem, Raise, RepairSource, StoreError, StoreOp, StoreReply};
+pub use store_op::{CopyItem, Raise, RepairSource, Reservation, StoreError, StoreOp, StoreReply};

@@ -426,6 +426,29 @@ pub enum Request {
 }
 
 impl Request {
+    /// Returns the volume of a head's request, or `None` for a request of another member.
+    pub fn volume(&self) -> Option<VolumeId> {
+        match self {
+            Self::Write(WriteRequest { volume, .. })
+            | Self::WriteShard(ShardWrite { volume, .. })
+            | Self::Chain(ChainRequest { volume, .. })
+            | Self::Read { volume, .. }
+            | Self::Extents { volume, .. }
+            | Self::Install { volume, .. }
+            | Self::ReadEntry { volume, .. }
+            | Self::Confirm { volume, .. }
+            | Self::Settle { volume, .. }
+            | Self::OpenLayer { volume, .. } => Some(*volume),
+            Self::ReadShards { .. }
+            | Self::JoinOpen { .. }
+            | Self::CopyList { .. }
+            | Self::CopyRecent { .. }
+            | Self::CopyRead { .. }
+            | Self::Compare { .. }
+            | Self::Digest { .. } => None,
+        }
+    }
+
     /// Returns whether the request reads blocks for a client.
     pub fn is_read(&self) -> bool {
         matches!(

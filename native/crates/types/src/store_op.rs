@@ -342,3 +342,14 @@ pub enum StoreError {
     /// The store does not support the operation's encoding, alignment or size.
     Unsupported,
 }
+
+/// The space that a store holds back for one thick volume (`docs/internals/thick-volumes.md`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    /// The volume, whose writes may use the space.
+    pub volume: VolumeId,
+    /// The top layer, whose blocks are part of the reservation; absent if it is about to be replaced.
+    pub layer: Option<LayerId>,
+    /// The number of blocks or shards that the volume has on this disk when it is fully written.
+    pub blocks: u64,
+}
