@@ -53,6 +53,7 @@ pub const POINTS: &[&str] = &[
     "reply to a cancelled request",
     "request under a split that has not arrived",
     "request under the mapping before a split",
+    "request waits for a key",
     "roll-forward of a block that only the joiner has",
     "roll-forward of a lost block",
     "roll-forward of zeros",

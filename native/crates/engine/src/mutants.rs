@@ -225,6 +225,16 @@ pub enum Mutant {
     RowSpansLayers,
     /// A write that one member has no space for fails without a void.
     VoidNotSent,
+    /// A head decrypts the zeros that erasure coding stores for a hole.
+    ZeroBlockDecrypted,
+    /// A partial write patches the stored block without decrypting it.
+    PatchOnCiphertext,
+    /// A head treats an ancestor's blocks as if they had the volume's key.
+    AncestorKeyIgnored,
+    /// A previous cluster key is retired while it still wraps a key.
+    OldKeyDroppedEarly,
+    /// A thick volume gets a new top layer without a confirmed reservation.
+    SnapshotWithoutReservation,
     /// A late duplicate of a write replaces its void.
     VoidWithoutTrace,
     /// A joiner skips the copy of a row for which it has committed a void.
@@ -329,7 +339,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 138] = [
+    pub const ALL: [Self; 143] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -468,6 +478,11 @@ impl Mutant {
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,
+        Self::ZeroBlockDecrypted,
+        Self::PatchOnCiphertext,
+        Self::AncestorKeyIgnored,
+        Self::OldKeyDroppedEarly,
+        Self::SnapshotWithoutReservation,
     ];
 }
 

@@ -64,6 +64,8 @@ pub struct HeadTiming {
     /// A PG that has had no write for this long sends its watermark in a separate message (rule
     /// 10).
     pub settle_us: u64,
+    /// Reads avoid a replica whose recent reads have taken longer than this, if another one is faster.
+    pub loaded_us: u64,
 }
 
 impl Default for HeadTiming {
@@ -73,6 +75,7 @@ impl Default for HeadTiming {
             read_retry_us: 300_000,
             retry_us: 20_000,
             settle_us: 500_000,
+            loaded_us: 2_000,
         }
     }
 }
@@ -105,6 +108,8 @@ pub enum HeadEvent {
         /// The views of the same cluster state. They are required if the ancestors have changed.
         views: Vec<PgView>,
     },
+    /// Ciphers for the keys that the chain names. Reads and writes wait until all have arrived.
+    Keys(Vec<shoal_types::cipher::Cipher>),
     /// The response to a [`HeadCommand::RefreshView`].
     ViewRefreshed {
         /// The result of the linearizable read.

@@ -13,6 +13,7 @@ use super::api::{
     ClientError, HeadCommand, HeadConfig, HeadTiming, OpTrace, ReadMode, ReportReason,
 };
 use super::extents::Extents;
+use super::keys::Keys;
 use super::layers::{ChainReport, Layers, Placement};
 use super::links::{Links, Purpose};
 use super::open_layers::OpenLayers;
@@ -105,6 +106,7 @@ pub(super) struct Context {
     pub(super) grant: Grant,
     pub(super) size_bytes: u64,
     pub(super) layers: Layers,
+    pub(super) keys: Keys,
     pub(super) pgs: PgTable,
     pub(super) extents: Extents,
     pub(super) links: Links,
@@ -129,6 +131,7 @@ impl Context {
             size_bytes: 0,
             pgs: PgTable::new(placement, &config.chain.ancestors, config.min_in_sync),
             layers: Layers::new(config.chain),
+            keys: Keys::default(),
             extents: Extents::new(blocks_per_extent),
             links: Links::new(config.local_disks),
             open_layers: OpenLayers::default(),

@@ -19,6 +19,11 @@ const FETCH_DOUBLINGS_MAX: u32 = 6;
 /// member replies to others.
 const OVERDUE_FACTOR: u64 = 20;
 
+/// The latency of a disk counts for this long after its last read. It is then tried again.
+const LATENCY_VALID_US: u64 = 1_000_000;
+/// The latency of a larger read is divided by its multiple of this many blocks.
+const LATENCY_BLOCKS: u32 = 16;
+
 #[derive(Clone, Debug)]
 pub(super) struct Links {
     links: BTreeMap<DiskId, Link>,
@@ -45,6 +50,9 @@ struct Link {
     last_reply_us: u64,
     /// Reads prefer other replicas until this time, because a read from this disk timed out.
     slow_until_us: u64,
+    /// The moving average of the read latency, and until when it counts.
+    latency_us: u64,
+    latency_until_us: u64,
 }
 
 /// An outstanding request to a member.
@@ -189,6 +197,30 @@ impl Links {
 
     pub(super) fn is_slow(&self, disk: DiskId, now_us: u64) -> bool {
         self.links.get(&disk).is_some_and(|link| now_us < link.slow_until_us)
+    }
+
+    /// Records the reply to a read of `blocks`.
+    pub(super) fn record_read(&mut self, sent: &Sent, blocks: u32, env: &Env) {
+        let sample_us = (env.now_us - sent.sent_us) / u64::from(blocks / LATENCY_BLOCKS).max(1);
+        let link = self.link(sent.disk);
+        if link.latency_us > 0 || sample_us >= env.timing.loaded_us {
+            link.latency_us = (link.latency_us * 7 + sample_us) / 8;
+            link.latency_until_us = env.now_us + LATENCY_VALID_US;
+        }
+    }
+
+    /// Returns how loaded a disk is, for comparison. It is 0 below `loaded_us`, where other criteria
+    /// decide. Above that, it estimates how long a read would wait.
+    pub(super) fn load(&self, disk: DiskId, env: &Env) -> u64 {
+        match self.links.get(&disk) {
+            Some(link)
+                if link.latency_us >= env.timing.loaded_us
+                    && env.now_us < link.latency_until_us =>
+            {
+                link.latency_us * (u64::from(link.outstanding) + 1)
+            }
+            _ => 0,
+        }
     }
 
     /// Makes reads avoid the disk for as long as the eviction of a stalled one takes.

@@ -13,6 +13,7 @@
 //!   `Head::advance` carries out, so no part calls back into another.
 //! - `takeover` resolves the writes of earlier heads in a PG before it serves clients.
 //! - `layers` holds the chain of layers, cuts snapshots, and merges layers in the background.
+//! - `keys` encrypts and decrypts blocks.
 //! - `splits` moves the work in flight to the halves of PGs that have split.
 //! - `timeouts` resends, fails over and reports after a broken connection or a tick.
 //! - `scheme` is the interface behind which replicated and erasure-coded PGs differ.
@@ -23,6 +24,7 @@ mod alarm;
 mod api;
 mod context;
 mod extents;
+mod keys;
 mod layers;
 mod links;
 mod lost;
@@ -57,6 +59,7 @@ pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
     HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
+pub use keys::LayerKey;
 pub use layers::{
     Ancestor, Chain, ChainReport, CutOrder, CutPhase, LostPgs, Placement, Stall, SweepTask,
 };
@@ -174,6 +177,7 @@ impl Head {
                 self.on_view_refreshed(&view, refresh_id);
             }
             HeadEvent::Chain { chain, views } => self.on_chain(*chain, views),
+            HeadEvent::Keys(ciphers) => self.cx.ready.extend(self.cx.keys.add(ciphers)),
             HeadEvent::Lease { valid_until_us } => self.cx.grant.lease_until_us = valid_until_us,
             HeadEvent::Disconnected { disk } => self.on_disconnected(disk),
             HeadEvent::Connected { disk } => self.on_connected(disk),
@@ -246,6 +250,9 @@ impl Head {
         // The sub-request of a sweep may have been cancelled while it was queued.
         let Some(sub) = self.subs.get_mut(key) else { return Next::Wait };
         let cx = &mut self.cx;
+        if let Some(next) = cx.keys.hold(sub, cx.layers.chain()) {
+            return next;
+        }
         if !sub.is_unsent_write() {
             return self.reader.start(sub, cx);
         }
@@ -259,6 +266,7 @@ impl Head {
             // This is the written layer, unless a merge has already emptied it here. The write keeps
             // it for its checksums, resends and undo (rule S4).
             sub.layer = self.sweeper.layer_for_write(sub.block, cx);
+            cx.keys.encrypt_write(sub, cx.layers.chain());
         }
         self.writer.start(sub, cx)
     }
@@ -282,6 +290,7 @@ impl Head {
             }
             Purpose::Fetch { sub: key } => {
                 if let Some(sub) = subs.get_mut(key) {
+                    cx.links.record_read(&sent, sub.blocks, &cx.env);
                     let next = self.reader.on_reply(sub, disk, reply, cx)?;
                     self.advance(key, next);
                 }
@@ -361,9 +370,12 @@ impl Head {
     /// Removes a sub-request, and passes its result to its owner.
     fn finish(&mut self, key: Key, result: Result<(), ClientError>) {
         let (subs, cx) = (&mut self.subs, &mut self.cx);
-        let sub = subs.remove(key, cx);
+        let mut sub = subs.remove(key, cx);
         match sub.owner {
             Owner::Op { .. } => {
+                if result.is_ok() {
+                    cx.keys.decrypt_read(&mut sub, cx.layers.chain());
+                }
                 subs.unlock(&sub, cx);
                 self.writer.on_finished(&sub, cx);
                 self.admission.finish_part(sub, result, subs, cx);
@@ -558,6 +570,7 @@ impl Head {
 
         let (subs, cx) = (&mut self.subs, &mut self.cx);
         cx.ready.extend(interrupted);
+        cx.ready.extend(cx.keys.take_waiting());
         if old.live.iter().any(|layer| !cx.layers.is_live(*layer)) {
             cx.forget_dropped_layers();
             // A roll-forward would wait forever for a dropped layer (rule S13).
@@ -682,6 +695,7 @@ impl Head {
         self.admission.clear();
         self.subs.clear();
         self.cx.ready.clear();
+        self.cx.keys.take_waiting();
         self.writer.clear();
         self.reader = Reader::default();
     }

@@ -66,6 +66,8 @@ pub(super) struct SubRequest {
     pub(super) layer: LayerId,
     /// Whether nothing lies beneath `layer`, so that zeros need no tombstone.
     pub(super) is_bottom: bool,
+    /// Whether `work` holds whole blocks as the client sent them, which may have to be encrypted.
+    pub(super) is_plaintext: bool,
     /// The cause of a write, which in-sync members need to admit it.
     pub(super) origin: WriteOrigin,
     /// The layers that a read covers.
@@ -315,6 +317,7 @@ impl SubRequest {
             pg,
             layer,
             is_bottom: false,
+            is_plaintext: false,
             origin: WriteOrigin::Client,
             scope: Scope::All,
             above: None,

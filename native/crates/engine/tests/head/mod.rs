@@ -4,6 +4,7 @@ mod cut;
 mod extents;
 pub mod harness;
 mod io;
+mod load;
 mod promoted;
 mod roll_forward;
 mod shards;

@@ -132,7 +132,14 @@ fn flattening(lost: LostPgs) -> Chain {
         layout: None,
     };
     let layers = LayerSet::single(PARENT);
-    let parent = Ancestor { volume: VolumeId(2), epoch: ChainEpoch::ZERO, layers, lost, placement };
+    let parent = Ancestor {
+        key: Default::default(),
+        volume: VolumeId(2),
+        epoch: ChainEpoch::ZERO,
+        layers,
+        lost,
+        placement,
+    };
     Chain { ancestors: vec![parent], sweep: Some(FLATTEN), ..Chain::flat(LAYER) }
 }
 

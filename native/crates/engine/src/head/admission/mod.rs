@@ -263,6 +263,7 @@ fn add_sub_request(
     // A write chooses its final layer only when it starts (`Head::start`).
     let mut sub = SubRequest::new(owner, pg, cx.layers.written(), blocks, work);
     sub.scope = effect.scope();
+    sub.is_plaintext = matches!(sub.work, Work::Raw(_));
     let key = subs.insert(sub);
     subs.lock(key, cx);
     stop

@@ -7,7 +7,7 @@ use shoal_types::{
     BLOCK_BYTES, ChainEpoch, LayerId, LayerSet, Layout, LineageId, PolicyId, SnapshotId, VolumeId,
 };
 
-use crate::head::RateLimits;
+use crate::head::{LayerKey, RateLimits};
 
 /// The layers that a head serves, as of one cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub struct Chain {
     pub live: Vec<LayerId>,
     /// Where the layers have lost blocks.
     pub lost: LostPgs,
+    /// The key of the volume's own layers. It changes only together with the lineage.
+    pub key: LayerKey,
     /// The snapshots of other volumes that supply the blocks which this one lacks, nearest first.
     pub ancestors: Vec<Ancestor>,
     /// The snapshots that [`ClientOp::Changes`](crate::head::ClientOp::Changes) can compare with,
@@ -49,6 +51,7 @@ impl Chain {
             readable: LayerSet::single(layer),
             live: vec![layer],
             lost: LostPgs::default(),
+            key: LayerKey::Plain,
             ancestors: Vec::new(),
             bases: Vec::new(),
             cut: None,
@@ -112,6 +115,8 @@ pub struct Ancestor {
     pub layers: LayerSet,
     /// Where those layers have lost blocks.
     pub lost: LostPgs,
+    /// The key of those layers.
+    pub key: LayerKey,
     /// Where that volume's extents are stored.
     pub placement: Placement,
 }

@@ -45,10 +45,13 @@ pub(in crate::head) fn descend(sub: &mut SubRequest, cx: &Context) -> Option<Nex
     if let Err(error) = lost::apply(sub, cx) {
         return Some(Next::Finish(Err(error)));
     }
+    let level = cx.pgs[sub.pg].level;
+    if !sub.fetch.found.is_empty() {
+        cx.keys.adopt_blocks(sub, level, cx.layers.chain());
+    }
     if let Some(above) = sub.above.take() {
         above.cover(&mut sub.fetch);
     }
-    let level = cx.pgs[sub.pg].level;
     if level >= cx.layers.last_level() || !wants_ancestors(sub) {
         return None;
     }

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use shoal_types::buffer::AlignedBuf;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{Encoding, WriteRequest};
 use shoal_types::{
@@ -27,7 +26,7 @@ use super::links::Purpose;
 use super::pg::Pg;
 use super::read;
 use super::scheme::{Replicated, WriteScheme};
-use super::sub_request::{Next, Patch, SpaceProbe, Stage, SubRequest, SubRequests, Work};
+use super::sub_request::{Next, SpaceProbe, Stage, SubRequest, SubRequests, Work};
 use crate::common::Key;
 use crate::cover::cover;
 use discard_queue::DiscardQueue;
@@ -399,7 +398,7 @@ impl WriteScheme for Replicated {
     fn merge(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
         let old = sub.fetch.found.pop().expect("a merge fetches one block");
-        let data = patched(&old, patch);
+        let data = cx.keys.patch(sub.block, &old, patch, cx.layers.chain());
         match cx.layers.flat() {
             // A volume with one layer has no cut and no merge, so there is no layer to choose.
             Some(layer) if cx.pgs[sub.pg].level == 0 => {
@@ -463,19 +462,6 @@ fn may_clear(pg: &Pg, role: Role, sub: &SubRequest) -> bool {
     let allowed = pg.is_fully_in_sync() || (sub.write.skip_tombstones && role == Role::InSync);
     mutant!(TombstonesSkipped => let allowed = true);
     allowed && sub.is_bottom
-}
-
-fn patched(old: &BlockState, patch: &Patch) -> Bytes {
-    let mut block = match old {
-        BlockState::Data { data, .. } => AlignedBuf::from_slice(data),
-        BlockState::Absent | BlockState::Pass | BlockState::Zero => AlignedBuf::zeroed(BLOCK_BYTES),
-        BlockState::Lost { .. } => unreachable!("a read never returns a lost block"),
-    };
-    match patch {
-        Patch::Data { at, data } => block[*at..at + data.len()].copy_from_slice(data),
-        Patch::Zeros { at, len } => block[*at..at + len].fill(0),
-    }
-    Bytes::from_owner(block)
 }
 
 /// Implements the mutant `AckWithoutAll`: clears the lowest pending bit if there are several

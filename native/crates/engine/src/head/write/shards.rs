@@ -13,8 +13,9 @@ use shoal_types::{
     Seq, Version, buffer, mutant,
 };
 
-use super::{BLOCK, Target, Writer, data_body, may_clear, no_space, patched};
+use super::{BLOCK, Target, Writer, data_body, may_clear, no_space};
 use crate::cover::cover;
+use crate::head::LayerKey;
 use crate::head::context::Context;
 use crate::head::pg::Pg;
 use crate::head::scheme::{ErasureCoded, WriteScheme};
@@ -111,7 +112,7 @@ impl WriteScheme for ErasureCoded {
         pg.uncommitted.writes.iter().any(|(_, blocks)| blocks.start < end && start < blocks.end)
     }
 
-    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, _: &mut Context) -> Next {
+    fn merge(&self, sub: &mut SubRequest, _: &mut Writer, cx: &mut Context) -> Next {
         let mut blocks = std::mem::take(&mut sub.fetch.found);
         assert!(!blocks.iter().any(is_lost), "a client's write has parity (rule E6)");
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
@@ -123,17 +124,17 @@ impl WriteScheme for ErasureCoded {
             let base = index * BLOCK_BYTES;
             let bytes = start.max(base) - start..end.min(base + BLOCK_BYTES) - start;
             let (at, len) = (start.saturating_sub(base), bytes.len());
-            *block = match (patch, &*block) {
-                (Patch::Zeros { .. }, _) if len == BLOCK_BYTES => BlockState::Zero,
-                (Patch::Data { data, .. }, _) if len == BLOCK_BYTES => {
-                    BlockState::Data { data: buffer::slice_or_copy(data, bytes), crc: 0 }
+            let chain = cx.layers.chain();
+            let apply = |part| cx.keys.patch(sub.block + index as u64, block, &part, chain);
+            let state = |data| BlockState::Data { data, crc: 0 };
+            *block = match patch {
+                Patch::Zeros { .. } if len == BLOCK_BYTES => BlockState::Zero,
+                Patch::Data { data, .. } if len == BLOCK_BYTES && chain.key == LayerKey::Plain => {
+                    state(buffer::slice_or_copy(data, bytes))
                 }
-                (Patch::Zeros { .. }, old) => {
-                    BlockState::Data { data: patched(old, &Patch::Zeros { at, len }), crc: 0 }
-                }
-                (Patch::Data { data, .. }, old) => {
-                    let part = Patch::Data { at, data: data.slice(bytes) };
-                    BlockState::Data { data: patched(old, &part), crc: 0 }
+                Patch::Zeros { .. } => state(apply(Patch::Zeros { at, len })),
+                Patch::Data { data, .. } => {
+                    state(apply(Patch::Data { at, data: data.slice(bytes) }))
                 }
             };
             siblings.remove(index);

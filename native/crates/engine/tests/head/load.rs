@@ -1,0 +1,27 @@
+//! Tests that reads avoid a loaded replica.
+
+use shoal_engine::head::*;
+use shoal_types::*;
+
+use super::harness::*;
+
+/// Reads one block, which `loaded` returns after 20 ms and the others at once. Returns the replica.
+fn read(harness: &mut Harness, loaded: Option<DiskId>) -> DiskId {
+    harness.request(1, ClientOp::Read { offset: 0, len: 4096 });
+    let [disk] = harness.sent_to()[..] else { panic!("{:?}", harness.sent) };
+    harness.now_us += if Some(disk) == loaded { 20_000 } else { 100 };
+    harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 1)] }));
+    disk
+}
+
+#[test]
+fn reads_leave_a_loaded_replica_and_return_when_it_has_recovered() {
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.event(HeadEvent::Lease { valid_until_us: u64::MAX });
+    let preferred = read(&mut harness, None);
+    let mut count = |loaded| (0..100).filter(|_| read(&mut harness, loaded) == preferred).count();
+    assert_eq!(count(None), 100);
+    assert!(count(Some(preferred)) <= 2);
+    (0..300).for_each(|_| _ = count(None));
+    assert_eq!(count(None), 100);
+}
