@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 220;
+const LAST_OF_LEVEL_1: u16 = 256;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -59,6 +59,7 @@ fn every_command() -> Vec<Command> {
         driver_commands(),
         alert_commands(),
         iscsi_commands(),
+        option_commands(),
     ]
     .concat()
 }
@@ -95,7 +96,7 @@ fn commands_1_to_33() -> Vec<Command> {
         Command::PgJoin { items: vec![JoinItem { pg, disk, expected: epoch }] },
         Command::PgInSync { items: vec![InSyncItem { pg, disk, join_at: epoch, source: DiskId(1) }] },
         Command::PgCancelJoin { pg, disk, expected: epoch },
-        Command::CreateVolume { name: "v".into(), size_bytes: 1 << 30, block_size: 4096, policy, labels: [("k".into(), "V".into())].into(), shared: false },
+        Command::CreateVolume { name: "v".into(), size_bytes: 1 << 30, block_size: 4096, policy, labels: [("k".into(), "V".into())].into(), shared: false, key: None },
         Command::ResizeVolume { volume, size_bytes: 2 << 30, expected: 1 << 30 },
         Command::RenameVolume { volume, name: "w".into() },
         Command::DeleteVolume { volume },
@@ -165,7 +166,7 @@ fn snapshot_commands() -> Vec<Command> {
         Command::ReportLayers { volume, head_epoch: HeadEpoch(8), report: LayerReport::Progress { progress } },
         Command::DeleteSnapshots { snapshots: vec![(volume, snapshot)] },
         Command::RollbackVolume { volume, snapshot },
-        Command::CloneSnapshot { volume, snapshot, names: vec!["copy".into()], policy: Some(PolicyId(3)), labels: [].into(), options: CloneOptions { size_bytes: Some(8192), shared: true, flatten: false, delete_snapshot: true } },
+        Command::CloneSnapshot { volume, snapshot, names: vec!["copy".into()], policy: Some(PolicyId(3)), labels: [].into(), options: CloneOptions { size_bytes: Some(8192), shared: true, flatten: false, delete_snapshot: true, key: None } },
         Command::FlattenVolume { volume },
         Command::OpenSnapshot { volume, snapshot, peer: PeerId(4) },
         Command::LayerPurged { volume, layer, disks: vec![DiskId(4)] },
@@ -211,7 +212,7 @@ fn task_commands() -> Vec<Command> {
 fn site_commands() -> Vec<Command> {
     let (name, key, volume) = (|| "far".to_owned(), Hex([1; 16]), VolumeId(5));
     let remote = Remote { name: name(), cluster: key, urls: vec!["https://far:7442".into()], ca: None, sealed: "c2VhbGVk".into() };
-    let copy = VolumeCopy { name: "db".into(), size_bytes: 4096, block_size: 512, policy: PolicyId(6) };
+    let copy = VolumeCopy { name: "db".into(), size_bytes: 4096, block_size: 512, policy: PolicyId(6), key: None };
     let volumes = MirrorVolumes::Secondary { volumes: vec![copy.clone()] };
     let settings = MirrorSettings { every_ms: 1_000, limit: Some(7), keep: vec![(2_000, 8)], is_paused: false };
     let point = RecoveryPoint { id: Hex([2; 16]), taken_ms: 9, is_final: true };
@@ -274,6 +275,22 @@ fn iscsi_commands() -> Vec<Command> {
         Command::DeleteTarget { volume },
         Command::AttachGateway { volume, peer },
         Command::CommitUnit { volume, expected: 6, author, record: vec![7] },
+    ]
+}
+
+#[rustfmt::skip]
+fn option_commands() -> Vec<Command> {
+    let (volume, id) = (VolumeId(5), Hex([1; 8]));
+    let key = WrappedKey { id: Hex([2; 8]), wrapper: id, sealed: Hex([3; 92]) };
+    let need = Some(SpaceNeed { size_bytes: 4096, policy: PolicyId(6), replaces_top: true });
+    vec![
+        Command::SetClusterKey { id, expected: Some(key.id), previous: vec![key] },
+        Command::HoldClusterKey { peer: PeerId(3), id, is_held: true },
+        Command::RewrapKeys { keys: vec![key] },
+        Command::RekeyVolume { volume, key },
+        Command::SetVolumeWeight { volume, weight: Some(7) },
+        Command::SetThick { volume, is_thick: true },
+        Command::PlanReservation { volume, need, is_confirmed: true },
     ]
 }
 

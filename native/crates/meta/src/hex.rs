@@ -21,6 +21,8 @@ pub type ProposalId = Hex<16>;
 pub type TransferId = Hex<8>;
 /// The identity of a snapshot's content. A received copy keeps it, also in another cluster.
 pub type SnapshotIdentity = Hex<16>;
+/// The identity of a key that protects data at rest.
+pub type KeyId = Hex<8>;
 /// An Ed25519 public key.
 pub type PublicKey = Hex<32>;
 /// SHA-256 of a join token's secret.

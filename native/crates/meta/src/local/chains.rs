@@ -25,6 +25,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
             epoch: tree.epoch,
             layers: LayerSet::single(layer),
             lost: state.losses().of(lineage),
+            key: volume.rekey.unwrap_or(volume.encryption).layer_key(),
             placement,
         });
     }
@@ -56,6 +57,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
             volume.limits.or(policy.limits)
         },
         lost: state.losses().of(volume.lineage),
+        key: volume.encryption.layer_key(),
         readable,
         ancestors,
         cut,
@@ -69,6 +71,7 @@ fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {
         volume: volume.id,
         epoch: volume.tree.epoch,
         lost: state.losses().of(volume.lineage),
+        key: volume.encryption.layer_key(),
         layers: volume.tree.chain(volume.tree.snapshot(parent.snapshot)?.layer),
         placement: placement(policy, volume.id, volume.lineage),
     })

@@ -22,7 +22,7 @@ pub fn new_disk(
     class: DiskClass,
 ) -> NewDisk {
     let reserve_bytes = size_bytes / RESERVE_DIVISOR;
-    NewDisk { peer, store, path, size_bytes, class, weight: 0, reserve_bytes }
+    NewDisk { peer, store, path, size_bytes, class, weight: 0, reserve_bytes, key: None }
 }
 
 /// Returns the command that gives `disk` its default weight, to be proposed once its store is

@@ -6,7 +6,9 @@ mod chains;
 mod disks;
 mod heads;
 mod integrity;
+mod keys;
 mod process_gate;
+mod reservations;
 mod resync_backoff;
 mod sequencer;
 mod shared;
@@ -21,7 +23,9 @@ pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{
     lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,
 };
+pub use keys::{KeyStep, key_steps, keys_of, may_hold_keys, unwrap_path};
 pub use process_gate::{Admission, ProcessGate};
+pub use reservations::ReservationPlanner;
 pub use resync_backoff::ResyncBackoff;
 pub use sequencer::{
     Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,

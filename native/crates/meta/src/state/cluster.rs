@@ -66,6 +66,7 @@ pub struct ClusterState {
     pub(super) sites: super::Sites,
     pub(super) automatic_policy: Option<PolicyId>,
     pub(super) alerts: super::Alerts,
+    pub(super) keys: super::ClusterKeys,
     pub(super) drives: BTreeMap<DiskId, super::Drive>,
     pub(super) events: VecDeque<Event>,
     pub(super) requests: RequestHistory,
@@ -139,6 +140,7 @@ impl ClusterState {
             sites: Default::default(),
             automatic_policy: None,
             alerts: Default::default(),
+            keys: Default::default(),
             drives: BTreeMap::new(),
             events: VecDeque::new(),
             requests: RequestHistory::default(),
@@ -432,7 +434,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 25, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 26, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -470,6 +472,7 @@ codec_struct!(ClusterState {
     sites,
     automatic_policy,
     alerts,
+    keys,
     drives,
     events,
     requests,

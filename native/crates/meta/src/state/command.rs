@@ -15,7 +15,7 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 
-use crate::hex::{ClusterId, Hex, ProcessNonce, StoreUuid, TokenHash};
+use crate::hex::{ClusterId, Hex, KeyId, ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
     Address, AttachOptions, BackupStep, BackupTarget, BlockRange, CancellableTask,
@@ -24,7 +24,7 @@ use crate::state::{
     MirrorSettings, MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy, NewSnapshot,
     NewerState, PausableTask, ReadMode, Redundancy, Remote, RemovalReason, RequestReport,
     RestoreSource, RestoreStep, Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind,
-    TableDelta, TakeBasis, Target, TokenScope, Via, VolumeCopy,
+    TableDelta, TakeBasis, Target, TokenScope, Via, VolumeCopy, WrappedKey,
 };
 
 commands! {
@@ -208,6 +208,10 @@ commands! {
         #[ts(as = "Option<bool>", optional)]
         #[serde(default)]
         shared: bool,
+        /// The key with which the volume is encrypted, if any.
+        #[ts(optional = nullable)]
+        #[serde(default)]
+        key: Option<WrappedKey>,
     } => cluster.create_volume(command);
 
     /// Grows a volume.
@@ -1185,6 +1189,66 @@ commands! {
         /// The new record.
         record: Vec<u8>,
     } => cluster.commit_unit(*volume, *expected, *author, record);
+
+    /// Creates the cluster key, or begins its rotation. Idempotent.
+    250 => SetClusterKey {
+        /// The ID of a new key, which the proposing peer stores.
+        id: KeyId,
+        /// The current key, for compare-and-set.
+        expected: Option<KeyId>,
+        /// Every cluster key that wraps the key of a volume or a disk, wrapped by the new one.
+        previous: Vec<WrappedKey>,
+    } => cluster.set_cluster_key(*id, *expected, previous);
+
+    /// Records whether a peer stores the current cluster key. Idempotent.
+    251 => HoldClusterKey {
+        /// The peer.
+        peer: PeerId,
+        /// The key. The command changes nothing if another one is current.
+        id: KeyId,
+        /// False if the peer has lost it.
+        is_held: bool,
+    } => cluster.hold_cluster_key(*peer, *id, *is_held);
+
+    /// Replaces wrapped keys, and retires the previous cluster keys that then wrap nothing. Idempotent.
+    252 => RewrapKeys {
+        /// The keys, each wrapped by the current cluster key.
+        keys: Vec<WrappedKey>,
+    } => cluster.rewrap_keys(keys);
+
+    /// Encrypts a volume with a new key while it is in use, by a conversion within its policy. Idempotent.
+    253 => RekeyVolume {
+        /// A volume without snapshots or a parent.
+        volume: VolumeId,
+        /// The new key.
+        key: WrappedKey,
+    } => cluster.rekey_volume(*volume, *key);
+
+    /// Sets the share of a busy disk that a volume gets.
+    254 => SetVolumeWeight {
+        /// The volume to change.
+        volume: VolumeId,
+        /// From 1 to 1000, or absent for the default of 100.
+        weight: Option<u16>,
+    } => cluster.set_weight(*volume, *weight);
+
+    /// Makes a volume thick, which needs a confirmed plan, or thin. Idempotent.
+    255 => SetThick {
+        /// The volume to change.
+        volume: VolumeId,
+        /// Whether the stores reserve space for all of its blocks.
+        is_thick: bool,
+    } => cluster.set_thick(*volume, *is_thick);
+
+    /// Makes the stores reserve the space that a rejected command has named, for a minute.
+    256 => PlanReservation {
+        /// The volume that is about to change.
+        volume: VolumeId,
+        /// What to reserve; absent to withdraw the plan.
+        need: Option<super::SpaceNeed>,
+        /// Whether the stores have confirmed an earlier plan for the same need.
+        is_confirmed: bool,
+    } => cluster.plan_reservation(*volume, *need, *is_confirmed);
 }
 
 impl Command {

@@ -32,6 +32,9 @@ pub struct CloneOptions {
     pub flatten: bool,
     /// Whether the snapshot is deleted, so that it stays only for its clones.
     pub delete_snapshot: bool,
+    /// The key of the clones, if they do not share that of the snapshot.
+    #[ts(optional = nullable)]
+    pub key: Option<super::WrappedKey>,
 }
 
 /// The subject of an eviction.
@@ -126,7 +129,7 @@ codec_enum!(RemovalReason: u8 {
 });
 codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
 codec_struct!(AttachOptions { handover_from, boot, no_probe });
-codec_struct!(CloneOptions { size_bytes, shared, flatten, delete_snapshot });
+codec_struct!(CloneOptions { size_bytes, shared, flatten, delete_snapshot, key });
 codec_struct!(JoinItem { pg, disk, expected });
 codec_struct!(HeldReplica { pg, until, newest, is_partial });
 codec_struct!(InSyncItem { pg, disk, join_at, source });

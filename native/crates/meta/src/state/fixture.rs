@@ -57,6 +57,7 @@ pub fn new_disk(peer: u64, n: u64) -> NewDisk {
         class: DiskClass::Ssd,
         weight: 1024,
         reserve_bytes: 1 << 30,
+        key: None,
     }
 }
 
@@ -130,6 +131,7 @@ impl Cluster {
             policy: POLICY,
             labels: [].into(),
             shared: false,
+            key: None,
         };
         match self.ok(create) {
             Applied::Volume { volume, .. } => volume,

@@ -48,6 +48,7 @@ impl ClusterState {
             sites: view.sites.clone(),
             automatic_policy: view.automatic_policy,
             alerts: view.alerts,
+            keys: view.keys,
             drives: index(&view.drives, |drive| (drive.disk, drive.clone())),
             placement: PlacementSettings {
                 movement: view.movement.movement,

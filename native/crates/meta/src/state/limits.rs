@@ -125,6 +125,8 @@ pub const LABELS_MAX: usize = 32;
 pub const MOVES_MAX: u32 = 65_536;
 /// The highest bandwidth limit for rebalancing, in bytes per second (1 TiB/s).
 pub const RATE_MAX: u64 = 1 << 40;
+/// The highest weight of a volume. The default is 100.
+pub const VOLUME_WEIGHT_MAX: u16 = 1000;
 /// The number of attachments of one shared volume.
 pub const ATTACHMENTS_MAX: usize = 64;
 /// The number of fenced attachments that are recorded per volume.

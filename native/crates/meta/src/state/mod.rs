@@ -55,6 +55,7 @@ pub use records::iscsi::{
     Gateway, Host, HostAccess, HostChap, Iscsi, IscsiTarget, Network, Portal, PortalReport,
     SealedSecrets, StoredUnit, UnitAuthor,
 };
+pub use records::keys::{ClusterKeys, Encryption, WrappedKey};
 pub use records::layers::{DroppedLayer, Layer, LayerTree, Parent, Snapshot, SnapshotState};
 pub use records::losses::{Loss, Losses};
 pub use records::maintenance::{Maintenance, Settings};
@@ -66,6 +67,7 @@ pub use records::pg::PgTable;
 pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
 pub use records::request_history::{HistoryEntry, RequestHistory, RequestOutcome, RequestReport};
+pub use records::reservation::{ReservationPlan, SpaceNeed};
 pub use records::sharing::{FenceReason, Forwarder};
 pub use records::sites::{
     BackupJob, BackupPlace, BackupRequest, BackupRun, BackupSchedule, BackupStep, BackupTarget,

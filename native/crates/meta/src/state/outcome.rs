@@ -336,6 +336,14 @@ pub enum Rejection {
         /// The sum before the command.
         used_bytes: u64,
     },
+    /// A thick volume needs more space. Plan and confirm the reservation, and repeat the command.
+    #[error("the space for volume {volume} has not been reserved")]
+    Unreserved {
+        /// The volume.
+        volume: VolumeId,
+        /// What has to be reserved.
+        need: super::SpaceNeed,
+    },
 }
 
 fn join_ids(peers: &[PeerId]) -> String {
@@ -399,6 +407,8 @@ pub enum Kind {
     Portal,
     /// An iSCSI host.
     Host,
+    /// A key that protects data at rest.
+    Key,
 }
 
 /// The validation rule that a command violates.
@@ -499,6 +509,8 @@ pub enum Fault {
     SocketAddress,
     /// The volume is an iSCSI target.
     IscsiTarget,
+    /// A key is wrapped by a cluster key that is not in use.
+    Wrapper,
 }
 
 impl Fault {
@@ -545,7 +557,7 @@ impl Fault {
             }
             Self::Layered => "it has snapshots or a parent, or their layers are still being merged",
             Self::Held => "the recovered cluster has missed changes of it, and keeps it unchanged",
-            Self::Converting => "it is moving to another policy",
+            Self::Converting => "it is moving to another policy or key",
             Self::ExtentMismatch => "its extent size does not divide that of the source's policy",
             Self::Schedule => {
                 "a schedule needs an interval of at least 1 s, and 1 to 8 retention tiers that are no shorter"
@@ -561,6 +573,7 @@ impl Fault {
             Self::Network => "a network has the form 10.0.0.0/24",
             Self::SocketAddress => "it needs one IP address and a port, such as 10.0.0.1:3260",
             Self::IscsiTarget => "it is exported over iSCSI; delete that export first",
+            Self::Wrapper => "the cluster key has changed meanwhile; repeat the command",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -595,6 +608,7 @@ impl fmt::Display for Kind {
             Self::Restore => "restore",
             Self::Portal => "iSCSI portal",
             Self::Host => "host",
+            Self::Key => "key",
         })
     }
 }
@@ -671,6 +685,7 @@ codec_enum!(Rejection: u8 {
     27 => LockTooLong { max_ms },
     37 => Reserved { what, name, by, by_name },
     57 => Quota { prefix, quota_bytes, used_bytes },
+    110 => Unreserved { volume, need },
 });
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,
@@ -683,6 +698,7 @@ codec_enum!(Kind: u8 {
     68 => AlertTarget,
     90 => Portal,
     91 => Host,
+    110 => Key,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,
@@ -709,6 +725,7 @@ codec_enum!(Fault: u8 {
     91 => Network,
     92 => SocketAddress,
     93 => IscsiTarget,
+    110 => Wrapper,
 });
 
 impl Codec for Outcome {

@@ -73,6 +73,8 @@ pub struct StateView {
     pub automatic_policy: Option<PolicyId>,
     /// The alert targets, and what has been sent to them.
     pub alerts: super::Alerts,
+    /// The cluster keys, by their IDs.
+    pub keys: super::ClusterKeys,
     /// The drives of the disks whose peers have identified them.
     pub drives: Vec<super::Drive>,
     /// The limits for rebalancing.
@@ -233,6 +235,7 @@ impl ClusterState {
             sites: self.sites.clone(),
             automatic_policy: self.automatic_policy,
             alerts: self.alerts.clone(),
+            keys: self.keys.clone(),
             drives: self.drives.values().cloned().collect(),
             movement: MovementView { movement: self.movement(), rates: self.move_rates() },
             tasks: self.tasks.clone(),

@@ -134,6 +134,7 @@ impl TestCluster {
                 policy,
                 labels: [].into(),
                 shared: false,
+                key: None,
             },
         );
     }

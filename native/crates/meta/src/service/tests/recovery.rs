@@ -99,6 +99,7 @@ fn recovered_from_a_stale_survivor(seed: u64) -> TestCluster {
             policy,
             labels,
             shared: false,
+            key: None,
         },
     );
     cluster.stop(1);
@@ -149,6 +150,7 @@ fn the_only_voter_with_a_rolled_back_log_waits_for_the_operator() {
                 policy,
                 labels: [].into(),
                 shared: false,
+                key: None,
             },
         );
     }
@@ -372,6 +374,7 @@ fn committed_state_takes_precedence_over_a_longer_log() {
             policy,
             labels: [].into(),
             shared: false,
+            key: None,
         },
     );
     cluster.run_ms(1_000);

@@ -25,6 +25,7 @@ impl ClusterState {
 
     pub(in crate::state) fn add_disk(&mut self, disk: &NewDisk) -> Outcome {
         disk.check()?;
+        self.check_key(disk.key.as_ref())?;
         self.peer(disk.peer)?.check_may_have_disks()?;
         if let Some(other) = self.disks.values().find(|d| d.store == disk.store) {
             return Err(Rejection::Exists { what: Kind::Disk, id: other.id.0 });

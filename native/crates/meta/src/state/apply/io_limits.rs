@@ -2,7 +2,7 @@
 
 use shoal_types::{PolicyId, VolumeId};
 
-use crate::state::limits::RATE_MAX;
+use crate::state::limits::{RATE_MAX, VOLUME_WEIGHT_MAX};
 use crate::state::{Applied, ClusterState, Fault, IoLimits, Kind, Outcome, Rejection, Touched};
 
 impl ClusterState {
@@ -14,6 +14,15 @@ impl ClusterState {
         self.changeable(id)?;
         check(Kind::Volume, limits)?;
         self.volume_mut(id).limits = limits;
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn set_weight(&mut self, id: VolumeId, weight: Option<u16>) -> Outcome {
+        self.changeable(id)?;
+        if weight.is_some_and(|weight| !(1..=VOLUME_WEIGHT_MAX).contains(&weight)) {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Count });
+        }
+        self.volume_mut(id).weight = weight;
         Ok(Applied::Done)
     }
 

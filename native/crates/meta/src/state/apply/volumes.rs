@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, LayerId, LineageId, PolicyId, VolumeId};
+use shoal_types::{DiskId, LineageId, PolicyId, VolumeId};
 
 use crate::state::limits::{LABELS_MAX, VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
 use crate::state::{
-    Applied, ClusterState, Command, Fault, Head, Kind, LayerTree, Outcome, Rejection, Volume,
-    VolumeState, check_name, check_text,
+    Applied, ClusterState, Command, Encryption, Fault, Head, Kind, LayerTree, Outcome, Rejection,
+    SpaceNeed, Volume, VolumeState, check_name, check_text,
 };
 
 impl ClusterState {
@@ -44,8 +44,15 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn create_volume(&mut self, command: &Command) -> Outcome {
-        let &Command::CreateVolume { ref name, size_bytes, block_size, policy, ref labels, shared } =
-            command
+        let &Command::CreateVolume {
+            ref name,
+            size_bytes,
+            block_size,
+            policy,
+            ref labels,
+            shared,
+            key,
+        } = command
         else {
             unreachable!("dispatched by variant");
         };
@@ -56,11 +63,13 @@ impl ClusterState {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::BlockSize });
         }
         let policy = self.policy(policy)?.id;
+        self.check_key(key.as_ref())?;
         self.check_room_for_volumes(1)?;
         self.check_quotas_of(name, size_bytes)?;
         let volume = self.add_volume(name, size_bytes, block_size, policy);
         volume.labels.clone_from(labels);
         volume.shared = shared;
+        volume.encryption = Encryption::of(key);
         Ok(Applied::Volume { volume: volume.id, lineage: volume.lineage, layer: volume.tree.top })
     }
 
@@ -82,9 +91,8 @@ impl ClusterState {
     ) -> &mut Volume {
         self.counters.volume += 1;
         self.counters.lineage += 1;
-        self.counters.layer += 1;
         let id = VolumeId(self.counters.volume);
-        let (lineage, layer) = (LineageId(self.counters.lineage), LayerId(self.counters.layer));
+        let (lineage, layer) = (LineageId(self.counters.lineage), self.counters.next_layer());
         let volume = Volume {
             id,
             name: name.to_owned(),
@@ -96,6 +104,8 @@ impl ClusterState {
             parent: None,
             reader: None,
             conversion: None,
+            encryption: Encryption::Plain,
+            rekey: None,
             job: None,
             sweeps: Default::default(),
             schedules: Vec::new(),
@@ -111,6 +121,9 @@ impl ClusterState {
             fenced: Vec::new(),
             labels: BTreeMap::new(),
             limits: Default::default(),
+            weight: None,
+            is_thick: false,
+            plan: None,
             protected: false,
             recycled: None,
             keeps_snapshots: false,
@@ -134,7 +147,10 @@ impl ClusterState {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shrink });
         }
         self.check_quotas_of(&self.volumes[&id].name, size_bytes - current)?;
-        self.volume_mut(id).size_bytes = size_bytes;
+        self.check_space(id, |need| SpaceNeed { size_bytes, ..need })?;
+        let volume = self.volume_mut(id);
+        volume.size_bytes = size_bytes;
+        volume.plan = None;
         Ok(Applied::Done)
     }
 

@@ -1,6 +1,7 @@
 //! The ID allocators of the cluster state.
 
 use serde::Serialize;
+use shoal_types::LayerId;
 
 use crate::codec::codec_struct;
 
@@ -27,6 +28,26 @@ pub struct Counters {
     pub export: u64,
     /// The last event ID. A requested scrub takes the ID of the event that records the request.
     pub event: u64,
+}
+
+/// Only the first layer under a volume's new key has an ID that is a multiple of this. A recovered
+/// cluster thereby recognizes a change of key that it has missed (rule K8).
+const REKEYED_LAYER_STEP: u64 = 1024;
+
+impl Counters {
+    pub(in crate::state) fn next_layer(&mut self) -> LayerId {
+        self.layer += if Self::is_rekeyed(LayerId(self.layer + 1)) { 2 } else { 1 };
+        LayerId(self.layer)
+    }
+
+    pub(in crate::state) fn next_rekeyed_layer(&mut self) -> LayerId {
+        self.layer = (self.layer + 1).next_multiple_of(REKEYED_LAYER_STEP);
+        LayerId(self.layer)
+    }
+
+    pub(in crate::state) fn is_rekeyed(layer: LayerId) -> bool {
+        layer.0.is_multiple_of(REKEYED_LAYER_STEP)
+    }
 }
 
 codec_struct!(Counters { peer, disk, policy, volume, lineage, layer, snapshot, export, event });

@@ -7,7 +7,7 @@ use ts_rs::TS;
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::StoreUuid;
 use crate::state::limits::WEIGHT_MAX;
-use crate::state::{Fault, Kind, MemberState, Rejection, check_text};
+use crate::state::{Fault, Kind, MemberState, Rejection, WrappedKey, check_text};
 
 /// A disk that is registered in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -36,6 +36,9 @@ pub struct Disk {
     /// position was rolled back and needs a full rebuild (`docs/internals/protocol.md`, rule 30).
     #[serde(rename = "store_session")]
     pub log_position: u64,
+    /// The key of the store, if the disk is encrypted.
+    #[serde(default)]
+    pub key: Option<WrappedKey>,
 }
 
 /// A disk that is about to be added.
@@ -56,6 +59,10 @@ pub struct NewDisk {
     pub weight: u32,
     /// Space that is kept free for deletes, folds and metadata.
     pub reserve_bytes: u64,
+    /// The key with which the store is encrypted, if any.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub key: Option<WrappedKey>,
 }
 
 /// The type of storage behind a disk.
@@ -92,6 +99,7 @@ impl NewDisk {
             reserve_bytes: self.reserve_bytes,
             incarnation,
             log_position: 0,
+            key: self.key,
         }
     }
 }
@@ -115,6 +123,7 @@ codec_struct!(Disk {
     reserve_bytes,
     incarnation,
     log_position,
+    key,
 });
-codec_struct!(NewDisk { peer, store, path, size_bytes, class, weight, reserve_bytes });
+codec_struct!(NewDisk { peer, store, path, size_bytes, class, weight, reserve_bytes, key });
 codec_enum!(DiskClass: u8 { 1 => Nvme, 2 => Ssd, 3 => Hdd });

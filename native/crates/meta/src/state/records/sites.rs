@@ -134,6 +134,10 @@ pub struct VolumeCopy {
     pub block_size: u32,
     /// The policy.
     pub policy: PolicyId,
+    /// The key with which the volume is encrypted, if any.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub key: Option<crate::state::WrappedKey>,
 }
 
 /// The temporary export through which a job writes to a volume that nothing else may attach.
@@ -442,7 +446,7 @@ codec_struct!(Mirror {
 });
 codec_struct!(MirrorSettings { every_ms, limit, keep, is_paused });
 codec_enum!(MirrorVolumes: u8 { 1 => Primary { volumes }, 2 => Secondary { volumes } });
-codec_struct!(VolumeCopy { name, size_bytes, block_size, policy });
+codec_struct!(VolumeCopy { name, size_bytes, block_size, policy, key });
 codec_struct!(JobExport { peer, endpoint, transfer });
 codec_enum!(MirrorStep: u8 {
     1 => Configure { settings },

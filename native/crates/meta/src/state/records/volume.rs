@@ -9,7 +9,10 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{Hex, ProcessNonce};
-use crate::state::{Forwarder, IoLimits, LayerTree, Parent, Schedule, SweepStatus, Sweeps};
+use crate::state::{
+    Encryption, Forwarder, IoLimits, LayerTree, Parent, ReservationPlan, Schedule, SpaceNeed,
+    SweepStatus, Sweeps, WrappedKey,
+};
 
 /// A volume, the tombstone of a deleted one, or the reader of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -36,6 +39,13 @@ pub struct Volume {
     /// The change of policy that is in progress, if any.
     #[serde(default)]
     pub conversion: Option<Conversion>,
+    /// The encryption of the layers. A reader has that of its snapshot.
+    #[serde(default)]
+    pub encryption: Encryption,
+    /// Set if the conversion changes the key. It is the new encryption while the head drains, and that
+    /// of the old layer afterwards.
+    #[serde(default)]
+    pub rekey: Option<Encryption>,
     /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers.
     pub job: Option<PeerId>,
     /// The progress of the merges and of the flatten, and whether they are paused.
@@ -69,6 +79,15 @@ pub struct Volume {
     /// The limits that override those of the policy.
     #[serde(default)]
     pub limits: IoLimits,
+    /// The share of a busy disk, relative to other volumes; absent for the default.
+    #[serde(default)]
+    pub weight: Option<u16>,
+    /// Whether the stores reserve space for all of its blocks.
+    #[serde(default)]
+    pub is_thick: bool,
+    /// The reservation for a change that is about to be proposed.
+    #[serde(default)]
+    pub plan: Option<ReservationPlan>,
     /// Whether deleting the volume is refused.
     pub protected: bool,
     /// Set while the volume is in the recycle bin. It is still active, so its data keeps its
@@ -266,6 +285,20 @@ impl Volume {
             || self.conversion.is_some_and(|conversion| conversion.policy() == policy)
     }
 
+    /// Returns the space that the volume needs as it is.
+    pub fn need(&self) -> SpaceNeed {
+        SpaceNeed { size_bytes: self.size_bytes, policy: self.policy, replaces_top: false }
+    }
+
+    /// Iterates over the keys of the volume's own layers.
+    pub fn keys(&self) -> impl Iterator<Item = &WrappedKey> {
+        [&self.encryption].into_iter().chain(&self.rekey).filter_map(Encryption::key)
+    }
+
+    pub(in crate::state) fn keys_mut(&mut self) -> impl Iterator<Item = &mut WrappedKey> {
+        [&mut self.encryption].into_iter().chain(&mut self.rekey).filter_map(Encryption::key_mut)
+    }
+
     /// Iterates over every layer of the volume that a store may hold.
     pub fn stored_layers(&self) -> impl Iterator<Item = LayerId> + '_ {
         self.tree.stored().chain(self.conversion.and_then(Conversion::old_layer))
@@ -360,6 +393,8 @@ codec_struct!(Volume {
     parent,
     reader,
     conversion,
+    encryption,
+    rekey,
     job,
     sweeps,
     schedules,
@@ -375,6 +410,9 @@ codec_struct!(Volume {
     fenced,
     labels,
     limits,
+    weight,
+    is_thick,
+    plan,
     protected,
     recycled,
     keeps_snapshots,

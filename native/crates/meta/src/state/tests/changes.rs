@@ -13,7 +13,15 @@ use crate::state::*;
 
 fn create(name: String) -> Command {
     let (size_bytes, block_size, labels) = (4096, 512, [].into());
-    Command::CreateVolume { name, size_bytes, block_size, policy: POLICY, labels, shared: false }
+    Command::CreateVolume {
+        name,
+        size_bytes,
+        block_size,
+        policy: POLICY,
+        labels,
+        shared: false,
+        key: None,
+    }
 }
 
 /// Applies `changes` as the control process does.

@@ -393,6 +393,7 @@ fn names_and_sizes_have_bounds() {
         policy: POLICY,
         labels: [].into(),
         shared: false,
+        key: None,
     };
     let long = "x".repeat(64);
     for name in ["", "-x", "A", "a/b", "a@b", "ä", long.as_str()] {
@@ -476,6 +477,7 @@ fn volume_labels_are_validated_and_kept() {
         policy: POLICY,
         labels: labels.into_iter().collect(),
         shared: false,
+        key: None,
     };
     let invalid = |fault| Rejection::Invalid { what: Kind::Volume, fault };
     let one = |key: &str, value: &str| create(vec![(key.into(), value.into())]);

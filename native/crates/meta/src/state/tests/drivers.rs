@@ -121,7 +121,15 @@ fn a_quota_limits_every_way_to_add_to_a_prefix() {
     cluster.ok(Command::CreateApiToken { name, hash, role, ttl_ms: 1 << 40, scope });
     let create = |name: &str| {
         let (name, policy, labels) = (name.to_owned(), POLICY, [].into());
-        Command::CreateVolume { name, size_bytes, block_size: 512, policy, labels, shared: false }
+        Command::CreateVolume {
+            name,
+            size_bytes,
+            block_size: 512,
+            policy,
+            labels,
+            shared: false,
+            key: None,
+        }
     };
     let deleted = cluster.create_volume("k-deleted");
     cluster.ok(Command::RecycleVolume { volume: deleted });

@@ -70,7 +70,7 @@ pub(super) fn random_command(random: &mut SeededRng, state: &ClusterState) -> Co
                 pg, disk: joining.map_or(disk, |j| j.disk), join_at: joining.map_or(expected, |j| j.join_at), source,
             }] }
         }
-        21 => Command::CreateVolume { name: format!("v{}", random.below(4)), size_bytes: 4096 << random.below(8), block_size: 512, policy: POLICY, labels: [].into(), shared: false },
+        21 => Command::CreateVolume { name: format!("v{}", random.below(4)), size_bytes: 4096 << random.below(8), block_size: 512, policy: POLICY, labels: [].into(), shared: false, key: None },
         22 => Command::DeleteVolume { volume },
         23 => Command::PurgeDone { volume, disks: vec![disk, DiskId(1), DiskId(2)] },
         24 => Command::Attach { volume, peer, via: Via::Ublk, read_only: false, queues: 1, takeover: random.percent(30).then_some(generation), options: Default::default() },

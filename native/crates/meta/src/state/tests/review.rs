@@ -51,7 +51,7 @@ fn report(disk: u64, until: u32, live: &[(VolumeId, LayerId)]) -> Command {
     }
 }
 
-fn recover_with_layers(live: &[(VolumeId, LayerId)]) -> Cluster {
+pub(super) fn recover_with_layers(live: &[(VolumeId, LayerId)]) -> Cluster {
     let mut cluster = recover(&served().state);
     (1..=3).for_each(|disk| _ = cluster.ok(report(disk, 1, live)));
     cluster.ok(Command::CloseInventory {});

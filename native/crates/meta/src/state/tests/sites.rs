@@ -14,7 +14,13 @@ const COPIES: [VolumeId; 2] = [VolumeId(2), VolumeId(3)];
 const HOUR_MS: u64 = 3_600_000;
 
 fn copy(name: &str) -> VolumeCopy {
-    VolumeCopy { name: name.into(), size_bytes: 1 << 20, block_size: 512, policy: POLICY }
+    VolumeCopy {
+        name: name.into(),
+        size_bytes: 1 << 20,
+        block_size: 512,
+        policy: POLICY,
+        key: None,
+    }
 }
 
 fn create(volumes: MirrorVolumes) -> Command {

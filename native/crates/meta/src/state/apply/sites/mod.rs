@@ -12,8 +12,8 @@ use super::volumes::check_size;
 use crate::hex::SnapshotIdentity;
 use crate::state::limits::{CERTIFICATE_BYTES_MAX, EVENT_BYTES_MAX, EXPORTS_MAX};
 use crate::state::{
-    BackupJob, ClusterState, ExportOwner, Fault, JobExport, JobStatus, Kind, Mirror, MirrorRole,
-    Outcome, Rejection, Snapshot, VolumeCopy, member_identity,
+    BackupJob, ClusterState, Encryption, ExportOwner, Fault, JobExport, JobStatus, Kind, Mirror,
+    MirrorRole, Outcome, Rejection, Snapshot, VolumeCopy, member_identity,
 };
 
 type Checked<T = ()> = Result<T, Rejection>;
@@ -101,6 +101,7 @@ impl ClusterState {
             self.check_volume_name(&copy.name)?;
             check_size(copy.size_bytes)?;
             self.policy(copy.policy)?;
+            self.check_key(copy.key.as_ref())?;
             check(Kind::Volume, Fault::BlockSize, matches!(copy.block_size, 512 | 4096))?;
             check(Kind::Volume, Fault::Count, names.insert(&copy.name))?;
         }
@@ -109,7 +110,9 @@ impl ClusterState {
             all.iter().filter(|one| one.name.starts_with(prefix)).map(|one| one.size_bytes).sum()
         })?;
         let add = |one: &VolumeCopy| {
-            self.add_volume(&one.name, one.size_bytes, one.block_size, one.policy).id
+            let volume = self.add_volume(&one.name, one.size_bytes, one.block_size, one.policy);
+            volume.encryption = Encryption::of(one.key);
+            volume.id
         };
         Ok(all.iter().map(add).collect())
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use shoal_types::{DiskId, LayerId, VolumeId, mutant};
 
-use crate::state::{ClusterState, HeldLayers, Rejection, Severity};
+use crate::state::{ClusterState, Counters, Encryption, HeldLayers, Rejection, Severity};
 
 impl ClusterState {
     /// Rejects a change of a tree while disks may still report layers that it lacks.
@@ -43,9 +43,23 @@ impl ClusterState {
             .is_ok_and(|volume| volume.stored_layers().all(|known| known != layer))
         {
             self.volume_mut(id).tree.adopt(layer);
+            if Counters::is_rekeyed(layer) {
+                self.record_lost_key(id);
+            }
             self.history.inventory.adopted.insert(layer);
             self.on_tree_corrected(id);
         }
+    }
+
+    /// Makes a volume unreadable, because some of its blocks have a key that this state lacks (rule K8).
+    fn record_lost_key(&mut self, id: VolumeId) {
+        let volume = self.volume_mut(id);
+        volume.encryption = Encryption::Lost;
+        let message = format!(
+            "volume {} got a new key after the state that the cluster was recovered from, and cannot be read; recover from a newer state, or restore the volume from a backup",
+            volume.name
+        );
+        self.push_event(Severity::Error, "volume_key_lost", message, format!("volume {}", id.0));
     }
 
     /// Removes the layer from any volume but `id`, and returns `false` if one has to keep it. The
@@ -67,8 +81,7 @@ impl ClusterState {
                 self.remove_layer(other, (layer, base), &BTreeSet::new());
             }
             Some(None) if is_unused && !has_snapshots => {
-                self.counters.layer += 1;
-                let spare = LayerId(self.counters.layer);
+                let spare = self.counters.next_layer();
                 self.volume_mut(other).tree.remove_root(spare);
                 self.update_job(other);
             }

@@ -8,8 +8,8 @@ use shoal_types::{LayerId, PeerId, PolicyId, SnapshotId, VolumeId};
 use crate::state::apply::volumes::{check_size, check_volume_labels};
 use crate::state::limits::ANCESTORS_MAX;
 use crate::state::{
-    Applied, CloneOptions, ClusterState, Fault, Kind, LayerTree, Outcome, Parent, Rejection,
-    Volume, check_name,
+    Applied, CloneOptions, ClusterState, Encryption, Fault, Kind, LayerTree, Outcome, Parent,
+    Rejection, Volume, check_name,
 };
 
 impl ClusterState {
@@ -32,6 +32,7 @@ impl ClusterState {
             return Err(Rejection::Limit { what: Kind::Ancestor, max: ANCESTORS_MAX as u64 });
         }
         let (block_size, policy) = (source.block_size, policy.unwrap_or(source.policy));
+        let encryption = options.key.map_or(source.encryption, |key| Encryption::Encrypted { key });
         let target = self.policy(policy)?;
         let inherited = self.ancestors(source).map(|parent| self.volumes[&parent.volume].policy);
         inherited
@@ -48,6 +49,7 @@ impl ClusterState {
         for name in names {
             let clone = self.add_volume(name, size_bytes, block_size, policy);
             clone.parent = parent;
+            clone.encryption = encryption;
             clone.labels = labels.clone();
             clone.shared = options.shared;
             let clone = clone.id;
@@ -69,6 +71,7 @@ impl ClusterState {
         let found = self.sealed_or_kept(id, snapshot)?;
         let size_bytes = options.size_bytes.unwrap_or(found.size_bytes);
         check_size(size_bytes)?;
+        self.check_key(options.key.as_ref())?;
         if size_bytes < found.size_bytes {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shrink });
         }
@@ -126,9 +129,11 @@ impl ClusterState {
             return Ok(Applied::Volumes { volumes: vec![existing.id] });
         }
         self.check_room_for_volumes(1)?;
+        let encryption = source.encryption;
         let reader = self.add_volume(&name, size_bytes, source.block_size, source.policy);
         reader.parent = Some(Parent { volume: id, snapshot, is_flattening: false });
         reader.reader = Some(peer);
+        reader.encryption = encryption;
         reader.tree = LayerTree::default();
         Ok(Applied::Volumes { volumes: vec![reader.id] })
     }

@@ -1,10 +1,11 @@
-//! Moves a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17).
+//! Moves a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17). A volume
+//! gets a new key in the same way (`docs/internals/encryption.md`, rule K3).
 
-use shoal_types::{ChainEpoch, LayerId, LineageId, PolicyId, VolumeId};
+use shoal_types::{ChainEpoch, LineageId, PolicyId, VolumeId};
 
 use crate::state::{
-    Applied, ClusterState, Conversion, DroppedLayer, Fault, Kind, Layer, Outcome, Rejection,
-    Severity, Volume,
+    Applied, ClusterState, Conversion, DroppedLayer, Encryption, Fault, Kind, Layer, Outcome,
+    Rejection, Severity, SpaceNeed, Volume, WrappedKey,
 };
 
 impl ClusterState {
@@ -18,20 +19,42 @@ impl ClusterState {
             }
             _ if policy == volume.policy => return Ok(Applied::Done),
             _ => {
-                check_not_converting(volume)?;
-                if volume.parent.is_some() || volume.tree.layers.len() > 1 {
-                    return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Layered });
-                }
+                check_convertible(volume)?;
                 target.check_above(&self.policies[&volume.policy])?;
+                self.check_space(id, |need| SpaceNeed { policy, replaces_top: true, ..need })?;
                 Some(Conversion::Draining { policy })
             }
         };
+        self.set_conversion(id, conversion, None);
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn rekey_volume(&mut self, id: VolumeId, key: WrappedKey) -> Outcome {
+        self.check_layers_known()?;
+        self.check_key(Some(&key))?;
+        let volume = self.changeable(id)?;
+        if !volume.keys().any(|known| known.id == key.id) {
+            check_convertible(volume)?;
+            self.check_space_for_top(id)?;
+            let conversion = Conversion::Draining { policy: volume.policy };
+            self.set_conversion(id, Some(conversion), Some(Encryption::Encrypted { key }));
+        }
+        Ok(Applied::Done)
+    }
+
+    fn set_conversion(
+        &mut self,
+        id: VolumeId,
+        conversion: Option<Conversion>,
+        rekey: Option<Encryption>,
+    ) {
         let volume = self.volume_mut(id);
-        // The new epoch invalidates the report of a drain that was cancelled.
         volume.conversion = conversion;
+        volume.rekey = rekey;
+        volume.plan = None;
+        // The new epoch invalidates the report of a drain that was cancelled.
         volume.tree.epoch = volume.tree.epoch.next();
         self.update_job(id);
-        Ok(Applied::Done)
     }
 
     /// Gives a drained volume an empty root under its new policy.
@@ -55,9 +78,15 @@ impl ClusterState {
             layer: volume.tree.top,
         };
         self.counters.lineage += 1;
-        self.counters.layer += 1;
-        let (lineage, root) = (LineageId(self.counters.lineage), LayerId(self.counters.layer));
+        let lineage = LineageId(self.counters.lineage);
+        let root = match volume.rekey {
+            Some(_) => self.counters.next_rekeyed_layer(),
+            None => self.counters.next_layer(),
+        };
         let volume = self.volume_mut(id);
+        if let Some(other) = &mut volume.rekey {
+            std::mem::swap(other, &mut volume.encryption);
+        }
         volume.policy = policy;
         volume.lineage = lineage;
         volume.conversion = Some(old);
@@ -71,10 +100,11 @@ impl ClusterState {
     pub(super) fn finish_conversion(&mut self, id: VolumeId) {
         let volume = &self.volumes[&id];
         if volume.conversion.and_then(Conversion::old_layer).is_some() {
-            let message = format!(
-                "volume {} has moved to policy {}",
-                volume.name, self.policies[&volume.policy].name
-            );
+            let (name, policy) = (&volume.name, &self.policies[&volume.policy].name);
+            let message = match volume.rekey {
+                Some(_) => format!("volume {name} is encrypted with its new key"),
+                None => format!("volume {name} has moved to policy {policy}"),
+            };
             self.push_event(
                 Severity::Info,
                 "volume_converted",
@@ -93,6 +123,7 @@ impl ClusterState {
         }
         let purge = self.disks_of_policy(conversion.policy());
         let volume = self.volume_mut(id);
+        volume.rekey = None;
         if !purge.is_empty()
             && let Some(id) = conversion.old_layer()
         {
@@ -100,6 +131,14 @@ impl ClusterState {
         }
         volume.tree.epoch = volume.tree.epoch.next();
     }
+}
+
+fn check_convertible(volume: &Volume) -> Result<(), Rejection> {
+    check_not_converting(volume)?;
+    if volume.parent.is_some() || volume.tree.layers.len() > 1 {
+        return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Layered });
+    }
+    Ok(())
 }
 
 pub(super) fn check_not_converting(volume: &Volume) -> Result<(), Rejection> {

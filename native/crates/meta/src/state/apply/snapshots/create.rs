@@ -36,6 +36,7 @@ impl ClusterState {
         self.check_layers_known()?;
         self.check_lock_length(*lock_ms)?;
         let volumes = self.check_new_snapshots(snapshots)?;
+        volumes.iter().try_for_each(|volume| self.check_space_for_top(*volume))?;
         volumes.iter().for_each(|volume| self.abort_snapshots_of(*volume));
         let (group, now_ms) = (SnapshotId(self.counters.snapshot + 1), self.time_ms);
         for new in snapshots {

@@ -151,6 +151,8 @@ impl ClusterState {
     /// later snapshots (rule S14).
     pub(in crate::state) fn rollback(&mut self, id: VolumeId, snapshot: SnapshotId) -> Outcome {
         self.check_not_reserved(id)?;
+        self.sealed(id, snapshot)?;
+        self.check_space_for_top(id)?;
         self.roll_back(id, snapshot)
     }
 

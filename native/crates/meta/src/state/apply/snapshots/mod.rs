@@ -71,9 +71,10 @@ impl ClusterState {
 
     /// Puts a new, empty top layer on `base`.
     pub(super) fn add_top_layer(&mut self, id: VolumeId, base: LayerId) {
-        self.counters.layer += 1;
-        let layer = LayerId(self.counters.layer);
-        self.volume_mut(id).tree.push_top(layer, base);
+        let layer = self.counters.next_layer();
+        let volume = self.volume_mut(id);
+        volume.tree.push_top(layer, base);
+        volume.plan = None;
     }
 
     /// Applies a head's report. Only the newest head may report, because its successor has begun

@@ -1,0 +1,33 @@
+//! The reservation that a thick volume needs before it changes (`docs/internals/thick-volumes.md`).
+
+use serde::{Deserialize, Serialize};
+use shoal_types::PolicyId;
+use ts_rs::TS;
+
+use crate::codec::codec_struct;
+
+/// The space for all blocks of a volume, as it will be after a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct SpaceNeed {
+    /// The size of the volume.
+    pub size_bytes: u64,
+    /// Its policy.
+    pub policy: PolicyId,
+    /// Whether it gets an empty top layer, so that the blocks which it has do not count.
+    pub replaces_top: bool,
+}
+
+/// A need for which the stores already hold space back (rule T3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+pub struct ReservationPlan {
+    /// What is reserved.
+    pub need: SpaceNeed,
+    /// Whether every running store has reported that it has the space.
+    pub is_confirmed: bool,
+    /// When the plan lapses, in ms of cluster time. Its proposer may have failed.
+    pub until_ms: u64,
+}
+
+codec_struct!(SpaceNeed { size_bytes, policy, replaces_top });
+codec_struct!(ReservationPlan { need, is_confirmed, until_ms });
