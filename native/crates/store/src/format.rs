@@ -24,6 +24,17 @@ const ROOT_CELLS_ZEROED: u64 = 2048;
 /// result.
 pub struct Format(DiskTask<Result<(), FormatError>>);
 
+impl FormatParams {
+    /// Returns the layout that a store gets with these parameters.
+    ///
+    /// # Errors
+    /// If the disk or the log device has an unsupported size.
+    pub fn layout(&self) -> Result<Layout, FormatError> {
+        let layout = Layout::choose(self.device_bytes)?;
+        self.log.as_ref().map_or(Ok(layout), |log| layout.with_log_device(log.bytes))
+    }
+}
+
 impl Format {
     /// Chooses the layout and starts formatting.
     ///
@@ -31,11 +42,7 @@ impl Format {
     /// [`FormatError::TooSmall`] or [`FormatError::TooLarge`] if the disk is not between 8 MiB and
     /// 256 TiB, or [`FormatError::LogTooSmall`].
     pub fn new(params: FormatParams) -> Result<Self, FormatError> {
-        let mut layout = Layout::choose(params.device_bytes)?;
-        if let Some(log) = &params.log {
-            layout = layout.with_log_device(log.bytes)?;
-        }
-        let superblock = Superblock::new(params.identity, layout);
+        let superblock = Superblock::new(params.identity, params.layout()?);
         Ok(Self(DiskTask::new(|disk| async move {
             write_all(&disk, &superblock, &params).await.map_err(FormatError::Io)
         })))

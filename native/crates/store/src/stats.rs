@@ -12,6 +12,10 @@ pub struct Stats {
     /// New blocks that clients may still write
     /// ([`Store::free_blocks_soft`](crate::Store::free_blocks_soft)).
     pub blocks_writable: u64,
+    /// The cells that thick volumes may still need.
+    pub cells_reserved: u64,
+    /// The part of those that is not free.
+    pub cells_overcommitted: u64,
     /// The soft reserve: cells that client writes leave free for resyncs and the index.
     pub cells_kept_free: u64,
     /// Data blocks in the index.

@@ -416,6 +416,8 @@ impl Store {
             cells_free: state.space.free(),
             cells_quarantined: state.space.quarantined(),
             blocks_writable: self.free_blocks_soft(),
+            cells_reserved: state.reservations.outstanding(),
+            cells_overcommitted: self.reservation_shortfall(),
             cells_kept_free: self.soft_reserve(),
             blocks_stored: state.blocks_stored(),
             data_log_bytes: self.data_log.cells() * 4096,

@@ -165,6 +165,7 @@ impl Store {
         for layer in &purge.layers {
             state.tables.mark_purged(*layer);
             state.layer_blocks.remove(layer);
+            state.update_reservation(*layer);
         }
         state.tables.remove_watermarks(&purge.layers);
         state.tables.remove_layers(&purge.forgotten);

@@ -88,6 +88,14 @@ impl Superblock {
         Self { identity, generation: 1, compat_features, layout }
     }
 
+    /// Returns whether `cell` begins like the superblock or the log device's label of the store with this
+    /// UUID. An encrypted disk keeps those in the clear, so that it can be identified.
+    pub fn identifies(cell: &[u8], store_uuid: &[u8; 16]) -> bool {
+        let has =
+            |magic: &[u8], at: usize| cell.starts_with(magic) && cell[at..].starts_with(store_uuid);
+        has(&MAGIC, 56) || has(&LABEL_MAGIC, 28)
+    }
+
     /// Returns the path of the log device at format time, as recorded in the superblock `image`.
     pub fn log_path(image: &[u8]) -> Option<PathBuf> {
         let path = image.get(LOG_PATH_AT..)?.split(|byte| *byte == 0).next()?;

@@ -9,6 +9,7 @@
 mod cell_set;
 mod free_map;
 mod pinned_cells;
+mod reservations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,6 +24,7 @@ use crate::space::free_map::FreeMap;
 use crate::space::pinned_cells::PinnedCells;
 
 pub use free_map::Stream;
+pub use reservations::Reservations;
 
 /// A zone is discarded once this many of its cells were freed. That also discards its older free
 /// space again, so a lower value would multiply the commands.

@@ -11,13 +11,13 @@ pub mod tables;
 
 use std::collections::BTreeMap;
 
-use shoal_types::{VolumeId, mutant};
+use shoal_types::{LayerId, VolumeId, mutant};
 
 use crate::index::{ChunkKey, Index, IndexedBlock, Key, KeyRange, NotCached, Place, Stamp};
 use crate::ondisk::layout::Layout;
 use crate::ondisk::meta_record::EntryChange;
 use crate::params::Budget;
-use crate::space::Space;
+use crate::space::{Reservations, Space};
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock};
 use crate::state::tables::Tables;
@@ -33,6 +33,7 @@ pub struct State {
     pub dirty: Dirty,
     /// Number of data cells in the index, per local layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
+    pub reservations: Reservations,
 }
 
 /// The newest state of a block, and where it was found.
@@ -95,6 +96,7 @@ impl State {
             space: Space::new(layout.cells, layout.pages),
             dirty: Dirty::default(),
             layer_blocks: BTreeMap::new(),
+            reservations: Reservations::default(),
         }
     }
 
@@ -189,7 +191,24 @@ impl State {
     /// Applies a change of the index that has become durable, and frees the cells that it released.
     pub fn apply_change(&mut self, change: EntryChange<'_>) {
         self.replay_change(change);
+        self.update_reservation(change.entry.key().layer);
         change.freed().for_each(|cell| self.space.release(cell));
+    }
+
+    /// Counts the cells of a layer, given by its local number, towards its reservation.
+    pub fn update_reservation(&mut self, layer: u32) {
+        if !self.reservations.is_empty()
+            && let Some(row) = self.tables.layer(layer)
+        {
+            let held = self.cells_of(row.layer);
+            self.reservations.set_held(row.volume, row.layer, held);
+        }
+    }
+
+    /// Returns the number of data cells that the index has for a layer; 0 unless it is live.
+    pub fn cells_of(&self, layer: LayerId) -> u64 {
+        let number = self.tables.live_layer(layer);
+        number.and_then(|number| self.layer_blocks.get(&number)).copied().unwrap_or(0)
     }
 
     /// Drops the dirty blocks of deleted layers and dropped PGs.

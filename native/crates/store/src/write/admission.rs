@@ -4,11 +4,15 @@
 //! The commit queue calls it for each op in order. Deletes and epoch changes need no cells and are
 //! always admitted (docs/internals/store.md, "Admission").
 
-use shoal_types::{BLOCK_BYTES, WriteOrigin, mutant};
+use shoal_types::{BLOCK_BYTES, Reservation, WriteOrigin, mutant};
 
+use crate::index::Key;
 use crate::ondisk::batch::header_cells;
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::root::{self, INDEX_REF_BYTES};
+use crate::space::Reservations;
+use crate::state::State;
+use crate::state::dirty::{Content, DirtyBlock};
 use crate::store::Store;
 use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, Room};
 use crate::write::commit::{Draft, PendingOp};
@@ -56,7 +60,36 @@ impl Store {
     /// This is the free space above the soft reserve, plus what the next fold and checkpoint will
     /// release. A write that arrives before that space is released waits for it, so a disk that is
     /// overwritten faster than it folds does not appear full.
+    ///
+    /// The space that thick volumes have reserved does not count.
     pub fn free_blocks_soft(&self) -> u64 {
+        self.free_blocks_with_reserved().saturating_sub(self.state.reservations.outstanding())
+    }
+
+    /// Replaces the reservations of thick volumes. The driver must call this before the first write.
+    pub fn set_reservations(&mut self, all: &[Reservation]) {
+        self.state.reservations = Reservations::new(all, |layer| self.state.cells_of(layer));
+    }
+
+    /// Returns the number of blocks by which the reservations exceed the free space.
+    pub(crate) fn reservation_shortfall(&self) -> u64 {
+        // Blocks that have not been folded yet count both as taken and as outstanding.
+        let State { reservations, dirty, tables, .. } = &self.state;
+        let missing = reservations.outstanding().saturating_sub(self.free_blocks_with_reserved());
+        if missing == 0 {
+            return 0;
+        }
+        let is_reserved = |layer| {
+            tables.layer(layer).is_some_and(|row| reservations.has_layer(row.volume, row.layer))
+        };
+        let chunks = dirty.from(Key::MIN).filter(|(key, _)| is_reserved(key.chunk.layer));
+        let blocks = chunks.flat_map(|(_, chunk)| chunk.iter());
+        let has_new_cell =
+            |block: &DirtyBlock| block.reserves || matches!(block.content, Content::Direct { .. });
+        missing.saturating_sub(blocks.filter(|(_, block)| has_new_cell(block)).count() as u64)
+    }
+
+    fn free_blocks_with_reserved(&self) -> u64 {
         if self.metadata_full() {
             return 0;
         }
@@ -121,24 +154,31 @@ impl Store {
 
     /// Returns whether clients may write `cells` new blocks, and the root is below all of its limits.
     pub(crate) fn has_ample_space(&self, cells: u64) -> bool {
-        self.cells_left(0) >= cells + self.soft_reserve() && !self.zeros_fill_root(DATA_SHARE)
+        let kept = self.soft_reserve() + self.state.reservations.outstanding();
+        self.cells_left(0) >= cells + kept && !self.zeros_fill_root(DATA_SHARE)
     }
 
     /// Returns the number of cells that the data of an op may take.
     fn cells_available(&self, assign: &Assign) -> u64 {
-        let leaving = |reserve: u64| self.hard_free().saturating_sub(reserve);
+        let outstanding = self.state.reservations.outstanding();
+        let leaving = |reserve: u64| self.hard_free().saturating_sub(reserve + outstanding);
         match assign.room {
             Room::Reserved => self.cells_left(GROWTH_CELLS / 2),
             // It only replaces existing data, so neither the index nor the root grows.
             _ if assign.bypasses_log() && self.overwrites_only(assign) => {
                 self.cells_left(GROWTH_CELLS / 2)
             }
+            _ if self.uses_reservation(assign) => {
+                let is_root_full = self.metadata_full() && self.zeros_fill_root(ZERO_COPIES_SHARE);
+                let kept = self.soft_reserve() / 4;
+                if is_root_full { 0 } else { self.cells_left(0).saturating_sub(kept) }
+            }
             Room::Flatten if self.enters_client_margin(assign) => 0,
             Room::Merge if self.metadata_full() && self.zeros_fill_root(MERGE_SHARE) => 0,
             // This reaches further than a resync, but not as far as an overwrite of a shard.
             Room::Merge => self.cells_left(0).saturating_sub(self.soft_reserve() * 3 / 8),
             // A lost block had a cell before, and a takeover cannot finish without it.
-            _ if assign.bypasses_log() => leaving(0),
+            _ if assign.bypasses_log() => self.hard_free(),
             Room::Resync => leaving(self.soft_reserve() / 2),
             Room::Pending
                 if leaving(self.soft_reserve()) < assign.data_blocks()
@@ -147,6 +187,18 @@ impl Store {
                 self.cells_left(0).saturating_sub(self.soft_reserve() / 4)
             }
             Room::Pending | Room::Client | Room::Flatten => leaving(self.soft_reserve()),
+        }
+    }
+
+    /// Returns whether an op writes what a thick volume has reserved. A client's write may go to a layer
+    /// below the top, during a snapshot or a merge.
+    fn uses_reservation(&self, assign: &Assign) -> bool {
+        let reservations = &self.state.reservations;
+        match assign.room {
+            _ if assign.bypasses_log() => false,
+            Room::Client | Room::Pending => reservations.has_volume(assign.volume),
+            Room::Flatten | Room::Resync => reservations.has_layer(assign.volume, assign.layer),
+            Room::Merge | Room::Reserved => false,
         }
     }
 

@@ -5,3 +5,4 @@ mod growth;
 mod leak;
 mod near_full;
 mod purge;
+mod reservations;
