@@ -85,6 +85,9 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'iscsi.status': { volume: 5 },
   'iscsi.reservations': { volume: 5 },
   'iscsi.clear': { volume: 5 },
+  'key.set': { key: 'k' },
+  'key.import': { key: 'k' },
+  'key.generate': {},
 }
 
 const headerBytes = 4

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::service::TimeReport;
-use shoal_meta::state::{HistoryEntry, HostChap};
+use shoal_meta::state::{HistoryEntry, HostChap, WrappedKey};
 use ts_rs::TS;
 
 use crate::params::*;
@@ -115,6 +115,12 @@ methods! {
     "export.create" => CreateExport(CreateExportParams) -> CreatedExport;
     /// Deletes an export. The last export of a volume without a device also ends its attachment.
     "export.delete" => DeleteExport(DeleteExportParams) -> Empty;
+    /// Stores a new cluster key, and makes it the current one. Idempotent.
+    "key.set" => SetKey(AddKeyParams) -> AddedKey;
+    /// Stores a cluster key that this peer lacks. Idempotent.
+    "key.import" => ImportKey(AddKeyParams) -> AddedKey;
+    /// Returns a new key for a volume or a disk, wrapped by the current cluster key.
+    "key.generate" => GenerateKey(Empty) -> WrappedKey;
     /// Encrypts the CHAP secrets of a host for every peer that has reported an iSCSI portal.
     "iscsi.seal" => SealSecrets(SealParams) -> HostChap;
     /// Returns the sessions of an iSCSI target, from all gateways that reply within a second.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains};
+use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains, WrappedKey};
 use shoal_types::{DiskId, VolumeId};
 use ts_rs::TS;
 
@@ -87,6 +87,32 @@ pub struct RestoreClusterParams {
     pub addresses: Vec<Address>,
     /// The rack and zone of this peer.
     pub domains: Domains,
+    /// The contents of recovery files.
+    #[serde(default)]
+    #[ts(as = "Option<Vec<KeyText>>", optional)]
+    pub keys: Vec<KeyText>,
+    /// Whether to restore the cluster although its encrypted volumes and disks stay locked.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub without_keys: bool,
+}
+
+/// The content of a recovery file. It is never printed.
+#[derive(Clone, Deserialize, TS)]
+pub struct KeyText(pub String);
+
+impl std::fmt::Debug for KeyText {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("KeyText(..)")
+    }
+}
+
+/// The parameters of `key.set` and `key.import`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct AddKeyParams {
+    /// The cluster key.
+    pub key: KeyText,
 }
 
 /// The parameters of `state.get`.
@@ -147,6 +173,10 @@ pub struct AddDiskParams {
     #[serde(default)]
     #[ts(as = "Option<bool>", optional)]
     pub reserve: bool,
+    /// The key with which the store is encrypted, from `key.generate`.
+    #[serde(default)]
+    #[ts(optional)]
+    pub key: Option<WrappedKey>,
 }
 
 /// The parameters of the methods that take only a disk.

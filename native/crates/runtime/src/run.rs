@@ -21,8 +21,8 @@ use crate::os::{clock, machine, random, socket_file};
 use crate::process;
 use crate::ring::{self, Reactor, Sender, mailbox};
 use crate::supervisor::{
-    ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, PeerFiles, StoreDirectory,
-    Supervisor, event_channel, install_credentials,
+    ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, Keyring, PeerFiles,
+    StoreDirectory, Supervisor, event_channel, install_credentials,
 };
 use crate::threads::io::fronts::FrontParts;
 use crate::threads::io::fronts::nbd::{self, ExportDirectory};
@@ -52,6 +52,7 @@ pub fn run(config: &str) -> io::Result<i32> {
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
     shoal_types::erasure::self_test().map_err(io::Error::other)?;
+    shoal_keys::self_test().map_err(io::Error::other)?;
     if let Err(error) = ring::probe() {
         let _ = writeln!(io::stderr(), "{error}");
         return Ok(EXIT_NO_IO_URING);
@@ -127,6 +128,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         exports: Arc::new(ExportDirectory::default()),
         targets: Arc::default(),
         opening_key: Arc::new(OpeningKey::of(&identity)),
+        keys: Arc::new(Keyring::load(&config.dir)),
         open_stores,
         slow_log: Arc::new(SlowLog::default()),
         pool,

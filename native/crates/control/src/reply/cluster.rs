@@ -198,3 +198,10 @@ pub struct LogDeltas {
     /// The gossip messages in log order, each in base64.
     pub deltas: Vec<String>,
 }
+
+/// The result of `key.set` and `key.import`.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct AddedKey {
+    /// The ID of the key.
+    pub id: shoal_meta::hex::KeyId,
+}

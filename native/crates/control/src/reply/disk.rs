@@ -161,6 +161,10 @@ pub struct StoreStats {
     pub writable_bytes: u64,
     /// The space that is reserved for rebuilds and for the index.
     pub kept_free_bytes: u64,
+    /// The space that thick volumes may still need. It is not part of `writable_bytes`.
+    pub reserved_bytes: u64,
+    /// The part of that which is not free.
+    pub overcommitted_bytes: u64,
     /// The median latency of a small read, in microseconds.
     pub read_us: u64,
     /// The median latency of a small write, in microseconds.
@@ -187,6 +191,8 @@ pub struct StoreStats {
     pub discarded_bytes: u64,
     /// The number of mutations that wait for a commit, log space or a fold.
     pub queued_ops: u64,
+    /// The mean number of unanswered client requests over the last ten minutes.
+    pub mean_queue: u64,
     /// The number of group commits.
     pub commits: u64,
     /// The bytes written to the logs.
@@ -257,6 +263,12 @@ pub struct StoreUsage {
     pub root_bytes: u64,
     /// The size of the root above which the store rejects new blocks.
     pub root_bytes_max: u64,
+    /// The space that thick volumes may still need.
+    pub reserved_bytes: u64,
+    /// The part of that which is not free.
+    pub overcommitted_bytes: u64,
+    /// The log index of the cluster state from which the reservations stem.
+    pub reservations_index: u64,
 }
 
 /// What a store read and replayed when it was opened.

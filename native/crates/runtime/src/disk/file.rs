@@ -5,12 +5,15 @@ use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use shoal_store::Device;
 use shoal_store::layout::CELL_BYTES;
 use shoal_types::buffer::AlignedBuf;
+
+use super::DiskCipher;
 
 /// How long to wait for a busy disk. The kernel releases a ring's last request, and with it the
 /// file, shortly after its completion, and possibly after the owning process has exited.
@@ -42,6 +45,8 @@ pub struct DiskFile {
     pub submit_blocks: bool,
     /// The log device of the store on this disk, once the caller has opened it.
     pub log: Option<Box<DiskFile>>,
+    /// The encryption of the store on both devices, once the caller has set it.
+    pub cipher: Option<Arc<DiskCipher>>,
 }
 
 impl DiskFile {
@@ -97,7 +102,7 @@ impl DiskFile {
     fn from_file(file: File, kind: DiskKind, direct: bool) -> io::Result<Self> {
         let size = size_of_disk(&file, kind)? & !4095;
         let submit_blocks = kind == DiskKind::File && is_on_fuse(&file);
-        Ok(Self { file, kind, size, direct, submit_blocks, log: None })
+        Ok(Self { file, kind, size, direct, submit_blocks, log: None, cipher: None })
     }
 
     /// Returns this disk or its log device.

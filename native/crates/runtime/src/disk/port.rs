@@ -2,13 +2,14 @@
 //! The caller owns the ring.
 
 use std::os::fd::RawFd;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use io_uring::{opcode, squeue, types};
 use shoal_store::{Device, DiskIo, IoError, IoId, IoKind};
 use shoal_types::buffer::{AlignedBuf, BufferPool, is_aligned};
 
-use super::{DiskFile, DiskKind};
+use super::{DiskCipher, DiskFile, DiskKind};
 
 /// A write with more buffers than this is copied into one. The kernel's limit is 1024.
 const WRITE_PARTS_MAX: usize = 512;
@@ -16,13 +17,15 @@ const WRITE_PARTS_MAX: usize = 512;
 /// A disk command in flight. It owns the memory that the kernel accesses.
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum DiskOp {
-    /// A read of `length` bytes into `buffer`.
-    Read { id: IoId, buffer: AlignedBuf, length: usize },
+    /// A read of `length` bytes into `buffer`. An encrypted store adds its cipher and the offset.
+    Read { id: IoId, buffer: AlignedBuf, length: usize, cipher: Option<(Arc<DiskCipher>, u64)> },
     /// A write of `bufs`, `length` bytes in total, at byte `offset`. `parts` points into `bufs` if there are several.
+    /// An encrypted store writes `ciphertext` instead.
     Write {
         id: IoId,
         offset: u64,
         bufs: Vec<Bytes>,
+        ciphertext: Option<Bytes>,
         parts: Box<[libc::iovec]>,
         length: usize,
         durable: bool,
@@ -44,14 +47,15 @@ pub fn prepare(
     pool: &BufferPool,
     io: DiskIo,
 ) -> Result<(squeue::Entry, DiskOp), DiskDone> {
-    let id = io.id;
+    let (id, cipher) = (io.id, disk.cipher.as_ref());
     let disk = disk.device(io.kind.device());
     let fd = disk.fd();
     let (entry, op) = match io.kind {
-        IoKind::Read { offset, len } => read(fd, pool, id, Device::locate(offset).1, len as usize),
+        IoKind::Read { offset, len } => read(fd, pool, id, offset, len as usize, cipher),
         IoKind::Write { offset, bufs, durable } => {
-            let bufs = if disk.direct { aligned(bufs) } else { bufs };
-            write(fd, id, offset, bufs, durable)
+            let ciphertext = cipher.map(|cipher| cipher.encrypt(offset, &bufs));
+            let bufs = if disk.direct && cipher.is_none() { aligned(bufs) } else { bufs };
+            write(fd, id, offset, bufs, ciphertext, durable)
         }
         IoKind::Sync(_) => {
             let entry =
@@ -70,11 +74,14 @@ fn read(
     id: IoId,
     offset: u64,
     length: usize,
+    cipher: Option<&Arc<DiskCipher>>,
 ) -> (squeue::Entry, DiskOp) {
     let mut buffer = pool.take(length);
     let start = buffer.spare_mut().as_mut_ptr().cast::<u8>();
-    let entry = opcode::Read::new(types::Fd(fd), start, length as u32).offset(offset).build();
-    (entry, DiskOp::Read { id, buffer, length })
+    let (_, position) = Device::locate(offset);
+    let entry = opcode::Read::new(types::Fd(fd), start, length as u32).offset(position).build();
+    let cipher = cipher.map(|cipher| (cipher.clone(), offset));
+    (entry, DiskOp::Read { id, buffer, length, cipher })
 }
 
 fn write(
@@ -82,16 +89,18 @@ fn write(
     id: IoId,
     offset: u64,
     bufs: Vec<Bytes>,
+    ciphertext: Option<Bytes>,
     durable: bool,
 ) -> (squeue::Entry, DiskOp) {
     let flags = if durable { libc::RWF_DSYNC } else { 0 };
     let part =
         |buf: &Bytes| libc::iovec { iov_base: buf.as_ptr().cast_mut().cast(), iov_len: buf.len() };
+    let stored = if ciphertext.is_some() { ciphertext.as_slice() } else { &bufs };
     let parts: Box<[libc::iovec]> =
-        if bufs.len() == 1 { Box::default() } else { bufs.iter().map(part).collect() };
+        if stored.len() == 1 { Box::default() } else { stored.iter().map(part).collect() };
     let length = bufs.iter().map(Bytes::len).sum();
     let (_, position) = Device::locate(offset);
-    let entry = match &bufs[..] {
+    let entry = match stored {
         [only] => opcode::Write::new(types::Fd(fd), only.as_ptr(), length as u32)
             .offset(position)
             .rw_flags(flags)
@@ -101,7 +110,7 @@ fn write(
             .rw_flags(flags)
             .build(),
     };
-    (entry, DiskOp::Write { id, offset, bufs, parts, length, durable })
+    (entry, DiskOp::Write { id, offset, bufs, ciphertext, parts, length, durable })
 }
 
 /// Copies the buffers that do not meet the alignment that `O_DIRECT` requires.
@@ -146,9 +155,12 @@ pub fn finish(op: DiskOp, result: i32) -> DiskDone {
             (id, failed(libc::EIO))
         }
         DiskOp::Write { id, .. } => (id, Ok(None)),
-        DiskOp::Read { id, mut buffer, length } => {
+        DiskOp::Read { id, mut buffer, length, cipher } => {
             // SAFETY: the kernel filled exactly `length` bytes, as checked above.
             unsafe { buffer.set_len(length) };
+            if let Some((cipher, offset)) = cipher {
+                cipher.decrypt(offset, &mut buffer);
+            }
             (id, Ok(Some(buffer.freeze())))
         }
     }

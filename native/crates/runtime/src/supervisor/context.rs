@@ -14,7 +14,7 @@ use shoal_types::{DiskId, PeerId, VolumeId};
 use shoal_wire::identity::sealed_box::OpeningKey;
 
 use super::errors::no_cluster;
-use super::{Event, EventSender, Followup, PeerFiles, StoreDirectory};
+use super::{Event, EventSender, Followup, Keyring, PeerFiles, StoreDirectory};
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, Listener, TrustRoot};
@@ -44,6 +44,8 @@ pub struct Context {
     pub targets: Arc<TargetDirectory>,
     /// Opens the secrets that the cluster state holds for this peer.
     pub opening_key: Arc<OpeningKey>,
+    /// The cluster keys that this peer stores.
+    pub keys: Arc<Keyring>,
     /// The stores that other peers can connect to.
     pub open_stores: Arc<StoreDirectory>,
     pub slow_log: Arc<SlowLog>,

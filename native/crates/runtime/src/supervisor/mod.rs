@@ -12,6 +12,7 @@
 //! | [`devices`] | the local ublk and kernel NBD devices | heads |
 //! | [`gateways`] | the iSCSI portal, and what its targets publish | heads (read-only) |
 //! | [`integrity`] | scrubs and lost blocks | stores (read-only) |
+//! | [`keys`] | the cluster keys of this peer | |
 //! | [`membership`] | this peer's credentials, and the admission of other peers | |
 //! | [`recovery`] | starting a new incarnation of the cluster | heads, disks |
 //! | [`shutdown`] | the orderly shutdown | heads, devices, disks |
@@ -29,6 +30,7 @@ mod errors;
 mod event;
 mod gateways;
 mod integrity;
+mod keys;
 mod membership;
 mod peer_files;
 mod recovery;
@@ -57,6 +59,8 @@ use event::Followup;
 pub use event::{Event, EventSender, event_channel};
 use gateways::Gateways;
 use integrity::Integrity;
+use keys::KeyAgent;
+pub use keys::Keyring;
 pub use membership::{ConnectionRouter, install_credentials};
 use membership::{Membership, StartupSync};
 pub use peer_files::PeerFiles;
@@ -87,6 +91,7 @@ pub struct Supervisor {
     devices: Devices,
     gateways: Gateways,
     integrity: Integrity,
+    keys: KeyAgent,
     shutdown: Shutdown,
     state_queries: StateQueries,
     peer_queries: PeerQueries,
@@ -111,6 +116,7 @@ impl Supervisor {
             devices: Devices::new(context.clone()),
             gateways: Gateways::new(context.clone()),
             integrity: Integrity::new(context.clone()),
+            keys: KeyAgent::new(context.clone()),
             shutdown: Shutdown::new(context.clone()),
             state_queries: StateQueries::new(context.clone()),
             peer_queries: PeerQueries::new(context.clone()),
@@ -213,6 +219,7 @@ impl Supervisor {
         self.devices.tick(&mut self.heads);
         if self.startup.is_current() {
             self.gateways.reconcile(&self.heads);
+            self.keys.reconcile();
         }
         if !self.shutdown.has_begun() {
             self.membership.announce_return(self.disks.stores());
@@ -261,6 +268,7 @@ impl Supervisor {
         if !is_member {
             return self.on_removed();
         }
+        self.keys.reconcile();
         self.disks.reconcile_stores();
         let has_views = self.distribute_views();
         if self.distributed_epoch != Some(map_epoch) {
@@ -331,6 +339,12 @@ impl Supervisor {
         }
     }
 
+    /// Resumes what has waited for a cluster key. Stores retry by themselves.
+    fn on_key_added(&mut self) {
+        self.heads.send_all_keys();
+        self.reconcile();
+    }
+
     fn on_meta_notice(&mut self, notice: MetaNotice) {
         match notice {
             MetaNotice::StateChanged => self.on_state_changed(),
@@ -342,6 +356,11 @@ impl Supervisor {
             MetaNotice::Yielded => self.heads.fence_all(&mut self.devices),
             MetaNotice::Removed => self.on_removed(),
             MetaNotice::Duplicate(addresses) => self.on_duplicate(addresses),
+            MetaNotice::Query { from, message } if message.id == KeyAgent::MESSAGE_ID => {
+                if self.keys.on_message(from, &message) {
+                    self.on_key_added();
+                }
+            }
             MetaNotice::Query { from, message } => {
                 let Self { context, disks, heads, integrity, .. } = self;
                 let reporter = Reporter::new(context, disks, heads, integrity);

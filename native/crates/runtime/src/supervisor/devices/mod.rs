@@ -430,6 +430,11 @@ mod tests {
         let (peer, generation) = (PeerId(1), 5);
         Volume {
             conversion: None,
+            encryption: Default::default(),
+            rekey: None,
+            weight: None,
+            is_thick: false,
+            plan: None,
             id: VolumeId(1),
             name: "db".into(),
             size_bytes: 1 << 20,

@@ -17,6 +17,7 @@ use std::time::Duration;
 use shoal_meta::state::ClusterState;
 use shoal_store::{Budget, Identity, Probe};
 use shoal_types::DiskId;
+use shoal_types::cipher::Cipher;
 
 use super::DiskEvent;
 use super::store_entry::Retry;
@@ -63,6 +64,8 @@ fn join_errors(errors: &[String]) -> String {
 /// The search for one store.
 pub(super) struct DiskSearch {
     pub identity: Identity,
+    /// Set if the store is encrypted.
+    pub cipher: Option<Cipher>,
     /// Where the store was last seen.
     pub last_path: PathBuf,
     /// The paths of all of this peer's disks. Disks that are files are found only through these.
@@ -90,7 +93,8 @@ impl DiskSearch {
     /// have a log that reaches `min_position`.
     pub fn find_duplicates(&self, min_position: u64) -> Option<Duplicates> {
         let paths = self.find_all();
-        (paths.len() > 1).then_some(Duplicates { identity: self.identity, paths, min_position })
+        let (identity, cipher) = (self.identity, self.cipher.clone());
+        (paths.len() > 1).then_some(Duplicates { identity, cipher, paths, min_position })
     }
 
     fn find_all(&self) -> Vec<PathBuf> {
@@ -103,6 +107,7 @@ impl DiskSearch {
 /// Several disks with the same identity.
 pub struct Duplicates {
     identity: Identity,
+    cipher: Option<Cipher>,
     paths: Vec<PathBuf>,
     /// The position that the store's log is known to have reached.
     min_position: u64,
@@ -124,7 +129,7 @@ impl Duplicates {
         let mut complete = Vec::new();
         let mut unreadable = Vec::new();
         for path in &self.paths {
-            match log_end(path, &self.identity) {
+            match log_end(path, &self.identity, self.cipher.clone()) {
                 Ok(end) if end >= self.min_position => complete.push(path),
                 Ok(_) => {}
                 Err(error) => unreadable.push(error.to_string()),
@@ -139,12 +144,11 @@ impl Duplicates {
     }
 }
 
-fn log_end(path: &Path, store: &Identity) -> Result<u64, OpenError> {
+fn log_end(path: &Path, store: &Identity, cipher: Option<Cipher>) -> Result<u64, OpenError> {
     let failed =
         |error: io::Error| OpenError::Failed { reason: error.to_string(), retry: Retry::Soon };
     let (_sender, inbox) = mailbox::<()>().map_err(failed)?;
-    let recovered =
-        recover(store.disk, path, store.cluster_id, Budget::default(), inbox.wake_fd())?;
+    let recovered = recover(path, store, cipher, Budget::default(), inbox.wake_fd())?;
     Ok(recovered.found.log_position())
 }
 
@@ -301,8 +305,14 @@ mod tests {
     fn find(disk: u64, path: &Path, listed: &[&PathBuf]) -> Result<PathBuf, DiscoveryError> {
         let known_paths = listed.iter().map(|path| path.to_path_buf()).collect();
         let cache = ScanCache::default();
-        DiskSearch { identity: store(disk), last_path: path.to_owned(), known_paths, cache }
-            .locate()
+        DiskSearch {
+            identity: store(disk),
+            cipher: None,
+            last_path: path.to_owned(),
+            known_paths,
+            cache,
+        }
+        .locate()
     }
 
     #[test]
@@ -310,8 +320,8 @@ mod tests {
         let one = blank("one");
         let two = blank("two");
         let spare = blank("spare");
-        format(&one, None, store(1), 0).unwrap();
-        format(&two, None, store(2), 0).unwrap();
+        format(&one, None, store(1), None, 0).unwrap();
+        format(&two, None, store(2), None, 0).unwrap();
         let listed = [&one, &two, &spare];
         assert_eq!(find(1, &one, &listed).as_ref(), Ok(&one));
 
@@ -337,15 +347,15 @@ mod tests {
     fn of_two_duplicates_the_one_whose_log_reaches_the_recorded_position_is_chosen() {
         let old = blank("replaced");
         let new = blank("replacement");
-        format(&old, None, store(1), 0).unwrap();
-        let before = log_end(&old, &store(1)).unwrap();
-        format(&new, None, store(1), before + 5_000).unwrap();
-        let recorded = log_end(&new, &store(1)).unwrap();
+        format(&old, None, store(1), None, 0).unwrap();
+        let before = log_end(&old, &store(1), None).unwrap();
+        format(&new, None, store(1), None, before + 5_000).unwrap();
+        let recorded = log_end(&new, &store(1), None).unwrap();
         assert!(recorded > before);
 
         let newest = |min_position| {
             let paths = vec![old.clone(), new.clone()];
-            Duplicates { identity: store(1), paths, min_position }.newest()
+            Duplicates { identity: store(1), cipher: None, paths, min_position }.newest()
         };
         let error = |min_position| newest(min_position).unwrap_err().to_string();
         assert_eq!(newest(recorded).as_ref(), Ok(&new));

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use shoal_control::event::{TaskProgress, TaskState, TaskUnit};
 use shoal_control::{ControlError, ErrorCode, ErrorData, Event as ControlEvent, params, reply};
@@ -14,11 +15,14 @@ use shoal_store::layout::{CELL_BYTES, Layout, MAP_SLOTS, ROOT_COPIES};
 use shoal_store::{FormatParams, Identity, LogDevice, PROBE_BYTES, Probe};
 use shoal_types::DiskId;
 use shoal_types::buffer::AlignedBuf;
+use shoal_types::cipher::Cipher;
 
 use super::discovery::is_same_store;
 use super::log_device;
 use super::store_entry::Medium;
-use crate::disk::{DiskFile, DiskKind, allocate_file, missing_space, prepare_file, probe_disk};
+use crate::disk::{
+    DiskCipher, DiskFile, DiskKind, allocate_file, missing_space, prepare_file, probe_disk,
+};
 use crate::os::clock;
 use crate::supervisor::{Event, EventSender};
 use crate::threads::store as store_thread;
@@ -291,6 +295,7 @@ fn erase_signatures(disk: &DiskFile) -> io::Result<()> {
 pub(super) fn reformat(
     path: &Path,
     identity: Identity,
+    cipher: Option<Cipher>,
     previous_log_position: u64,
 ) -> Result<(), ControlError> {
     let disk = DiskFile::open_read_only(path).map_err(cannot("open", path))?;
@@ -299,7 +304,7 @@ pub(super) fn reformat(
         // The disk was replaced or wiped, and its log device may still be there.
         _ => log_device::scan(&identity, true),
     };
-    format(path, log.as_deref(), identity, previous_log_position)
+    format(path, log.as_deref(), identity, cipher, previous_log_position)
 }
 
 fn log_error(error: log_device::LogError) -> ControlError {
@@ -314,6 +319,7 @@ pub(super) fn format(
     path: &Path,
     log: Option<&Path>,
     identity: Identity,
+    cipher: Option<Cipher>,
     previous_log_position: u64,
 ) -> Result<(), ControlError> {
     let mut disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
@@ -332,6 +338,9 @@ pub(super) fn format(
     }
     let log = log.map(|(device, path)| LogDevice { bytes: device.size, path: path.to_owned() });
     let params = FormatParams { identity, device_bytes: disk.size, previous_log_position, log };
+    let layout = params.layout().ok();
+    let encrypt = |cipher| Arc::new(DiskCipher::new(cipher, identity.store_uuid, layout.as_ref()));
+    disk.cipher = cipher.map(encrypt);
     store_thread::format(&disk, params).map_err(cannot("format", path))?.map_err(|error| {
         ControlError::new(ErrorCode::Io, format!("cannot format {}: {error}", path.display()))
     })
@@ -347,7 +356,7 @@ mod tests {
         let path = blank("erase");
         let erase = |disk: &Identity| erase_store(&path, disk).map_err(|error| error.message);
         let content = || std::fs::read(&path).unwrap();
-        format(&path, None, store(2), 0).unwrap();
+        format(&path, None, store(2), None, 0).unwrap();
         let before = content();
         // The path of disk 1 now leads to disk 2, or to a store of an earlier cluster.
         let message = erase(&store(1)).unwrap_err();
@@ -368,7 +377,7 @@ mod tests {
     fn a_running_store_is_recognized_by_its_contents_and_an_older_copy_is_not() {
         let path = blank("running");
         let copy = blank("running-copy");
-        format(&path, None, store(1), 0).unwrap();
+        format(&path, None, store(1), None, 0).unwrap();
         std::fs::copy(&path, &copy).unwrap();
         // Without a lock, like a store that was opened through another device.
         let file = std::sync::Arc::new(DiskFile::open_read_only(&path).unwrap());
@@ -377,7 +386,7 @@ mod tests {
         let running = [Medium { identity: store(1), file: weak, sizes }];
         let refusal = |path| inspect(path, &running).err().map(|error| error.code);
         assert_eq!(refusal(&copy), Some(ErrorCode::Refused), "it cannot be distinguished yet");
-        format(&path, None, store(1), 5_000).unwrap();
+        format(&path, None, store(1), None, 5_000).unwrap();
         assert_eq!((refusal(&path), refusal(&copy)), (Some(ErrorCode::Refused), None));
         [&path, &copy].iter().for_each(|path| std::fs::remove_file(path).unwrap());
     }
@@ -385,11 +394,11 @@ mod tests {
     #[test]
     fn a_disk_with_other_contents_is_not_formatted() {
         let path = blank("format");
-        format(&path, None, store(2), 0).unwrap();
+        format(&path, None, store(2), None, 0).unwrap();
         let before = std::fs::read(&path).unwrap();
-        format(&path, None, store(1), 0).unwrap_err();
+        format(&path, None, store(1), None, 0).unwrap_err();
         assert!(std::fs::read(&path).unwrap() == before);
-        format(&path, None, store(2), 4096).unwrap();
+        format(&path, None, store(2), None, 4096).unwrap();
         std::fs::remove_file(path).unwrap();
     }
 }

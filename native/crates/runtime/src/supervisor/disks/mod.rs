@@ -21,6 +21,7 @@ pub mod state_backup;
 mod store_entry;
 mod store_startup;
 mod stores;
+mod volume_settings;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -114,6 +115,7 @@ pub struct Disks {
     provisioner: Provisioner,
     health: HealthMonitor,
     backup: StateBackup,
+    settings: volume_settings::VolumeSettings,
     purges: Purges,
     hotplug: HotplugWatch,
     watch: MediumWatch,
@@ -127,6 +129,7 @@ impl Disks {
             provisioner: Provisioner::new(context.clone()),
             health: HealthMonitor::new(context.clone()),
             backup: StateBackup::new(context.clone()),
+            settings: Default::default(),
             purges: Purges::new(context.clone()),
             hotplug: HotplugWatch::new(),
             watch: MediumWatch::default(),
@@ -233,6 +236,8 @@ impl Disks {
         self.purges.on_store_opened(disk, opened.deleted_layers, opened.contents);
         observer.on_store_opened(disk);
         self.backup.on_store_opened(disk);
+        self.settings.on_store_opened(disk);
+        self.send_volume_settings();
         let views = self.context.meta.read(|state| local::views_to_publish(state, None)).flatten();
         if startup.poll() {
             self.purges.send_chains(&self.stores);
@@ -301,6 +306,16 @@ impl Disks {
         self.reopen_outdated();
         self.open_listed();
         self.stores.update_resync_limits();
+        self.send_volume_settings();
+    }
+
+    fn send_volume_settings(&mut self) {
+        self.context.meta.read(|state| self.settings.update(state, &self.stores));
+    }
+
+    /// Returns the log index of the state whose reservations the stores have been sent.
+    pub fn reservations_index(&self) -> u64 {
+        self.settings.index()
     }
 
     /// Sends each store the views that concern it.

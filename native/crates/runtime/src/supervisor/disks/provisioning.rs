@@ -17,8 +17,11 @@ use std::time::Duration;
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::{Hex, StoreUuid};
 use shoal_meta::local;
-use shoal_meta::state::{Applied, ClusterState, Command, DiskClass, Kind, Rejection, Severity};
+use shoal_meta::state::{
+    Applied, ClusterState, Command, DiskClass, Kind, NewDisk, Rejection, Severity, WrappedKey,
+};
 use shoal_store::Identity;
+use shoal_types::cipher::Cipher;
 use shoal_types::{DiskId, PeerId};
 use tracing::{error, info, warn};
 
@@ -40,6 +43,7 @@ const THREAD_NAME: &str = "provision-disk";
 pub struct Addition {
     path: PathBuf,
     log: Option<PathBuf>,
+    key: Option<WrappedKey>,
     responder: Responder<reply::AddedDisk>,
 }
 
@@ -167,9 +171,10 @@ impl Provisioner {
         };
         let is_used = is_listed || stores.iter().any(|(_, entry)| entry.path() == request.path);
         if !is_used && request.existing {
+            let keys = self.context.keys.all();
             return self.context.spawn(THREAD_NAME, move || ProvisionEvent::ExistingRead {
                 responder,
-                result: state_backup::read(&request.path),
+                result: state_backup::read(&request.path, &keys),
             });
         }
         if is_used || !self.adding.insert(request.path.clone()) {
@@ -181,7 +186,8 @@ impl Provisioner {
         let in_service = stores.media();
         self.context.spawn(THREAD_NAME, move || {
             let result = media::prepare(&request, &in_service, &events);
-            let addition = Addition { path: request.path, log: request.log, responder };
+            let addition =
+                Addition { path: request.path, log: request.log, key: request.key, responder };
             ProvisionEvent::Prepared { addition, peer, class: request.class, result }
         });
     }
@@ -193,6 +199,7 @@ impl Provisioner {
         };
         let path = addition.path.display().to_string();
         let disk = local::new_disk(peer, Hex(uuid), path, size_bytes, class);
+        let disk = NewDisk { key: addition.key, ..disk };
         self.context.propose(Command::AddDisk { disk }, move |result| ProvisionEvent::Registered {
             addition,
             uuid,
@@ -212,6 +219,10 @@ impl Provisioner {
         let Some((cluster_id, incarnation)) = cluster else {
             return self.fail(addition, no_cluster());
         };
+        let cipher = match self.cipher_of_new(disk, &addition) {
+            Ok(cipher) => cipher,
+            Err(error) => return self.roll_back(addition, disk, error),
+        };
         if let Err(error) = self.context.files.add_disk(disk, &addition.path) {
             return self.roll_back(addition, disk, io_error(error));
         }
@@ -220,9 +231,28 @@ impl Provisioner {
         let reply =
             reply::AddedDisk { disk_id: disk, store_uuid: Hex(store_uuid), size: size_bytes };
         self.context.spawn(THREAD_NAME, move || {
-            let result = media::format(&addition.path, addition.log.as_deref(), identity, 0);
+            let result =
+                media::format(&addition.path, addition.log.as_deref(), identity, cipher, 0);
             ProvisionEvent::Formatted { addition, disk, reply, result }
         });
+    }
+
+    /// Returns the cipher of a registered disk, whose record may stem from an interrupted addition.
+    fn cipher_of_new(
+        &self,
+        disk: DiskId,
+        addition: &Addition,
+    ) -> Result<Option<Cipher>, ControlError> {
+        let cipher = self.context.meta.read(|state| self.context.keys.disk_cipher(state, disk));
+        let cipher = cipher.ok_or_else(no_cluster)??;
+        if cipher.is_some() != addition.key.is_some() {
+            let message =
+                "an interrupted addition of this disk had another --encrypt, and is undone";
+            return Err(
+                ControlError::new(ErrorCode::Conflict, message).with_next("repeat the command")
+            );
+        }
+        Ok(cipher)
     }
 
     /// Opens the store. The reply is sent once it serves.
@@ -363,7 +393,7 @@ impl Provisioner {
         let store = Hex(identity.store_uuid);
         let reply = reply::AddedDisk { disk_id: disk, store_uuid: store, size };
         self.open_and_reply(
-            Addition { path: found.path, log: None, responder },
+            Addition { path: found.path, log: None, key: None, responder },
             disk,
             reply,
             stores,

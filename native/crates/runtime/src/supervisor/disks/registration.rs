@@ -445,11 +445,17 @@ impl Registrar<'_> {
         let Some((identity, position)) = identity.zip(self.recorded_position(disk)) else {
             return self.stores.on_failed(disk, reason);
         };
-        self.context.spawn(THREAD_NAME, move || match media::reformat(&path, identity, position) {
-            Ok(()) => DiskEvent::Registration(RegistrationEvent::Reformatted { disk, reason }),
-            Err(error) => {
-                let reason = format!("{reason}; {}", error.message);
-                DiskEvent::Lost { disk, reason, retry: Retry::Soon }
+        let cipher = match self.stores.cipher_of(disk) {
+            Ok(cipher) => cipher,
+            Err(missing) => return self.stores.on_failed(disk, missing.to_string()),
+        };
+        self.context.spawn(THREAD_NAME, move || {
+            match media::reformat(&path, identity, cipher, position) {
+                Ok(()) => DiskEvent::Registration(RegistrationEvent::Reformatted { disk, reason }),
+                Err(error) => {
+                    let reason = format!("{reason}; {}", error.message);
+                    DiskEvent::Lost { disk, reason, retry: Retry::Soon }
+                }
             }
         });
     }

@@ -1,7 +1,9 @@
 //! The backup of the cluster state on every disk, from which a cluster is restored when the
 //! directories of all peers are lost. [`StateBackup`] sends the state to the stores after changes
-//! and at shutdown, and [`read`] reads it back. The state contains no secret keys.
+//! and at shutdown, and [`read`] reads it back. The state contains no key in the clear. On an encrypted
+//! disk, it is sealed with the cluster key (docs/internals/encryption.md, rule K7).
 
+use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -9,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use shoal_keys::Key;
+use shoal_meta::hex::{Hex, KeyId};
 use shoal_meta::state::{ClusterState, Severity};
 use shoal_store::layout::{CELL_BYTES, Layout};
 use shoal_store::{Identity, MapHeader, MapOrder, MapRefused, Probe, SlotHeader};
@@ -19,7 +23,7 @@ use tracing::warn;
 use super::Stores;
 use super::media::describe;
 use crate::disk::{DiskFile, probe_disk};
-use crate::os::clock;
+use crate::os::{clock, random};
 use crate::supervisor::Context;
 use crate::threads::store::StoreMessage;
 
@@ -29,6 +33,9 @@ const MIN_INTERVAL_MS: u64 = 2_000;
 const BYTES_PER_MS: u64 = 1_024;
 /// An unchanged state is sent again at this interval, so that a store can rewrite a corrupt backup.
 const REFRESH_INTERVAL_MS: u64 = 600_000;
+
+/// Begins a sealed backup, and is followed by the ID of its key.
+const SEALED_MAGIC: &[u8] = b"SHEN";
 
 /// Schedules the backups.
 pub(super) struct StateBackup {
@@ -96,7 +103,24 @@ impl StateBackup {
             MapRefused::NoRegion => true,
             MapRefused::TooLarge { max_bytes, .. } => body.len() as u64 > max_bytes,
         });
-        stores.send_to_all(|| StoreMessage::SaveMap { order, body: body.clone() });
+        let is_encrypted = |disk| {
+            let has_key = |state: &ClusterState| Some(state.disks().get(&disk)?.key.is_some());
+            self.context.meta.read(has_key).flatten().unwrap_or(true)
+        };
+        let sealed = LazyCell::new(|| self.seal(&body));
+        for (disk, store) in stores.running() {
+            match if is_encrypted(disk) { sealed.clone() } else { Some(body.clone()) } {
+                Some(body) => store.send(StoreMessage::SaveMap { order, body }),
+                // This peer reports the key once it has it, which changes the state.
+                None => warn!(%disk, "the backup of the cluster state waits for the cluster key"),
+            }
+        }
+    }
+
+    fn seal(&self, body: &[u8]) -> Option<Bytes> {
+        let id = self.context.meta.read(|state| state.keys().current)??;
+        let sealed = self.context.keys.get(id).ok()?.seal(SEALED_MAGIC, body, random::bytes());
+        Some([SEALED_MAGIC, &id.0, &sealed].concat().into())
     }
 
     /// Returns whether the state has outgrown the disk's room for its backup.
@@ -161,26 +185,39 @@ pub enum BackupError {
     Decode(Box<dyn std::error::Error + Send + Sync>),
     #[error("its cluster state does not match its header")]
     Mismatch,
+    #[error("it is encrypted: give the recovery file of the key {0} with --recovery-file")]
+    Locked(KeyId, MapOrder),
 }
 
-/// Reads the identity and the backup of the disk at `path`, without recovering its store. Blocks.
+impl BackupError {
+    /// Returns whether the disk has a state that is newer than `version`, under a missing key.
+    pub fn hides_newer_than(&self, version: MapOrder) -> bool {
+        matches!(self, Self::Locked(_, order) if *order > version)
+    }
+}
+
+/// Reads the identity and the backup of the disk at `path`, without recovering its store. `keys`
+/// are the cluster keys that may open the backup. Blocks.
 ///
 /// # Errors
 /// If the disk cannot be opened or holds no store. The message names the path.
-pub fn read(path: &Path) -> Result<DiskBackup, BackupError> {
+pub fn read(path: &Path, keys: &[Key]) -> Result<DiskBackup, BackupError> {
     let read = || {
         let disk = DiskFile::open_when_free(path)?;
         let (identity, layout) = read_superblock(&disk)?;
-        let state = read_newest(&disk, &layout, &identity);
+        let state = read_newest(&disk, &layout, &identity, keys);
         Ok(DiskBackup { path: path.to_owned(), identity, state })
     };
     read().map_err(|error| BackupError::Disk { path: path.to_owned(), error: Box::new(error) })
 }
 
 /// Reads the backup of a disk that is already open. Blocks.
-pub(super) fn read_open_disk(disk: &DiskFile) -> Result<Box<ClusterState>, BackupError> {
+pub(super) fn read_open_disk(
+    disk: &DiskFile,
+    keys: &[Key],
+) -> Result<Box<ClusterState>, BackupError> {
     let (identity, layout) = read_superblock(disk)?;
-    read_newest(disk, &layout, &identity)
+    read_newest(disk, &layout, &identity, keys)
 }
 
 fn read_superblock(disk: &DiskFile) -> Result<(Identity, Layout), BackupError> {
@@ -194,14 +231,24 @@ fn read_newest(
     disk: &DiskFile,
     layout: &Layout,
     identity: &Identity,
+    keys: &[Key],
 ) -> Result<Box<ClusterState>, BackupError> {
     if layout.map.cells == 0 {
         return Err(BackupError::NoRegion);
     }
     let mut best: Result<Box<ClusterState>, BackupError> = Err(BackupError::Empty);
-    for slot in 0..2 {
-        best = match (best, read_slot(disk, layout, slot, identity)) {
+    let slots = [0, 1].map(|slot| read_slot(disk, layout, slot, identity, keys));
+    for slot in slots {
+        best = match (best, slot) {
             (best, Ok(None)) => best,
+            // An older state must not be restored by mistake, for lack of the newest recovery file.
+            (Ok(best), Err(locked)) if locked.hides_newer_than(version_of(&best)) => Err(locked),
+            (Err(locked), Ok(Some(state))) if locked.hides_newer_than(version_of(&state)) => {
+                Err(locked)
+            }
+            (Err(locked), Err(BackupError::Locked(_, order))) if locked.hides_newer_than(order) => {
+                Err(locked)
+            }
             (Ok(best), Ok(Some(state))) if version_of(&best) >= version_of(&state) => Ok(best),
             (_, Ok(Some(state))) => Ok(state),
             (Ok(best), Err(_)) => Ok(best),
@@ -217,6 +264,7 @@ fn read_slot(
     layout: &Layout,
     slot: u64,
     identity: &Identity,
+    keys: &[Key],
 ) -> Result<Option<Box<ClusterState>>, BackupError> {
     let region = layout.map_slot(slot);
     let cell = read_at(disk, region.offset(), CELL_BYTES)?;
@@ -232,7 +280,15 @@ fn read_slot(
     if !header.matches_body(body, &identity.store_uuid) {
         return Ok(None);
     }
-    let state = ClusterState::decode(body).map_err(|error| BackupError::Decode(error.into()))?;
+    let state = match body.strip_prefix(SEALED_MAGIC).and_then(<[u8]>::split_first_chunk) {
+        Some((id, sealed)) => {
+            let locked = BackupError::Locked(Hex(*id), header.order);
+            let key = keys.iter().find(|key| key.id() == *id).ok_or(locked)?;
+            ClusterState::decode(&key.open(SEALED_MAGIC, sealed).ok_or(BackupError::Mismatch)?)
+        }
+        None => ClusterState::decode(body),
+    };
+    let state = state.map_err(|error| BackupError::Decode(error.into()))?;
     if state.cluster_id().0 != identity.cluster_id || version_of(&state) != header.order {
         return Err(BackupError::Mismatch);
     }

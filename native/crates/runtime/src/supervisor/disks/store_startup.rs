@@ -15,9 +15,11 @@ use shoal_meta::hex::Hex;
 use shoal_meta::local::DeletedVolumes;
 use shoal_meta::state::{Command, HeldLayers};
 use shoal_store::{
-    Budget, LayerState, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats, Store,
+    Budget, Identity, LayerState, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats,
+    Store,
 };
 use shoal_types::buffer::BufferPool;
+use shoal_types::cipher::Cipher;
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 
 use super::DiskEvent;
@@ -28,12 +30,12 @@ use super::registration::{
 use super::rollback_detection::LogMarks;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving};
 use super::{log_device, state_backup};
-use crate::disk::{DiskFile, probe_disk};
+use crate::disk::{DiskCipher, DiskFile, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Mailbox, Reactor, Sender, mailbox};
-use crate::supervisor::{Event, EventSender};
+use crate::supervisor::{Event, EventSender, Keyring};
 use crate::threads::store::{
     self as store_thread, DirectReads, PeerThrottle, StoreMessage, StoreParts, StoreThread,
 };
@@ -47,8 +49,8 @@ const RESYNC_WINDOW_BYTES: u32 = 4 << 20;
 /// What a store's thread needs to open and run the store.
 pub(super) struct StoreStartup {
     pub disk: DiskId,
-    pub cluster_id: [u8; 16],
     pub budget: Budget,
+    pub keys: Arc<Keyring>,
     pub log_marks: LogMarks,
     pub events: EventSender,
     pub book: Arc<AddressBook>,
@@ -120,7 +122,8 @@ impl StoreStartup {
                 return self.report_failed(format!("failed to create a mailbox: {error}"));
             }
         };
-        let recovered = match recover(disk, &path, self.cluster_id, self.budget, inbox.wake_fd()) {
+        let (store, cipher) = (&search.identity, search.cipher.clone());
+        let recovered = match recover(&path, store, cipher, self.budget, inbox.wake_fd()) {
             Ok(recovered) => recovered,
             Err(OpenError::Failed { reason, retry }) => return self.report_lost(reason, retry),
             Err(OpenError::Damaged { reason }) => {
@@ -161,7 +164,7 @@ impl StoreStartup {
                 return None;
             }
             Verdict::HasNewerState => {
-                match state_backup::read_open_disk(&file) {
+                match state_backup::read_open_disk(&file, &self.keys.all()) {
                     Ok(state) => self.events.post(RegistrationEvent::NewerState { disk, state }),
                     Err(error) => self.report_failed(error),
                 }
@@ -329,9 +332,9 @@ fn member_config(disk: DiskId) -> MemberConfig {
 
 /// Opens the disk at `path` and recovers its store, without writing to it.
 pub(super) fn recover(
-    disk: DiskId,
     path: &Path,
-    cluster_id: [u8; 16],
+    store: &Identity,
+    cipher: Option<Cipher>,
     budget: Budget,
     wake_fd: RawFd,
 ) -> Result<UnregisteredStore, OpenError> {
@@ -343,11 +346,18 @@ pub(super) fn recover(
     if let Some(log) = log_device::locate(&file).map_err(|error| transient(&error))? {
         log_device::attach(&mut file, &log).map_err(|error| transient(&error))?;
     }
+    if let Some(cipher) = cipher {
+        let layout = match probe_disk(&file).map_err(|error| transient(&error))? {
+            Probe::Shoal(found) => Some(found.layout),
+            _ => None,
+        };
+        file.cipher = Some(Arc::new(DiskCipher::new(cipher, store.store_uuid, layout.as_ref())));
+    }
     let mut reactor =
         Reactor::new(store_thread::RING_ENTRIES, wake_fd).map_err(|error| transient(&error))?;
     let params = Params {
-        cluster_id,
-        disk: Some(disk),
+        cluster_id: store.cluster_id,
+        disk: Some(store.disk),
         device_bytes: file.size,
         log_bytes: file.log.as_ref().map(|log| log.size),
         start_id: crate::os::random::number(),

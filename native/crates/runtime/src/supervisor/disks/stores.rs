@@ -17,6 +17,7 @@ use shoal_meta::hex::Hex;
 use shoal_meta::local::{self, StoreUpdate};
 use shoal_meta::state::{ClusterState, Command, DiskClass, Policy, Severity};
 use shoal_store::Budget;
+use shoal_types::cipher::Cipher;
 use shoal_types::{DiskId, PgView};
 use tracing::{info, warn};
 
@@ -29,6 +30,7 @@ use crate::net::{LinkMessage, StorePort};
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::supervisor::Context;
+use crate::supervisor::keys::MissingKey;
 use crate::threads::io::IoMessage;
 use crate::threads::store::{PeerThrottle, PolicyWidth, StoreMessage, ThrottleSettings};
 
@@ -152,16 +154,21 @@ impl Stores {
 
     /// Starts the thread that opens the store and then runs it.
     pub(super) fn start(&mut self, disk: DiskId) {
-        let cluster = self.context.meta.read(|state| (state.cluster_id(), state.incarnation()));
-        let Some((cluster_id, incarnation)) = cluster else { return };
-        let Some(search) = self.search_for(disk) else { return };
+        let incarnation = self.context.meta.read(|state| state.incarnation());
+        let Some(incarnation) = incarnation else { return };
         let Some(entry) = self.get_mut(disk) else { return };
         entry.begin_opening(incarnation);
+        if let Err(missing) = self.cipher_of(disk) {
+            return self.on_failed(disk, format!("it is encrypted, and {missing}"));
+        }
+        let Some(search) = self.search_for(disk) else {
+            return self.on_failed(disk, "the cluster state does not list it".to_owned());
+        };
         let others = self.running().filter(|(other, _)| *other != disk);
         let startup = StoreStartup {
             disk,
-            cluster_id: cluster_id.0,
             budget: self.budgets()[&disk],
+            keys: self.context.keys.clone(),
             log_marks: self.context.files.log_marks(),
             events: self.context.events.clone(),
             book: self.context.book.clone(),
@@ -190,7 +197,14 @@ impl Stores {
         let listed = self.context.files.disks().unwrap_or_default();
         let known_paths = listed.into_iter().map(|line| line.path).chain(registered).collect();
         let cache = self.scan_cache.clone();
-        Some(DiskSearch { identity: identity?, last_path, known_paths, cache })
+        let cipher = self.cipher_of(disk).ok()?;
+        Some(DiskSearch { identity: identity?, cipher, last_path, known_paths, cache })
+    }
+
+    /// Returns the cipher of the disk's store, or `None` if it is not encrypted.
+    pub(super) fn cipher_of(&self, disk: DiskId) -> Result<Option<Cipher>, MissingKey> {
+        let cipher = self.context.meta.read(|state| self.context.keys.disk_cipher(state, disk));
+        cipher.unwrap_or(Ok(None))
     }
 
     pub(super) fn on_moved(&mut self, disk: DiskId, path: PathBuf) {

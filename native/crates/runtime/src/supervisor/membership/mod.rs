@@ -345,7 +345,9 @@ impl Membership {
     /// # Errors
     /// If a file cannot be deleted. The credentials then stay in use.
     pub fn forget_cluster(&self) -> Result<(), ControlError> {
-        let deleted = self.context.files.forget_cluster();
+        let Context { keys, files, .. } = &*self.context;
+        let deleted = keys.ids().into_iter().try_for_each(|id| keys.delete(id));
+        let deleted = deleted.and_then(|()| files.forget_cluster());
         deleted.map_err(|error| ControlError::io("deleting the cluster's files", &error))?;
         self.context.trust.set_membership(None);
         self.context.meta.shared().set_final_state(None);

@@ -24,6 +24,7 @@ pub use status::Reporter;
 
 use super::errors::{meta_error, no_cluster};
 use super::gateways::requests as iscsi;
+use super::keys::requests as keys;
 use super::membership::StartupSync;
 use super::recovery::{from_disks, quorum_loss};
 use super::volumes::exports;
@@ -75,6 +76,12 @@ impl Supervisor {
             Request::GetStoreUsage(params, to) => self.peer_queries.stores(&params, to, &reporter),
             Request::CreateExport(params, to) => exports::create(context, &params, to),
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),
+            Request::SetKey(params, to) => keys::set(context, &params, to),
+            Request::ImportKey(params, to) => {
+                to.answer(keys::import(context, &params));
+                self.on_key_added();
+            }
+            Request::GenerateKey(_, to) => to.answer(keys::generate(context)),
             Request::SealSecrets(params, to) => to.answer(iscsi::seal(context, &params)),
             Request::GetTargetStatus(params, to) => {
                 self.peer_queries.target(params.volume, to, &reporter)

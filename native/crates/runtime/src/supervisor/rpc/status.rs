@@ -84,7 +84,15 @@ impl<'a> Reporter<'a> {
             let used = usage.into_iter().filter(|(_, blocks)| *blocks > 0);
             let layer_bytes = used.map(|(layer, blocks)| (layer, blocks * 4096)).collect();
             let (root_bytes, root_bytes_max) = (stats.root_bytes, stats.root_bytes_max);
-            Some((disk, reply::StoreUsage { layer_bytes, root_bytes, root_bytes_max }))
+            let usage = reply::StoreUsage {
+                layer_bytes,
+                root_bytes,
+                root_bytes_max,
+                reserved_bytes: stats.cells_reserved * 4096,
+                overcommitted_bytes: stats.cells_overcommitted * 4096,
+                reservations_index: self.disks.reservations_index(),
+            };
+            Some((disk, usage))
         };
         self.stores.iter().filter_map(usage).collect()
     }
@@ -272,6 +280,7 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         lost_index_pages: stats.lost_ranges,
         discarded_bytes: stats.discarded_bytes,
         queued_ops: stats.queued_ops,
+        mean_queue: report.mean_queue,
         commits: stats.commits,
         committed_bytes: stats.committed_bytes,
         folds: stats.folds,
@@ -286,6 +295,8 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         refused_no_space: stats.refused_no_space,
         writable_bytes: stats.blocks_writable * 4096,
         kept_free_bytes: stats.cells_kept_free * 4096,
+        reserved_bytes: stats.cells_reserved * 4096,
+        overcommitted_bytes: stats.cells_overcommitted * 4096,
         root_bytes: stats.root_bytes,
         root_bytes_max: stats.root_bytes_max,
         tables_full: u64::from(stats.tables_full),
@@ -353,6 +364,16 @@ fn store_metrics(out: &mut Exposition, disk: DiskId, report: &StoreReport) {
     out.add("shoal_store_read_median_seconds", "Median small-read latency.", &labels, read);
     out.add("shoal_store_write_median_seconds", "Median small-write latency.", &labels, write);
     let figures = [
+        (
+            "shoal_store_reserved_bytes",
+            "Space that thick volumes may still need.",
+            stats.cells_reserved * 4096,
+        ),
+        (
+            "shoal_store_overcommitted_bytes",
+            "Reserved space that is not free.",
+            stats.cells_overcommitted * 4096,
+        ),
         ("shoal_store_free_bytes", "Space for new blocks.", report.free_blocks * 4096),
         ("shoal_store_used_bytes", "Space used by blocks.", stats.blocks_stored * 4096),
         ("shoal_store_data_log_bytes", "Size of the data log.", stats.data_log_bytes),

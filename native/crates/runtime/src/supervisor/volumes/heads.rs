@@ -15,7 +15,7 @@ use shoal_engine::shared::{SharedTiming, SharedVolume};
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{
     Action, HeadEntry, HeadSequencer, HeadState, Input, PeerView, Purpose, SequencerTiming,
-    VolumeInput,
+    VolumeInput, keys_of,
 };
 use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
@@ -215,6 +215,24 @@ impl Heads {
         }
     }
 
+    /// Sends each head its keys again, because this peer has gained a cluster key.
+    pub fn send_all_keys(&self) {
+        for (volume, entry) in self.iter() {
+            entry.head_key().into_iter().for_each(|key| self.send_keys(volume, key));
+        }
+    }
+
+    /// Sends a head those of its keys that this peer can unwrap.
+    fn send_keys(&self, volume: VolumeId, key: HeadKey) {
+        let ciphers = self.context.meta.read(|state| {
+            let unwrap = |one| Some(self.context.keys.unwrap(state, one).ok()?.cipher());
+            keys_of(state, volume).iter().filter_map(unwrap).collect::<Vec<_>>()
+        });
+        if let Some(ciphers) = ciphers.filter(|all| !all.is_empty()) {
+            self.send(volume, VolumeMessage::Head { key, event: HeadEvent::Keys(ciphers) });
+        }
+    }
+
     /// Answers a head's request for the view of `pg` with a linearizable read. After a failure, the
     /// head repeats its request for as long as it needs the view.
     pub fn refresh_view(&self, volume: VolumeId, key: HeadKey, pg: PgId, refresh_id: u64) {
@@ -266,16 +284,23 @@ impl Heads {
         match action {
             Action::StartHead(key, config) => {
                 self.add_port(volume, key, NewRoute::Head(self.new_head(key, *config)));
+                self.send_keys(volume, key);
             }
             Action::StartForwarder(key) => self.start_forwarder(volume, key),
             Action::StartSharedHead { forwarder, key, config } => {
                 let head = self.new_head(key, *config);
                 self.send_shared(volume, forwarder, SharedMessage::AddHead(head));
+                self.send_keys(volume, key);
             }
             Action::DropSharedHead { forwarder, key } => {
                 self.send_shared(volume, forwarder, SharedMessage::DropHead(key));
             }
-            Action::Head(key, event) => self.send(volume, VolumeMessage::Head { key, event }),
+            Action::Head(key, event) => {
+                if matches!(event, HeadEvent::Chain { .. }) {
+                    self.send_keys(volume, key);
+                }
+                self.send(volume, VolumeMessage::Head { key, event });
+            }
             Action::Forwarder(key, event) => {
                 self.send_shared(volume, key, SharedMessage::Event(event));
             }

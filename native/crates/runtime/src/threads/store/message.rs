@@ -1,7 +1,7 @@
 //! The messages that a store thread receives from other threads, and the reports and notices that
 //! it sends to the supervisor.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
@@ -10,7 +10,7 @@ use shoal_engine::member::{JoinFailure, ResyncNeeded, VolumeChains};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
 use shoal_types::split::PgMapping;
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, StoreError, VolumeId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Reservation, StoreError, VolumeId};
 
 use super::join_clock::RunningJoin;
 use super::latency::Medians;
@@ -37,6 +37,10 @@ pub enum StoreMessage {
     Class(DiskClass),
     /// The store's new memory budget.
     Budget(Budget),
+    /// The space to hold back for thick volumes.
+    Reservations(Vec<Reservation>),
+    /// The weights of the volumes that do not have the default.
+    Weights(Arc<BTreeMap<VolumeId, u16>>),
     /// Grows the store into its enlarged disk. The answer follows once that is durable.
     Grow { device_bytes: u64, answer: SyncSender<Result<(), GrowError>> },
     /// Queues a scrub.
@@ -97,6 +101,8 @@ impl StoreMessage {
 pub struct StoreReport {
     pub stats: Stats,
     pub latency: Medians,
+    /// The mean number of unanswered client requests over the last ten minutes.
+    pub mean_queue: u64,
     pub free_blocks: u64,
     /// The number of stored blocks of each requested layer.
     pub usage: Vec<(LayerId, u64)>,

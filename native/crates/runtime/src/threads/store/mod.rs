@@ -10,12 +10,14 @@ mod held_writes;
 mod join_clock;
 mod latency;
 mod lost_blocks;
+mod mean_queue;
 mod message;
 mod open;
 mod resync_source_throttle;
 mod resync_throttle;
 mod resync_window;
 mod routes;
+mod scheduler;
 mod scrubs;
 mod slow_disk_detector;
 mod slow_ssd_detector;
@@ -41,12 +43,14 @@ use join_clock::JoinClock;
 pub(crate) use join_clock::RunningJoin;
 use latency::Latency;
 use lost_blocks::LostBlockWatcher;
+use mean_queue::MeanQueue;
 pub(crate) use message::{StoreMessage, StoreNotice, StoreReport};
 pub use open::{RING_ENTRIES, begin, format, recover};
 use resync_source_throttle::SourceThrottle;
 pub(crate) use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
 use resync_throttle::{PendingRequest, ResyncThrottle};
 use routes::{Route, Routes};
+use scheduler::Scheduler;
 use scrubs::Scrubs;
 pub(crate) use scrubs::{ScrubRequest, ScrubResult, scrub_interval_ms};
 use slow_ssd_detector::SlowSsdDetector;
@@ -76,6 +80,7 @@ pub(crate) struct StoreThread {
     conns: PeerConns,
     links: Links,
     routes: Routes,
+    scheduler: Scheduler,
     direct_reads: DirectReads,
     busy_poll: BusyPoll,
     notices: NoticeSink,
@@ -91,6 +96,7 @@ pub(crate) struct StoreThread {
     damage_reported_us: u64,
     held: HeldWrites,
     latency: Latency,
+    queue: MeanQueue,
     throttle: ResyncThrottle,
     source_throttle: SourceThrottle,
     slow_ssd: Option<SlowSsdDetector>,
@@ -141,6 +147,7 @@ impl StoreThread {
             conns: PeerConns::new(),
             links: parts.links,
             routes: Routes::default(),
+            scheduler: Scheduler::default(),
             direct_reads: parts.direct_reads,
             busy_poll: BusyPoll::new(parts.poll_us),
             notices: parts.notices,
@@ -154,6 +161,7 @@ impl StoreThread {
             damage_reported_us: 0,
             held: HeldWrites::default(),
             latency: Latency::default(),
+            queue: MeanQueue::default(),
             throttle: ResyncThrottle::new(parts.disk, parts.peer_throttle),
             source_throttle: SourceThrottle::default(),
             slow_ssd: None,
@@ -221,6 +229,7 @@ impl StoreThread {
             .chain(self.devices.iter().filter_map(DeviceHealth::due_us))
             .chain(self.verification.due_us())
             .chain(self.held.due_us())
+            .chain(self.scheduler.due_us())
             .chain(self.throttle.due_us(self.member.copying_bytes()))
             .chain(self.source_throttle.due_us())
             .chain(self.discards.due_us(self.now_us))
@@ -331,6 +340,8 @@ impl StoreThread {
             StoreMessage::Throttle(settings) => self.throttle.set(settings),
             StoreMessage::Class(class) => self.set_class(class),
             StoreMessage::Budget(budget) => self.set_budget(budget),
+            StoreMessage::Reservations(all) => self.store.set_reservations(&all),
+            StoreMessage::Weights(weights) => self.scheduler.set_weights(weights),
             StoreMessage::Split(mapping) => self.member_events.push(MemberEvent::Split(mapping)),
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
@@ -409,6 +420,7 @@ impl StoreThread {
             self.take_conn_events();
             self.take_link_events();
             self.serve_resync_reads();
+            self.serve_scheduled();
             let before = self.member_events.len();
             self.run_member();
             let moved = self.run_store();
@@ -454,8 +466,18 @@ impl StoreThread {
             self.note_client(request.is_read());
             self.routes.mark_client_io(to);
             self.busy_poll.on_started(self.now_us);
+            self.queue.on_request(self.now_us);
         }
-        self.member_events.push(MemberEvent::Request { to, request });
+        if let Some(request) = self.scheduler.submit(to, request, self.now_us) {
+            self.member_events.push(MemberEvent::Request { to, request });
+        }
+    }
+
+    /// Passes the requests whose turn has come to the member.
+    fn serve_scheduled(&mut self) {
+        while let Some((to, request)) = self.scheduler.pop(self.now_us) {
+            self.member_events.push(MemberEvent::Request { to, request });
+        }
     }
 
     /// Makes resyncs and scrubs yield to a client's request.
@@ -550,6 +572,8 @@ impl StoreThread {
         let Some(reply) = self.source_throttle.on_completed(to, reply, self.now_us) else { return };
         if self.routes.is_client_io(to) {
             self.busy_poll.on_finished(self.now_us);
+            self.queue.on_reply(self.now_us);
+            self.scheduler.on_completed(to, self.now_us);
         }
         match self.routes.take(to) {
             Route::Local { port, owner, request_id } => {
@@ -633,6 +657,7 @@ impl StoreThread {
         StoreReport {
             stats: self.store.stats(),
             latency: self.latency.medians(clock::now_us()),
+            mean_queue: self.queue.get(self.now_us),
             free_blocks: self.store.free_blocks_soft(),
             usage: self.store.layer_usages(layers),
             joins: self.join_clock.running(self.member.progress(), clock::now_ms()),

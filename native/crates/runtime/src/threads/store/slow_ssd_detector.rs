@@ -185,11 +185,17 @@ mod tests {
     }
 
     fn read() -> DiskOp {
-        DiskOp::Read { id: IoId(0), buffer: AlignedBuf::with_capacity(0), length: 4096 }
+        DiskOp::Read {
+            id: IoId(0),
+            buffer: AlignedBuf::with_capacity(0),
+            length: 4096,
+            cipher: None,
+        }
     }
 
     fn write(length: usize) -> DiskOp {
         DiskOp::Write {
+            ciphertext: None,
             id: IoId(0),
             offset: 0,
             bufs: Vec::new(),

@@ -60,6 +60,9 @@ impl DirectReads {
         }
         // SAFETY: the kernel has filled this many bytes.
         unsafe { buffer.set_len(read.cells.bytes()) };
+        if let Some(cipher) = &read.file.cipher {
+            cipher.decrypt(read.cells.offset(), &mut buffer);
+        }
         let LocalRequest { owner, request_id, .. } = local;
         let reply = read.finish(buffer.freeze());
         (disk, reply.map(|reply| LocalReply { owner, request_id, reply }).ok_or(local))

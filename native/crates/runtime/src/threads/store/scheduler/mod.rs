@@ -1,0 +1,215 @@
+//! Shares a disk among the volumes that use it (docs/internals/fair-sharing.md).
+//!
+//! The store serves requests in order, so a light volume waits for everything that a busy one has
+//! submitted. While several volumes are active, [`Scheduler`] therefore lets only a [`Window`] of work
+//! into the store, and queues the rest by volume. A volume with nothing in the store never waits. The
+//! others are served by start-time fair queueing (Goyal et al., SIGCOMM 1996), each in its own order.
+
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use shoal_engine::member::ReplyTo;
+use shoal_types::chain::{ChainQuery, ChainRequest};
+use shoal_types::fast_hash::FastMap;
+use shoal_types::{Body, Request, VolumeId, WriteOrigin};
+
+use window::Window;
+
+/// The weight of a volume that has none.
+const DEFAULT_WEIGHT: u16 = 100;
+/// The cost of a request beside its data, in blocks.
+const REQUEST_COST: u64 = 4;
+/// A merge or a flatten is charged this multiple of its cost.
+const SWEEP_FACTOR: u64 = 4;
+/// A volume counts as active for this long after a request.
+const ACTIVE_US: u64 = 100_000;
+/// A request leaves the window after this long without a reply. It may be waiting for a later one.
+const OVERDUE_US: u64 = 100_000;
+
+#[derive(Default)]
+pub(super) struct Scheduler {
+    weights: Arc<BTreeMap<VolumeId, u16>>,
+    /// The volume of the previous request, and when it arrived.
+    last: (VolumeId, u64),
+    /// Until then, several volumes count as active.
+    contended_until_us: u64,
+    /// The volumes that have requests queued or in the window.
+    flows: FastMap<VolumeId, Flow>,
+    /// Those with a queue, by whether they have a request in the window, and then by their start tag.
+    backlog: BTreeSet<Turn>,
+    /// The start tag of the queued request that was admitted last.
+    virtual_time: u64,
+    /// The requests in the window, by their reply token, and the sum of their costs.
+    running: FastMap<u64, Running>,
+    running_cost: u64,
+    next_scan_us: u64,
+    window: Window,
+}
+
+type Turn = (bool, u64, VolumeId);
+
+#[derive(Default)]
+struct Flow {
+    queue: VecDeque<(ReplyTo, Request)>,
+    running: u32,
+    /// The virtual time at which the next request starts.
+    tag: u64,
+}
+
+impl Flow {
+    fn turn(&self, volume: VolumeId) -> Option<Turn> {
+        (!self.queue.is_empty()).then_some((self.running > 0, self.tag, volume))
+    }
+}
+
+struct Running {
+    volume: VolumeId,
+    cost: u64,
+    admitted_us: u64,
+}
+
+impl Scheduler {
+    pub fn set_weights(&mut self, weights: Arc<BTreeMap<VolumeId, u16>>) {
+        self.weights = weights;
+    }
+
+    /// Returns the request if it may go to the store now. Otherwise [`Self::pop`] returns it later.
+    pub fn submit(&mut self, to: ReplyTo, request: Request, now_us: u64) -> Option<Request> {
+        let Some(volume) = request.volume() else { return Some(request) };
+        let cost = cost_of(&request);
+        if cost > 0 {
+            let (last_volume, last_us) = std::mem::replace(&mut self.last, (volume, now_us));
+            if last_volume != volume && last_us > 0 && now_us < last_us + ACTIVE_US {
+                self.contended_until_us = now_us + ACTIVE_US;
+            }
+        }
+        if self.backlog.is_empty() && now_us >= self.contended_until_us {
+            return Some(request);
+        }
+        let (is_queued, is_running) = self
+            .flows
+            .get(&volume)
+            .map_or((false, false), |f| (!f.queue.is_empty(), f.running > 0));
+        let has_room = self.backlog.is_empty() && self.running_cost + cost <= self.window.size();
+        if !is_queued && (cost == 0 || !is_running || has_room) {
+            self.admit(to, volume, &request, now_us);
+            return Some(request);
+        }
+        let now = self.virtual_time;
+        self.change(volume, |flow| {
+            flow.tag = flow.tag.max(now);
+            flow.queue.push_back((to, request));
+        });
+        None
+    }
+
+    /// Returns the next queued request, if it may go to the store now.
+    pub fn pop(&mut self, now_us: u64) -> Option<(ReplyTo, Request)> {
+        self.backlog.first()?;
+        self.release_overdue(now_us);
+        let &(is_running, tag, volume) = self.backlog.first()?;
+        let cost = cost_of(&self.flows[&volume].queue[0].1);
+        let is_full = self.running_cost + cost > self.window.size();
+        if is_full && is_running && cost > 0 && now_us < self.contended_until_us {
+            self.window.on_full();
+            return None;
+        }
+        if is_running {
+            self.virtual_time = self.virtual_time.max(tag);
+        }
+        // The flow is kept until the request is admitted, so that it keeps its tag.
+        let (to, request) = self.change(volume, |flow| {
+            flow.running += 1;
+            flow.queue.pop_front().expect("a flow in the backlog has a queue")
+        });
+        self.admit(to, volume, &request, now_us);
+        self.change(volume, |flow| flow.running -= 1);
+        Some((to, request))
+    }
+
+    /// Records the reply to a read or a write.
+    pub fn on_completed(&mut self, to: ReplyTo, now_us: u64) {
+        if !self.running.is_empty()
+            && let Some(running) = self.running.remove(&to.0)
+        {
+            self.window.on_completed(now_us - running.admitted_us, running.cost, now_us);
+            self.release(&running);
+        }
+    }
+
+    /// Returns when to call [`Self::pop`], even if no request has completed.
+    pub fn due_us(&self) -> Option<u64> {
+        (!self.backlog.is_empty()).then(|| self.next_scan_us.min(self.contended_until_us))
+    }
+
+    fn admit(&mut self, to: ReplyTo, volume: VolumeId, request: &Request, now_us: u64) {
+        let cost = cost_of(request);
+        if cost == 0 {
+            return;
+        }
+        let weight = self.weights.get(&volume).copied().unwrap_or(DEFAULT_WEIGHT);
+        let charged = if is_sweep(request) { cost * SWEEP_FACTOR } else { cost };
+        let (now, has_rivals) = (self.virtual_time, !self.backlog.is_empty());
+        self.change(volume, |flow| {
+            // What a volume has used while no other one waited is not held against it.
+            let start = if has_rivals || !flow.queue.is_empty() { flow.tag.max(now) } else { now };
+            flow.tag = start + (charged << 10) / u64::from(weight);
+            flow.running += 1;
+        });
+        self.running_cost += cost;
+        self.running.insert(to.0, Running { volume, cost, admitted_us: now_us });
+    }
+
+    fn release(&mut self, running: &Running) {
+        self.running_cost -= running.cost;
+        self.change(running.volume, |flow| flow.running -= 1);
+    }
+
+    fn release_overdue(&mut self, now_us: u64) {
+        if now_us >= self.next_scan_us {
+            self.next_scan_us = now_us + OVERDUE_US / 2;
+            let overdue = self.running.extract_if(|_, one| now_us >= one.admitted_us + OVERDUE_US);
+            overdue.collect::<Vec<_>>().iter().for_each(|(_, running)| self.release(running));
+        }
+    }
+
+    /// Changes a flow, and keeps the backlog in step with it.
+    fn change<R>(&mut self, volume: VolumeId, change: impl FnOnce(&mut Flow) -> R) -> R {
+        let flow = self.flows.entry(volume).or_default();
+        let before = flow.turn(volume);
+        let result = change(flow);
+        let after = flow.turn(volume);
+        if before != after {
+            before.iter().for_each(|turn| _ = self.backlog.remove(turn));
+            self.backlog.extend(after);
+        }
+        if flow.running == 0 && flow.queue.is_empty() {
+            self.flows.remove(&volume);
+        }
+        result
+    }
+}
+
+/// Returns the cost of a read or a write in blocks, and 0 for any other request.
+fn cost_of(request: &Request) -> u64 {
+    let blocks = match request {
+        Request::Write(write) => write.body.data_blocks(),
+        Request::WriteShard(write) => write.body.as_ref().map_or(0, Body::data_blocks),
+        Request::Read { blocks, .. }
+        | Request::Chain(ChainRequest { query: ChainQuery::Read { blocks, .. }, .. }) => *blocks,
+        _ => return 0,
+    };
+    REQUEST_COST + u64::from(blocks)
+}
+
+fn is_sweep(request: &Request) -> bool {
+    match request {
+        Request::Write(write) => write.origin != WriteOrigin::Client,
+        Request::WriteShard(write) => write.origin != WriteOrigin::Client,
+        _ => false,
+    }
+}

@@ -1,0 +1,88 @@
+//! Runs the scheduler before a modelled disk that serves requests in order, at a fixed rate.
+
+use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId};
+
+use super::*;
+
+/// The time that the disk needs for one unit of cost.
+const UNIT_US: u64 = 10;
+
+fn read(volume: u64, block: u64, blocks: u32) -> Request {
+    let (pg, head_epoch, pg_epoch) = (PgId::new(1, 0), HeadEpoch(1), PgEpoch(1));
+    let (volume, layer) = (VolumeId(volume), LayerId(1));
+    Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
+}
+
+/// Runs clients, each given as (depth, blocks per request, weight), for two seconds. Returns the number
+/// of requests that each has completed, and checks that they arrived in order.
+fn run(clients: &[(u32, u32, u16)]) -> Vec<u64> {
+    let mut scheduler = Scheduler::default();
+    let weights = (0..).map(VolumeId).zip(clients.iter().map(|client| client.2));
+    scheduler.set_weights(Arc::new(weights.collect()));
+    let (mut sent, mut done) = (vec![0; clients.len()], vec![0; clients.len()]);
+    let (mut disk, mut token, mut now_us) = (VecDeque::new(), 0, 1);
+    while now_us < 2_000_000 {
+        for (index, (depth, blocks, _)) in clients.iter().enumerate() {
+            while sent[index] < done[index] + u64::from(*depth) {
+                token += 1;
+                let (to, request) = (ReplyTo(token), read(index as u64, sent[index], *blocks));
+                disk.extend(scheduler.submit(to, request, now_us).map(|request| (to, request)));
+                sent[index] += 1;
+            }
+        }
+        disk.extend(std::iter::from_fn(|| scheduler.pop(now_us)));
+        let (to, request) = disk.pop_front().expect("the disk is never idle");
+        let Request::Read { volume, block, .. } = request else { unreachable!() };
+        assert_eq!(block, done[volume.0 as usize], "a volume keeps its order");
+        done[volume.0 as usize] += 1;
+        now_us += cost_of(&request) * UNIT_US;
+        scheduler.on_completed(to, now_us);
+    }
+    done
+}
+
+#[test]
+fn a_volume_that_is_alone_is_never_queued() {
+    let mut scheduler = Scheduler::default();
+    for at in 1..1_000 {
+        assert!(scheduler.submit(ReplyTo(at), read(1, at, 256), at).is_some());
+    }
+    assert!(scheduler.running.is_empty() && scheduler.due_us().is_none());
+}
+
+#[test]
+fn a_light_volume_does_not_wait_for_the_queue_of_a_busy_one() {
+    // In arrival order, the light volume would complete one request for 128 of the other.
+    let [light, busy] = run(&[(1, 1, 100), (128, 1, 100)])[..] else { unreachable!() };
+    assert!(light * 48 > busy && busy > light, "{light} and {busy}");
+    let [light, busy] = run(&[(1, 1, 100), (32, 256, 100)])[..] else { unreachable!() };
+    assert!(light * 2 > busy, "{light} and {busy}");
+}
+
+#[test]
+fn busy_volumes_share_by_weight_whatever_their_depth() {
+    for (weight, depth) in [(100, 32), (300, 32), (300, 512), (25, 512)] {
+        let [one, other] = run(&[(depth, 1, weight), (128, 1, 100)])[..] else { unreachable!() };
+        let ratio = one as f64 / other as f64 / (f64::from(weight) / 100.0);
+        assert!((0.8..1.2).contains(&ratio), "weight {weight}: {one} and {other}");
+    }
+}
+
+#[test]
+fn requests_without_a_reply_do_not_block_later_ones() {
+    let mut scheduler = Scheduler::default();
+    scheduler.submit(ReplyTo(0), read(2, 0, 1), 1);
+    assert!(scheduler.submit(ReplyTo(1), read(1, 0, 256), 2).is_some());
+    assert!(scheduler.submit(ReplyTo(2), read(1, 1, 256), 2).is_none());
+    let settle = Request::Settle { volume: VolumeId(1), head_epoch: HeadEpoch(1), pgs: vec![] };
+    assert!(scheduler.submit(ReplyTo(3), settle, 2).is_none(), "it stays behind the read");
+    let mut order = Vec::new();
+    while let Some(now_us) = scheduler.due_us() {
+        assert!(now_us < 10 * OVERDUE_US);
+        // The other volume stays active.
+        scheduler.submit(ReplyTo(100 + now_us), read(2, 0, 1), now_us.max(3));
+        scheduler.on_completed(ReplyTo(100 + now_us), now_us.max(3));
+        order.extend(std::iter::from_fn(|| scheduler.pop(now_us.max(3))).map(|(to, _)| to.0));
+    }
+    assert_eq!(order.iter().filter(|to| **to < 100).collect::<Vec<_>>(), [&2, &3]);
+}

@@ -1,0 +1,84 @@
+//! Sizes the amount of work that may be in a store while several volumes share it.
+//!
+//! The window grows while the mean latency of its requests is below a target, and shrinks above it. A
+//! slow disk cannot meet a fixed target, so that rises to a multiple of the latency of a minimal window,
+//! which is measured again from time to time, as in BBR (Cardwell et al., ACM Queue 14(5), 2016).
+
+/// The latency that a request may have in the store, unless the disk is too slow for it.
+const TARGET_US: u64 = 1_500;
+/// The target is at least this percentage of the latency of a minimal window.
+const FLOOR_PERCENT: u64 = 150;
+/// The smallest window holds eight requests of one block, which can still share a commit.
+const SIZE_MIN: u64 = 40;
+const SIZE_MAX: u64 = 1 << 16;
+/// The size is adjusted after this time and this many replies.
+const PERIOD_US: u64 = 10_000;
+const SAMPLES_MIN: u64 = 8;
+/// The number of periods after which the lowest latency is measured again.
+const PERIODS_PER_PROBE: u64 = 500;
+
+pub(super) struct Window {
+    /// In the scheduler's unit of cost.
+    size: u64,
+    /// The lowest mean latency since the last probe.
+    floor_us: u64,
+    periods: u64,
+    period: Period,
+}
+
+#[derive(Default)]
+struct Period {
+    end_us: u64,
+    replies: u64,
+    /// The sums of the costs, and of the latencies times the costs.
+    cost: u64,
+    weighted_us: u64,
+    was_full: bool,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { size: SIZE_MIN, floor_us: u64::MAX, periods: 0, period: Period::default() }
+    }
+}
+
+impl Window {
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Records that a request has to wait for room.
+    pub fn on_full(&mut self) {
+        self.period.was_full = true;
+    }
+
+    pub fn on_completed(&mut self, latency_us: u64, cost: u64, now_us: u64) {
+        let period = &mut self.period;
+        period.replies += 1;
+        period.cost += cost;
+        period.weighted_us += latency_us * cost;
+        if now_us >= period.end_us && period.replies >= SAMPLES_MIN {
+            let next = Period { end_us: now_us + PERIOD_US, ..Period::default() };
+            let ended = std::mem::replace(period, next);
+            if ended.was_full {
+                self.adjust(ended.weighted_us / ended.cost);
+            }
+        }
+    }
+
+    fn adjust(&mut self, mean_us: u64) {
+        self.periods += 1;
+        if self.periods == PERIODS_PER_PROBE {
+            *self = Self { period: std::mem::take(&mut self.period), ..Self::default() };
+            return;
+        }
+        self.floor_us = self.floor_us.min(mean_us);
+        let target_us = TARGET_US.max(self.floor_us * FLOOR_PERCENT / 100);
+        let size = match mean_us {
+            _ if mean_us * 2 < target_us => self.size * 2,
+            _ if mean_us < target_us => self.size + self.size / 8,
+            _ => self.size - self.size / 8,
+        };
+        self.size = size.clamp(SIZE_MIN, SIZE_MAX);
+    }
+}
