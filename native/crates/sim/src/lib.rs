@@ -26,8 +26,8 @@ use shoal_engine::{cover, mutants};
 
 pub use cluster::Counts;
 pub use plan::{
-    FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
-    FIRST_SPLIT_SEED,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
+    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
 };
 
 /// The result of simulating one seed.

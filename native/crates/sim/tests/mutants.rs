@@ -183,6 +183,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::BlockGivenUpAtOnce,
     Mutant::BlockGivenUpWhileDegraded,
     Mutant::SplitNotAdopted,
+    Mutant::SnapshotWithoutReservation,
 ];
 
 #[test]

@@ -63,6 +63,7 @@ impl SimCluster {
             timing: HeadTiming {
                 report_after_us: 400_000,
                 read_retry_us: 150_000,
+                loaded_us: u64::MAX,
                 ..HeadTiming::default()
             },
         };
@@ -153,6 +154,7 @@ impl SimCluster {
         let Some(command) = self.on_shared_head_command(id, command) else { return };
         match command {
             HeadCommand::Send { disk, request_id, request } => {
+                self.check_ciphertext(&request);
                 self.send_request(Requester::Head(id), disk, request_id, request);
             }
             HeadCommand::Complete { op_id, result, .. } if self.is_snapshot_read(op_id) => {

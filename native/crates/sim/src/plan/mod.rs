@@ -3,6 +3,7 @@
 //! calls [`Plan::from_seed`].
 
 mod erasure;
+mod keys;
 mod recovery;
 mod scenario;
 mod shared;
@@ -13,6 +14,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
 pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
+pub use keys::FIRST_KEY_SEED;
 pub use recovery::FIRST_RECOVERY_SEED;
 use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
@@ -87,6 +89,8 @@ pub struct Plan {
     pub reviews_recoveries: bool,
     /// Relative weight of the operator's splits of PGs among the faults.
     pub split_weight: u64,
+    /// Whether most volumes are encrypted, and reads avoid loaded replicas.
+    pub has_keys: bool,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -133,6 +137,9 @@ impl Plan {
         }
         if (FIRST_SPLIT_SEED..FIRST_SPLIT_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_splits(seed);
+        }
+        if (FIRST_KEY_SEED..FIRST_KEY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_keys(seed);
         }
         Self::without_snapshots(seed)
     }
@@ -261,6 +268,7 @@ impl Plan {
             shared: None,
             reviews_recoveries: false,
             split_weight: 0,
+            has_keys: false,
             layout: None,
             second_policy: None,
         }

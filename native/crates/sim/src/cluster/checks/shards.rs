@@ -57,7 +57,7 @@ impl SimCluster {
             let found = own
                 .cloned()
                 .or_else(|| layout.decode(&shards, shard))
-                .map(|state| held_value(&state, sector));
+                .map(|state| self.stored_value((volume, layer), &state, sector));
             if found.is_some_and(|found| found != Some(value)) {
                 return self.fail(format!("volume {volume} sector {sector} was acknowledged as {value}, but its row holds {found:?}"));
             }

@@ -95,7 +95,9 @@ impl SimCluster {
                 }
                 let Some(image) = state.store.durable() else { continue };
                 let entry = image.find((pg, layer, block));
-                let held = entry.map(|e| (e.version.head_epoch, held_value(&e.state, sector)));
+                let held = entry.map(|e| {
+                    (e.version.head_epoch, self.stored_value((volume, layer), &e.state, sector))
+                });
                 // A later write may already have overwritten one block of a multi-block request.
                 let single = from / SECTORS == (from + count - 1) / SECTORS;
                 let later = |held: u64| !single && (held > value || held == 0);

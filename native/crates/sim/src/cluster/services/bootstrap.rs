@@ -46,6 +46,10 @@ impl SimCluster {
         let Plan { layout, replicas: width, min_in_sync, second_policy, .. } = self.plan;
         self.create_policy(PolicyId(1), PolicyPlan { layout, width, min_in_sync });
         second_policy.into_iter().for_each(|second| self.create_policy(PolicyId(2), second));
+        if self.plan.has_keys {
+            let command = self.new_cluster_key(0);
+            self.settle_command(command);
+        }
         for _ in 0..self.plan.volumes {
             let before = self.committed.volumes.len();
             self.propose_volume();
@@ -175,5 +179,6 @@ pub fn new_disk(peer: u64, disk: DiskId) -> NewDisk {
         class: DiskClass::Ssd,
         weight: 1,
         reserve_bytes: 0,
+        key: None,
     }
 }

@@ -12,6 +12,7 @@ mod control_plane;
 mod data_process;
 mod event;
 mod faults;
+mod keys;
 mod liveness;
 mod operator;
 mod recovery;
@@ -86,6 +87,7 @@ pub struct Services {
     shared: shared::Shared,
     time_origin: time::TimeOrigin,
     liveness: liveness::Liveness,
+    keys: keys::Keys,
 }
 
 /// The ID of every simulated cluster.
@@ -137,6 +139,7 @@ impl Services {
             shared: shared::Shared::default(),
             time_origin: time::TimeOrigin::default(),
             liveness: Default::default(),
+            keys: Default::default(),
         }
     }
 

@@ -223,6 +223,9 @@ impl SimCluster {
     fn send_to_local_head(&mut self, peer: u64, volume: VolumeId, key: HeadKey, event: HeadEvent) {
         let heads = self.local_heads(peer);
         if let Some(id) = heads.id_of(key) {
+            if let HeadEvent::Chain { chain, .. } = &event {
+                self.on_chain_sent(peer, id, volume, chain);
+            }
             return self.head_event(id, event);
         }
         let Some(mut head) = heads.waiting.remove(&key) else { return };
@@ -250,8 +253,17 @@ impl SimCluster {
         if let Some(forwarder) = forwarder {
             self.set_shared_head(peer, forwarder, Some(id));
         }
-        let timing =
-            HeadTiming { report_after_us: 400_000, read_retry_us: 150_000, ..config.timing };
+        let newest = events.iter().rev().find_map(|event| match event {
+            HeadEvent::Chain { chain, .. } => Some(&**chain),
+            _ => None,
+        });
+        self.on_chain_sent(peer, id, config.volume, newest.unwrap_or(&config.chain));
+        let timing = HeadTiming {
+            report_after_us: 400_000,
+            read_retry_us: 150_000,
+            loaded_us: if self.plan.has_keys { config.timing.loaded_us } else { u64::MAX },
+            ..config.timing
+        };
         let config = HeadConfig { local_disks: self.plan.disks_of(peer), timing, ..*config };
         let used = self.used_blocks(config.size_bytes);
         let valid_until_us = self.process(peer).lease_until_ms * 1000;

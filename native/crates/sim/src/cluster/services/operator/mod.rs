@@ -31,6 +31,7 @@ impl SimCluster {
         self.advance_recovery();
         self.admit_next_peer();
         self.operate_snapshots();
+        self.operate_keys();
         for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
             let Some(status) = self.observe_volume(volume) else { continue };
             if self.services().to_delete.contains(&volume) {
@@ -190,6 +191,7 @@ impl SimCluster {
             policy,
             labels: [].into(),
             shared: false,
+            key: self.new_volume_key(80),
         };
         self.propose(peer, command, Continuation::Nothing);
     }

@@ -97,7 +97,7 @@ impl SimCluster {
             let before =
                 self.committed.placements.insert(volume.id, (volume.policy, volume.lineage));
             if before.is_some_and(|(_, lineage)| lineage != volume.lineage)
-                && self.plan.second_policy.is_some()
+                && (self.plan.second_policy.is_some() || self.plan.has_keys)
             {
                 *self.counts.faults.entry("conversion").or_default() += 1;
             }

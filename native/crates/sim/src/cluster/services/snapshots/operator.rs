@@ -3,7 +3,7 @@
 
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{
-    CancellableTask, ClusterState, Command, NewSnapshot, PausableTask, Via, Volume,
+    CancellableTask, CloneOptions, ClusterState, Command, NewSnapshot, PausableTask, Via, Volume,
 };
 use shoal_types::{PolicyId, SnapshotId, VolumeId};
 
@@ -60,6 +60,11 @@ impl SimCluster {
             && self.rng.percent(30)
         {
             return self.propose_anywhere(Command::ConvertVolume { volume, policy });
+        }
+        // A recovery that misses a new key makes the volume unreadable (rule K8).
+        let may_rekey = self.plan.scenario.weights.lost_voters == 0;
+        if let Some(key) = self.new_volume_key(if may_rekey { 20 } else { 0 }) {
+            return self.propose_anywhere(Command::RekeyVolume { volume, key });
         }
         let own = self.snapshots_where(|taken| taken.timeline.0 == volume);
         let is_full = own.len() >= plan.snapshots_max;
@@ -173,13 +178,14 @@ impl SimCluster {
             return;
         }
         let (names, policy, labels) = (vec![self.fresh_name("c")], self.random_policy(), [].into());
+        let options = CloneOptions { key: self.new_volume_key(50), ..CloneOptions::default() };
         self.propose_anywhere(Command::CloneSnapshot {
             volume,
             snapshot,
             names,
             policy,
             labels,
-            options: Default::default(),
+            options,
         });
     }
 

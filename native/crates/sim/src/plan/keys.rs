@@ -1,0 +1,15 @@
+//! The plans of the seeds with encrypted volumes. Each is the plan of a seed that splits PGs, and so
+//! meets all faults of the metadata services.
+
+use super::{FIRST_SPLIT_SEED, Plan};
+
+/// The 10^9 seeds from this one on encrypt volumes, and rotate their keys.
+pub const FIRST_KEY_SEED: u64 = 9_000_000_000;
+
+impl Plan {
+    pub(super) fn with_keys(seed: u64) -> Self {
+        // The upper half of the split seeds, which campaigns of that range do not reach.
+        let base = FIRST_SPLIT_SEED + 500_000_000 + (seed - FIRST_KEY_SEED) % 500_000_000;
+        Self { has_keys: true, ..Self::with_splits(base) }
+    }
+}
