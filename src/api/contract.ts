@@ -15,6 +15,7 @@ import { doctorRoutes } from './routes/doctor.ts'
 import { historyRoutes } from './routes/history.ts'
 import { ioLimitRoutes } from './routes/io-limits.ts'
 import { iscsiRoutes } from './routes/iscsi.ts'
+import { keyRoutes } from './routes/keys.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
@@ -41,6 +42,7 @@ export const routes = {
   ...volumeRoutes,
   ...recycleBinRoutes,
   ...ioLimitRoutes,
+  ...keyRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
   ...mirrorRoutes,

@@ -5,6 +5,7 @@ import type { Socket } from 'node:net'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
 import type { StatusView } from '../cluster/health/status.ts'
 import type { History } from '../cluster/history.ts'
+import type { Keys } from '../cluster/keys.ts'
 import type { ClusterTime } from '../cluster/membership/cluster-time.ts'
 import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
@@ -56,6 +57,7 @@ export interface Services {
   cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp' | 'state'>
   membership: Membership
   time: ClusterTime
+  keys: Keys
   peers: Peers
   disks: Disks
   diskHealth: DiskHealthMonitor

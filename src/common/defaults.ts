@@ -12,6 +12,8 @@ export const defaults = {
   copies: 3,
   failureDomain: 'peer',
   blockSize: 512,
+  /** The share of a busy disk that a volume gets. The store's scheduler has the same value. */
+  weight: 100,
   via: 'auto',
   queues: 0,
   bench: { rw: 'randread', blockSize: '4KiB', depth: 1, runtime: '10s' },

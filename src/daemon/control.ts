@@ -27,7 +27,7 @@ import type { RemoteApi } from '../remote/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { flushAll, unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
-import { buildServices, readSpaces, readStoreStates } from './api/services.ts'
+import { buildServices, readQueues, readSpaces, readStoreStates } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
@@ -268,6 +268,7 @@ export class Control {
       },
       intervalMs: config['reconcile.interval'],
       spaces: () => readSpaces(cluster, this.peer),
+      queues: () => readQueues(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
       local: async () => {
         this.#grower?.wake()

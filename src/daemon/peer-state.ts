@@ -118,6 +118,18 @@ export class PeerState {
       for (const disk of digest.disks) if (disk.backup_outgrown) yield disk.id
   }
 
+  /** Yields the ID of each remote disk on which thick volumes have reserved more than is free. */
+  *remoteOvercommitted(): Iterable<number> {
+    for (const digest of this.#digests.values())
+      for (const disk of digest.disks) if (disk.overcommitted) yield disk.id
+  }
+
+  /** Yields the ID and the mean number of waiting requests of each remote disk, from gossip. */
+  *remoteQueues(): Iterable<[number, number]> {
+    for (const digest of this.#digests.values())
+      for (const disk of digest.disks) yield [disk.id, disk.queue ?? 0]
+  }
+
   /** Yields the ID and SMART data of each remote disk that has any, from gossip. */
   *remoteDiskHealth(): Iterable<[number, DiskHealth]> {
     for (const digest of this.#digests.values()) yield* digest.health ?? []

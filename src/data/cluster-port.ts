@@ -9,6 +9,7 @@ import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
+import { reserve, unreservedOf } from './reservations.ts'
 import type { ClusterState } from './state.ts'
 import { applyDelta } from './state-delta.ts'
 
@@ -107,19 +108,43 @@ export class ClusterPort {
   }
 
   /**
-   * Proposes a command and resolves after this peer has applied it.
+   * Proposes a command and resolves after this peer has applied it. It first reserves the space that the
+   * command makes thick volumes need.
    *
    * @throws ShoalError if the cluster rejects the command (see `rejectionError`) or cannot commit
-   *   it.
+   *   it; `no_space` if a reservation does not fit.
    */
   async propose(command: Command): Promise<Applied> {
-    const { outcome } = await this.data.request('propose', {
+    const planned = new Set<number>()
+    for (;;) {
+      try {
+        return (await this.commit(command)).applied
+      } catch (thrown) {
+        const unreserved = unreservedOf(thrown)
+        const isNew = unreserved !== null && !planned.has(unreserved.volume)
+        if (!isNew) return this.#withdraw(planned, thrown)
+        planned.add(unreserved.volume)
+        await reserve(this, this.#clock, unreserved).catch(error => this.#withdraw(planned, error))
+      }
+    }
+  }
+
+  /** Like `propose`, but it reserves nothing, and also returns the command's log index. */
+  async commit(command: Command): Promise<{ applied: Applied; index: number }> {
+    const { outcome, index } = await this.data.request('propose', {
       command,
       proposal_id: this.#random.hex(16),
     })
     this.invalidate()
     if ('rejected' in outcome) throw rejectionError(this.#withNames(outcome.rejected))
-    return outcome.applied
+    return { applied: outcome.applied, index }
+  }
+
+  /** Withdraws the plans of a command that has failed, and rethrows. If that fails too, they lapse. */
+  async #withdraw(volumes: ReadonlySet<number>, thrown: unknown): Promise<never> {
+    const withdrawal = { type: 'plan_reservation', need: null, is_confirmed: false } as const
+    for (const volume of volumes) await this.commit({ ...withdrawal, volume }).catch(() => null)
+    throw thrown
   }
 
   #withNames(rejection: Rejection): Rejection {
@@ -198,10 +223,12 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
   lock_too_long: 'refused',
   quota: 'no_space',
   reserved: 'busy',
+  unreserved: 'conflict',
 }
 
 const rejectionHints: Partial<Record<Rejection['code'], string>> = {
   stale: 'another operation changed it concurrently; check its current state and retry',
+  unreserved: 'another operation changed the volume concurrently; retry',
   hearing: 'retry in a few seconds: the cluster stops waiting for disks that do not report',
   head_held: 'wait until the lease of the current holder expires',
   level: 'upgrade every peer, then: shoal cluster upgrade',
@@ -228,7 +255,8 @@ const faultHints: Partial<Record<Fault, string>> = {
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
   held: 'adopt a newer state or finish the recovery, as shoal status describes',
-  converting: 'the change of policy must finish first; see whether it is running: shoal task list',
+  converting:
+    'the change of policy or key must finish first; see whether it is running: shoal task list',
 }
 
 /** Converts a rejected command into an error with a next step. `data` holds the rejection. */

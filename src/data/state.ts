@@ -175,3 +175,8 @@ export function hasMissingDisks(state: ClusterState, peerId: number): boolean {
 export function hasData({ state }: VolumeRecord): boolean {
   return typeof state === 'string' || !('deleting' in state)
 }
+
+/** Returns whether the volume's new data is encrypted. */
+export function isEncrypted(volume: Pick<VolumeRecord, 'encryption'>): boolean {
+  return volume.encryption.kind !== 'plain'
+}

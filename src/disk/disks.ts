@@ -4,6 +4,8 @@
 import type { Stats } from 'node:fs'
 import { realpath, rm, stat, truncate } from 'node:fs/promises'
 import { isAbsolute } from 'node:path'
+import { takenBytes } from '../cluster/capacity/disk-space.ts'
+import { newKey } from '../cluster/keys.ts'
 import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
@@ -48,6 +50,7 @@ export interface NewDisk {
   class: DiskClass | null
   /** The path of a faster device for the store's logs and index. `wipe` applies to it too. */
   log?: string | undefined
+  encrypt?: boolean | undefined
   wipe: boolean
   /** The disk already holds a store of this cluster, which is adopted unchanged. */
   existing?: boolean | undefined
@@ -77,6 +80,7 @@ export interface DiskView {
   /** Null if the disk's peer has not reported it. */
   used: number | null
   class: string
+  encrypted: boolean
   weight: number
   labels: string[]
   /** Bytes that are kept free. */
@@ -198,6 +202,7 @@ export class Disks {
       size: wanted.size,
       ...(wanted.log !== undefined && { log: wanted.log }),
       class: wanted.class ?? (await classOfPath(wanted.path)),
+      ...(await newKey(this.#cluster, wanted.encrypt)),
       wipe: wanted.wipe,
       existing: false,
       reserve: wanted.reserve === true,
@@ -427,8 +432,9 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
     model: drive?.model || null,
     serial: drive?.serial || null,
     size: disk.size_bytes,
-    used: here ? (here.stats.used_bytes ?? null) : (used.get(disk.id) ?? null),
+    used: here ? localUse(here) : (used.get(disk.id) ?? null),
     class: disk.class,
+    encrypted: disk.key !== null,
     weight: disk.weight,
     labels: disk.labels,
     reserve: disk.reserve_bytes,
@@ -517,4 +523,9 @@ function noSuchDisk(path: string): ShoalError {
 async function classOfPath(path: string): Promise<DiskClass> {
   const found = await listBlockDevices().catch(() => [])
   return found.find(one => one.path === path)?.class ?? 'ssd'
+}
+
+/** Returns null if the store is not open. */
+function localUse({ stats }: LocalDisk): number | null {
+  return stats.used_bytes === undefined ? null : takenBytes(stats)
 }

@@ -100,10 +100,18 @@ export class VolumeDriver {
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
     const limits = parseLimits(given)
-    await this.#createIfAbsent(name, parseOptions(given))
-    if (!limits) return
+    const options = parseOptions(given)
+    await this.#createIfAbsent(name, options)
+    const [{ api }, { encrypt, thick, weight }] = [this.#init, options]
     const params = { name: this.#cached(name)?.volume ?? name }
-    await this.#init.api.call('volume.limit', { params, body: limits })
+    if (encrypt && !(await api.call('volume.show', { params })).encrypted) {
+      throw new ShoalError('exists', `volume ${name} already exists, and is not encrypted`, {
+        next: `encrypt it: shoal volume set ${params.name} --encrypt`,
+      })
+    }
+    if (thick) await api.call('volume.set_thick', { params, body: { thick } })
+    if (weight) await api.call('volume.set_weight', { params, body: { weight } })
+    if (limits) await api.call('volume.limit', { params, body: limits })
   }
 
   async #createIfAbsent(name: string, options: VolumeOptions): Promise<void> {
@@ -111,7 +119,7 @@ export class VolumeDriver {
     if (!this.#cached(name)) {
       try {
         if (options.from === null) await this.#createEmpty(state, name, options)
-        else await this.#clone(state, name, options.from, options.policy)
+        else await this.#clone(state, name, options.from, options)
         await this.list()
         return
       } catch (thrown) {
@@ -143,17 +151,25 @@ export class VolumeDriver {
     checkFormattable(fs, size)
     const labels = { [nameLabel]: name, [fsLabel]: fs }
     const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
-    await this.#init.api.call('volume.create', { body: { ...volume, block_size: 512 } })
+    const { encrypt, thick } = options
+    await this.#init.api.call('volume.create', {
+      body: { ...volume, encrypt, thick, block_size: 512 },
+    })
   }
 
   /** The volume in `from` may be given by the engine's name or by Shoal's. */
-  async #clone(state: ClusterState, name: string, from: string, policy: string | null) {
+  async #clone(
+    state: ClusterState,
+    name: string,
+    from: string,
+    { policy, encrypt }: VolumeOptions,
+  ) {
     const at = from.lastIndexOf('@')
     const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
     const source = known ? `${known.volume}${from.slice(at)}` : from
     const fs = findSnapshot(state, source).volume.labels[fsLabel] ?? defaultFs
     const labels = { [nameLabel]: name, [fsLabel]: fs, [fromLabel]: from }
-    const body = { names: [chooseVolumeName(state, name)], policy, labels }
+    const body = { names: [chooseVolumeName(state, name)], policy, labels, encrypt }
     await this.#init.api.call('volume.clone', { params: { name: source }, body })
   }
 

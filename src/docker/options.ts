@@ -18,7 +18,17 @@ export const fromLabel = 'docker.from'
 /** The file system of a volume that was created without the option `fs`. */
 export const defaultFs: FileSystemType = 'ext4'
 
-const optionNames = ['size', 'fs', 'policy', 'from', 'iops-max', 'bandwidth-max']
+const optionNames = [
+  'size',
+  'fs',
+  'policy',
+  'from',
+  'iops-max',
+  'bandwidth-max',
+  'weight',
+  'encrypt',
+  'thick',
+]
 const hashLength = 16
 const prefixLengthMax = 40
 
@@ -29,6 +39,9 @@ export interface VolumeOptions {
   policy: string | null
   /** The snapshot to clone, as `VOLUME@SNAPSHOT`. */
   from: string | null
+  encrypt?: boolean
+  thick?: boolean
+  weight?: number
 }
 
 /** A volume of the plugin. `name` is the engine's name for it, and `volume` is Shoal's. */
@@ -79,7 +92,22 @@ export function parseOptions(options: Readonly<Record<string, string>>): VolumeO
     fs: fs ?? null,
     policy: policy ?? null,
     from: from ?? null,
+    ...(options.encrypt !== undefined && { encrypt: parseSwitch('encrypt', options.encrypt) }),
+    ...(options.thick !== undefined && { thick: parseSwitch('thick', options.thick) }),
+    ...(options.weight !== undefined && { weight: parseWeight(options.weight) }),
   }
+}
+
+/** The engine passes an empty value for `-o NAME`. */
+function parseSwitch(name: string, text: string): boolean {
+  if (['', 'true', 'false'].includes(text)) return text !== 'false'
+  throw new ShoalError('usage', `invalid ${name} "${text}"`, { next: 'use true or false' })
+}
+
+function parseWeight(text: string): number {
+  const weight = Number(text)
+  if (Number.isInteger(weight) && weight >= 1 && weight <= 1000) return weight
+  throw new ShoalError('usage', `invalid weight "${text}"`, { next: 'use a number from 1 to 1000' })
 }
 
 /**

@@ -1,5 +1,6 @@
 // Implements `shoal volume clone`. The clones appear in one cluster command with their final size and
 // settings, so that a failure leaves nothing half-made. The API routes call this service.
+import { newKey } from '../cluster/keys.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkLabels, cloneSourceLabel, type Labels } from '../common/labels.ts'
@@ -30,6 +31,8 @@ export interface NewClones {
   /** Bytes; by default the size of the source. */
   size?: number
   shared?: boolean
+  /** Give the clones a key of their own. Otherwise they are encrypted like the source. */
+  encrypt?: boolean | undefined
   /** Accept equal clones of these names. */
   if_absent?: boolean
 }
@@ -100,6 +103,7 @@ export class Clones {
       shared: request.shared ?? false,
       flatten: countAncestors(await this.#cluster.state(), volume) >= generationsMax,
       delete_snapshot: isTemporary,
+      ...(await newKey(this.#cluster, request.encrypt)),
     }
     const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
     const applied = await this.#cluster.propose({ type: 'clone_snapshot', ...fields })
@@ -109,7 +113,9 @@ export class Clones {
     return volumeViews(state, this.#init.presenceOf, undefined, clones)
   }
 
-  async #findEqual({ names, size, policy, shared = false, labels }: Omit<Request, 'policyId'>) {
+  async #findEqual(request: Omit<Request, 'policyId'>) {
+    const { names, size, policy, shared = false, labels } = request
+    const encrypted = request.encrypt || undefined
     const state = await this.#cluster.state()
     const records = names.flatMap(name => volumeNamed(state, name) ?? [])
     const views = volumeViews(state, this.#init.presenceOf, undefined, records)
@@ -118,7 +124,7 @@ export class Clones {
     for (const view of views) {
       if (view.labels[cloneSourceLabel] !== labels[cloneSourceLabel])
         throw differentError(view.name, 'source')
-      refuseDifferent(view, { size, policy: policy ?? undefined, shared }, labels)
+      refuseDifferent(view, { size, policy: policy ?? undefined, shared, encrypted }, labels)
     }
     return views
   }

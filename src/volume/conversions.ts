@@ -1,8 +1,9 @@
-// Implements `shoal volume set --policy`. It checks that a volume can move to another policy, and
+// Implements `shoal volume set --policy` and `--encrypt`. It checks that a volume can be rewritten, and
 // starts the change. The volume's head then copies the data, and resumes after any interruption.
 import { capacityView } from '../cluster/capacity/capacity-view.ts'
 import { type DiskSpaces, movementFullRatio, roomOf } from '../cluster/capacity/disk-space.ts'
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
+import { newKey } from '../cluster/keys.ts'
 import { findPolicy } from '../cluster/policies/policies.ts'
 import { sweepAdvice } from '../cluster/tasks/layer-tasks.ts'
 import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
@@ -16,6 +17,7 @@ import {
   conversionOf,
   dataShards,
   isActive,
+  isEncrypted,
   overheadOf,
   type PolicyRecord,
   policyById,
@@ -79,8 +81,10 @@ export class Conversions {
     const running = conversionOf(volume)
     const source = policyById(state, running?.from ?? volume.policy)
     const view = { volume: name, from: schemeOf(source), to: schemeOf(target) }
-    if (running?.to === target.id) return { ...view, state: 'running', space: null }
+    if (running?.to === target.id && !volume.rekey)
+      return { ...view, state: 'running', space: null }
     const command = { type: 'convert_volume', volume: volume.id, policy: target.id } as const
+    if (volume.rekey) refuseIfConverting(state, volume)
     if (volume.policy === target.id) {
       // This cancels a change that has not begun to copy, as when the volume's peer is down.
       if (running && !isDryRun) await this.#cluster.propose(command)
@@ -88,11 +92,33 @@ export class Conversions {
     }
     refuseIfConverting(state, volume)
     refuseIfReceiving(state, volume)
-    refuseLayered(state, volume)
+    refuseLayered(state, volume, 'policy')
     refuseUnhealthy(state, source, target, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, target)
     if (isDryRun) return { ...view, state: 'planned', space }
     await this.#cluster.propose(command)
+    return { ...view, state: 'running', space }
+  }
+
+  /**
+   * Starts to rewrite a volume with a new key, unless that is running, or the volume is encrypted and
+   * `isRekey` is not set. Throws like `start`, and `refused` without a cluster key.
+   */
+  async encrypt(name: string, isRekey: boolean, isDryRun: boolean): Promise<ConversionView> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const policy = policyById(state, volume.policy)
+    const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }
+    if (volume.rekey) return { ...view, state: 'running', space: null }
+    if (isEncrypted(volume) && !isRekey) return { ...view, state: 'done', space: null }
+    const { key } = await newKey(this.#cluster, true)
+    refuseIfConverting(state, volume)
+    refuseIfReceiving(state, volume)
+    refuseLayered(state, volume, 'key')
+    refuseUnhealthy(state, policy, policy, this.#sources.presenceOf)
+    const space = await this.#checkSpace(state, volume, policy)
+    if (isDryRun) return { ...view, state: 'planned', space }
+    await this.#cluster.propose({ type: 'rekey_volume', volume: volume.id, key: key! })
     return { ...view, state: 'running', space }
   }
 
@@ -165,15 +191,16 @@ function sharesDisks(one: PolicyRecord, other: PolicyRecord): boolean {
   return other.pgs.some(pg => pg.members.some(disk => disks.has(disk)))
 }
 
-function refuseLayered(state: ClusterState, volume: VolumeRecord): void {
+function refuseLayered(state: ClusterState, volume: VolumeRecord, what: 'policy' | 'key'): void {
+  const option = what === 'key' ? '--encrypt' : '--policy POLICY'
   const { name, parent, tree } = volume
   const refusal = (why: string, next: string) =>
-    new ShoalError('conflict', `the policy of ${name} cannot be changed`, { why, next })
+    new ShoalError('conflict', `the ${what} of ${name} cannot be changed`, { why, next })
   if (parent) throw refusal('it is a clone', `first: shoal volume flatten ${name} --wait`)
   if (snapshotsOf(volume).length > 0) {
     throw refusal(
       'it has snapshots',
-      `delete them first, or clone one: shoal volume clone ${name}@SNAPSHOT NEW --policy POLICY`,
+      `delete them first, or clone one: shoal volume clone ${name}@SNAPSHOT NEW ${option}`,
     )
   }
   if (tree.snapshots.length > 0) {

@@ -6,6 +6,7 @@ import { type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
+import { defaults } from '../common/defaults.ts'
 import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import type { Labels } from '../common/labels.ts'
 import { iscsiUri, targetOf } from '../data/iscsi.ts'
@@ -17,6 +18,7 @@ import {
   dataShards,
   type ExportRecord,
   isActive,
+  isEncrypted,
   overheadOf,
   type PolicyRecord,
   peerName,
@@ -56,6 +58,12 @@ export interface VolumeView {
   state: PolicyState | 'deleted' | 'deleting' | 'retained'
   /** The limits in force, including those that come from the policy. */
   limits: IoLimits
+  /** The share of a busy disk, relative to other volumes. */
+  weight: number
+  /** Whether all of its own data is encrypted. */
+  encrypted: boolean
+  /** Whether space is reserved for all of its blocks. */
+  thick: boolean
   /** Whether deleting the volume is refused. */
   protected: boolean
   /** Whether several peers may attach the volume at once. */
@@ -180,6 +188,9 @@ function viewOf(
     conversion: conversionView(state, volume),
     state: stateOf(volume),
     limits: limitsInForce(volume.limits, policy?.limits),
+    weight: volume.weight ?? defaults.weight,
+    encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
+    thick: volume.is_thick,
     protected: volume.protected,
     shared: volume.shared && !volume.is_handing_over,
     handover: volume.is_handing_over,

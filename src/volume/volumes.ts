@@ -1,6 +1,7 @@
 // Implements the `shoal volume` operations. Each validates the request, proposes a cluster command,
 // and turns a refusal into advice for the operator. The API routes call this service.
 
+import { newKey } from '../cluster/keys.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import { findPolicy } from '../cluster/policies/policies.ts'
 import type { PresenceOf } from '../cluster/views.ts'
@@ -59,6 +60,8 @@ export interface NewVolume {
   policy: string | null
   block_size: 512 | 4096
   shared?: boolean
+  encrypt?: boolean | undefined
+  thick?: boolean | undefined
   labels?: Labels
   /** Accept an equal volume of this name. */
   if_absent?: boolean
@@ -172,7 +175,7 @@ export class Volumes {
   /**
    * Creates a volume.
    * @throws ShoalError `bad_request` for an invalid name or size; `exists` if the name is taken;
-   *   `not_found` for an unknown policy.
+   *   `not_found` for an unknown policy; `no_space` for a thick volume that does not fit.
    */
   async create(wanted: NewVolume): Promise<VolumeView> {
     const name = checkNewVolumeName(wanted.name)
@@ -184,15 +187,46 @@ export class Volumes {
       refuseTaken(state, name)
       const policy = choosePolicy(state, wanted.policy).id
       const fields = { name, size_bytes, block_size, policy, labels, shared }
-      await this.#cluster.propose({ type: 'create_volume', ...fields })
+      const key = await newKey(this.#cluster, wanted.encrypt)
+      const applied = await this.#cluster.propose({ type: 'create_volume', ...fields, ...key })
+      if (wanted.thick && applied.type === 'volume') await this.#reserveOrDelete(applied.volume)
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       const existing = await this.#find(name)
       const isClone = existing.parent !== null || cloneSourceLabel in existing.labels
       const policy = wanted.policy ?? defaults.policyName
       if (isClone) throw differentError(name, 'source')
-      refuseDifferent(existing, { size: size_bytes, block_size, policy, shared }, labels)
+      const encrypted = wanted.encrypt || undefined
+      refuseDifferent(existing, { size: size_bytes, block_size, policy, shared, encrypted }, labels)
+      // The first attempt may have ended before it had reserved the space.
+      if (wanted.thick) return this.setThick(name, true)
     }
+    return this.#find(name)
+  }
+
+  async #reserveOrDelete(volume: number): Promise<void> {
+    try {
+      await this.#cluster.propose({ type: 'set_thick', volume, is_thick: true })
+    } catch (thrown) {
+      // A volume that another client has begun to use stays.
+      const record = (await this.#cluster.state()).volumes.find(one => one.id === volume)
+      if (record?.generation === 0) await this.#cluster.propose({ type: 'delete_volume', volume })
+      throw thrown
+    }
+  }
+
+  /** Reserves space for all blocks of a volume, or releases it. @throws ShoalError `no_space`. */
+  async setThick(name: string, is_thick: boolean): Promise<VolumeView> {
+    const { id } = findVolume(await this.#cluster.state(), name)
+    await this.#cluster.propose({ type: 'set_thick', volume: id, is_thick })
+    return this.#find(name)
+  }
+
+  /** Sets the share of a busy disk that a volume gets. */
+  async setWeight(name: string, wanted: number): Promise<VolumeView> {
+    const { id } = findVolume(await this.#cluster.state(), name)
+    const weight = wanted === defaults.weight ? null : wanted
+    await this.#cluster.propose({ type: 'set_volume_weight', volume: id, weight })
     return this.#find(name)
   }
 

@@ -214,6 +214,13 @@ export class PretendData {
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
     'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
     'net.check_mtu': () => [],
+    'key.set': () => ({ id: '1'.repeat(16) }),
+    'key.import': () => ({ id: '1'.repeat(16) }),
+    'key.generate': () => ({
+      id: '2'.repeat(16),
+      wrapper: '1'.repeat(16),
+      sealed: '0'.repeat(184),
+    }),
     'iscsi.seal': () => ({ id: '0'.repeat(16), is_mutual: false, copies: [] }),
     'iscsi.status': () => ({ designator: '6'.repeat(32), gateways: [] }),
     'iscsi.reservations': () => ({

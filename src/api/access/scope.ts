@@ -38,6 +38,8 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.blank': inPath,
   'volume.set': inPath,
   'volume.set_policy': inPath,
+  'volume.set_thick': inPath,
+  'volume.encrypt': inPath,
   'volume.label': inPath,
   'volume.resize': inPath,
   'volume.flatten': inPath,

@@ -4,7 +4,7 @@ import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import { Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { Decrypt, Encrypt, Flag, Name, Nullable, OrNull } from './schemas.ts'
 
 const monthMs = 30 * 86_400_000
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'suspended', 'idle']
@@ -159,12 +159,15 @@ export const backupRoutes = {
         volume: Name,
         target: Name,
         full: Flag('start a new chain'),
+        decrypt: Decrypt,
         limit: OrNull(Rate),
       }),
       reply: JobSchema,
     },
-    ({ services, body }) =>
-      services.sites.backups.create(body.volume, body.target, body.full, body.limit),
+    async ({ services, body: { volume, target, full, limit, decrypt } }) => {
+      if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
+      return services.sites.backups.create(volume, target, full, limit)
+    },
   ),
   'backup.schedule': define(
     {
@@ -175,6 +178,7 @@ export const backupRoutes = {
         target: Name,
         every_ms: Interval('the interval between two backups'),
         keep_ms: Interval('every backup is kept at least this long'),
+        decrypt: Decrypt,
         full_every_ms: OrNull(
           Interval('the age at which a new chain starts; default: keep_ms, at most 30 days'),
         ),
@@ -182,7 +186,8 @@ export const backupRoutes = {
       }),
       reply: JobSchema,
     },
-    ({ services, body: { volume, target, ...schedule } }) => {
+    async ({ services, body: { volume, target, decrypt, ...schedule } }) => {
+      if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
       const full_every_ms = schedule.full_every_ms ?? Math.min(schedule.keep_ms, monthMs)
       return services.sites.backups.schedule(volume, target, { ...schedule, full_every_ms })
     },
@@ -248,6 +253,7 @@ export const backupRoutes = {
         ...selector,
         name: Name,
         policy: OrNull(Name),
+        encrypt: Encrypt,
         skip_damaged: Flag('restore what is left of a damaged backup'),
       }),
       reply: RestoreSchema,

@@ -5,6 +5,7 @@ import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
+import { KeyText } from './keys.ts'
 import { Default, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const AddressWarning = Type.Optional(
@@ -265,6 +266,10 @@ export const clusterRoutes = {
         disks: Type.Array(Name, { minItems: 1, maxItems: 256 }),
         name: OrNull(Name),
         dry_run: Flag('only show what would be restored'),
+        keys: Type.Optional(Type.Array(KeyText, { maxItems: 16 })),
+        without_keys: Type.Optional(
+          Type.Boolean({ description: 'proceed although encrypted data stays locked' }),
+        ),
       }),
       reply: RestoredSchema,
       worksWithoutCluster: true,

@@ -34,6 +34,7 @@ const DiskSchema = Type.Object({
     Type.Integer({ description: 'bytes; null on peers other than the owner of the disk' }),
   ),
   class: Type.String(),
+  encrypted: Type.Boolean(),
   weight: Type.Integer(),
   labels: Type.Array(Type.String()),
   reserve: Type.Integer({ description: 'bytes kept free' }),
@@ -101,6 +102,7 @@ export const diskRoutes = {
             description: 'a faster block device or file for the logs and the index; wipe covers it',
           }),
         ),
+        encrypt: Type.Optional(Type.Boolean({ description: 'it needs a cluster key' })),
         wipe: Flag(),
         existing: Type.Optional(
           Type.Boolean({

@@ -24,6 +24,17 @@ export const ioLimitRoutes = {
     },
     ({ services, params, body }) => services.volumes.setLimits(params.name, body),
   ),
+  'volume.set_weight': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/weight',
+      role: 'operator',
+      summary: 'Set the share of a busy disk that a volume gets; the default is 100',
+      params: ByName,
+      body: Type.Object({ weight: Type.Integer({ minimum: 1, maximum: 1000 }) }),
+      reply: VolumeSchema,
+    },
+    ({ services, params, body }) => services.volumes.setWeight(params.name, body.weight),
+  ),
   'policy.limit': define(
     {
       endpoint: 'POST /v1/policies/:name/limits',

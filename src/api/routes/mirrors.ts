@@ -4,7 +4,7 @@ import { Type } from 'typebox'
 import { mirrorStates } from '../../site/mirrors/mirror-view.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
-import { Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
 const centuryMs = 36_525 * 86_400_000
 
@@ -133,6 +133,7 @@ export const mirrorRoutes = {
         every_ms: Interval('the interval between two recovery points'),
         limit: OrNull(Rate),
         policy: OrNull(Name),
+        decrypt: Decrypt,
       }),
       reply: MirrorSchema,
     },

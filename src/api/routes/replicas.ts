@@ -4,7 +4,7 @@
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { Interval, MirrorRoleSchema } from './mirrors.ts'
-import { Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Encrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
 const Id = Type.String({ pattern: '^[0-9a-f]{32}$' })
 const Count = Type.Integer({ minimum: 0, maximum: 2 ** 47 })
@@ -52,7 +52,7 @@ export const replicaRoutes = {
         name: Name,
         cluster: ClusterSchema,
         volumes: Type.Array(
-          Strict({ name: Name, size: Count, block_size: Type.Enum([512, 4096]) }),
+          Strict({ name: Name, size: Count, block_size: Type.Enum([512, 4096]), encrypt: Encrypt }),
           { minItems: 1, maxItems: 256 },
         ),
         policy: OrNull(Name),

@@ -114,3 +114,13 @@ export const LimitsSchema = Type.Object({
   iops_max: Nullable(Type.Integer({ minimum: 1, description: 'requests per second' })),
   bandwidth_max: Nullable(Type.Integer({ minimum: 1, description: 'bytes per second' })),
 })
+
+/** Asks for a volume with a key of its own. */
+export const Encrypt = Type.Optional(
+  Type.Boolean({ description: 'encrypt the new volume; it needs a cluster key' }),
+)
+
+/** Overrides the refusal to copy an encrypted volume in the clear. */
+export const Decrypt = Type.Optional(
+  Type.Boolean({ description: 'accept that the copy of an encrypted volume is not encrypted' }),
+)

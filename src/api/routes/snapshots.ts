@@ -3,6 +3,7 @@ import { Type } from 'typebox'
 import { narrowToScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
+  Encrypt,
   Flag,
   IfAbsent,
   listQueryFields,
@@ -58,6 +59,7 @@ const NewClonesSchema = Type.Object({
   labels: Type.Optional(LabelsSchema),
   size: Type.Optional(Type.Integer({ description: 'bytes; at least the size of the source' })),
   shared: Type.Optional(Type.Boolean()),
+  encrypt: Encrypt,
   if_absent: IfAbsent,
 })
 

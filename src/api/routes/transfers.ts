@@ -6,7 +6,7 @@ import { selectionOf } from '../../common/channel-client.ts'
 import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
 import { ChannelSchema } from './replicas.ts'
-import { Default, Name, Nullable, OrNull } from './schemas.ts'
+import { Decrypt, Default, Encrypt, Name, Nullable, OrNull } from './schemas.ts'
 
 const rangesMax = 100_000
 
@@ -87,6 +87,7 @@ export const transferRoutes = {
         volume: Name,
         from: OrNull(Name),
         to: Name,
+        decrypt: Decrypt,
         channel: Type.Optional(
           Type.Enum(['shoal', 'rbd'], {
             description: 'offer a data channel with a stream of this format',
@@ -100,6 +101,7 @@ export const transferRoutes = {
       }),
     },
     async ({ services, body, signal }) => {
+      if (!body.decrypt) await services.transfers.refuseEncrypted(body)
       const session = await services.transfers.send(body, signal)
       if (!body.channel) return session
       return {
@@ -120,6 +122,7 @@ export const transferRoutes = {
         size: Type.Integer({ minimum: 0, description: 'bytes' }),
         policy: OrNull(Name),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
+        encrypt: Encrypt,
         channel: Type.Optional(
           Type.Boolean({ description: 'offer a data channel for the stream' }),
         ),

@@ -7,6 +7,7 @@ import { narrowToScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
   Default,
+  Encrypt,
   Flag,
   IfAbsent,
   LimitsSchema,
@@ -86,6 +87,9 @@ export const VolumeSchema = Type.Object({
       'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots',
   }),
   limits: LimitsSchema,
+  weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
+  encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
+  thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
   handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),
@@ -235,13 +239,15 @@ export const volumeRoutes = {
       endpoint: 'POST /v1/volumes',
       onlyAdds: true,
       role: 'operator',
-      summary: 'Create a thin-provisioned volume',
+      summary: 'Create a volume',
       body: Type.Object({
         name: Type.String(),
         size: Type.Integer({ description: 'bytes' }),
         policy: OrNull(Type.String()),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
         shared: Type.Optional(Type.Boolean()),
+        encrypt: Encrypt,
+        thick: Type.Optional(Type.Boolean({ description: 'reserve space for all blocks' })),
         labels: Type.Optional(LabelsSchema),
         if_absent: IfAbsent,
       }),
@@ -263,6 +269,32 @@ export const volumeRoutes = {
       reply: VolumeSchema,
     },
     ({ services, params, body }) => services.volumes.setShared(params.name, body.shared),
+  ),
+  'volume.set_thick': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/provisioning',
+      role: 'operator',
+      summary: 'Reserve space for all blocks of a volume, or release the reservation',
+      params: ByName,
+      body: Type.Object({ thick: Type.Boolean() }),
+      reply: VolumeSchema,
+    },
+    ({ services, params, body }) => services.volumes.setThick(params.name, body.thick),
+  ),
+  'volume.encrypt': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/encryption',
+      role: 'operator',
+      summary: 'Start to encrypt a volume in the background, or to give it a new key',
+      params: ByName,
+      body: Type.Object({
+        rekey: Flag('replace the key of a volume that is encrypted already'),
+        dry_run: Flag('only check the change'),
+      }),
+      reply: ConversionSchema,
+    },
+    ({ services, params, body }) =>
+      services.conversions.encrypt(params.name, body.rekey, body.dry_run),
   ),
   'volume.fence': define(
     {

@@ -2,6 +2,7 @@
 // list commands and the fields of the show commands.
 
 import type { Reply } from '../../api/contract.ts'
+import { defaults } from '../../common/defaults.ts'
 import { parseErasureCode } from '../../common/erasure-code.ts'
 import { formatLimits, type IoLimits } from '../../common/io-limits.ts'
 import { formatLabels } from '../../common/labels.ts'
@@ -64,7 +65,10 @@ export function formatVolume(volume: Volume): string {
     ['policy', formatVolumePolicy(volume)],
     ['redundancy', volume.redundancy],
     ['state', volume.state],
+    ...(volume.encrypted ? [['encrypted', 'yes'] as const] : []),
+    ...(volume.thick ? [['thick', 'yes'] as const] : []),
     ...limitFields('limits', volume.limits),
+    ...(volume.weight === defaults.weight ? [] : [['weight', String(volume.weight)] as const]),
     ...(volume.protected ? [['protected', 'yes'] as const] : []),
     ['block size', String(volume.block_size)],
     ...attachmentFields(volume),
@@ -191,6 +195,7 @@ export function formatDisk(disk: Disk): string {
     ['size', formatSizeCell(disk.size, false)],
     ['used', formatSizeCell(disk.used, false)],
     ['class', disk.class],
+    ...(disk.encrypted ? [['encrypted', 'yes'] as const] : []),
     ['weight', String(disk.weight)],
     ['labels', disk.labels.join(', ')],
     ['reserve', formatSizeCell(disk.reserve, false)],

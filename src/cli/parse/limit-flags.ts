@@ -12,3 +12,10 @@ export const limitFlags = {
     helpValue: 'SIZE|none',
   }),
 }
+
+/** The flag with which `volume create` and `volume set` set the weight. */
+export const weightFlag = Flags.integer({
+  description: 'share of a busy disk, relative to other volumes (default: 100)',
+  min: 1,
+  max: 1000,
+})

@@ -43,6 +43,7 @@ export function peerLossFindings(policies: readonly PolicyCapacity[]): Finding[]
 const spaceCodes: ReadonlySet<string> = new Set([
   'disk_nearly_full',
   'disk_full',
+  'reservation_unmet',
   'disk_tables_full',
   'rebuild_no_space',
   'rebalance_no_space',

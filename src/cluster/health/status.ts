@@ -53,6 +53,8 @@ import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import { writeOffAdvice } from './offline-advice.ts'
+import { keyFindings, reservationFindings } from './option-findings.ts'
+import { type DiskQueues, overloadFindings } from './overload.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
 import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
@@ -118,6 +120,9 @@ export interface StatusInput {
   possibleSizes?: ReadonlyMap<number, number>
   /** The IDs of the disks that have no room to back up the cluster state. */
   outgrownBackups?: ReadonlySet<number>
+  /** The IDs of the disks on which thick volumes have reserved more than is free. */
+  overcommitted?: ReadonlySet<number>
+  queues?: DiskQueues
   /** ID of the local peer. */
   self: number | null
   /** Current addresses of the local peer, if they could be determined. */
@@ -146,7 +151,9 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
     ...closedStoreFindings(state, input.storeStates, input.self),
     ...smartFindings(state, input.smart),
     ...slowDiskFindings(state, input.writeUs),
+    ...overloadFindings(state, input.queues ?? new Map()),
     ...diskFullFindings(state, input.fullness),
+    ...reservationFindings(state, input.overcommitted ?? new Set()),
     ...outgrownBackupFindings(state, input.outgrownBackups ?? new Set()),
   ]
 }
@@ -175,6 +182,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
     ...iscsiFindings(state),
+    ...keyFindings(state, input.time?.time_ms ?? state.time_ms),
     ...alertTargetFindings(state),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),

@@ -70,6 +70,9 @@ export interface RestoreRequest {
   /** Name of the cluster. */
   name: string | null
   dry_run: boolean
+  /** The contents of recovery files. */
+  keys?: string[]
+  without_keys?: boolean
 }
 
 /** The local peer's cluster operations. Errors of the data process propagate as `ShoalError`. */

@@ -86,7 +86,8 @@ export function applyChange(
       return withDisk(state, change.disk, disk => ({
         weight: change.weight ?? disk.weight,
         labels: change.labels ?? disk.labels,
-        reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
+        key: null,
+    reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
       }))
     case 'peer_state':
       return withPeer(state, change.peer, () => ({ state: change.state }))

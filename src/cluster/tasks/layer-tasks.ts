@@ -71,7 +71,11 @@ function sweepsOf(state: ClusterState, volume: VolumeRecord): Sweep[] {
   const ids = conversionOf(volume)
   if (ids) {
     const [from, to] = [policyName(state, ids.from), policyName(state, ids.to)]
-    add('convert', copy, `moving from policy ${from} to ${to}`)
+    add(
+      'convert',
+      copy,
+      volume.rekey ? 'encrypting with a new key' : `moving from policy ${from} to ${to}`,
+    )
   }
   const parent = volume.parent?.is_flattening ? parentOf(state, volume) : null
   if (parent) add('flatten', copy, `copying the data of ${fullName(parent)}`)

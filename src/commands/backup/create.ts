@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followJob } from '../../cli/follow-job.ts'
+import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit, targetFlag } from '../../cli/parse/site-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -13,6 +14,7 @@ export default class BackupCreate extends ShoalCommand {
   static override examples = ['<%= config.bin %> backup create db0 --to offsite --wait']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
+    decrypt: decryptFlag,
     to: targetFlag,
     full: Flags.boolean({
       description: 'upload all data, as the start of a new chain',
@@ -31,7 +33,13 @@ export default class BackupCreate extends ShoalCommand {
     const api = this.client(flags)
     const { volume } = args
     const asked = await api.call('backup.create', {
-      body: { volume, target: flags.to, full: flags.full, limit: parseLimit(flags.limit) },
+      body: {
+        volume,
+        target: flags.to,
+        full: flags.full,
+        decrypt: flags.decrypt,
+        limit: parseLimit(flags.limit),
+      },
     })
     if (!flags.wait)
       return this.print(flags.json, asked, () => `backing up ${volume}: shoal backup status`)

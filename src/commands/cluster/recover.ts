@@ -5,10 +5,18 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
+import { readRecoveryFile } from '../../cli/recovery-file.ts'
 import { parseErasureCode } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 type Restored = Reply<'cluster.recover_from_disks'>
+
+interface RestoreFlags {
+  json: boolean
+  'dry-run': boolean
+  'recovery-file'?: string[] | undefined
+  'without-keys': boolean
+}
 
 export default class ClusterRecover extends ShoalCommand {
   static override summary = 'Recover the cluster after permanently losing its voters'
@@ -48,6 +56,17 @@ export default class ClusterRecover extends ShoalCommand {
       helpValue: 'PATH',
       multiple: true,
       multipleNonGreedy: true,
+    }),
+    'recovery-file': Flags.string({
+      description: 'with --from-disks, the cluster key for encrypted volumes and disks',
+      helpValue: 'FILE',
+      multiple: true,
+      multipleNonGreedy: true,
+      dependsOn: ['from-disks'],
+    }),
+    'without-keys': Flags.boolean({
+      description: 'with --from-disks, proceed although encrypted data stays locked',
+      dependsOn: ['from-disks'],
     }),
     'dry-run': Flags.boolean({
       description: 'with --from-disks, only show what would be restored',
@@ -100,15 +119,16 @@ export default class ClusterRecover extends ShoalCommand {
   async #fromDisks(
     api: ApiClient,
     disks: string[],
-    flags: ConfirmValues & { json: boolean; 'dry-run': boolean },
+    flags: ConfirmValues & RestoreFlags,
   ): Promise<void> {
-    const dryRun = { disks, name: null, dry_run: true }
+    const keys = await Promise.all((flags['recovery-file'] ?? []).map(readRecoveryFile))
+    const dryRun = { disks, keys, without_keys: flags['without-keys'], name: null, dry_run: true }
     const found = await api.call('cluster.recover_from_disks', { body: dryRun })
     if (flags['dry-run']) return this.print(flags.json, found, () => formatRestoredState(found))
     this.note(formatRestoredState(found))
     const action = 'restore this state and discard all later changes'
     await this.confirmDestructive(action, found.name, flags)
-    const body = { disks, name: found.name, dry_run: false }
+    const body = { ...dryRun, name: found.name, dry_run: false }
     const restored = await api.call('cluster.recover_from_disks', { body })
     if (restored.index < found.index)
       throw new ShoalError('conflict', 'the state on the disks changed during recovery')

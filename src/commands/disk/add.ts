@@ -21,6 +21,7 @@ export default class DiskAdd extends ChangeCommand {
   static override examples = [
     '<%= config.bin %> disk add /dev/nvme1n1',
     '<%= config.bin %> disk add /dev/sdb --log /dev/nvme0n1p3',
+    '<%= config.bin %> disk add /dev/sdb --encrypt',
     '<%= config.bin %> disk add /srv/shoal/disk1 --size 10GiB',
     '<%= config.bin %> disk add /dev/sdb --wipe --yes --confirm /dev/sdb',
     '<%= config.bin %> disk add /dev/sdb --existing',
@@ -40,12 +41,13 @@ export default class DiskAdd extends ChangeCommand {
       description: 'override the detected disk class',
       options: ['nvme', 'ssd', 'hdd'],
     }),
+    encrypt: Flags.boolean({ description: 'encrypt everything on the disk and its log device' }),
     wipe: Flags.boolean({ description: 'destroy any existing contents', default: false }),
     existing: Flags.boolean({
       description:
         'adopt the store on the disk, after cluster recover --from-disks or a change of path',
       default: false,
-      exclusive: ['wipe', 'size', 'log', 'class', 'dry-run'],
+      exclusive: ['wipe', 'size', 'log', 'class', 'encrypt', 'dry-run'],
     }),
   }
 
@@ -64,6 +66,7 @@ export default class DiskAdd extends ChangeCommand {
       size: flags.size === undefined ? null : parseSize(flags.size),
       class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
       ...(flags.log !== undefined && { log: flags.log }),
+      ...(flags.encrypt && { encrypt: true }),
       wipe: flags.wipe,
       existing: flags.existing,
     }).catch(thrown => {

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followMirror } from '../../cli/follow-job.ts'
+import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 
@@ -20,6 +21,7 @@ export default class MirrorCreate extends ShoalCommand {
     volume: Args.string({ required: true, description: 'one or more volumes' }),
   }
   static override flags = {
+    decrypt: decryptFlag,
     to: Flags.string({ required: true, description: 'name of the remote', helpValue: 'REMOTE' }),
     every: Flags.string({
       default: '5m',
@@ -47,6 +49,7 @@ export default class MirrorCreate extends ShoalCommand {
       volumes: argv.slice(1) as string[],
       remote: flags.to,
       every_ms: parsePositiveDuration(flags.every),
+      decrypt: flags.decrypt,
       limit: parseLimit(flags.limit),
       policy: flags['remote-policy'] ?? null,
     }

@@ -1,6 +1,7 @@
 import { isatty } from 'node:tty'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { formatTransfer, parseBase, receiveStream, type StreamHeader } from '../../cli/transfer.ts'
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -27,6 +28,7 @@ export default class SnapshotReceive extends ShoalCommand {
     }),
   }
   static override flags = {
+    encrypt: encryptFlag,
     from: Flags.string({
       description: 'name of the base here, if it differs from that in an rbd stream',
       helpValue: 'NAME',
@@ -64,6 +66,7 @@ export default class SnapshotReceive extends ShoalCommand {
           : null,
         size: header.size,
         policy: flags.policy ?? null,
+        encrypt: flags.encrypt,
         block_size:
           Number(flags['block-size'] ?? header.origin?.blockSize ?? defaults.blockSize) === 4096
             ? 4096

@@ -2,6 +2,7 @@ import { isatty } from 'node:tty'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { renderJson } from '../../cli/format/output.ts'
+import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { formatTransfer, parseBase, sendStream, streamFormats } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSnapshotName } from '../../common/names.ts'
@@ -23,6 +24,7 @@ export default class SnapshotSend extends ShoalCommand {
     snapshot: Args.string({ required: true, description: 'snapshot to send, as VOLUME@NAME' }),
   }
   static override flags = {
+    decrypt: decryptFlag,
     from: Flags.string({
       description: 'send only the changes since this earlier snapshot',
       helpValue: 'NAME',
@@ -45,7 +47,7 @@ export default class SnapshotSend extends ShoalCommand {
     }
     const result = await sendStream(
       this.client(flags),
-      { volume, from, to },
+      { volume, from, to, decrypt: flags.decrypt },
       flags.format,
       !flags.json,
     )

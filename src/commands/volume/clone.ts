@@ -32,6 +32,10 @@ export default class VolumeClone extends ShoalCommand {
       helpValue: 'SIZE',
     }),
     shared: Flags.boolean({ description: 'allow several peers to use a clone at once' }),
+    encrypt: Flags.boolean({
+      description:
+        'give the clones a key of their own; inherited data stays as it is until a flatten',
+    }),
     ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with each clone; may be repeated',
@@ -52,6 +56,7 @@ export default class VolumeClone extends ShoalCommand {
         labels: parseLabels(flags.label ?? []),
         size: flags.size === undefined ? undefined : parseSize(flags.size),
         shared: flags.shared,
+        encrypt: flags.encrypt,
         if_absent: flags['if-absent'],
       },
     })

@@ -2,21 +2,22 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
-import { limitFlags } from '../../cli/parse/limit-flags.ts'
+import { limitFlags, weightFlag } from '../../cli/parse/limit-flags.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseLimits } from '../../common/io-limits.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeCreate extends ShoalCommand {
-  static override summary = 'Create a thin-provisioned volume'
+  static override summary = 'Create a volume'
   static override description =
-    'The volume uses space only for data that has been written. Unwritten blocks read as ' +
-    'zeros.'
+    'Unless it is thick, the volume uses space only for data that has been written. Unwritten ' +
+    'blocks read as zeros.'
   static override examples = [
     '<%= config.bin %> volume create db0 --size 100GiB',
     '<%= config.bin %> volume create logs --size 1TiB --policy fast --block-size 4096',
     '<%= config.bin %> volume create gfs --size 1TiB --shared',
+    '<%= config.bin %> volume create db1 --size 100GiB --encrypt --thick',
     '<%= config.bin %> volume create batch --size 1TiB --iops-max 5000',
   ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
@@ -39,7 +40,13 @@ export default class VolumeCreate extends ShoalCommand {
       description: 'allow several peers to use the volume at once, for a cluster file system',
       default: false,
     }),
+    encrypt: Flags.boolean({ description: 'encrypt the data; this needs shoal key create' }),
+    thick: Flags.boolean({
+      description: 'reserve space for all blocks, so that a write never fails on a full pool',
+      allowNo: true,
+    }),
     ...limitFlags,
+    weight: weightFlag,
     ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with the volume; may be repeated',
@@ -60,12 +67,16 @@ export default class VolumeCreate extends ShoalCommand {
         policy: flags.policy ?? null,
         block_size: flags['block-size'] === '4096' ? 4096 : 512,
         shared: flags.shared,
+        encrypt: flags.encrypt,
+        thick: flags.thick,
         labels: parseLabels(flags.label ?? []),
         if_absent: flags['if-absent'],
       },
     })
     const params = { name: created.name }
-    const volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
+    const { weight } = flags
+    let volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
+    if (weight) volume = await api.call('volume.set_weight', { params, body: { weight } })
     this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

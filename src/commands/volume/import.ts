@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { imageFormats, importImage, inspectImage } from '../../cli/import-image.ts'
+import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { formatSize } from '../../common/units.ts'
 
 export default class VolumeImport extends ShoalCommand {
@@ -18,6 +19,7 @@ export default class VolumeImport extends ShoalCommand {
     image: Args.string({ required: true, description: 'path of the image' }),
   }
   static override flags = {
+    encrypt: encryptFlag,
     format: Flags.option({
       description: 'format of the image (default: detected)',
       options: imageFormats,
@@ -59,6 +61,7 @@ export default class VolumeImport extends ShoalCommand {
         size: image.size,
         policy: flags.policy ?? null,
         block_size,
+        encrypt: flags.encrypt,
       },
       !flags.json,
     )

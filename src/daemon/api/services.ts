@@ -5,13 +5,15 @@
 import { Releases } from '../../api/releases.ts'
 import type { EventQuery, Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
-import { type DiskSpaces, reportedSpace } from '../../cluster/capacity/disk-space.ts'
+import { type DiskSpaces, reportedSpace, takenBytes } from '../../cluster/capacity/disk-space.ts'
 import { withNamedSubjects } from '../../cluster/event-subjects.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
+import type { DiskQueues } from '../../cluster/health/overload.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import type { SmartData } from '../../cluster/health/smart-findings.ts'
 import { clusterStatus, type Finding, taskView } from '../../cluster/health/status.ts'
 import { History } from '../../cluster/history.ts'
+import { Keys } from '../../cluster/keys.ts'
 import { ClusterTime } from '../../cluster/membership/cluster-time.ts'
 import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
@@ -116,6 +118,7 @@ export function buildServices(init: ServicesInit): Services {
     ...access,
     membership: new Membership(cluster, self, presenceOf, peer),
     time: new ClusterTime(cluster),
+    keys: new Keys(cluster),
     peers: peerService(init),
     disks: diskService(init, diskHealth),
     diskHealth,
@@ -343,6 +346,11 @@ async function readStatus(
       ...peer.remoteOutgrownBackups(),
       ...local.filter(disk => disk.backup_outgrown).map(disk => disk.disk_id),
     ]),
+    overcommitted: new Set([
+      ...peer.remoteOvercommitted(),
+      ...local.filter(disk => disk.stats.overcommitted_bytes).map(disk => disk.disk_id),
+    ]),
+    queues: queuesOf(peer, local),
     self: peer.peerId,
     ...own,
     presenceOf: id => peer.presenceOf(id),
@@ -361,10 +369,22 @@ export async function readSpaces(cluster: ClusterPort, peer: PeerState): Promise
 function spacesOf(peer: PeerState, local: readonly LocalDisk[]): DiskSpaces {
   const spaces = new Map(peer.remoteSpaces())
   for (const { disk_id, stats } of local) {
-    const space = reportedSpace(stats.used_bytes, stats.writable_bytes)
+    const space = reportedSpace(takenBytes(stats), stats.writable_bytes)
     if (space) spaces.set(disk_id, space)
   }
   return spaces
+}
+
+/** Returns the mean number of requests that wait for each disk that has reported it. */
+export async function readQueues(cluster: ClusterPort, peer: PeerState): Promise<DiskQueues> {
+  return queuesOf(peer, await cluster.data.request('disk.list', {}))
+}
+
+function queuesOf(peer: PeerState, local: readonly LocalDisk[]): DiskQueues {
+  const queues = new Map(peer.remoteQueues())
+  for (const { disk_id, stats } of local)
+    if (stats.mean_queue !== undefined) queues.set(disk_id, stats.mean_queue)
+  return queues
 }
 
 async function readObservations(cluster: ClusterPort, peer: PeerState): Promise<Observations> {

@@ -2,6 +2,7 @@
 // usage and scrub progress. A digest goes out when it changes significantly, and otherwise every
 // few seconds. `Control` wakes the feed on every change.
 import { loadavg } from 'node:os'
+import { takenBytes } from '../../cluster/capacity/disk-space.ts'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -137,11 +138,13 @@ export class GossipFeed {
       disks: disks.map(disk => ({
         id: disk.disk_id,
         size_bytes: disk.enlarged_size ?? sizes.get(disk.disk_id) ?? 0,
-        used_bytes: disk.stats.used_bytes ?? 0,
+        used_bytes: takenBytes(disk.stats),
         free_bytes: disk.stats.writable_bytes ?? 0,
         state: disk.state,
         write_us: Math.min(disk.stats.write_us ?? 0, 2 ** 32 - 1),
         full: fullnessOf(disk),
+        ...(Boolean(disk.stats.overcommitted_bytes) && { overcommitted: true }),
+        ...(Boolean(disk.stats.mean_queue) && { queue: Math.min(disk.stats.mean_queue!, 255) }),
         ...(disk.backup_outgrown && { backup_outgrown: true }),
       })),
       scrubs: disks.flatMap(runningScrubOf),

@@ -1,6 +1,8 @@
 // Decides which commands the leader's control process proposes next, as a pure function of its
 // input. The input may be stale and a command may be proposed twice; this is safe because every
 // command is a compare-and-set. `ReconcileLoop` calls it in each pass.
+
+import type { DiskQueues } from '../../cluster/health/overload.ts'
 import {
   disksInJoinBackoff,
   flapBackoffs,
@@ -31,6 +33,8 @@ export interface ReconcileInput {
   absences: AbsenceTimes
   /** Used bytes by disk ID if a fill-factor correction is due, otherwise null. */
   usedBytes: ReadonlyMap<number, number> | null
+  /** The load of the disks, for the same correction. */
+  queues?: DiskQueues | undefined
   /** The last reported store state, by disk ID. */
   storeStates: ReadonlyMap<number, string>
   /** IDs of the disks that are too full to continue copying new replicas. */
@@ -77,7 +81,8 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   if (commands.length > 0) return commands
   // Smaller PGs may even out the disks, so fill factors are corrected only afterwards.
   const splits = planGrowth(state)
-  return splits.length > 0 || usedBytes === null ? splits : planFillFactors(state, usedBytes)
+  if (splits.length > 0 || usedBytes === null) return splits
+  return planFillFactors(state, usedBytes, input.queues)
 }
 
 /** Returns the IDs of the disks whose store is serving and whose peer has a live session. */

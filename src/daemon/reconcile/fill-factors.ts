@@ -1,6 +1,7 @@
 // Corrects uneven disk usage. A disk that is fuller than the others of its class gets a lower fill
 // factor, and so a smaller share in placement; an emptier one gets a higher factor. `decide` calls
-// this when there is nothing else to do.
+// this when there is nothing else to do. While space is ample, an overloaded disk gets a lower factor too.
+import { type DiskQueues, overloadedDisks } from '../../cluster/health/overload.ts'
 import { fillFactorOne, topologyOf } from '../../cluster/planning/placement-input.ts'
 import type { Command } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -15,6 +16,10 @@ export const fillIntervalMs = 600_000
  */
 export const fillThreshold = 0.6
 
+/** Each correction multiplies the factor of an overloaded disk by this, down to `shedFloor`. */
+const shedStep = 0.9
+const shedFloor = 0.7
+
 /**
  * Returns a command with the changed fill factors, or none while data is moving. `usedBytes` is
  * keyed by disk ID.
@@ -22,16 +27,30 @@ export const fillThreshold = 0.6
 export function planFillFactors(
   state: ClusterState,
   usedBytes: ReadonlyMap<number, number>,
+  queues: DiskQueues = new Map(),
 ): Command[] {
   const topology = topologyOf(state, usedBytes)
   const isFull = topology.disks.some(
     disk => disk.state === 'in' && (disk.fill ?? 0) > fillThreshold,
   )
-  if (!isFull || isMoving(state)) return []
+  if (isMoving(state)) return []
+  if (!isFull) return planShedding(state, queues)
   const known = new Map(state.disks.map(disk => [disk.id, disk.fill_factor]))
   const factors = nextFillFactors(topology)
     .map(({ id, factor }): [number, number] => [Number(id), Math.round(factor * fillFactorOne)])
     .filter(([disk, factor]) => known.get(disk) !== factor)
+  return factors.length === 0 ? [] : [{ type: 'set_fill_factors', factors }]
+}
+
+/** The correction by fill returns the share once the space is needed. */
+function planShedding(state: ClusterState, queues: DiskQueues): Command[] {
+  const floor = Math.round(shedFloor * fillFactorOne)
+  const factors = overloadedDisks(state, queues)
+    .filter(({ disk }) => disk.fill_factor > floor)
+    .map(({ disk }): [number, number] => [
+      disk.id,
+      Math.max(floor, Math.round(disk.fill_factor * shedStep)),
+    ])
   return factors.length === 0 ? [] : [{ type: 'set_fill_factors', factors }]
 }
 

@@ -2,6 +2,7 @@
 // resulting commands. A pass runs after every change and also on a timer, because absences and
 // backoffs expire without an event. `Control` owns the loop.
 import { type DiskSpaces, liveSpaces, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
+import type { DiskQueues } from '../../cluster/health/overload.ts'
 import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { byTopology, Planner } from '../../cluster/planning/planner.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -37,6 +38,7 @@ export interface ReconcileInit {
   intervalMs: number
   /** Returns the last reported space of the disks. */
   spaces: () => Promise<DiskSpaces>
+  queues?: () => Promise<DiskQueues>
   storeStates: () => Promise<ReadonlyMap<number, string>>
   /** Runs the local maintenance that follows a change; see `LocalMaintenance`. */
   local: () => Promise<void>
@@ -150,9 +152,10 @@ export class ReconcileLoop {
     const budget = this.#copies.budget(state, live, this.#init.clock.monotonicMs())
     const batch = await this.#batch(state, present, withoutRoom, budget)
     const usedBytes = isFillCheckDue ? usedBytesOf(spaces) : null
+    const queues = isFillCheckDue ? await this.#init.queues?.() : undefined
     const { suspended } = budget
     const commands = decide(
-      { state, sessions, batch, nowMs, absences, usedBytes, storeStates, suspended },
+      { state, sessions, batch, nowMs, absences, usedBytes, queues, storeStates, suspended },
       this.#init.limits,
     )
     // A store opens without any change of the cluster state, so keep polling while one that should

@@ -47,10 +47,12 @@ import type {
   SettingsRecord,
   Severity,
   SnapshotId,
+  SpaceNeed,
   SweepProgress,
   TokenScope,
   Via,
   VolumeId,
+  WrappedKey,
 } from './state.ts'
 
 /** The result of a successful command. */
@@ -198,6 +200,8 @@ export type CloneOptions = {
   flatten: boolean
   /** Whether the snapshot is deleted, so that it stays only for its clones. */
   delete_snapshot: boolean
+  /** The key of the clones, if they do not share that of the snapshot. */
+  key?: WrappedKey | null
 }
 
 /** A change of the cluster state. In JSON, `type` holds the command's name in snake_case. */
@@ -392,6 +396,8 @@ export type Command =
       labels: { [key in string]: string }
       /** Whether several peers may attach it at once. */
       shared?: boolean
+      /** The key with which the volume is encrypted, if any. */
+      key?: WrappedKey | null
     }
   | {
       /** Grows a volume. */
@@ -1431,6 +1437,64 @@ export type Command =
       /** The new record. */
       record: Array<number>
     }
+  | {
+      /** Creates the cluster key, or begins its rotation. Idempotent. */
+      type: 'set_cluster_key'
+      /** The ID of a new key, which the proposing peer stores. */
+      id: string
+      /** The current key, for compare-and-set. */
+      expected: string | null
+      /** Every cluster key that wraps the key of a volume or a disk, wrapped by the new one. */
+      previous: Array<WrappedKey>
+    }
+  | {
+      /** Records that a peer stores the current cluster key. Idempotent. */
+      type: 'hold_cluster_key'
+      /** The peer. */
+      peer: PeerId
+      /** The key. The command changes nothing if another one is current. */
+      id: string
+    }
+  | {
+      /** Replaces wrapped keys, and retires the previous cluster keys that then wrap nothing. Idempotent. */
+      type: 'rewrap_keys'
+      /** The keys, each wrapped by the current cluster key. */
+      keys: Array<WrappedKey>
+    }
+  | {
+      /** Encrypts a volume with a new key while it is in use, by a conversion within its policy. Idempotent. */
+      type: 'rekey_volume'
+      /** A volume without snapshots or a parent. */
+      volume: VolumeId
+      /** The new key. */
+      key: WrappedKey
+    }
+  | {
+      /** Sets the share of a busy disk that a volume gets. */
+      type: 'set_volume_weight'
+      /** The volume to change. */
+      volume: VolumeId
+      /** From 1 to 1000, or absent for the default of 100. */
+      weight: number | null
+    }
+  | {
+      /** Makes a volume thick, which needs a confirmed plan, or thin. Idempotent. */
+      type: 'set_thick'
+      /** The volume to change. */
+      volume: VolumeId
+      /** Whether the stores reserve space for all of its blocks. */
+      is_thick: boolean
+    }
+  | {
+      /** Makes the stores reserve the space that a rejected command has named, for a minute. */
+      type: 'plan_reservation'
+      /** The volume that is about to change. */
+      volume: VolumeId
+      /** What to reserve; absent to withdraw the plan. */
+      need: SpaceNeed | null
+      /** Whether the stores have confirmed an earlier plan for the same need. */
+      is_confirmed: boolean
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -1484,6 +1548,7 @@ export type Fault =
   | 'network'
   | 'socket_address'
   | 'iscsi_target'
+  | 'wrapper'
 
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
@@ -1704,6 +1769,8 @@ export type NewDisk = {
   weight: number
   /** Space that is kept free for deletes, folds and metadata. */
   reserve_bytes: number
+  /** The key with which the store is encrypted, if any. */
+  key?: WrappedKey | null
 }
 
 /** A peer that is about to be admitted. */
@@ -2005,6 +2072,13 @@ export type Rejection = {
       /** The sum before the command. */
       used_bytes: number
     }
+  | {
+      code: 'unreserved'
+      /** The volume. */
+      volume: VolumeId
+      /** What has to be reserved. */
+      need: SpaceNeed
+    }
 )
 
 /** The kind of object that a rejection refers to. */
@@ -2035,6 +2109,7 @@ export type RejectionSubject =
   | 'restore'
   | 'portal'
   | 'host'
+  | 'key'
 
 /** The reason for an eviction. */
 export type RemovalReason =
@@ -2126,4 +2201,6 @@ export type VolumeCopy = {
   block_size: number
   /** The policy. */
   policy: PolicyId
+  /** The key with which the volume is encrypted, if any. */
+  key?: WrappedKey | null
 }

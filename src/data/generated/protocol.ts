@@ -15,6 +15,7 @@ import type {
   ApiEndpointRecord,
   ApiTokenRecord,
   ClockRecord,
+  ClusterKeys,
   ClusterState,
   DamageRecord,
   DiskClass,
@@ -50,11 +51,13 @@ import type {
   Sites,
   SnapshotGroup,
   SnapshotId,
+  SpaceNeed,
   TaskControls,
   TokenRecord,
   Via,
   VolumeId,
   VolumeRecord,
+  WrappedKey,
 } from './state.ts'
 
 /** The parameters of `disk.add`. */
@@ -73,6 +76,14 @@ export type AddDiskParams = {
   existing: boolean
   /** Whether most of a new file is only allocated instead of written. */
   reserve?: boolean
+  /** The key with which the store is encrypted, from `key.generate`. */
+  key?: WrappedKey
+}
+
+/** The parameters of `key.set` and `key.import`. */
+export type AddKeyParams = {
+  /** The cluster key. */
+  key: KeyText
 }
 
 /** A disk that was registered and opened. */
@@ -83,6 +94,12 @@ export type AddedDisk = {
   store_uuid: string
   /** The size in bytes. */
   size: number
+}
+
+/** The result of `key.set` and `key.import`. */
+export type AddedKey = {
+  /** The ID of the key. */
+  id: string
 }
 
 /** The parameters of `volume.attach`. */
@@ -346,6 +363,12 @@ export type DataMethods = {
   'export.create': { params: CreateExportParams; result: CreatedExport }
   /** Deletes an export. The last export of a volume without a device also ends its attachment. */
   'export.delete': { params: DeleteExportParams; result: Empty }
+  /** Stores a new cluster key, and makes it the current one. Idempotent. */
+  'key.set': { params: AddKeyParams; result: AddedKey }
+  /** Stores a cluster key that this peer lacks. Idempotent. */
+  'key.import': { params: AddKeyParams; result: AddedKey }
+  /** Returns a new key for a volume or a disk, wrapped by the current cluster key. */
+  'key.generate': { params: Empty; result: WrappedKey }
   /** Encrypts the CHAP secrets of a host for every peer that has reported an iSCSI portal. */
   'iscsi.seal': { params: SealParams; result: HostChap }
   /** Returns the sessions of an iSCSI target, from all gateways that reply within a second. */
@@ -621,6 +644,9 @@ export type JoinProgress = {
 
 /** The step that a join has reached (docs/internals/protocol.md, rules 20 to 23). */
 export type JoinStage = 'opening' | 'listing' | 'cleaning' | 'copying' | 'done'
+
+/** The content of a recovery file. It is never printed. */
+export type KeyText = string
 
 /** One bucket of a latency histogram. It does not include the lower buckets. */
 export type LatencyBucket = {
@@ -975,6 +1001,13 @@ export type RejectionReason =
       /** The sum before the command. */
       used_bytes: number
     }
+  | {
+      code: 'unreserved'
+      /** The volume. */
+      volume: VolumeId
+      /** What has to be reserved. */
+      need: SpaceNeed
+    }
 
 /** The SCSI reservations of a volume. */
 export type Reservations = {
@@ -1018,6 +1051,10 @@ export type RestoreClusterParams = {
   addresses: Array<Address>
   /** The rack and zone of this peer. */
   domains: Domains
+  /** The contents of recovery files. */
+  keys?: Array<KeyText>
+  /** Whether to restore the cluster although its encrypted volumes and disks stay locked. */
+  without_keys?: boolean
 }
 
 /** The newest state backup that `cluster.recover_from_disks` found, and the disks that it read. */
@@ -1301,6 +1338,8 @@ export type StateView = {
   automatic_policy: PolicyId | null
   /** The alert targets, and what has been sent to them. */
   alerts: AlertsRecord
+  /** The cluster keys, by their IDs. */
+  keys: ClusterKeys
   /** The drives of the disks whose peers have identified them. */
   drives: Array<DriveRecord>
   /** The limits for rebalancing. */
@@ -1366,6 +1405,10 @@ export type StoreStats = {
   writable_bytes: number
   /** The space that is reserved for rebuilds and for the index. */
   kept_free_bytes: number
+  /** The space that thick volumes may still need. It is not part of `writable_bytes`. */
+  reserved_bytes: number
+  /** The part of that which is not free. */
+  overcommitted_bytes: number
   /** The median latency of a small read, in microseconds. */
   read_us: number
   /** The median latency of a small write, in microseconds. */
@@ -1392,6 +1435,8 @@ export type StoreStats = {
   discarded_bytes: number
   /** The number of mutations that wait for a commit, log space or a fold. */
   queued_ops: number
+  /** The mean number of unanswered client requests over the last ten minutes. */
+  mean_queue: number
   /** The number of group commits. */
   commits: number
   /** The bytes written to the logs. */
@@ -1457,6 +1502,12 @@ export type StoreUsage = {
   root_bytes: number
   /** The size of the root above which the store rejects new blocks. */
   root_bytes_max: number
+  /** The space that thick volumes may still need. */
+  reserved_bytes: number
+  /** The part of that which is not free. */
+  overcommitted_bytes: number
+  /** The log index of the cluster state from which the reservations stem. */
+  reservations_index: number
 }
 
 /** The parameters of `store.usage`. */

@@ -256,6 +256,23 @@ export type ClockRecord = {
   suspended_ms: number | null
 }
 
+/** The cluster keys, which wrap the keys of volumes and disks. */
+export type ClusterKeys = {
+  /** The key that wraps new keys; absent until the operator has created one. */
+  current: string | null
+  /** When it was created, in ms of cluster time. */
+  created_ms: number
+  /** The peers that have reported storing it. */
+  holders: Array<PeerId>
+  /**
+   * The earlier keys that still wrap others, each wrapped by the current one. So the newest recovery
+   * file is enough during a rotation.
+   */
+  previous: Array<WrappedKey>
+  /** The most recent keys that wrap nothing any more, oldest first. Peers delete them. */
+  retired: Array<string>
+}
+
 /** The cluster state as this peer has applied it, and this peer's view of the consensus group. */
 export type ClusterState = {
   /** An opaque value that changes whenever the status or the replicated state does. */
@@ -337,6 +354,8 @@ export type ClusterState = {
   automatic_policy: PolicyId | null
   /** The alert targets, and what has been sent to them. */
   alerts: AlertsRecord
+  /** The cluster keys, by their IDs. */
+  keys: ClusterKeys
   /** The drives of the disks whose peers have identified them. */
   drives: Array<DriveRecord>
   /** The limits for rebalancing. */
@@ -453,6 +472,8 @@ export type DiskRecord = {
    * position was rolled back and needs a full rebuild (`docs/internals/protocol.md`, rule 30).
    */
   store_session: number
+  /** The key of the store, if the disk is encrypted. */
+  key: WrappedKey | null
 }
 
 /** The result that one disk reported for a scrub. */
@@ -519,6 +540,16 @@ export type DuplicatePeer = {
   /** The IP address of this process. */
   refused: string
 }
+
+/** How layers are encrypted. */
+export type Encryption =
+  | { kind: 'plain' }
+  | {
+      kind: 'encrypted'
+      /** Their key. */
+      key: WrappedKey
+    }
+  | { kind: 'lost' }
 
 /** An entry of the event log. The cluster retains the latest 1,000. */
 export type EventRecord = {
@@ -1157,6 +1188,16 @@ export type RemoteRecord = {
   sealed: string
 }
 
+/** A need for which the stores already hold space back (rule T3). */
+export type ReservationPlan = {
+  /** What is reserved. */
+  need: SpaceNeed
+  /** Whether every running store has reported that it has the space. */
+  is_confirmed: boolean
+  /** When the plan lapses, in ms of cluster time. Its proposer may have failed. */
+  until_ms: number
+}
+
 /** A backup that is being restored into a new volume. */
 export type RestoreJobRecord = {
   /** The new volume. It cannot be used until the restore is done. */
@@ -1341,6 +1382,16 @@ export type SnapshotRecord = {
 /** The life cycle state of a snapshot. */
 export type SnapshotState = 'pending' | 'sealed' | 'deleted'
 
+/** The space for all blocks of a volume, as it will be after a change. */
+export type SpaceNeed = {
+  /** The size of the volume. */
+  size_bytes: number
+  /** Its policy. */
+  policy: PolicyId
+  /** Whether it gets an empty top layer, so that the blocks which it has do not count. */
+  replaces_top: boolean
+}
+
 /** The progress of a volume's current merge or flatten. */
 export type SweepProgress = {
   /** The share that is done, from 0 to 99. */
@@ -1443,6 +1494,13 @@ export type VolumeRecord = {
   reader: PeerId | null
   /** The change of policy that is in progress, if any. */
   conversion: Conversion | null
+  /** The encryption of the layers. A reader has that of its snapshot. */
+  encryption: Encryption
+  /**
+   * Set if the conversion changes the key. It is the new encryption while the head drains, and that
+   * of the old layer afterwards.
+   */
+  rekey: Encryption | null
   /** The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers. */
   job: PeerId | null
   /** The progress of the merges and of the flatten, and whether they are paused. */
@@ -1476,6 +1534,12 @@ export type VolumeRecord = {
   labels: { [key in string]: string }
   /** The limits that override those of the policy. */
   limits: IoLimits
+  /** The share of a busy disk, relative to other volumes; absent for the default. */
+  weight: number | null
+  /** Whether the stores reserve space for all of its blocks. */
+  is_thick: boolean
+  /** The reservation for a change that is about to be proposed. */
+  plan: ReservationPlan | null
   /** Whether deleting the volume is refused. */
   protected: boolean
   /**
@@ -1497,3 +1561,13 @@ export type VolumeState =
         purge: Array<DiskId>
       }
     }
+
+/** A key that is encrypted with a cluster key (rule K4). */
+export type WrappedKey = {
+  /** The ID of the key. */
+  id: string
+  /** The ID of the cluster key. */
+  wrapper: string
+  /** The nonce, the encrypted key and the tag. */
+  sealed: string
+}

@@ -31,6 +31,8 @@ const states = ['up', 'leaving'] as const
 const fullnesses = ['no', 'data', 'tables'] as const satisfies readonly Fullness[]
 /** This bit shares a byte with the fullness. */
 const backupOutgrownBit = 0x80
+/** Likewise, set if thick volumes have reserved more than is free. */
+const overcommittedBit = 0x40
 /** Encoded size of a scrub: disk, order, done and total as u64, and the seconds left as u32. */
 const scrubBytes = 36
 /** Encodes an unknown number of seconds left. */
@@ -92,9 +94,12 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks)
     out.u64(disk.id).u64(disk.size_bytes).u64(disk.used_bytes).text(disk.state, stateBytesMax)
   for (const disk of disks) out.u32(disk.write_us)
-  for (const disk of disks)
-    out.u8(fullnesses.indexOf(disk.full) | (disk.backup_outgrown ? backupOutgrownBit : 0))
+  for (const { full, backup_outgrown, overcommitted } of disks) {
+    const bits = (backup_outgrown ? backupOutgrownBit : 0) | (overcommitted ? overcommittedBit : 0)
+    out.u8(fullnesses.indexOf(full) | bits)
+  }
   for (const disk of disks) out.u64(disk.free_bytes)
+  for (const disk of disks) out.u8(disk.queue ?? 0)
   writeScrubs(out, body.scrubs)
   writeHealth(out, body.health ?? [])
 }
@@ -151,10 +156,15 @@ function readDigest(from: ByteReader): DigestBody {
   for (const disk of disks) {
     const byte = from.u8()
     // A later version may define more kinds of fullness.
-    disk.full = fullnesses[byte & ~backupOutgrownBit] ?? 'no'
+    disk.full = fullnesses[byte & ~(backupOutgrownBit | overcommittedBit)] ?? 'no'
     if (byte & backupOutgrownBit) disk.backup_outgrown = true
+    if (byte & overcommittedBit) disk.overcommitted = true
   }
   for (const disk of disks) disk.free_bytes = from.u64()
+  for (const disk of disks) {
+    const queue = from.u8()
+    if (queue > 0) disk.queue = queue
+  }
   const scrubs = readScrubs(from)
   const health = from.left > 0 ? { health: readHealth(from) } : {}
   const times = { sent_at_ms, map_epoch, load_percent }

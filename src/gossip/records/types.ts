@@ -38,6 +38,10 @@ export interface DigestDisk {
   full: Fullness
   /** Set while the cluster state is too large for the disk's backup of it. */
   backup_outgrown?: boolean
+  /** Set while thick volumes have reserved more than is free. */
+  overcommitted?: boolean
+  /** The mean number of requests in the store over the last minutes, up to 255; absent for 0. */
+  queue?: number
 }
 
 /**

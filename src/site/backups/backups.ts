@@ -1,5 +1,6 @@
 // The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
 // only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
+import { newKey, plaintextError } from '../../cluster/keys.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { BackupStep } from '../../data/command.ts'
@@ -12,6 +13,7 @@ import type {
   RestoreJobRecord,
   VolumeRecord,
 } from '../../data/state.ts'
+import { isEncrypted } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../job.ts'
@@ -85,6 +87,7 @@ export interface NewRestore extends BackupSelector {
   name: string
   policy: string | null
   skip_damaged: boolean
+  encrypt?: boolean | undefined
 }
 
 /** The backup service. Its methods throw `not_found` for an unknown volume, target or backup. */
@@ -95,6 +98,14 @@ export class Backups {
   constructor(context: SiteContext, targets: Targets) {
     this.#context = context
     this.#targets = targets
+  }
+
+  /** @throws ShoalError `refused` if the volume is encrypted, and the target is not. */
+  async refusePlainTarget(volume: string, target: string): Promise<void> {
+    const state = await this.#context.cluster.state()
+    const isPlain = state.sites.targets.some(one => one.name === target && !one.is_encrypted)
+    if (isPlain && isEncrypted(findVolume(state, volume)))
+      throw plaintextError(volume, `its backups in ${target}`, 'use a target with a key; or, ')
   }
 
   /** Asks for a backup now. It follows the one that is running, if any. */
@@ -238,7 +249,13 @@ export class Backups {
    * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped;
    *   `conflict` if no backup is named, and the newest may be that of an unrelated volume.
    */
-  async restore({ name, policy, skip_damaged, ...selector }: NewRestore): Promise<RestoreView> {
+  async restore({
+    name,
+    policy,
+    skip_damaged,
+    encrypt,
+    ...selector
+  }: NewRestore): Promise<RestoreView> {
     const { cluster } = this.#context
     const state = await cluster.state()
     refuseTaken(state, checkNewVolumeName(name))
@@ -260,6 +277,7 @@ export class Backups {
       size_bytes: chain.size,
       block_size,
       policy: choosePolicy(state, policy).id,
+      ...(await newKey(cluster, encrypt)),
     }
     const source = { target: selector.target, ...id, skips_damage: skip_damaged }
     await cluster.propose({ type: 'start_restore', volume, source })

@@ -8,6 +8,7 @@ import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { findVolume } from '../../data/lookups.ts'
 import { reservedVolumes, volumeById } from '../../data/sites.ts'
 import type { ClusterState, MirrorRecord, VolumeRecord } from '../../data/state.ts'
+import { isEncrypted } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { refuseRepeated } from '../../volume/snapshots/guards.ts'
 import type { SiteContext } from '../job.ts'
@@ -23,6 +24,8 @@ export interface NewMirror {
   every_ms: number
   limit: number | null
   policy: string | null
+  /** Leave the copies of encrypted volumes unencrypted. Otherwise the remote needs a cluster key. */
+  decrypt?: boolean | undefined
 }
 
 /** The settings to change. A limit of 0 removes the limit. */
@@ -65,6 +68,7 @@ export class Mirrors {
       name: one.name,
       size: one.size_bytes,
       block_size: one.block_size as 512 | 4096,
+      ...(isEncrypted(one) && !wanted.decrypt && { encrypt: true }),
     }))
     const own = { id: state.cluster_id, name: state.name }
     const { name: partner_name } = await partner.identify()

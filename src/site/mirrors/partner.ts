@@ -16,7 +16,7 @@ export interface NewReplica {
   key: string
   name: string
   cluster: { id: string; name: string }
-  volumes: { name: string; size: number; block_size: 512 | 4096 }[]
+  volumes: { name: string; size: number; block_size: 512 | 4096; encrypt?: boolean }[]
   policy: string | null
   every_ms: number
 }

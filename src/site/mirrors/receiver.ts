@@ -1,6 +1,7 @@
 // Answers the requests of a mirror's other side (docs/internals/mirrors.md). That side is not trusted:
 // it can create a secondary and append recovery points to it, and nothing else. Any peer can receive,
 // because the cluster state has the progress and fences earlier attempts.
+import { newKey } from '../../cluster/keys.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { MirrorSummary } from '../../data/command.ts'
@@ -65,10 +66,12 @@ export class Receiver {
         next: 'choose another name',
       })
     const policy = choosePolicy(state, wanted.policy).id
-    const volumes = wanted.volumes.map(({ name, size, block_size }) => {
+    const volumes = []
+    for (const { name, size, block_size, encrypt } of wanted.volumes) {
       refuseTaken(state, checkNewVolumeName(`${prefix}${name}`))
-      return { name: `${prefix}${name}`, size_bytes: size, block_size, policy }
-    })
+      const fields = { name: `${prefix}${name}`, size_bytes: size, block_size, policy }
+      volumes.push({ ...fields, ...(await newKey(cluster, encrypt)) })
+    }
     await cluster.propose({
       type: 'create_mirror',
       name: checkName('mirror', name),

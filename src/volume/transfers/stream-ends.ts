@@ -32,9 +32,10 @@ export interface Target extends Source {
   /** Null for a plain `rbd diff v1` stream, whose base can only be matched by its name. */
   identities: Identities | null
   size: number
-  /** The policy and block size apply only to a volume that a full stream creates. */
+  /** The policy, block size and encryption apply only to a volume that a full stream creates. */
   policy: string | null
   block_size: 512 | 4096
+  encrypt?: boolean | undefined
 }
 
 /** Returns the snapshots whose content lies beneath `layer` or in it, oldest first. */

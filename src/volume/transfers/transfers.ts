@@ -1,10 +1,11 @@
 // Implements the daemon's side of `shoal snapshot diff`, `digest`, `send` and `receive`. It validates
 // each request and prepares temporary exports. A stream passes through them in the command itself.
+import { plaintextError } from '../../cluster/keys.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, parseSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfPeerRemoved } from '../../data/held-elsewhere.ts'
-import { isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
+import { isActive, isEncrypted, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
 import { transferOf } from '../../data/transfer-exports.ts'
 import {
   type ChangedRange,
@@ -104,6 +105,12 @@ export class Transfers {
     return { name, identity, size, algorithm: isRaw ? 'sha256' : 'sparse-sha256', digest: sha256 }
   }
 
+  /** @throws ShoalError `refused` if the snapshot is encrypted, which its stream would not be. */
+  async refuseEncrypted(source: Source): Promise<void> {
+    const { volume } = findSource(await this.#cluster.state(), source)
+    if (isEncrypted(volume)) throw plaintextError(volume.name, 'its stream')
+  }
+
   /** Runs `work` on a temporary export of a snapshot. */
   async #read<T>(
     source: Source,
@@ -164,6 +171,11 @@ export class Transfers {
     const size = Math.ceil(target.size / blockBytes) * blockBytes
     const found =
       target.from === null ? null : findTarget(await this.#cluster.state(), target, target.from)
+    if (found && target.encrypt && !isEncrypted(found.volume)) {
+      throw new ShoalError('conflict', `${target.volume} is not encrypted`, {
+        next: 'omit --encrypt, or receive a full stream into a new volume',
+      })
+    }
     const id = await this.sessions.begin(signal, async id => {
       const prepared = await (found === null
         ? this.#createTarget(id, { ...target, size })
@@ -180,14 +192,14 @@ export class Transfers {
 
   /** Creates the volume of a full stream, and returns the ID of its export. */
   async #createTarget(id: string, target: Target): Promise<number> {
-    const { volume: name, size, policy, block_size, to } = target
+    const { volume: name, size, policy, block_size, encrypt, to } = target
     if ((await this.#cluster.state()).volumes.some(one => isActive(one) && one.name === name)) {
       throw new ShoalError('exists', `volume ${name} already exists`, {
         why: 'this is a full stream or an import, which creates its volume',
         next: 'choose another name; to update a received copy, send an incremental stream with --from',
       })
     }
-    const volume = await this.#init.volumes.create({ name, size, policy, block_size })
+    const volume = await this.#init.volumes.create({ name, size, policy, block_size, encrypt })
     const armed = await this.sessions.export(id, volume.id, { base: null, to })
     await this.#refuseFullIndex(await this.#ownedVolume(id, armed))
     return armed

@@ -12,17 +12,19 @@ import type { DemoCluster } from './demo-cluster.ts'
 /** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
 export const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
 
-/** Waits until every peer's first disk holds a backup of the current cluster state, or of a newer one. */
-export async function waitForStateBackups(demo: DemoCluster): Promise<void> {
+/** Waits until these disks of every peer hold a backup of the current cluster state, or of a newer one. */
+export async function waitForStateBackups(demo: DemoCluster, disks = ['disk1']): Promise<void> {
   const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
   const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
   const { client } = await DataClient.connect(init)
   const state = await client.request('state.get', {}).finally(() => client.close())
   const { index } = state as ClusterState
   for (const { name, dir } of demo.peers) {
-    const isSaved = async () =>
-      backupIndex(await startOf(join(dir, 'disks', 'disk1'))) >= index || undefined
-    assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
+    for (const disk of disks) {
+      const isSaved = async () =>
+        backupIndex(await startOf(join(dir, 'disks', disk))) >= index || undefined
+      assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
+    }
   }
 }
 

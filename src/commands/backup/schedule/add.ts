@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
+import { decryptFlag } from '../../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit, targetFlag } from '../../../cli/parse/site-flags.ts'
 import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -16,6 +17,7 @@ export default class BackupScheduleAdd extends ShoalCommand {
   ]
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
+    decrypt: decryptFlag,
     to: targetFlag,
     every: Flags.string({
       required: true,
@@ -51,6 +53,7 @@ export default class BackupScheduleAdd extends ShoalCommand {
       every_ms,
       keep_ms,
       full_every_ms: fullEvery === undefined ? null : parsePositiveDuration(fullEvery),
+      decrypt: flags.decrypt,
       limit: parseLimit(flags.limit),
     }
     const job = await this.client(flags).call('backup.schedule', { body })

@@ -1,0 +1,72 @@
+// Reserves the space of a thick volume before a command that needs it (docs/internals/thick-volumes.md,
+// rule T3). The cluster rejects such a command and names the need; `ClusterPort` then calls this module,
+// and repeats the command.
+import type { Clock } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
+import { formatSize } from '../common/units.ts'
+import type { ClusterPort } from './cluster-port.ts'
+import { downDisks } from './presence.ts'
+import type { StoreUsage } from './protocol.ts'
+import { type ClusterState, pgsOf, type SpaceNeed } from './state.ts'
+
+/** The data of the rejection `unreserved`. */
+export interface Unreserved {
+  volume: number
+  need: SpaceNeed
+}
+
+/** How long the stores may take to confirm. */
+const confirmTimeoutMs = 10_000
+const pollMs = 50
+
+/** Returns the need for which a command was rejected, or null for any other error. */
+export function unreservedOf(thrown: unknown): Unreserved | null {
+  const data = thrown instanceof ShoalError ? thrown.data : null
+  return data?.code === 'unreserved' ? (data as unknown as Unreserved) : null
+}
+
+/**
+ * Makes the stores hold the space back, and waits until each running one has confirmed that it has it.
+ * @throws ShoalError `no_space` or `unavailable`, which name the disk.
+ */
+export async function reserve(cluster: ClusterPort, clock: Clock, { volume, need }: Unreserved) {
+  const plan = { type: 'plan_reservation', volume, need } as const
+  const { index } = await cluster.commit({ ...plan, is_confirmed: false })
+  const state = await cluster.state()
+  const name = state.volumes.find(one => one.id === volume)?.name ?? String(volume)
+  const deadlineMs = clock.monotonicMs() + confirmTimeoutMs
+  for (;;) {
+    const { disks } = await cluster.data.request('store.usage', { volume: null })
+    const members = runningMembers(await cluster.state(), need.policy)
+    const silent = members.find(disk => (disks[disk]?.reservations_index ?? 0) < index)
+    if (silent === undefined) {
+      for (const disk of members) refuseOvercommitted(name, disk, disks[disk]!, need.replaces_top)
+      return void (await cluster.commit({ ...plan, is_confirmed: true }))
+    }
+    if (clock.monotonicMs() > deadlineMs) throw silentDisk(name, silent)
+    await new Promise<void>(resolve => clock.after(pollMs, resolve))
+  }
+}
+
+/** A disk that is down reserves the space when it returns. */
+function runningMembers(state: ClusterState, policy: number): number[] {
+  const away = downDisks(state)
+  return [...new Set(pgsOf(state, policy).flatMap(pg => pg.members))].filter(id => !away.has(id))
+}
+
+function refuseOvercommitted(name: string, disk: number, usage: StoreUsage, isAgain: boolean) {
+  const missing = usage.overcommitted_bytes
+  if (missing === 0) return
+  const again = '; its present data stays, so it needs its whole size once more'
+  throw new ShoalError('no_space', `the space for the thick volume ${name} cannot be reserved`, {
+    why: `disk ${disk} lacks ${formatSize(missing)}${isAgain ? again : ''}`,
+    next: 'add disks or delete data (shoal df), or use a thin volume: --no-thick',
+    data: { disk, missing },
+  })
+}
+
+function silentDisk(name: string, disk: number): ShoalError {
+  return new ShoalError('unavailable', `disk ${disk} has not confirmed the space for ${name}`, {
+    next: 'retry when shoal status shows that disk as either serving or down',
+  })
+}
