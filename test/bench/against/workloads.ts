@@ -31,6 +31,8 @@ interface Setup {
   root: string
   /** The NBD export of the filled volume. */
   uri: string
+  /** That of a second one, once a workload has created it. */
+  lightUri?: string
   sizes: Sizes
 }
 
@@ -49,6 +51,8 @@ export const workloads = {
   scrub: measureScrub,
   'write-1': (setup: Setup) => measureIo(setup, 'randwrite', 1),
   'write-32': (setup: Setup) => measureIo(setup, 'randwrite', 32),
+  'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
+  'neighbour-1m': (setup: Setup) => measureNeighbour(setup, 2 ** 20, 32),
   rebuild: measureRebuild,
   create: measureCreation,
 }
@@ -87,10 +91,10 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   }
 }
 
-async function createFilled(demo: DemoCluster, bytes: number): Promise<string> {
+async function createFilled(demo: DemoCluster, bytes: number, name = volumeName): Promise<string> {
   const api = apiOf(demo.peer('p1').server)
-  await createVolume(api, volumeName, bytes)
-  const { uri } = await exportAt(api, volumeName, { limitMs: hangGuardMs })
+  await createVolume(api, name, bytes)
+  const { uri } = await exportAt(api, name, { limitMs: hangGuardMs })
   const job = ['--name=fill', '--rw=write', '--bs=1M', '--iodepth=4', `--size=${bytes}`]
   await tool('fio', ...job, '--ioengine=nbd', `--uri=${uri}`)
   return uri
@@ -103,6 +107,24 @@ async function measureIo({ demo, uri, sizes }: Setup, rw: Shape['rw'], depth: nu
   const target = ['--ioengine=nbd', `--uri=${uri}`]
   const { iops, p99_us, ops } = await measure(shape, target, seconds, sizes.volumeBytes)
   return { iops, p99_us, cpu_us: ((clusterCpuSeconds(demo.peers) - before) * 1e6) / ops }
+}
+
+/** Runs a volume at depth 1 beside one that writes `blockBytes` at `depth`. */
+async function measureNeighbour(setup: Setup, blockBytes: number, depth: number) {
+  const { demo, uri, sizes } = setup
+  const lightBytes = sizes.volumeBytes / 4
+  setup.lightUri ??= await createFilled(demo, lightBytes, 'light')
+  const run = async (shape: Omit<Shape, 'name'>, target: string, bytes: number) => {
+    const options = ['--ioengine=nbd', `--uri=${target}`]
+    return (await measure({ name: shape.rw, ...shape }, options, sizes.seconds, bytes)).iops
+  }
+  const busy = () => run({ rw: 'randwrite', blockBytes, depth }, uri, sizes.volumeBytes)
+  const light = (rw: Shape['rw']) =>
+    run({ rw, blockBytes: 4096, depth: 1 }, setup.lightUri!, lightBytes)
+  const alone = await busy()
+  const [writes, beside_writes] = await Promise.all([light('randwrite'), busy()])
+  const [reads, beside_reads] = await Promise.all([light('randread'), busy()])
+  return { alone, writes, beside_writes, reads, beside_reads }
 }
 
 /** Returns the rate in MiB/s at which the volume is processed until `isDone` returns true. */
