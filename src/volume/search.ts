@@ -35,6 +35,7 @@ export interface SearchQuery {
 
 /** One line of the result. Sizes are bytes, and the I/O is null unless the volume is in use. */
 export interface VolumeRow extends Pick<VolumeView, 'name' | 'state' | 'size' | 'used' | 'policy'> {
+  id: number
   protected: boolean
   peers: string[]
   iops: number | null
@@ -126,6 +127,7 @@ export class VolumeSearch {
   ): VolumeRow {
     const rates = io.get(record.name)
     return {
+      id: record.id,
       name: record.name,
       state,
       size: record.size_bytes,

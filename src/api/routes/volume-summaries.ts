@@ -6,6 +6,7 @@ import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
 
 const RowSchema = Type.Object({
+  id: Type.Integer(),
   name: Type.String(),
   state: Type.String(),
   size: Type.Integer({ description: 'bytes' }),
@@ -39,6 +40,7 @@ const RedundancySchema = Type.Object({
 })
 
 const SnapshotRowSchema = Type.Object({
+  id: Type.Integer(),
   name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
   volume: Type.String(),
   used: Nullable(Type.Integer({ description: 'bytes written since the previous snapshot' })),

@@ -6,7 +6,7 @@ import { parseRetention } from '../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
 import { showTime, someOf } from '../data/text.ts'
 import type { Action, Field } from './action.ts'
-import { volumesText } from './volumes.tsx'
+import { exactly, volumesText } from './volumes.tsx'
 
 type Snapshot = Reply<'volume.snapshots'>['snapshots'][number]
 
@@ -51,7 +51,8 @@ export function takeSnapshots(volumes: string[]): Action {
 }
 
 /** `shoal volume clone` */
-export function cloneSnapshot({ name }: Snapshot): Action {
+export function cloneSnapshot(snapshot: Snapshot): Action {
+  const { name } = snapshot
   return {
     label: 'Clone',
     title: `Clone ${name}`,
@@ -62,15 +63,16 @@ export function cloneSnapshot({ name }: Snapshot): Action {
     command: form => `shoal volume clone ${name} ${form.word('name')}`,
     run: async (client, form) => {
       const body = { names: [form.parse('name', checkNewVolumeName)], policy: null }
-      await client.call('volume.clone', { params: { name }, body })
+      await client.call('volume.clone', { ...exactly(snapshot), body })
       return `Created volume ${body.names[0]} from ${name}`
     },
   }
 }
 
 /** `shoal snapshot rollback` */
-export function rollBack({ name, volume, created_at }: Snapshot): Action {
-  const request = (dry_run: boolean) => ({ params: { name }, body: { dry_run } })
+export function rollBack(snapshot: Snapshot): Action {
+  const { name, volume, created_at } = snapshot
+  const request = (dry_run: boolean) => ({ ...exactly(snapshot), body: { dry_run } })
   return {
     label: 'Roll back',
     title: `Roll back to ${name}`,
@@ -88,8 +90,11 @@ export function rollBack({ name, volume, created_at }: Snapshot): Action {
 }
 
 /** `shoal snapshot delete` */
-export function deleteSnapshot({ name, clone_count }: Snapshot): Action {
-  const request = (dry_run: boolean) => ({ body: { snapshots: [name], force: false, dry_run } })
+export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
+  const request = (dry_run: boolean) => ({
+    body: { snapshots: [name], force: false, dry_run },
+    ifId: id,
+  })
   return {
     label: 'Delete',
     title: `Delete ${name}`,

@@ -5,12 +5,34 @@ import { formatInterval } from '../../common/duration.ts'
 import { checkNewVolumeName } from '../../common/names.ts'
 import { parseSize } from '../../common/units.ts'
 import { Callout, Facts } from '../components/ui.tsx'
+import type { ConsoleClient } from '../data/client.ts'
 import { lastAddressOf } from '../data/route.ts'
 import { counted, show, someOf } from '../data/text.ts'
 import { type Action, type Field, type Form, forEachName } from './action.ts'
 
 type Volume = Reply<'volume.show'>
 type Status = Reply<'status.show'>
+type Identified = Pick<Volume, 'name' | 'id'>
+
+/**
+ * Addresses the volume or snapshot that the operator saw. While a dialog is open, another one may
+ * take its name, and the request then fails.
+ */
+export function exactly({ name, id }: Identified) {
+  return { params: { name }, ifId: id }
+}
+
+/** Like `forEachName`, but `act` receives the result of `exactly`. */
+function forEachVolume(
+  volumes: readonly Identified[],
+  verb: string,
+  act: (client: ConsoleClient, target: ReturnType<typeof exactly>) => Promise<unknown>,
+): Action['run'] {
+  const names = volumes.map(one => one.name)
+  return forEachName(names, verb, (client, name) =>
+    act(client, exactly(volumes[names.indexOf(name)]!)),
+  )
+}
 
 const sizeHint = 'A number with a unit, such as 512MiB, 10GiB or 2TiB.'
 
@@ -78,7 +100,8 @@ export function createVolume(status: Status): Action {
 }
 
 /** `shoal volume resize` */
-export function resizeVolume({ name, size }: Volume): Action {
+export function resizeVolume(volume: Volume): Action {
+  const { name, size } = volume
   return {
     label: 'Resize',
     title: `Resize ${name}`,
@@ -88,14 +111,15 @@ export function resizeVolume({ name, size }: Volume): Action {
     command: form => `shoal volume resize ${name} ${form.word('size')}`,
     run: async (client, form) => {
       const body = { size: form.parse('size', parseSize) }
-      const resized = await client.call('volume.resize', { params: { name }, body })
+      const resized = await client.call('volume.resize', { ...exactly(volume), body })
       return `Resized ${name} to ${show.size(resized.size)}`
     },
   }
 }
 
 /** `shoal volume rename` */
-export function renameVolume({ name }: Volume): Action {
+export function renameVolume(volume: Volume): Action {
+  const { name } = volume
   return {
     label: 'Rename',
     title: `Rename ${name}`,
@@ -104,7 +128,7 @@ export function renameVolume({ name }: Volume): Action {
     command: form => `shoal volume rename ${name} ${form.word('name')}`,
     run: async (client, form) => {
       const body = { name: form.parse('name', checkNewVolumeName) }
-      await client.call('volume.rename', { params: { name }, body })
+      await client.call('volume.rename', { ...exactly(volume), body })
       location.replace(`#/volumes/${body.name}`)
       return `Renamed ${name} to ${body.name}`
     },
@@ -112,11 +136,12 @@ export function renameVolume({ name }: Volume): Action {
 }
 
 /** `shoal volume set --policy`. A weaker policy must be confirmed. */
-export function changePolicy({ name, policy }: Volume, status: Status): Action | null {
+export function changePolicy(volume: Volume, status: Status): Action | null {
+  const { name, policy } = volume
   const options = policyNames(status).filter(other => other !== policy)
   const weaker = new Set<string>()
   const request = (form: Form, dry_run: boolean) => ({
-    params: { name },
+    ...exactly(volume),
     body: { policy: form.text('policy'), dry_run },
   })
   if (options.length === 0) return null
@@ -147,7 +172,8 @@ export function changePolicy({ name, policy }: Volume, status: Status): Action |
 }
 
 /** `shoal volume set --shared` or `--no-shared` */
-export function toggleSharing({ name, shared }: Volume): Action {
+export function toggleSharing(volume: Volume): Action {
+  const { name, shared } = volume
   return {
     label: shared ? 'Stop sharing' : 'Share',
     title: shared ? `Stop sharing ${name}` : `Share ${name} between peers`,
@@ -157,14 +183,15 @@ export function toggleSharing({ name, shared }: Volume): Action {
       : 'Several peers can then use the volume at once. An ordinary file system that is mounted twice is corrupted.',
     command: () => `shoal volume set ${name} ${shared ? '--no-shared' : '--shared'}`,
     run: async client => {
-      await client.call('volume.set', { params: { name }, body: { shared: !shared } })
+      await client.call('volume.set', { ...exactly(volume), body: { shared: !shared } })
       return `${name} is ${shared ? 'no longer ' : ''}shared`
     },
   }
 }
 
 /** `shoal volume set --protect` or `--no-protect` */
-export function protectVolumes(names: string[], isOn: boolean): Action {
+export function protectVolumes(volumes: Identified[], isOn: boolean): Action {
+  const names = volumes.map(one => one.name)
   return {
     label: isOn ? 'Protect' : 'Unprotect',
     title: `${isOn ? 'Protect' : 'End the protection of'} ${volumesText(names)}`,
@@ -175,8 +202,8 @@ export function protectVolumes(names: string[], isOn: boolean): Action {
       names
         .map(name => `shoal volume set ${name} ${isOn ? '--protect' : '--no-protect'}`)
         .join('\n'),
-    run: forEachName(names, isOn ? 'Protected' : 'Unprotected', (client, name) =>
-      client.call('volume.protect', { params: { name }, body: { protected: isOn } }),
+    run: forEachVolume(volumes, isOn ? 'Protected' : 'Unprotected', (client, target) =>
+      client.call('volume.protect', { ...target, body: { protected: isOn } }),
     ),
   }
 }
@@ -196,7 +223,8 @@ export function scrubVolumes(names: string[]): Action {
 }
 
 /** `shoal volume flatten` */
-export function flattenVolume({ name }: Volume): Action {
+export function flattenVolume(volume: Volume): Action {
+  const { name } = volume
   return {
     label: 'Flatten',
     title: `Flatten ${name}`,
@@ -204,7 +232,7 @@ export function flattenVolume({ name }: Volume): Action {
     description: "The parent's data is copied into the clone, which then no longer depends on it.",
     preview: async client => {
       const query = { dry_run: true }
-      const { space } = await client.call('volume.flatten', { params: { name }, query })
+      const { space } = await client.call('volume.flatten', { ...exactly(volume), query })
       if (!space) return null
       const facts = {
         'To copy, at most': show.size(space.needed),
@@ -214,14 +242,15 @@ export function flattenVolume({ name }: Volume): Action {
     },
     command: () => `shoal volume flatten ${name}`,
     run: async client => {
-      await client.call('volume.flatten', { params: { name } })
+      await client.call('volume.flatten', exactly(volume))
       return `Flattening ${name}`
     },
   }
 }
 
 /** `shoal volume delete` */
-export function deleteVolumes(names: string[]): Action {
+export function deleteVolumes(volumes: Identified[]): Action {
+  const names = volumes.map(one => one.name)
   return {
     label: 'Delete',
     title: `Delete ${volumesText(names)}`,
@@ -236,8 +265,8 @@ export function deleteVolumes(names: string[]): Action {
     },
     confirm: () => volumesText(names),
     command: () => names.map(name => `shoal volume delete ${name}`).join('\n'),
-    run: forEachName(names, 'Deleted', async (client, name) => {
-      await client.call('volume.delete', { params: { name } })
+    run: forEachVolume(volumes, 'Deleted', async (client, target) => {
+      await client.call('volume.delete', target)
       if (location.hash.startsWith('#/volumes/')) location.replace(lastAddressOf('volumes'))
     }),
   }
@@ -261,7 +290,7 @@ export function restoreVolumes(names: string[]): Action {
   }
 }
 
-/** `shoal volume purge` */
+/** `shoal volume purge`. The names have the form `NAME~ID`, and are never reused. */
 export function purgeVolumes(names: string[]): Action {
   return {
     label: 'Purge',

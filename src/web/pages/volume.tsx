@@ -38,7 +38,7 @@ export function VolumePage({ name }: { name: string }) {
             actions={[
               snapshots.takeSnapshots([name]),
               volumes.resizeVolume(volume),
-              volumes.deleteVolumes([name]),
+              volumes.deleteVolumes([volume]),
             ]}
           />
         )}
@@ -131,7 +131,7 @@ function Properties({ volume }: { volume: Volume }) {
     volumes.renameVolume(volume),
     volumes.changePolicy(volume, useStatus()),
     volumes.toggleSharing(volume),
-    volumes.protectVolumes([name], !volume.protected),
+    volumes.protectVolumes([volume], !volume.protected),
     volumes.scrubVolumes([name]),
     parent && !parent.flattening && volumes.flattenVolume(volume),
   ]

@@ -103,11 +103,11 @@ export function VolumesPage() {
         query={query}
         columns={volumeColumns}
         emptyTitle="There are no volumes yet"
-        actions={names => [
+        actions={(names, rows) => [
           takeSnapshots(names),
           scrubVolumes(names),
-          protectVolumes(names, true),
-          deleteVolumes(names),
+          protectVolumes(rows, true),
+          deleteVolumes(rows),
         ]}
       />
     </>
@@ -146,14 +146,15 @@ function VolumeTable(props: {
   query: Query<Found>
   columns: Column<Row>[]
   emptyTitle: string
-  actions: (names: string[]) => Action[]
+  actions: (names: string[], rows: Row[]) => Action[]
 }) {
   const { query, columns } = props
   const selection = useState<ReadonlySet<string>>(new Set())
   const [match] = useParameter('match')
   const rows = query.data?.volumes
   // An action applies only to the rows that the operator can see.
-  const names = (rows ?? []).map(row => row.name).filter(name => selection[0].has(name))
+  const selected = (rows ?? []).filter(row => selection[0].has(row.name))
+  const names = selected.map(row => row.name)
   return (
     <>
       <div class="card">
@@ -168,7 +169,7 @@ function VolumeTable(props: {
       {names.length > 0 && (
         <section class="card selection line" aria-label="Selection">
           <strong>{counted(names.length, 'volume')} selected</strong>
-          <ActionButtons actions={props.actions(names)} />
+          <ActionButtons actions={props.actions(names, selected)} />
         </section>
       )}
     </>

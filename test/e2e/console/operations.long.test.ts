@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert'
 import { AlertReceivers, receiverSecret } from '../../helpers/alert-receivers.ts'
 import { before } from '../../helpers/before.ts'
 import { ConsoleTab, launchBrowser, textOf } from '../../helpers/clients/console-tab.ts'
+import { createVolume } from '../../helpers/cluster/api.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { S3Server, s3Account } from '../../helpers/s3-server.ts'
@@ -87,6 +88,37 @@ test('a deleted volume is restored', async () => {
   await tab.go('Recycle bin')
   await act(/^Restore db0~/)
   await near.assertContent('db0', image)
+})
+
+test('an open dialog spares the volume or snapshot that has taken the name', async () => {
+  const params = { name: 'reused' }
+  const create = async () => {
+    await createVolume(near.api, 'reused', 2 ** 20)
+    const body = { snapshots: ['reused@s'], keep_ms: null, lock_ms: null, freeze: false }
+    await near.api.call('snapshot.create', { body })
+  }
+  const purge = () => near.api.call('volume.delete', { params, query: { purge: true } })
+  const dialogs: [string, Record<string, string>][] = [
+    ['Delete', { Type: 'reused' }],
+    ['Resize', { 'New size': '2MiB' }],
+    ['Roll back reused@s', { Type: 'reused' }],
+    ['Delete reused@s', { Type: 'reused@s' }],
+  ]
+  await create()
+  for (const [button, values] of dialogs) {
+    await openVolume('reused')
+    await tab.page.reload()
+    await tab.button(button).click()
+    await tab.fill(values)
+    await tab.dialog.locator('[type=submit]:enabled').waitFor()
+    await purge()
+    await create()
+    assert.match(String(await tab.submit().catch(String)), 'no longer has the ID', button)
+    await tab.button('Cancel').click()
+    const { size, snapshots } = await volume('reused')
+    assert.equal([size, snapshots.length], [2 ** 20, 1], button)
+  }
+  await purge()
 })
 
 test('snapshots are cloned, locked, scheduled and deleted', async () => {
