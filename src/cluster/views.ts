@@ -177,8 +177,12 @@ function localizeText(state: ClusterState, localize: PolicyRecord['localize']): 
 }
 
 /** Returns a phrase such as "3 volumes of policy NAME". */
-export function volumesText(state: ClusterState, { id, name }: PolicyRecord): string {
-  const count = volumesOf(state, id).length
+export function volumesText(
+  state: ClusterState,
+  { id, name }: PolicyRecord,
+  volumes = volumesOf(state, id),
+): string {
+  const count = volumes.length
   return `${count} volume${count === 1 ? '' : 's'} of policy ${name}`
 }
 

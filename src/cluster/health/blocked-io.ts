@@ -52,13 +52,15 @@ export function isIoBlocked(state: ClusterState, presenceOf: PresenceOf): boolea
 export function blockedIoFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
   return state.policies.flatMap(policy => {
     const names = blockingPeers(state, policy, presenceOf).join(', ')
-    if (names === '' || volumesOf(state, policy.id).length === 0) return []
+    // No client waits for a volume in the recycle bin.
+    const usable = volumesOf(state, policy.id).filter(volume => !volume.recycled)
+    if (names === '' || usable.length === 0) return []
     return [
       {
         health: 'error' as const,
         code: 'io_waits',
         message:
-          `${volumesText(state, policy)}: reads and writes are blocked by ${names}: the replicas there ` +
+          `${volumesText(state, policy, usable)}: reads and writes are blocked by ${names}: the replicas there ` +
           'are unreachable, and too few voters remain to evict them',
         next: `start shoal on ${names}`,
       },

@@ -24,6 +24,11 @@ waits('without a quorum, unreachable in-sync replicas block I/O', () => {
   assert.equal(found.volumes, { total: 1, degraded: 0, blocked: 1 })
   assert.is(of(cut, silent()).volumes.blocked, 0, 'voters without replicas do not block I/O')
   assert.is(of(() => undefined, silent(2)).volumes.blocked, 0, 'a leader can evict the replica')
+  const deleted = (state: ClusterState) => {
+    cut(state)
+    state.volumes[0]!.recycled = { name: 'db', deleted_ms: 0, expires_ms: 1 }
+  }
+  assert.not(of(deleted, silent(2, 3)).reasons.some(reason => reason.code === 'io_waits'))
   const out = (state: ClusterState) => {
     cut(state)
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1]
