@@ -12,6 +12,7 @@ import {
 import { manPages } from '../scripts/man-pages/pages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { loadCommands } from '../src/cli/main.ts'
+import { healthCodes } from '../src/common/health-codes.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
 import { invalidCommands } from './tidy/suggested-commands.ts'
@@ -226,6 +227,7 @@ tidy("the operator's guide has one entry for each health code, and no others", (
   const table = guide.slice(guide.indexOf('## Health codes')).split(/^## /m)[1]!
   const listed = table.match(/(?<=^\| (?:`\w+`, )*`)\w+/gm)!
   assert.equal(listed.toSorted(), [...new Set(raised)].sort())
+  assert.equal(healthCodes, listed.toSorted(), 'update src/common/health-codes.ts')
 })
 
 tidy('no source file contains a marker of unfinished work', () => {

@@ -1,6 +1,7 @@
 // Implements the `shoal alert` operations: targets, tests and silences. The API routes call this
 // service; `AlertDispatcher` sends the alerts themselves.
 import { ShoalError } from '../../common/errors.ts'
+import { checkHealthCode } from '../../common/health-codes.ts'
 import { checkName } from '../../common/names.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -114,9 +115,14 @@ export class Alerts {
     }
   }
 
-  /** Silences `code`, or all codes if it is null. A `for_ms` of 0 ends that silence. */
+  /**
+   * Silences `code`, or all codes if it is null. A `for_ms` of 0 ends that silence.
+   * @throws ShoalError `usage` for an unknown code, unless another version has silenced it.
+   */
   async silence(request: { code: string | null; for_ms: number; reason: string }) {
-    if (request.code !== null) checkName('health code', request.code)
+    const { silences } = (await this.#cluster.state()).alerts
+    const isSilenced = silences.some(one => one.code === request.code)
+    if (request.code !== null && !isSilenced) checkHealthCode(request.code)
     await this.#cluster.propose({ type: 'silence_alerts', ...request })
     return (await this.list()).silences
   }

@@ -1,0 +1,85 @@
+// The codes under which `shoal status` reports problems (docs/operating/monitoring.md). A test checks
+// that this list, the guide and the findings agree.
+import { ShoalError } from './errors.ts'
+import { nearest } from './text/nearest.ts'
+
+/** All health codes, in alphabetical order. */
+export const healthCodes: readonly string[] = [
+  'addresses_changed',
+  'alert_target_failed',
+  'backup_failed',
+  'backup_late',
+  'blocks_lost',
+  'blocks_unrepaired',
+  'clock_skew',
+  'consensus_log',
+  'copies_together',
+  'degraded',
+  'disk_backing_full',
+  'disk_down',
+  'disk_enlarged',
+  'disk_failing',
+  'disk_full',
+  'disk_list_unread',
+  'disk_media_errors',
+  'disk_missing',
+  'disk_nearly_full',
+  'disk_not_open',
+  'disk_slower_than_class',
+  'disk_tables_full',
+  'disk_too_hot',
+  'disk_worn',
+  'disks_unreported',
+  'disks_withheld',
+  'expiry_suspended',
+  'flapping',
+  'io_waits',
+  'iscsi_disabled',
+  'iscsi_no_path',
+  'iscsi_path_down',
+  'iscsi_portal_failed',
+  'iscsi_secret_missing',
+  'last_copy_lost_writes',
+  'mirror_diverged',
+  'mirror_failed',
+  'mirror_late',
+  'newer_state',
+  'no_leader',
+  'no_placement',
+  'no_rebuild_headroom',
+  'no_redundancy',
+  'not_a_member',
+  'only_log_lost',
+  'peer_cloned',
+  'peer_cut_off',
+  'peer_down',
+  'peer_silent',
+  'placement_blocked',
+  'ranges_lost',
+  'rebalance_no_space',
+  'rebuild_no_space',
+  'rebuild_paused',
+  'recovered_twice',
+  'recovery_unfinished',
+  'remote_api_failed',
+  'restore_failed',
+  'restore_incomplete',
+  'scrub_paused',
+  'shards_recovering',
+  'single_voter',
+  'state_backup_stale',
+  'volumes_held',
+  'voter_down',
+  'voter_lost_log',
+  'writes_blocked',
+]
+
+/** @throws ShoalError `usage`, with the most similar code, unless `code` is a health code. */
+export function checkHealthCode(code: string): void {
+  if (healthCodes.includes(code)) return
+  const similar = nearest(code, healthCodes)
+  throw new ShoalError('usage', `"${code}" is not a health code`, {
+    next: similar ? `did you mean ${similar}?` : 'list the current codes: shoal status --json',
+    data: { invalid_field: 'code' },
+  })
+}
