@@ -12,7 +12,7 @@ export type Tone = 'ok' | 'warn' | 'error' | 'info' | 'neutral'
 type Children = { children?: ComponentChildren }
 
 const statesByTone: [Tone, string[]][] = [
-  ['ok', ['ok', 'up', 'in', 'done', 'active']],
+  ['ok', ['ok', 'up', 'in', 'done', 'active', 'optimized', 'listening']],
   ['info', ['running', 'draining', 'opening', 'deleting', 'initial', 'syncing']],
   [
     'warn',
@@ -43,6 +43,7 @@ const statesByTone: [Tone, string[]][] = [
       'failing',
       'diverged',
       'damaged',
+      'unreachable',
     ],
   ],
 ]

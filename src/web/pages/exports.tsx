@@ -1,8 +1,9 @@
-// The exports of all peers, with the addresses for their clients.
+// The exports of all peers, with the addresses for their clients, and the iSCSI hosts and portals.
 
 import type { Reply } from '../../api/contract.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { deleteExport, exportVolume } from '../actions/volumes.tsx'
+import { Hosts, Portals } from '../components/iscsi.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, FirstRowsNote, Table, useFirstRows } from '../components/table.tsx'
 import { PageHeader, SearchField } from '../components/ui.tsx'
@@ -47,6 +48,8 @@ export function ExportsPage() {
         />
         <FirstRowsNote rows={query.data} />
       </div>
+      <Hosts />
+      <Portals />
     </>
   )
 }

@@ -1,6 +1,8 @@
 // The policies with their rules and their space.
 import type { Reply } from '../../api/contract.ts'
+import { formatLimits } from '../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
+import { limitPolicy } from '../actions/limits.ts'
 import { createPolicy, deletePolicy, editPolicy } from '../actions/policies.tsx'
 import { type Column, Table } from '../components/table.tsx'
 import { PageHeader, StateBadge } from '../components/ui.tsx'
@@ -16,6 +18,7 @@ const columns: Column<Row>[] = [
       <>
         {row.name}
         <div class="muted">{row.redundancy}</div>
+        <div class="muted">{formatLimits(row.limits)}</div>
       </>
     ),
   },
@@ -32,7 +35,7 @@ const columns: Column<Row>[] = [
     cell: row => (
       <ActionButtons
         subject={row.name}
-        actions={[editPolicy(row), row.volumes === 0 && deletePolicy(row)]}
+        actions={[editPolicy(row), limitPolicy(row), row.volumes === 0 && deletePolicy(row)]}
       />
     ),
   },

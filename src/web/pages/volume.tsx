@@ -4,8 +4,11 @@ import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { formatLimits } from '../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
+import { createTarget } from '../actions/iscsi.ts'
+import { limitVolume } from '../actions/limits.ts'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
+import { Target } from '../components/iscsi.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
 import { IoCharts } from '../components/trends.tsx'
@@ -48,6 +51,7 @@ export function VolumePage({ name }: { name: string }) {
           <Redundancy volume={volume} />
           <Properties volume={volume} />
           <Uses volume={volume} />
+          {volume.exports.some(one => one.kind === 'iscsi') && <Target volume={name} />}
           <IoCharts volume={name} />
           <Snapshots volume={name} />
           <Schedules volume={volume} />
@@ -123,13 +127,14 @@ function Properties({ volume }: { volume: Volume }) {
     'Clone of': parent?.snapshot ?? false,
     'Block size': show.size(volume.block_size),
     Shared: volume.shared ? 'Yes' : 'No',
-    Limits: formatLimits(volume.limits) || false,
+    Limits: formatLimits(volume.limits) || 'None',
     Protected: volume.protected ? 'Yes' : 'No',
     Created: showTime(volume.created_at),
   }
   const actions = [
     volumes.renameVolume(volume),
     volumes.changePolicy(volume, useStatus()),
+    limitVolume(volume),
     volumes.toggleSharing(volume),
     volumes.protectVolumes([volume], !volume.protected),
     volumes.scrubVolumes([name]),
@@ -179,10 +184,13 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
       cell: row => <ActionButtons subject={`${name} on ${row.peer}`} actions={[row.action]} />,
     },
   ]
-  const isFree = shared || attachments.length === 0
-  const actions = isFree
-    ? [volumes.attachVolume(name, status), volumes.exportVolume(name, status)]
-    : []
+  const hasTarget = exports.some(one => one.kind === 'iscsi')
+  const isFree = !hasTarget && (shared || attachments.length === 0)
+  const actions = [
+    isFree && volumes.attachVolume(name, status),
+    isFree && volumes.exportVolume(name, status),
+    rows.length === 0 && createTarget(name),
+  ]
   return (
     <Card title="In use on" aside={<ActionButtons subject={name} actions={actions} />}>
       <Table

@@ -165,6 +165,36 @@ test('a volume is renamed, shared, exported on another peer and moved to a new p
   await until('the move', async () => (await volume('cache')).policy === 'scratch')
 })
 
+test('a volume and a policy are limited', async () => {
+  await tab.go('Policies')
+  await act('Limit scratch', { Requests: '5000', Bytes: '1GiB' })
+  await openVolume('cache')
+  await act('Limit cache', { Bytes: '200MiB' })
+  await tab.region('Properties').getByText('5000 IOPS, 200MiB/s').waitFor()
+  assert.equal((await volume('cache')).limits, { iops_max: 5000, bandwidth_max: 200 * 2 ** 20 })
+})
+
+test('a volume is exported over iSCSI to a new host', async () => {
+  await createVolume(near.api, 'vm0', 8 * 2 ** 20)
+  const { address } = (await near.api.call('portal.list')).find(one => one.peer === 'p2')!
+  await near.api.call('portal.remove', { params: { name: 'p2' } })
+  await tab.go('Exports')
+  await act('Set portal for iSCSI', { Peer: 'p2', Address: address })
+  for (const name of ['esx1', 'esx2'])
+    await act('Add host for iSCSI', { Name: name, Initiators: `iqn.1998-01.com.vmware:${name}` })
+  await openVolume('vm0')
+  await act('Export over iSCSI vm0', { Hosts: 'esx1' })
+  await tab.region('iSCSI').getByText('optimized').waitFor()
+  await act('Allow host of vm0', { Hosts: 'esx2' })
+  await act('Remove host of vm0', { Host: 'esx1' })
+  const { hosts, paths } = await near.api.call('iscsi.show', { params: { name: 'vm0' } })
+  assert.equal([hosts, paths.length], [[{ name: 'esx2', read_only: false }], 3])
+  await audit('iscsi-volume')
+  await tab.go('Exports')
+  await act('Delete esx1')
+  await tab.region('iSCSI hosts').getByText('vm0').waitFor()
+})
+
 test('an action applies to all selected rows', async () => {
   await tab.go('Volumes')
   for (const name of ['staging', 'demo']) await tab.page.getByLabel(`Select ${name}`).check()
