@@ -86,7 +86,7 @@ function plotOptions(
   return {
     width: element.clientWidth,
     height,
-    padding: [8, 14, 0, 0],
+    padding: [8, 26, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, sync: { key: figure.lines[0]!.label } },
     hooks: { setCursor: [plot => onHover(plot.cursor.idx ?? null)] },

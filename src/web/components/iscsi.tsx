@@ -69,7 +69,7 @@ export function Portals() {
       <Table
         query={query}
         columns={portalColumns}
-        rows={query.data}
+        rows={query.data?.toSorted((a, b) => a.peer.localeCompare(b.peer))}
         keyOf={row => row.peer}
         empty={{ icon: 'topology', title: 'No peer accepts iSCSI initiators' }}
       />

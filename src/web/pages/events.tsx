@@ -56,7 +56,12 @@ const historyColumns: Column<Reply<'history.list'>[number]>[] = [
     cell: ({ operation, input, error }) => (
       <>
         {operation}
-        <div class="muted input">{input}</div>
+        <div class="muted input" title={input}>
+          {input.replace(
+            /([{,])"(\w+)":/g,
+            (_, before, key) => `${before === ',' ? ', ' : '{'}${key}: `,
+          )}
+        </div>
         {error && <div class="warn toned">{error}</div>}
       </>
     ),

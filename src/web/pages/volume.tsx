@@ -207,9 +207,9 @@ const snapshotColumns: Column<Snapshot>[] = [
     header: 'Snapshot',
     cell: ({ name, volume, locked_until: lock }) => (
       <>
-        {name.slice(volume.length + 1)}{' '}
+        {name.slice(volume.length + 1)}
         {lock && Date.parse(lock) > Date.now() && (
-          <span class="tag neutral">locked until {showTime(lock)}</span>
+          <div class="muted">Locked until {showTime(lock)}</div>
         )}
       </>
     ),
