@@ -37,6 +37,8 @@ const changes = [0, 1 / 256, 1 / 64, 1 / 16, 1 / 4]
 const limitMiB = 100
 const rounds = 3
 const pollMs = 20
+/** Each poll costs the source's daemon CPU time, which `send | receive` would not have to pay. */
+const fullPollMs = 100
 
 const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!
 
@@ -46,8 +48,12 @@ async function secondsOf(work: () => Promise<unknown>): Promise<number> {
   return (performance.now() - startMs) / 1000
 }
 
-async function waitFor(what: string, isTrue: () => Promise<boolean>): Promise<void> {
-  if (!(await poll(hangGuardMs, pollMs, async () => (await isTrue()) || undefined)))
+async function waitFor(
+  what: string,
+  isTrue: () => Promise<boolean>,
+  everyMs = pollMs,
+): Promise<void> {
+  if (!(await poll(hangGuardMs, everyMs, async () => (await isTrue()) || undefined)))
     throw new Error(`timed out waiting for ${what}`)
 }
 
@@ -89,7 +95,9 @@ class SiteBench {
     for (let round = 0; round < rounds; round++) {
       piped.push(await secondsOf(() => tool('bash', '-o', 'pipefail', '-c', pipe, shoalPath)))
       await this.#discardCopy()
-      mirrored.push(await secondsOf(() => this.#startMirror(null).then(() => this.#confirmed())))
+      mirrored.push(
+        await secondsOf(() => this.#startMirror(null).then(() => this.#confirmed(fullPollMs))),
+      )
       await this.#deleteMirror()
     }
     const rates = (times: number[]) => times.map(seconds => this.#mib / seconds)
@@ -165,12 +173,13 @@ class SiteBench {
     return this.#source.api.call('mirror.create', { body })
   }
 
-  #confirmed(): Promise<void> {
-    return waitFor('the recovery point', async () => {
+  #confirmed(everyMs = pollMs): Promise<void> {
+    const isConfirmed = async () => {
       const mirror = await this.#source.api.call('mirror.show', { params: { name: 'm' } })
       if (mirror.error) throw new Error(mirror.error.message)
       return !mirror.sync_pending
-    })
+    }
+    return waitFor('the recovery point', isConfirmed, everyMs)
   }
 
   async #deleteMirror(): Promise<void> {
@@ -229,7 +238,8 @@ Two clusters of one peer each, and the client, share one machine and one disk.
 The load average at the end of the run was ${load.toFixed(1)}.
 The volume holds ${volume_mib} MiB (\`--mib\`) of incompressible data.
 
-- The mirror compresses and encrypts its stream. \`send | receive\` uses a local pipe, which does neither.
+- The mirror compresses and encrypts its stream. \`send | receive\` runs the same code through a local pipe, which does neither.
+  The mirror's sender also yields to clients: it has a lower priority, and 4 requests in flight instead of 32.
 - The client sends random requests of 4 KiB at QD 32 to another volume of the source.
   Its rate during a full transfer is divided by its rate just before.
 - An increment consists of random blocks of 4 KiB.

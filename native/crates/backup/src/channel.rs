@@ -3,7 +3,7 @@
 //! first byte makes the control process hand the socket over. The client then presents a ticket that
 //! it has received through the API.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
@@ -25,13 +25,48 @@ const TICKET_BYTES: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a background job waits for the other side to accept data, in ms.
 const STALL_MS: i32 = 120_000;
+/// The most that one system call reads or writes.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A socket whose reads are buffered, because rustls asks for only 4 KiB at a time.
+pub struct Socket(BufReader<TcpStream>);
+
+impl Socket {
+    fn new(socket: TcpStream) -> Self {
+        Self(BufReader::with_capacity(BUFFER_BYTES, socket))
+    }
+
+    fn tcp(&self) -> &TcpStream {
+        self.0.get_ref()
+    }
+}
+
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.tcp().write(bytes)
+    }
+
+    fn write_vectored(&mut self, records: &[IoSlice]) -> io::Result<usize> {
+        self.tcp().write_vectored(records)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// One end of a channel. Each channel carries one stream in one direction.
 pub enum Channel {
     /// The end that connected.
-    Client(Box<StreamOwned<ClientConnection, TcpStream>>),
+    Client(Box<StreamOwned<ClientConnection, Socket>>),
     /// The end in the daemon.
-    Server(Box<StreamOwned<ServerConnection, TcpStream>>),
+    Server(Box<StreamOwned<ServerConnection, Socket>>),
 }
 
 impl Channel {
@@ -65,10 +100,11 @@ impl Channel {
                 "an HTTP proxy or another server answers at this address",
             ));
         }
-        let mut stream = StreamOwned::new(connection, socket);
+        let mut stream = StreamOwned::new(connection, Socket::new(socket));
+        stream.conn.set_buffer_limit(Some(BUFFER_BYTES));
         stream.write_all(ticket.as_bytes())?;
         stream.flush()?;
-        stream.sock.set_read_timeout(None)?;
+        stream.sock.tcp().set_read_timeout(None)?;
         Ok(Self::Client(Box::new(stream)))
     }
 
@@ -88,10 +124,11 @@ impl Channel {
             .map_err(io::Error::other)?;
         config.send_tls13_tickets = 0;
         let connection = ServerConnection::new(Arc::new(config)).map_err(io::Error::other)?;
-        let mut stream = StreamOwned::new(connection, prepare(job, socket)?);
+        let mut stream = StreamOwned::new(connection, Socket::new(prepare(job, socket)?));
+        stream.conn.set_buffer_limit(Some(BUFFER_BYTES));
         let mut ticket = [0; TICKET_BYTES];
         stream.read_exact(&mut ticket)?;
-        stream.sock.set_read_timeout(None)?;
+        stream.sock.tcp().set_read_timeout(None)?;
         Ok((Self::Server(Box::new(stream)), String::from_utf8_lossy(&ticket).into_owned()))
     }
 
@@ -100,11 +137,11 @@ impl Channel {
         let socket = match &mut self {
             Self::Client(stream) => {
                 stream.conn.send_close_notify();
-                stream.sock.try_clone()?
+                stream.sock.tcp().try_clone()?
             }
             Self::Server(stream) => {
                 stream.conn.send_close_notify();
-                stream.sock.try_clone()?
+                stream.sock.tcp().try_clone()?
             }
         };
         self.flush()?;
