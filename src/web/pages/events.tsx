@@ -53,7 +53,7 @@ const inputLengthMax = 300
 const historyColumns: Column<Reply<'history.list'>[number]>[] = [
   {
     header: 'Request',
-    cell: ({ operation, input, error }) => (
+    cell: ({ operation, input, error, actor, time }) => (
       <>
         {operation}
         <div class="muted input" title={input}>
@@ -63,10 +63,13 @@ const historyColumns: Column<Reply<'history.list'>[number]>[] = [
           )}
         </div>
         {error && <div class="warn toned">{error}</div>}
+        <div class="muted narrow">
+          {actor}, {showTime(time)}
+        </div>
       </>
     ),
   },
-  { header: 'By', class: 'short', cell: row => row.actor },
+  { header: 'By', class: 'wide short', cell: row => row.actor },
   { header: 'Outcome', cell: row => <StateBadge state={row.outcome} /> },
   { header: 'Peer', class: 'wide short', cell: row => row.peer },
   { header: 'Time', class: 'wide short', cell: row => showTime(row.time) },

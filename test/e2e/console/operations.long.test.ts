@@ -236,7 +236,9 @@ test('a failed disk is replaced', async () => {
   await tab.go('Overview')
   await audit('degraded-overview')
   await tab.go('Disks')
-  await tab.page.getByRole('rowheader').first().getByRole('link').click()
+  // The page shows the list of its previous visit until the first reply arrives.
+  const firstRow = tab.page.getByRole('row').nth(1).filter({ hasText: 'down' })
+  await firstRow.getByRole('rowheader').getByRole('link').click()
   await tab.see(`The drive is ${failed.path} on p3`)
   await audit('failed-disk')
   await tab.button('Replace').click()
