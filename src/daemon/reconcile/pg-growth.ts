@@ -25,7 +25,7 @@ function grow({ id, name, pg_count }: PolicyRecord, wanted: number): Command[] {
       type: 'record_event',
       severity: 'info',
       code: 'groups_grown',
-      message: `policy ${name} grew from ${pg_count} to ${wanted} placement groups because disks were added`,
+      message: `policy ${name} grew from ${pg_count} to ${wanted} placement groups, to spread its data evenly over the disks`,
       subject: `policy ${name}`,
     },
   ]
