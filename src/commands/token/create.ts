@@ -36,7 +36,8 @@ export default class TokenCreate extends ShoalCommand {
       helpValue: 'TEXT',
     }),
     quota: Flags.string({
-      description: 'limit the sum of the sizes of those volumes',
+      description:
+        'limit the sum of the sizes of those volumes; for a mirror, also the space of its points',
       helpValue: 'SIZE',
       dependsOn: ['prefix'],
     }),

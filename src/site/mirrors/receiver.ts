@@ -21,6 +21,7 @@ import {
   type ReplicaReport,
   summaryOf,
 } from './partner.ts'
+import { PointQuota } from './point-quota.ts'
 import { findByKey, pointsOf } from './points.ts'
 import { stepOf } from './sender.ts'
 
@@ -37,11 +38,13 @@ interface Receipt {
 export class Receiver {
   readonly #context: SiteContext
   readonly #channels: Channels
+  readonly #quota: PointQuota
   readonly #running = new Map<AbortController, Receipt>()
 
   constructor(context: SiteContext, channels: Channels) {
     this.#context = context
     this.#channels = channels
+    this.#quota = new PointQuota(context)
   }
 
   /** Returns the ID and the name of this cluster. */
@@ -96,6 +99,8 @@ export class Receiver {
     const usages = await readIndexUsage(cluster)
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
       refuseFullIndex(state, policy, usages)
+    // A point that has begun may finish. Its own data could otherwise block it permanently.
+    if (mirror.state.incoming?.point.id !== request.point.id) await this.#quota.check(state, mirror)
     await cluster.propose(stepOf(mirror, { step: 'begin', ...request }))
     const revision = request.revision + 1
     const { overwrites, offsets } = incomingOf(findByKey(await cluster.state(), key), revision)

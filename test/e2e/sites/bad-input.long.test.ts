@@ -95,6 +95,23 @@ test('the token of a mirror can neither read nor destroy', async () => {
   )
 })
 
+test('the quota of a mirror token counts the recovery points', async () => {
+  for (const seed of [5, 6]) {
+    await a.write('db', image, 0, noise(seed, 4 * MiB))
+    await a.sync('m')
+  }
+  // The volume has 8 MiB, and each of its three points has 4 MiB.
+  await b.run('token create small --role mirror --prefix db --quota 10MiB')
+  const points = await b.snapshotsOf('db')
+  assert.match(await a.run('mirror sync m --wait', exitCode.failed), /quota of token small.*12MiB/s)
+  assert.equal(await b.snapshotsOf('db'), points)
+  for (const point of points.slice(0, -1))
+    await b.run(`snapshot delete db@${point} --confirm db@${point}`)
+  await a.untilMirror('m', 'the refused point', one => !one.sync_pending && !one.error)
+  await b.assertContent(`db@${(await b.snapshotsOf('db')).at(-1)}`, image)
+  await b.api.call('token.revoke', { params: { name: 'small' } })
+})
+
 test('the base and the source cannot be deleted, and a resize arrives', async () => {
   const base = await a.sync('m')
   assert.match(
