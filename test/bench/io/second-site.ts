@@ -236,7 +236,7 @@ export function withSiteSection(page: string, { load, volume_mib, rows }: SiteRe
 \`npm run bench -- --part second-site --doc\` generates this section.
 Two clusters of one peer each, and the client, share one machine and one disk.
 The load average at the end of the run was ${load.toFixed(1)}.
-The volume holds ${volume_mib} MiB (\`--mib\`) of incompressible data.
+The volume holds ${volume_mib} MiB (\`--mib\`) of random data from fio, which barely compresses.
 
 - The mirror compresses and encrypts its stream. \`send | receive\` runs the same code through a local pipe, which does neither.
   The mirror's sender also yields to clients: it has a lower priority, and 4 requests in flight instead of 32.

@@ -44,7 +44,8 @@ export class Load {
   #text = ''
 
   private constructor(uri: string, seconds: number, settings: readonly string[]) {
-    const common = ['--name=load', '--ioengine=nbd', `--uri=${uri}`, '--size=64M']
+    // Without `--thread`, the job is a child process of fio, and survives `kill`.
+    const common = ['--name=load', '--thread', '--ioengine=nbd', `--uri=${uri}`, '--size=64M']
     const time = ['--time_based=1', `--runtime=${seconds}`]
     const stdio = ['ignore', 'pipe', 'ignore'] as const
     this.#fio = spawn('fio', [...common, ...time, ...settings], { stdio: [...stdio] })
