@@ -22,6 +22,7 @@ import {
   type ReplicaReport,
   summaryOf,
 } from './partner.ts'
+import { PointQuota } from './point-quota.ts'
 import { findByKey, pointsOf } from './points.ts'
 import { stepOf } from './sender.ts'
 
@@ -38,11 +39,13 @@ interface Receipt {
 export class Receiver {
   readonly #context: SiteContext
   readonly #channels: Channels
+  readonly #quota: PointQuota
   readonly #running = new Map<AbortController, Receipt>()
 
   constructor(context: SiteContext, channels: Channels) {
     this.#context = context
     this.#channels = channels
+    this.#quota = new PointQuota(context)
   }
 
   /** Returns the ID and the name of this cluster. */
@@ -99,6 +102,8 @@ export class Receiver {
     const usages = await readIndexUsage(cluster)
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
       refuseFullIndex(state, policy, usages)
+    // A point that has begun may finish. Its own data could otherwise block it permanently.
+    if (mirror.state.incoming?.point.id !== request.point.id) await this.#quota.check(state, mirror)
     await cluster.propose(stepOf(mirror, { step: 'begin', ...request }))
     const revision = request.revision + 1
     const { overwrites, offsets } = incomingOf(findByKey(await cluster.state(), key), revision)

@@ -4,8 +4,11 @@ import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { formatLimits } from '../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
+import { createTarget } from '../actions/iscsi.ts'
+import { limitVolume } from '../actions/limits.ts'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
+import { Target } from '../components/iscsi.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
 import { type Column, Pager, pageLength, Table, useOffset } from '../components/table.tsx'
 import { IoCharts } from '../components/trends.tsx'
@@ -38,7 +41,7 @@ export function VolumePage({ name }: { name: string }) {
             actions={[
               snapshots.takeSnapshots([name]),
               volumes.resizeVolume(volume),
-              volumes.deleteVolumes([name]),
+              volumes.deleteVolumes([volume]),
             ]}
           />
         )}
@@ -48,6 +51,7 @@ export function VolumePage({ name }: { name: string }) {
           <Redundancy volume={volume} />
           <Properties volume={volume} />
           <Uses volume={volume} />
+          {volume.exports.some(one => one.kind === 'iscsi') && <Target volume={name} />}
           <IoCharts volume={name} />
           <Snapshots volume={name} />
           <Schedules volume={volume} />
@@ -126,15 +130,16 @@ function Properties({ volume }: { volume: Volume }) {
     Encrypted: volume.encrypted ? 'Yes' : 'No',
     Provisioning: volume.thick ? 'Thick' : 'Thin',
     Weight: String(volume.weight),
-    Limits: formatLimits(volume.limits) || false,
+    Limits: formatLimits(volume.limits) || 'None',
     Protected: volume.protected ? 'Yes' : 'No',
     Created: showTime(volume.created_at),
   }
   const actions = [
     volumes.renameVolume(volume),
     volumes.changePolicy(volume, useStatus()),
+    limitVolume(volume),
     volumes.toggleSharing(volume),
-    volumes.protectVolumes([name], !volume.protected),
+    volumes.protectVolumes([volume], !volume.protected),
     volumes.scrubVolumes([name]),
     parent && !parent.flattening && volumes.flattenVolume(volume),
   ]
@@ -182,10 +187,13 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
       cell: row => <ActionButtons subject={`${name} on ${row.peer}`} actions={[row.action]} />,
     },
   ]
-  const isFree = shared || attachments.length === 0
-  const actions = isFree
-    ? [volumes.attachVolume(name, status), volumes.exportVolume(name, status)]
-    : []
+  const hasTarget = exports.some(one => one.kind === 'iscsi')
+  const isFree = !hasTarget && (shared || attachments.length === 0)
+  const actions = [
+    isFree && volumes.attachVolume(name, status),
+    isFree && volumes.exportVolume(name, status),
+    rows.length === 0 && createTarget(name),
+  ]
   return (
     <Card title="In use on" aside={<ActionButtons subject={name} actions={actions} />}>
       <Table
@@ -202,9 +210,9 @@ const snapshotColumns: Column<Snapshot>[] = [
     header: 'Snapshot',
     cell: ({ name, volume, locked_until: lock }) => (
       <>
-        {name.slice(volume.length + 1)}{' '}
+        {name.slice(volume.length + 1)}
         {lock && Date.parse(lock) > Date.now() && (
-          <span class="tag neutral">locked until {showTime(lock)}</span>
+          <div class="muted">Locked until {showTime(lock)}</div>
         )}
       </>
     ),

@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert'
 import { AlertReceivers, receiverSecret } from '../../helpers/alert-receivers.ts'
 import { before } from '../../helpers/before.ts'
 import { ConsoleTab, launchBrowser, textOf } from '../../helpers/clients/console-tab.ts'
+import { createVolume } from '../../helpers/cluster/api.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { S3Server, s3Account } from '../../helpers/s3-server.ts'
@@ -63,6 +64,9 @@ test('alert targets are added, tested and silenced', async () => {
   await act('Test chat')
   await act('Test ops')
   assert.ok(receivers.posts.length > 0 && receivers.mails.length > 0)
+  const mistyped = await tab.act('Silence', { 'Health code': 'degarded' }).catch(String)
+  assert.match(mistyped, /not a health code.*mean degraded/)
+  await tab.button('Cancel').click()
   await act('Silence', { 'Health code': 'degraded' })
   await act('End silence of degraded')
   await act('Silence', { 'Health code': 'disk_slower_than_class', Reason: 'Shared test machine' })
@@ -87,6 +91,37 @@ test('a deleted volume is restored', async () => {
   await tab.go('Recycle bin')
   await act(/^Restore db0~/)
   await near.assertContent('db0', image)
+})
+
+test('an open dialog spares the volume or snapshot that has taken the name', async () => {
+  const params = { name: 'reused' }
+  const create = async () => {
+    await createVolume(near.api, 'reused', 2 ** 20)
+    const body = { snapshots: ['reused@s'], keep_ms: null, lock_ms: null, freeze: false }
+    await near.api.call('snapshot.create', { body })
+  }
+  const purge = () => near.api.call('volume.delete', { params, query: { purge: true } })
+  const dialogs: [string, Record<string, string>][] = [
+    ['Delete', { Type: 'reused' }],
+    ['Resize', { 'New size': '2MiB' }],
+    ['Roll back reused@s', { Type: 'reused' }],
+    ['Delete reused@s', { Type: 'reused@s' }],
+  ]
+  await create()
+  for (const [button, values] of dialogs) {
+    await openVolume('reused')
+    await tab.page.reload()
+    await tab.button(button).click()
+    await tab.fill(values)
+    await tab.dialog.locator('[type=submit]:enabled').waitFor()
+    await purge()
+    await create()
+    assert.match(String(await tab.submit().catch(String)), 'no longer has the ID', button)
+    await tab.button('Cancel').click()
+    const { size, snapshots } = await volume('reused')
+    assert.equal([size, snapshots.length], [2 ** 20, 1], button)
+  }
+  await purge()
 })
 
 test('snapshots are cloned, locked, scheduled and deleted', async () => {
@@ -130,6 +165,36 @@ test('a volume is renamed, shared, exported on another peer and moved to a new p
   await until('the move', async () => (await volume('cache')).policy === 'scratch')
 })
 
+test('a volume and a policy are limited', async () => {
+  await tab.go('Policies')
+  await act('Limit scratch', { Requests: '5000', Bytes: '1GiB' })
+  await openVolume('cache')
+  await act('Limit cache', { Bytes: '200MiB' })
+  await tab.region('Properties').getByText('5000 IOPS, 200MiB/s').waitFor()
+  assert.equal((await volume('cache')).limits, { iops_max: 5000, bandwidth_max: 200 * 2 ** 20 })
+})
+
+test('a volume is exported over iSCSI to a new host', async () => {
+  await createVolume(near.api, 'vm0', 8 * 2 ** 20)
+  const { address } = (await near.api.call('portal.list')).find(one => one.peer === 'p2')!
+  await near.api.call('portal.remove', { params: { name: 'p2' } })
+  await tab.go('Exports')
+  await act('Set portal for iSCSI', { Peer: 'p2', Address: address })
+  for (const name of ['esx1', 'esx2'])
+    await act('Add host for iSCSI', { Name: name, Initiators: `iqn.1998-01.com.vmware:${name}` })
+  await openVolume('vm0')
+  await act('Export over iSCSI vm0', { Hosts: 'esx1' })
+  await tab.region('iSCSI').getByText('optimized').waitFor()
+  await act('Allow host of vm0', { Hosts: 'esx2' })
+  await act('Remove host of vm0', { Host: 'esx1' })
+  const { hosts, paths } = await near.api.call('iscsi.show', { params: { name: 'vm0' } })
+  assert.equal([hosts, paths.length], [[{ name: 'esx2', read_only: false }], 3])
+  await audit('iscsi-volume')
+  await tab.go('Exports')
+  await act('Delete esx1')
+  await tab.region('iSCSI hosts').getByText('vm0').waitFor()
+})
+
 test('an action applies to all selected rows', async () => {
   await tab.go('Volumes')
   for (const name of ['staging', 'demo']) await tab.page.getByLabel(`Select ${name}`).check()
@@ -171,7 +236,9 @@ test('a failed disk is replaced', async () => {
   await tab.go('Overview')
   await audit('degraded-overview')
   await tab.go('Disks')
-  await tab.page.getByRole('rowheader').first().getByRole('link').click()
+  // The page shows the list of its previous visit until the first reply arrives.
+  const firstRow = tab.page.getByRole('row').nth(1).filter({ hasText: 'down' })
+  await firstRow.getByRole('rowheader').getByRole('link').click()
   await tab.see(`The drive is ${failed.path} on p3`)
   await audit('failed-disk')
   await tab.button('Replace').click()
