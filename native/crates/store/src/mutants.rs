@@ -60,6 +60,16 @@ pub enum Mutant {
     FoldedCellMoved,
     /// A planned read ignores the ops on its blocks that are not durable yet.
     PlannedReadOvertakes,
+    /// The pack job frees the old cells before the new entry is durable.
+    PackFreesBeforeDurable,
+    /// The pack job logs an entry before its pieces are synced.
+    PackNotSynced,
+    /// A chunk is packed although a write has counted on overwriting its cells.
+    PackIgnoresOverwrite,
+    /// An overwrite of a packed block reserves no cell.
+    PackedCountsAsCell,
+    /// An undo of a write to packed blocks may not use the reserve.
+    UndoWithoutReserve,
 }
 
 #[cfg(test)]

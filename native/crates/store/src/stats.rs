@@ -14,8 +14,10 @@ pub struct Stats {
     pub blocks_writable: u64,
     /// The soft reserve: cells that client writes leave free for resyncs and the index.
     pub cells_kept_free: u64,
-    /// Data blocks in the index.
+    /// Cells that the data blocks in the index occupy.
     pub blocks_stored: u64,
+    /// Data blocks in the index. Without packed ones, this equals `blocks_stored`.
+    pub blocks_logical: u64,
     /// Capacity of the data log.
     pub data_log_bytes: u64,
     /// Bytes of the data log that are not folded yet.
@@ -46,6 +48,10 @@ pub struct Stats {
     pub checkpoint_bytes: u64,
     /// Data written directly to cells, bypassing the log.
     pub direct_bytes: u64,
+    /// Data that the pack job has read.
+    pub pack_read_bytes: u64,
+    /// Data that it has written in its place.
+    pub pack_written_bytes: u64,
     /// Free space that was discarded.
     pub discarded_bytes: u64,
     /// Distinct cells whose block was corrupt, excluding blocks that were stored as lost.

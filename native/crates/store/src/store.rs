@@ -15,6 +15,7 @@ use shoal_types::{
 use crate::background::Background;
 use crate::background::checkpoint::CheckpointIo;
 use crate::background::discard::Discards;
+use crate::background::pack::Packer;
 use crate::growth::Growth;
 use crate::index::{Key, KeyRange};
 use crate::integrity::metadata_check::{MetadataCheck, MetadataPart};
@@ -22,6 +23,7 @@ use crate::integrity::repair::Replacement;
 use crate::io::{DiskIo, IoError, IoId, IoKind, Output};
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
+use crate::ondisk::packed_piece::PieceCodec;
 use crate::ondisk::ring::Ring;
 use crate::ondisk::root::RootHeader;
 use crate::params::{Budget, Identity};
@@ -61,6 +63,8 @@ pub(crate) enum IoUse {
     Discard,
     /// One part of a read.
     Data { read: u64, part: usize },
+    /// One packed piece of a read.
+    Piece { read: u64, piece: usize },
     /// A checksum page that reads are waiting for.
     CrcPage(u64),
 }
@@ -92,6 +96,8 @@ pub struct Store {
     pub(crate) index_reads: IndexReads,
     pub(crate) background: Background,
     pub(crate) discards: Discards,
+    pub(crate) packer: Packer,
+    pub(crate) codec: PieceCodec,
     pub(crate) check: Option<MetadataCheck>,
     pub(crate) growth: Option<Growth>,
     pub(crate) map: StateBackup,
@@ -138,6 +144,8 @@ impl Store {
             index_reads: IndexReads::default(),
             background: Background::default(),
             discards: Discards::default(),
+            packer: Packer::default(),
+            codec: PieceCodec::default(),
             check: None,
             growth: None,
             map: parts.map,
@@ -216,6 +224,9 @@ impl Store {
         }
         match (usage, result) {
             (IoUse::Data { read, part }, result) => self.on_data(read, part, result.ok().flatten()),
+            (IoUse::Piece { read, piece }, result) => {
+                self.on_piece(read, piece, result.ok().flatten());
+            }
             (IoUse::Check(part), result) => self.on_check_io(part, result),
             (IoUse::CrcPage(number), result) => self.on_crc_page(number, result.ok().flatten()),
             (IoUse::IndexPage(cell), result) => self.on_index_page(cell, result.ok().flatten()),
@@ -241,6 +252,7 @@ impl Store {
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         self.fold_if_idle(self.now_ms);
+        self.state.backlog.tick(self.now_ms, &self.state.tables);
     }
 
     /// Returns when [`Self::tick`] should be called next, in milliseconds.
@@ -253,6 +265,7 @@ impl Store {
             background.deadline().filter(|at| self.now_ms < *at),
             self.index_reads.retry_at(),
             self.discard_deadline(),
+            self.pack_deadline(),
             closing,
         ];
         if self.fenced { None } else { deadlines.into_iter().flatten().min() }
@@ -374,15 +387,16 @@ impl Store {
     /// Returns [`Store::layer_usage`] for each layer, with one pass over the dirty blocks.
     pub fn layer_usages(&self, layers: &[LayerId]) -> Vec<(LayerId, u64)> {
         let state = &self.state;
-        let stored = |number| (number, state.layer_blocks.get(&number).copied().unwrap_or(0));
+        let stored = |number| (number, state.blocks_of(number));
         let mut counts: BTreeMap<u32, u64> =
             layers.iter().filter_map(|layer| state.tables.live_layer(*layer)).map(stored).collect();
         if !counts.is_empty() {
             for (key, chunk) in state.dirty.from(Key::MIN) {
                 let Some(count) = counts.get_mut(&key.chunk.layer) else { continue };
-                let Ok(cells) = state.cell_mask(key) else { continue };
+                let Ok(entry) = state.index.get(key) else { continue };
+                let held = entry.map_or(0, |entry| entry.data_mask());
                 *count = chunk.iter().fold(*count, |sum, (bit, block)| {
-                    let had = cells >> bit & 1 == 1;
+                    let had = held >> bit & 1 == 1;
                     let has = block.content.is_data();
                     (sum + u64::from(has && !had)).saturating_sub(u64::from(had && !has))
                 });
@@ -418,6 +432,7 @@ impl Store {
             blocks_writable: self.free_blocks_soft(),
             cells_kept_free: self.soft_reserve(),
             blocks_stored: state.blocks_stored(),
+            blocks_logical: state.layer_blocks.keys().map(|layer| state.blocks_of(*layer)).sum(),
             data_log_bytes: self.data_log.cells() * 4096,
             data_log_used: self.data_log.used() * 4096,
             meta_log_bytes: self.meta_log.cells() * 4096,

@@ -200,6 +200,9 @@ pub enum WriteOrigin {
     Merge,
     /// A flatten, which leaves the last tenth of the store to clients.
     Flatten,
+    /// An undo or a roll-forward, which the head cannot give up. Where it replaces packed blocks, it
+    /// may use the reserve.
+    Undo,
 }
 
 impl WriteOrigin {

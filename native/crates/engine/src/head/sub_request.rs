@@ -404,7 +404,13 @@ impl SubRequest {
     /// Returns the origin to send to a target. A joiner may not have the blocks that a merge frees,
     /// and its refusal of a flatten would only cancel its join (rule S18).
     pub(super) fn origin_for(&self, role: Role) -> WriteOrigin {
-        if role == Role::InSync { self.origin } else { WriteOrigin::Client }
+        if role != Role::InSync {
+            WriteOrigin::Client
+        } else if self.owner == Owner::RollForward || matches!(self.work, Work::Undo(_)) {
+            WriteOrigin::Undo
+        } else {
+            self.origin
+        }
     }
 
     pub(super) fn is_read(&self) -> bool {

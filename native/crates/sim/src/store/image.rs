@@ -481,7 +481,7 @@ fn page<T>(from: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, bool) {
 fn capacity_for(origin: WriteOrigin, capacity: usize) -> usize {
     const MERGE_RESERVE_BLOCKS: usize = 4;
     match origin {
-        WriteOrigin::Client => capacity,
+        WriteOrigin::Client | WriteOrigin::Undo => capacity,
         WriteOrigin::Merge => capacity.saturating_add(MERGE_RESERVE_BLOCKS),
         WriteOrigin::Flatten => capacity - capacity / WriteOrigin::FLATTEN_MARGIN_SHARE as usize,
     }

@@ -1,11 +1,12 @@
-//! Schedules the background jobs: fold, purge and checkpoint.
+//! Schedules the background jobs: fold, purge, pack and checkpoint.
 //!
-//! One fold or purge runs at a time, and appends to the metadata log. A checkpoint runs beside it,
+//! One fold, purge or pack runs at a time, and appends to the metadata log. A checkpoint runs beside it,
 //! and the job waits for that if the log is full.
 
 pub mod checkpoint;
 pub mod discard;
 mod fold;
+pub mod pack;
 pub mod purge;
 mod throttle;
 
@@ -16,6 +17,7 @@ use shoal_types::mutant;
 
 use crate::background::checkpoint::Checkpoint;
 use crate::background::fold::Fold;
+use crate::background::pack::Pack;
 use crate::background::purge::Purge;
 use crate::io::{Device, IoKind};
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint};
@@ -39,6 +41,7 @@ const CHECKPOINT_CELLS_MIN: u64 = 128;
 pub(crate) enum Job {
     Fold(Fold),
     Purge(Purge),
+    Pack(Pack),
 }
 
 #[derive(Default)]
@@ -173,8 +176,8 @@ impl Store {
             Some(Job::Fold(_)) => {
                 !(self.is_abandoning_jobs() && (is_late || !self.meta_has_room()))
             }
-            // A purge stops itself at its next step.
-            Some(Job::Purge(_)) => true,
+            // These stop themselves at their next step.
+            Some(Job::Purge(_) | Job::Pack(_)) => true,
             None => false,
         }
     }
@@ -254,6 +257,7 @@ impl Store {
         let stepped = match self.background.job.take() {
             Some(Job::Fold(fold)) => self.step_fold(fold),
             Some(Job::Purge(purge)) => self.step_purge(purge),
+            Some(Job::Pack(pack)) => self.step_pack(pack),
             None => false,
         };
         wrote || stepped
@@ -303,6 +307,7 @@ impl Store {
         let has_unapplied = match &self.background.job {
             Some(Job::Fold(fold)) => fold.has_unapplied_records(),
             Some(Job::Purge(purge)) => !purge.logged.is_empty(),
+            Some(Job::Pack(pack)) => pack.is_logging(),
             None => false,
         };
         !has_unapplied && !self.meta_is_in_flight()
@@ -318,6 +323,7 @@ impl Store {
         match &self.background.job {
             Some(Job::Fold(fold)) => fold.has_slices(),
             Some(Job::Purge(_)) => true,
+            Some(Job::Pack(pack)) => pack.has_slices(),
             None => false,
         }
     }
@@ -405,7 +411,7 @@ impl Store {
     }
 
     fn start_job(&mut self) -> bool {
-        let fold_is_due = self.fold_is_due();
+        let fold_is_due = self.fold_is_due() || self.pack_awaits_fold();
         let may_purge = self.background.want_purge && !self.is_abandoning_jobs();
         let background = &mut self.background;
         background.want_fold = fold_is_due;
@@ -416,10 +422,10 @@ impl Store {
             let fold = self.begin_fold();
             self.background.job = fold.map(Job::Fold);
             if self.background.job.is_none() {
-                return false;
+                return self.start_pack();
             }
         } else {
-            return false;
+            return self.start_pack();
         }
         true
     }

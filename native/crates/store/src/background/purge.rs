@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::background::Job;
-use crate::index::{Encoded, Entry, Key, PageSummary, Pins};
-use crate::ondisk::meta_record::EntryChange;
+use crate::index::{Encoded, Entry, Key, PageSummary, Pins, Usage};
+use crate::ondisk::meta_record::{CellChanges, EntryChange};
 use crate::state::tables::Tables;
 use crate::store::Store;
 
@@ -165,6 +165,7 @@ impl Store {
         for layer in &purge.layers {
             state.tables.mark_purged(*layer);
             state.layer_blocks.remove(layer);
+            state.layer_savings.remove(layer);
         }
         state.tables.remove_watermarks(&purge.layers);
         state.tables.remove_layers(&purge.forgotten);
@@ -182,7 +183,8 @@ impl Purge {
 }
 
 fn encode_removal(pg: u32, entry: Encoded<'_>, out: &mut Vec<u8>) {
-    let cells: Vec<u64> = entry.decode().cells().collect();
+    let before = entry.decode();
+    let cells = CellChanges { freed: before.cells().collect(), ..CellChanges::default() };
     let entries = (Some(entry), &Entry::new(entry.key()));
-    EntryChange::encode(pg, entries, -(cells.len() as i8), &[], &cells, out);
+    EntryChange::encode(pg, entries, Usage::default() - before.usage(), &cells, out);
 }

@@ -2,13 +2,14 @@
 //! (docs/internals/formats/store.md, "Entry").
 //!
 //! On disk, locations are encoded as pieces: sets of blocks whose cells are either consecutive or
-//! spaced like the blocks themselves. An entry references only live cells; it never keeps an
-//! overwritten one.
+//! spaced like the blocks themselves. An entry references only live cells, except that a packed
+//! piece stays whole until its last block is overwritten.
 
 use bytes::BufMut;
-use shoal_types::{PgEpoch, Version};
+use shoal_types::{PgEpoch, Version, mutant};
 
 use super::key::ChunkKey;
+use super::packed::{self, ENC_PACKED, PackedPiece, UNITS};
 use crate::ondisk::codec::{GetLe, PutLe, Reader};
 
 /// Blocks per chunk.
@@ -34,6 +35,9 @@ const ENC_ZERO: u8 = 255;
 /// Piece encoding: the blocks have no cells and read as the layer below.
 const ENC_PASS: u8 = 253;
 const FLAG_EXACT: u8 = 1;
+/// For each unit: packing it as it is would not save enough.
+const FLAGS_INCOMPRESSIBLE: [u8; 2] = [2, 4];
+const FLAGS_KNOWN: u8 = 7;
 
 /// The version of a block's last write, and the PG epoch under which it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, PartialOrd, Ord)]
@@ -57,6 +61,11 @@ pub enum Place {
     Zero,
     Pass,
     Cell(u64),
+    /// The block is compressed, and has this checksum.
+    Packed {
+        piece: PackedPiece,
+        crc: u32,
+    },
 }
 
 /// Blocks of a chunk that share a stamp other than the base: either unsettled blocks with their
@@ -65,6 +74,21 @@ pub enum Place {
 pub struct Group {
     pub mask: u32,
     pub stamp: Stamp,
+}
+
+/// Numbers of data blocks and of the cells that they occupy, or the changes in them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    pub blocks: i8,
+    pub cells: i8,
+}
+
+impl std::ops::Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, before: Self) -> Self {
+        Self { blocks: self.blocks - before.blocks, cells: self.cells - before.cells }
+    }
 }
 
 /// The result of looking up one block in the index.
@@ -88,13 +112,23 @@ pub struct Entry {
     /// Whether the pieces use the spaced encoding.
     is_spaced: bool,
     pub groups: Vec<Group>,
+    /// For each unit, whether packing has been tried in vain since its last change.
+    pub is_incompressible: [bool; 2],
 }
 
 impl Entry {
     pub fn new(key: ChunkKey) -> Self {
         let places = [Place::Absent; BLOCKS];
         let (base, groups) = (Stamp::default(), Vec::new());
-        Self { key, base, exact: false, places, is_spaced: false, groups }
+        Self {
+            key,
+            base,
+            exact: false,
+            places,
+            is_spaced: false,
+            groups,
+            is_incompressible: [false; 2],
+        }
     }
 
     /// Selects the spaced encoding if it needs fewer pieces than the plain one.
@@ -109,8 +143,30 @@ impl Entry {
         IndexedBlock { place: self.places[bit], stamp, exact }
     }
 
-    pub fn has_cell(&self, bit: usize) -> bool {
-        matches!(self.places[bit], Place::Cell(_))
+    /// Returns the mask of the blocks that have a cell of their own.
+    pub fn cell_mask(&self) -> u32 {
+        mask_of(&self.places, |p| matches!(p, Place::Cell(_)))
+    }
+
+    pub fn packed_mask(&self) -> u32 {
+        mask_of(&self.places, |p| matches!(p, Place::Packed { .. }))
+    }
+
+    /// Returns the packed piece of the unit with this mask.
+    pub fn packed_piece(&self, unit: u32) -> Option<PackedPiece> {
+        bits(unit).find_map(|bit| match self.places[bit] {
+            Place::Packed { piece, .. } => Some(piece),
+            _ => None,
+        })
+    }
+
+    /// Returns the number of data blocks, and the number of cells that they occupy.
+    pub fn usage(&self) -> Usage {
+        let plain = self.cell_mask().count_ones() as i8;
+        match self.packed_mask().count_ones() as i8 {
+            0 => Usage { blocks: plain, cells: plain },
+            packed => Usage { blocks: plain + packed, cells: self.cells().count() as i8 },
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -121,11 +177,10 @@ impl Entry {
         mask_of(&self.places, |p| p != Place::Absent)
     }
 
+    /// Iterates over all cells that the entry references, including those of packed pieces.
     pub fn cells(&self) -> impl Iterator<Item = u64> + '_ {
-        self.places.iter().filter_map(|p| match p {
-            Place::Cell(cell) => Some(*cell),
-            _ => None,
-        })
+        let pieces = UNITS.into_iter().filter_map(|unit| self.packed_piece(unit));
+        cells_of(&self.places).map(|(_, cell)| cell).chain(pieces.flat_map(PackedPiece::cells))
     }
 
     /// key | version 10 | stamp u32 | flags u8 | pieces u8 | groups u8 | pieces | groups
@@ -133,12 +188,15 @@ impl Entry {
         self.key.encode(out);
         out.put_version(self.base.version);
         out.put_u32_le(self.base.epoch.0);
-        out.put_u8(if self.exact { FLAG_EXACT } else { 0 });
+        let marks = FLAGS_INCOMPRESSIBLE.into_iter().zip(self.is_incompressible);
+        let flags = marks.chain([(FLAG_EXACT, self.exact)]);
+        out.put_u8(flags.map(|(flag, is_set)| flag * u8::from(is_set)).sum());
         let count_at = out.len();
         out.put_u8(0);
         out.put_u8(self.groups.len() as u8);
-        let pieces = encode_pieces(&self.places, self.is_spaced, out);
-        out[count_at] = pieces;
+        let start = out.len();
+        encode_pieces(&self.places, self.is_spaced, out);
+        out[count_at] = ((out.len() - start) / PIECE_BYTES) as u8;
         for group in &self.groups {
             out.put_u32_le(group.mask);
             out.put_version(group.stamp.version);
@@ -151,19 +209,19 @@ impl Entry {
         let mut entry = Self::new(ChunkKey::decode(r)?);
         entry.base = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
         let flags = r.u8().ok()?;
-        entry.exact = flags == FLAG_EXACT;
+        entry.exact = flags & FLAG_EXACT != 0;
+        entry.is_incompressible = FLAGS_INCOMPRESSIBLE.map(|flag| flags & flag != 0);
         let (pieces, groups) = (r.u8().ok()?, r.u8().ok()?);
-        if flags > FLAG_EXACT || usize::from(pieces) > BLOCKS + 1 || usize::from(groups) > BLOCKS {
+        if flags > FLAGS_KNOWN || usize::from(pieces) > BLOCKS + 2 || usize::from(groups) > BLOCKS {
             return None;
         }
         let mut present = 0;
-        for _ in 0..pieces {
-            let mask = r.u32().ok()?;
+        for (mask, piece) in pieces_of(r.bytes(usize::from(pieces) * PIECE_BYTES).ok()?) {
             if mask == 0 || mask & present != 0 {
                 return None;
             }
             present |= mask;
-            entry.add_piece(mask, r.u40().ok()?, r.u8().ok()?)?;
+            entry.add_piece(mask, piece)?;
         }
         let mut grouped = 0;
         for _ in 0..groups {
@@ -178,13 +236,18 @@ impl Entry {
         Some(entry)
     }
 
-    fn add_piece(&mut self, mask: u32, cell: u64, enc: u8) -> Option<()> {
+    fn add_piece(&mut self, mask: u32, piece: &[u8]) -> Option<()> {
+        let (cell, enc) = (le(piece, 4, 5), piece[9]);
+        if enc == ENC_PACKED && !packed::is_valid(piece, mask) {
+            return None;
+        }
         self.is_spaced |= enc == ENC_SPACED;
         let first = mask.trailing_zeros() as usize;
         for (rank, bit) in bits(mask).enumerate() {
             self.places[bit] = match enc {
                 ENC_PLAIN => Place::Cell(cell + rank as u64),
                 ENC_SPACED => Place::Cell(cell + (bit - first) as u64),
+                ENC_PACKED => packed::place(piece, rank),
                 ENC_ZERO if cell == 0 => Place::Zero,
                 ENC_PASS if cell == 0 => Place::Pass,
                 _ => return None,
@@ -197,14 +260,12 @@ impl Entry {
 /// (block mask, cell of the first block) for each piece that has cells.
 type Pieces = Vec<(u32, u64)>;
 
-/// Appends one piece for each kind of block without a cell, then the pieces with cells. Returns their number.
-fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) -> u8 {
-    let mut count = 0;
+/// Appends one piece for each kind of block without a cell, then the pieces with cells.
+fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) {
     for (place, encoding) in [(Place::Zero, ENC_ZERO), (Place::Pass, ENC_PASS)] {
         let mask = mask_of(places, |p| p == place);
         if mask != 0 {
             put_piece(out, mask, 0, encoding);
-            count += 1;
         }
     }
     let (pieces, encoding) =
@@ -212,7 +273,17 @@ fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) -
     for (mask, cell) in &pieces {
         put_piece(out, *mask, *cell, encoding);
     }
-    pieces.len() as u8 + count
+    UNITS.into_iter().for_each(|unit| packed::encode(places, unit, out));
+}
+
+/// Iterates over encoded pieces, each with its mask. A packed piece is longer than the others.
+fn pieces_of(mut bytes: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        let head = bytes.get(..PIECE_BYTES)?;
+        let mask = le(head, 0, 4) as u32;
+        let len = if head[9] == ENC_PACKED { packed::encoded_bytes(mask) } else { PIECE_BYTES };
+        Some((mask, bytes.split_off(..len.min(bytes.len()))?))
+    })
 }
 
 /// Returns the maximal runs of consecutive cells, regardless of gaps between the blocks.
@@ -331,11 +402,20 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    /// Returns the mask of the blocks that have a cell.
+    /// Returns the mask of the blocks that have a cell of their own.
     pub fn cell_mask(self) -> u32 {
-        let pieces = self.0[HEAD_BYTES..self.pieces_end()].chunks_exact(PIECE_BYTES);
-        let with_cells = pieces.filter(|piece| !matches!(piece[9], ENC_ZERO | ENC_PASS));
-        with_cells.fold(0, |mask, piece| mask | le(piece, 0, 4) as u32)
+        mutant!(PackedCountsAsCell => return self.data_mask());
+        self.mask_of(|encoding| matches!(encoding, ENC_PLAIN | ENC_SPACED))
+    }
+
+    /// Returns the mask of the blocks that hold data, packed or not.
+    pub fn data_mask(self) -> u32 {
+        self.mask_of(|encoding| !matches!(encoding, ENC_ZERO | ENC_PASS))
+    }
+
+    fn mask_of(self, has_encoding: impl Fn(u8) -> bool) -> u32 {
+        let pieces = pieces_of(&self.0[HEAD_BYTES..self.pieces_end()]);
+        pieces.filter(|(_, piece)| has_encoding(piece[9])).fold(0, |all, (mask, _)| all | mask)
     }
 
     /// Returns the base stamp, then each group's.
@@ -359,14 +439,15 @@ fn stamp_encoded(entry: &[u8], at: usize) -> Stamp {
 }
 
 fn find_place(pieces: &[u8], bit: usize) -> Place {
-    for piece in pieces.chunks_exact(PIECE_BYTES) {
-        let mask = le(piece, 0, 4) as u32;
+    for (mask, piece) in pieces_of(pieces) {
         if mask >> bit & 1 == 1 {
+            let rank = (mask & ((1 << bit) - 1)).count_ones();
             let cells_before = match piece[9] {
                 ENC_ZERO => return Place::Zero,
                 ENC_PASS => return Place::Pass,
                 ENC_SPACED => bit as u64 - first_bit(mask),
-                _ => (mask & ((1 << bit) - 1)).count_ones().into(),
+                ENC_PACKED => return packed::place(piece, rank as usize),
+                _ => rank.into(),
             };
             return Place::Cell(le(piece, 4, 5) + cells_before);
         }

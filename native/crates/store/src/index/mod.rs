@@ -10,11 +10,13 @@ pub mod entry;
 mod key;
 mod merge;
 mod overlay;
+pub mod packed;
 pub mod page;
 
 pub use cache::{PageRead, Pins};
 pub use directory::{Index, NotCached};
-pub use entry::{Encoded, Entry, Group, IndexedBlock, Place, Stamp};
+pub use entry::{Encoded, Entry, Group, IndexedBlock, Place, Stamp, Usage};
 pub use key::{ChunkKey, Key, KeyRange};
 pub use merge::MergeStep;
+pub use packed::PackedPiece;
 pub use page::{Image, PageSummary};

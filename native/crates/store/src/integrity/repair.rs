@@ -33,6 +33,7 @@ pub(crate) struct CorruptBlock {
     pub layer: LayerId,
     pub block: u64,
     pub stamp: Stamp,
+    /// Its cell, or the first one of its packed piece.
     pub cell: u64,
     /// The recorded checksum; `None` if its page is corrupt.
     pub crc: Option<u32>,
@@ -112,13 +113,16 @@ impl Store {
         self.enqueue(token, Change::Assign(assign));
     }
 
-    /// Returns whether the block's newest content is in `cell`.
+    /// Returns whether the block's newest content is in `cell`, or in the piece that starts there.
     pub(crate) fn is_in_cell(&self, at: BlockAt, cell: u64) -> bool {
         match self.state.newest(at) {
             Newest::Dirty(block) => {
                 matches!(block.content, Content::Direct { cell: now, .. } if now == cell)
             }
-            Newest::Indexed(found) => found.place == Place::Cell(cell),
+            Newest::Indexed(found) => match found.place {
+                Place::Packed { piece, .. } => piece.cells().start == cell,
+                place => place == Place::Cell(cell),
+            },
             Newest::Nothing => false,
             Newest::NotCached => unreachable!("a repair loads its page"),
         }

@@ -211,7 +211,7 @@ impl Scrub {
 
     fn start(&mut self, store: &mut Store) -> ScrubStep {
         self.stats.blocks_total = match &self.layers {
-            None => store.stats().blocks_stored,
+            None => store.stats().blocks_logical,
             Some(layers) => layers.iter().map(|layer| store.layer_usage(*layer)).sum(),
         };
         let index = &store.state.index;
@@ -307,7 +307,7 @@ impl Scrub {
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             is_allocated &= entry.decode().cells().all(|cell| store.state.space.is_indexed(cell));
             let dirty_mask = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
-            let mask = entry.cell_mask() & !dirty_mask.copied().unwrap_or(0);
+            let mask = entry.data_mask() & !dirty_mask.copied().unwrap_or(0);
             if !store.state.tables.is_lost(KeyRange::of_chunks(
                 key.pg,
                 key.chunk.tree,

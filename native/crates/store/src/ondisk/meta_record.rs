@@ -7,7 +7,7 @@
 use bytes::BufMut;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
 
-use crate::index::{ChunkKey, Encoded, Entry, KeyRange};
+use crate::index::{ChunkKey, Encoded, Entry, KeyRange, Usage};
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::codec::{GetLe, PutLe, Reader};
 use crate::state::splits::SplitRow;
@@ -30,26 +30,37 @@ pub enum MetaRecord<'a> {
 pub struct EntryChange<'a> {
     pub pg: u32,
     pub entry: Encoded<'a>,
-    /// The change in the number of the chunk's cells.
-    pub added_cells: i8,
+    /// The change in the numbers of the chunk's blocks and cells.
+    pub added: Usage,
     /// The change in the size of the entry, in bytes.
     pub added_bytes: i16,
     written: &'a [u8],
     freed: &'a [u8],
+    packed: &'a [u8],
+}
+
+/// The cells that a chunk gains and loses.
+#[derive(Default)]
+pub struct CellChanges {
+    /// The cell and the checksum of each block with new content.
+    pub written: Vec<(u64, u32)>,
+    /// The cells of new packed pieces.
+    pub packed: Vec<u64>,
+    /// The cells that the new entry no longer references.
+    pub freed: Vec<u64>,
 }
 
 impl<'a> EntryChange<'a> {
-    /// Appends the record that replaces `before` by `entry`. `written` has the cell and the checksum
-    /// of each block with new content, and `freed` the cells that `entry` no longer references.
+    /// Appends the record that replaces `before` by `entry`.
     pub fn encode(
         pg: u32,
         (before, entry): (Option<Encoded<'_>>, &Entry),
-        added_cells: i8,
-        written: &[(u64, u32)],
-        freed: &[u64],
+        added: Usage,
+        CellChanges { written, packed, freed }: &CellChanges,
         out: &mut Vec<u8>,
     ) {
-        out.put_u8(tag::ENTRY);
+        let is_plain = added.blocks == added.cells && packed.is_empty();
+        out.put_u8(if is_plain { tag::ENTRY } else { tag::PACKED_ENTRY });
         out.put_u32_le(pg);
         out.put_u16_le(0);
         let start = out.len();
@@ -57,22 +68,21 @@ impl<'a> EntryChange<'a> {
         let len = (out.len() - start) as u16;
         out[start - 2..start].copy_from_slice(&len.to_le_bytes());
         let bytes = if entry.is_empty() { 0 } else { len };
-        out.put_i8(added_cells);
+        out.put_i8(added.cells);
         out.put_i16_le(bytes as i16 - before.map_or(0, |before| before.bytes().len() as i16));
         out.put_u8(written.len() as u8);
         for (cell, crc) in written {
             out.put_u40(*cell);
             out.put_u32_le(*crc);
         }
-        let runs = || freed.chunk_by(|one, next| one + 1 == *next);
-        out.put_u8(runs().count() as u8);
-        for run in runs() {
-            out.put_u40(run[0]);
-            out.put_u8(run.len() as u8);
+        put_runs(freed, out);
+        if !is_plain {
+            out.put_i8(added.blocks);
+            put_runs(packed, out);
         }
     }
 
-    fn decode(r: &mut Reader<'a>) -> Option<Self> {
+    fn decode(kind: u8, r: &mut Reader<'a>) -> Option<Self> {
         let pg = r.u32().ok()?;
         let len = usize::from(r.u16().ok()?);
         let entry =
@@ -80,17 +90,21 @@ impl<'a> EntryChange<'a> {
         let (added_cells, added_bytes) = (r.u8().ok()? as i8, r.u16().ok()? as i16);
         let count = usize::from(r.u8().ok()?);
         let written = r.bytes(count * WRITTEN_BYTES).ok()?;
-        let count = usize::from(r.u8().ok()?);
-        let freed = r.bytes(count * FREED_BYTES).ok()?;
-        Some(Self { pg, entry, added_cells, added_bytes, written, freed })
+        let freed = get_runs(r)?;
+        let (blocks, packed) = match kind {
+            tag::ENTRY => (added_cells, &[][..]),
+            tag::PACKED_ENTRY => (r.u8().ok()? as i8, get_runs(r)?),
+            _ => return None,
+        };
+        let added = Usage { blocks, cells: added_cells };
+        Some(Self { pg, entry, added, added_bytes, written, freed, packed })
     }
 
     /// Decodes records that this process has encoded with [`Self::encode`].
     pub fn decode_all(records: &'a [u8]) -> impl Iterator<Item = Self> {
         let mut r = Reader::new(records);
         std::iter::from_fn(move || {
-            assert_eq!(r.u8().ok()?, tag::ENTRY, "the records change entries");
-            Some(Self::decode(&mut r).expect("the record is complete"))
+            Some(Self::decode(r.u8().ok()?, &mut r).expect("the record changes an entry"))
         })
     }
 
@@ -102,9 +116,32 @@ impl<'a> EntryChange<'a> {
 
     /// Returns the cells that the entry no longer references.
     pub fn freed(self) -> impl Iterator<Item = u64> + 'a {
-        let runs = self.freed.as_chunks::<FREED_BYTES>().0.iter();
-        runs.flat_map(|run| cell_at(run)..cell_at(run) + u64::from(run[5]))
+        cells_of_runs(self.freed)
     }
+
+    /// Returns the cells of the entry's new packed pieces.
+    pub fn packed(self) -> impl Iterator<Item = u64> + 'a {
+        cells_of_runs(self.packed)
+    }
+}
+
+fn put_runs(cells: &[u64], out: &mut Vec<u8>) {
+    let runs = || cells.chunk_by(|one, next| one + 1 == *next);
+    out.put_u8(runs().count() as u8);
+    for run in runs() {
+        out.put_u40(run[0]);
+        out.put_u8(run.len() as u8);
+    }
+}
+
+fn get_runs<'a>(r: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let count = usize::from(r.u8().ok()?);
+    r.bytes(count * FREED_BYTES).ok()
+}
+
+fn cells_of_runs(runs: &[u8]) -> impl Iterator<Item = u64> + '_ {
+    let runs = runs.as_chunks::<FREED_BYTES>().0.iter();
+    runs.flat_map(|run| cell_at(run)..cell_at(run) + u64::from(run[5]))
 }
 
 fn cell_at(bytes: &[u8]) -> u64 {
@@ -172,6 +209,7 @@ mod tag {
     pub const WATERMARKS_GONE: u8 = 13;
     pub const LOST: u8 = 14;
     pub const SPLIT: u8 = 15;
+    pub const PACKED_ENTRY: u8 = 16;
 }
 
 impl<'a> MetaRecord<'a> {
@@ -184,7 +222,7 @@ impl<'a> MetaRecord<'a> {
 
     pub fn decode(r: &mut Reader<'a>) -> Option<Self> {
         Some(match r.u8().ok()? {
-            tag::ENTRY => Self::Entry(EntryChange::decode(r)?),
+            kind @ (tag::ENTRY | tag::PACKED_ENTRY) => Self::Entry(EntryChange::decode(kind, r)?),
             tag::TAIL => Self::Tail(LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? }),
             other => Self::Table(TableItem::decode(other, r)?),
         })

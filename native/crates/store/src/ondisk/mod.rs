@@ -8,6 +8,7 @@ pub mod codec;
 pub mod data_record;
 pub mod layout;
 pub mod meta_record;
+pub mod packed_piece;
 pub mod ring;
 pub mod root;
 pub mod superblock;

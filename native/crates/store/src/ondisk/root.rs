@@ -35,6 +35,7 @@ mod tag {
     pub const ZONE: u8 = 34;
     pub const FULL_ZONE: u8 = 35;
     pub const LAYER_BLOCKS: u8 = 36;
+    pub const LAYER_SAVINGS: u8 = 37;
 }
 
 /// Returns the most bytes that the checksum pages and the zones of a disk take in a root, with the
@@ -54,6 +55,11 @@ pub enum RootRecord {
     LayerBlocks {
         layer: u32,
         blocks: u64,
+    },
+    /// The number of a layer's data blocks minus the number of those cells.
+    LayerSavings {
+        layer: u32,
+        cells: i64,
     },
     IndexPage {
         pg: u32,
@@ -84,6 +90,11 @@ impl RootRecord {
                 out.put_u32_le(*layer);
                 out.put_u64_le(*blocks);
             }
+            Self::LayerSavings { layer, cells } => {
+                out.put_u8(tag::LAYER_SAVINGS);
+                out.put_u32_le(*layer);
+                out.put_i64_le(*cells);
+            }
             Self::IndexPage { pg, summary, image } => {
                 out.put_u8(tag::INDEX_PAGE);
                 out.put_u32_le(*pg);
@@ -111,6 +122,9 @@ impl RootRecord {
     fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
         Some(match kind {
             tag::LAYER_BLOCKS => Self::LayerBlocks { layer: r.u32().ok()?, blocks: r.u64().ok()? },
+            tag::LAYER_SAVINGS => {
+                Self::LayerSavings { layer: r.u32().ok()?, cells: r.u64().ok()? as i64 }
+            }
             tag::INDEX_PAGE => Self::IndexPage {
                 pg: r.u32().ok()?,
                 summary: PageSummary::decode(r)?,

@@ -21,20 +21,22 @@ const LABEL_MAGIC: [u8; 8] = *b"SHOAL\x01LG";
 /// The marker in cell 0 while a format is in progress. It declares the rest of the disk invalid.
 pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
 pub const FORMAT_MAJOR: u16 = 1;
-pub const FORMAT_MINOR: u16 = 6;
-/// The oldest supported minor version. Versions 1.0 to 1.4 were never released.
-const FORMAT_MINOR_MIN: u16 = 6;
+pub const FORMAT_MINOR: u16 = 7;
+/// The oldest supported minor version. Versions 1.0 to 1.6 were never released.
+const FORMAT_MINOR_MIN: u16 = 7;
 /// Blocks per chunk. This version supports only 32, the width of its block masks.
 pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
 /// CRC-32/AUTOSAR over the stored bytes, then layer and block.
 const CHECKSUM_AUTOSAR: u16 = 2;
 /// The incompatible features that this version supports.
-const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED | INCOMPAT_AUTOSAR;
+const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED | INCOMPAT_AUTOSAR | INCOMPAT_PACKED;
 /// Incompatible feature, always set: index entries may have spaced pieces.
 const INCOMPAT_SPACED: u64 = 1;
 /// Incompatible feature, always set: blocks use `CHECKSUM_AUTOSAR`. Without it, an older version would
 /// consider the superblock corrupt.
 const INCOMPAT_AUTOSAR: u64 = 2;
+/// Incompatible feature, always set: index entries may have packed pieces.
+const INCOMPAT_PACKED: u64 = 4;
 /// The read-only-compatible features that this version supports.
 const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: the disk has slots for the cluster state.
@@ -100,7 +102,7 @@ impl Superblock {
         out.put_u32_le(0);
         out.put_u16_le(FORMAT_MAJOR);
         out.put_u16_le(FORMAT_MINOR);
-        out.put_u64_le(INCOMPAT_SPACED | INCOMPAT_AUTOSAR);
+        out.put_u64_le(INCOMPAT_KNOWN);
         out.put_u64_le(READ_ONLY_KNOWN);
         out.put_u64_le(self.compat_features);
         out.put_slice(&self.identity.cluster_id);

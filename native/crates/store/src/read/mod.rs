@@ -12,6 +12,7 @@
 mod failed_cells;
 pub(crate) mod index_pages;
 mod list;
+mod packed;
 mod plan;
 pub(crate) mod resolve;
 
@@ -25,7 +26,7 @@ use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
-use crate::index::{Image, IndexedBlock, NotCached, Pins, Place, Stamp};
+use crate::index::{Image, IndexedBlock, NotCached, PackedPiece, Pins, Place, Stamp};
 use crate::integrity::repair::{CorruptBlock, Replacement};
 use crate::io::IoKind;
 use crate::ondisk::layout::CELL_BYTES;
@@ -66,6 +67,8 @@ pub(crate) enum ReadMode {
     /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
     /// `Reads::repairs`.
     Repair,
+    /// Like `Content`, for the pack job. It never restarts, because no fold runs meanwhile.
+    Pack,
 }
 
 /// The progress of one block of a read.
@@ -76,6 +79,22 @@ enum Fetch {
         cell: u64,
         crc: Option<u32>,
     },
+    /// Being read with this piece.
+    Packed {
+        piece: PackedPiece,
+        crc: u32,
+    },
+}
+
+impl Fetch {
+    /// Returns the block's cell or the first one of its piece, and its checksum if that is known.
+    fn location(&self) -> Option<(u64, Option<u32>)> {
+        match *self {
+            Self::State(_) => None,
+            Self::Cell { cell, crc } => Some((cell, crc)),
+            Self::Packed { piece, crc } => Some((piece.cells().start, Some(crc))),
+        }
+    }
 }
 
 /// One disk read, which covers consecutive cells.
@@ -91,7 +110,9 @@ struct Read {
     stamps: Vec<Stamp>,
     blocks: Vec<Fetch>,
     parts: Vec<Part>,
-    /// Number of parts and checksum pages still in flight.
+    /// The packed pieces, each with its cells once they have been read.
+    pieces: Vec<(PackedPiece, Option<Bytes>)>,
+    /// Number of parts, pieces and checksum pages still in flight.
     left: u32,
     /// The first block whose cell or checksum page could not be read.
     bad: Option<u64>,
@@ -167,13 +188,13 @@ impl Reads {
             Waiting::List(list) => list.token,
             Waiting::Reply(token, _) => token,
         });
-        let loading = self.loading.drain(..).map(|loading| match loading.lookup {
-            Lookup::Read(request) => request.token,
-            Lookup::Resolve(resolve) => resolve.token,
+        let loading = self.loading.drain(..).filter_map(|loading| match loading.lookup {
+            Lookup::Read(request) => request.driver_token(),
+            Lookup::Resolve(resolve) => Some(resolve.token),
         });
         let lists = self.lists.drain(..).map(|list| list.token);
-        let running =
-            std::mem::take(&mut self.running).into_values().map(|read| read.request.token);
+        let running = std::mem::take(&mut self.running).into_values();
+        let running = running.filter_map(|read| read.request.driver_token());
         waiting.chain(loading).chain(lists).chain(running).collect()
     }
 
@@ -200,6 +221,7 @@ impl Store {
         if let Err(error) = check_range(block, blocks) {
             return self.done(token, Err(error));
         }
+        self.packer.has_clients = true;
         let request = Request { token, pg, layer, block, blocks, mode, restarts: 0 };
         self.start_or_wait(request);
     }
@@ -323,6 +345,7 @@ impl Store {
             stamps: Vec::with_capacity(if request.is_versioned() { count } else { 0 }),
             blocks: Vec::with_capacity(count),
             parts: Vec::new(),
+            pieces: Vec::new(),
             left: 0,
             bad: None,
             _pins: pins,
@@ -347,6 +370,9 @@ impl Store {
     }
 
     fn fail_read(&mut self, request: Request, error: StoreError) {
+        if request.mode == ReadMode::Pack {
+            return self.on_pack_read(request.token as usize, Vec::new());
+        }
         self.reads.repairs.remove(&request.token);
         self.done(request.token, Err(error));
     }
@@ -405,8 +431,10 @@ impl Store {
         }
         if read.request.mode == ReadMode::Checksums {
             read.parts.clear();
+        } else {
+            self.fetch_pieces(number, &mut read);
         }
-        read.left = (read.parts.len() + pages.len()) as u32;
+        read.left = (read.parts.len() + read.pieces.len() + pages.len()) as u32;
         for (part, Part { first, blocks, .. }) in read.parts.iter().enumerate() {
             let Fetch::Cell { cell, .. } = read.blocks[*first] else {
                 unreachable!("a part covers only cells")
@@ -453,7 +481,10 @@ impl Store {
             return;
         }
         let mut read = self.reads.running.remove(&number).expect("checked above");
-        let mismatch = verify(&mut read);
+        let mismatch = verify(&mut read).into_iter().chain(self.verify_pieces(&mut read)).min();
+        if read.request.mode == ReadMode::Pack {
+            return self.finish_pack_read(read);
+        }
         let Some(block) = mismatch.or(read.bad) else {
             if read.request.mode == ReadMode::Repair {
                 return self.skip_repair(read.request.token);
@@ -481,7 +512,7 @@ impl Store {
                 let reply = build_reply(read);
                 self.done(reply.0, Ok(reply.1));
             }
-
+            ReadMode::Pack => unreachable!("it has finished above"),
             ReadMode::Content | ReadMode::Versioned => {
                 self.count_bad(&read, block);
                 self.done(read.request.token, Err(StoreError::BadBlock { block }));
@@ -498,9 +529,7 @@ impl Store {
     /// Counts a corrupt block, unless it was stored as lost, which is not this disk's fault.
     fn count_bad(&mut self, read: &Read, block: u64) {
         let at = (block - read.request.block) as usize;
-        let Fetch::Cell { cell, .. } = read.blocks[at] else {
-            unreachable!("a bad block has a cell")
-        };
+        let (cell, _) = read.blocks[at].location().expect("a bad block has a cell");
         if read.stored(at).is_none_or(|bytes| bytes[..] != LOST_MARKER) {
             self.counters.bad_blocks += self.reads.bad.count(cell);
         }
@@ -510,24 +539,23 @@ impl Store {
     fn has_moved(&self, read: &Read, block: u64) -> bool {
         let Request { pg, layer, .. } = read.request;
         let Some(at) = self.state.tables.locate(pg, layer, block) else { return true };
-        let used = &read.blocks[(block - read.request.block) as usize];
-        let Fetch::Cell { cell, crc } = *used else { return true };
-
+        let used = read.blocks[(block - read.request.block) as usize].location();
         let mut moved = true;
-        let looked_up = self.look_up_run(at, 1, |_, fetch| {
-            moved = match fetch {
-                // A checksum that was unavailable may have been set since by a newer write.
-                Fetch::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
-                Fetch::State(_) => true,
-            }
-        });
+        // A checksum that was unavailable may have been set since by a newer write.
+        let looked_up =
+            self.look_up_run(at, 1, |_, now| moved = used.is_none() || now.location() != used);
         moved || looked_up.is_err()
     }
 }
 
 impl Request {
     fn is_versioned(&self) -> bool {
-        self.mode != ReadMode::Content
+        !matches!(self.mode, ReadMode::Content | ReadMode::Pack)
+    }
+
+    /// Returns the token, unless the store itself has started the read.
+    fn driver_token(&self) -> Option<u64> {
+        (self.mode != ReadMode::Pack).then_some(self.token)
     }
 }
 
@@ -559,6 +587,7 @@ fn locate_dirty(block: &DirtyBlock) -> (Stamp, Fetch) {
 fn locate_indexed(found: Option<IndexedBlock>, crcs: &CrcTable) -> (Stamp, Fetch) {
     match found.map(|found| (found.stamp, found.place)) {
         Some((stamp, Place::Cell(cell))) => (stamp, Fetch::Cell { cell, crc: crcs.get(cell) }),
+        Some((stamp, Place::Packed { piece, crc })) => (stamp, Fetch::Packed { piece, crc }),
         Some((stamp, Place::Zero)) => (stamp, Fetch::State(BlockState::Zero)),
         Some((stamp, Place::Pass)) => (stamp, Fetch::State(BlockState::Pass)),
         Some((_, Place::Absent)) | None => (Stamp::default(), Fetch::State(BlockState::Absent)),
@@ -567,7 +596,7 @@ fn locate_indexed(found: Option<IndexedBlock>, crcs: &CrcTable) -> (Stamp, Fetch
 
 /// Describes the corrupt block that a repair's read found.
 fn corrupt_block(read: &Read) -> CorruptBlock {
-    let Fetch::Cell { cell, crc } = read.blocks[0] else { unreachable!("a bad block has a cell") };
+    let (cell, crc) = read.blocks[0].location().expect("a bad block has a cell");
     let stored = read.parts.iter().find_map(|part| part.data.clone());
     let Request { pg, layer, block, .. } = read.request;
     CorruptBlock { pg, layer, block, stamp: read.stamps[0], cell, crc, stored }
@@ -597,6 +626,7 @@ fn build_reply(read: Read) -> (u64, StoreReply) {
     let states = read.blocks.into_iter().map(|fetch| match fetch {
         Fetch::State(state) => state,
         Fetch::Cell { crc, .. } => BlockState::Lost { crc: crc.unwrap_or(UNKNOWN) },
+        Fetch::Packed { crc, .. } => BlockState::Lost { crc },
     });
     let reply = if read.request.is_versioned() {
         let versioned = read.stamps.into_iter().zip(states);

@@ -90,7 +90,7 @@ impl Store {
             {
                 crcs.push(crc)
             }
-            Fetch::Cell { .. } => is_plain = false,
+            Fetch::Cell { .. } | Fetch::Packed { .. } => is_plain = false,
         })
         .ok()?;
         match first {

@@ -123,7 +123,7 @@ impl Candidate<'_> {
             };
         }
         match self.entry.map_or(Place::Absent, |entry| entry.find(bit).place) {
-            Place::Cell(_) => Presence::Data,
+            Place::Cell(_) | Place::Packed { .. } => Presence::Data,
             Place::Zero => Presence::Zero,
             Place::Pass | Place::Absent => Presence::Absent,
         }

@@ -75,6 +75,7 @@ fn apply(record: RootRecord, state: &mut State) -> Option<()> {
     match record {
         RootRecord::Table(item) => state.tables.apply(item),
         RootRecord::LayerBlocks { layer, blocks } => _ = state.layer_blocks.insert(layer, blocks),
+        RootRecord::LayerSavings { layer, cells } => _ = state.layer_savings.insert(layer, cells),
         RootRecord::IndexPage { pg, summary, image } => {
             state.index.add_page(pg, summary, image).then_some(())?
         }

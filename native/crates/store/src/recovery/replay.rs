@@ -76,7 +76,8 @@ impl Replay {
     fn meta_record(&mut self, record: MetaRecord<'_>) -> Result<(), RecoveryError> {
         match record {
             MetaRecord::Entry(change) => {
-                let mut cells = change.written().map(|(cell, _)| cell).chain(change.freed());
+                let written = change.written().map(|(cell, _)| cell);
+                let mut cells = written.chain(change.packed()).chain(change.freed());
                 if let Some(cell) = cells.find(|cell| !self.state.space.contains(*cell)) {
                     return Err(damaged(Damage::CellRange { cell }));
                 }

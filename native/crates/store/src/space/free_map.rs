@@ -25,6 +25,8 @@ pub enum Stream {
     Blocks,
     /// Index and checksum pages.
     Pages,
+    /// Packed pieces.
+    Pieces,
 }
 
 #[derive(Clone, Copy)]
@@ -44,7 +46,7 @@ pub struct FreeMap {
     /// For each [`SlotKind`], one bit per zone, set if the zone has such a slot.
     zones_with: [Vec<u64>; 2],
     /// For each [`Stream`], the cell after its previous run.
-    next_run: [u64; 3],
+    next_run: [u64; 4],
     /// Round-robin cursor for assigning empty slots to chunks.
     next_slot: usize,
 }
@@ -60,7 +62,7 @@ impl FreeMap {
             empty_slots_by_zone: Vec::new(),
             zones_with: Default::default(),
             // Pages keep to the end of the disk, where they do not divide runs of data.
-            next_run: [0, 0, cells / 16 * 15 / SLOT_CELLS * SLOT_CELLS],
+            next_run: [0, 0, cells / 16 * 15 / SLOT_CELLS * SLOT_CELLS, 0],
             next_slot: 0,
         };
         map.grow(cells);

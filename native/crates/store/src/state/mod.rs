@@ -6,6 +6,7 @@ mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
 pub mod ordered_map;
+pub mod pack_backlog;
 pub mod splits;
 pub mod tables;
 
@@ -13,13 +14,14 @@ use std::collections::BTreeMap;
 
 use shoal_types::{VolumeId, mutant};
 
-use crate::index::{ChunkKey, Index, IndexedBlock, Key, KeyRange, NotCached, Place, Stamp};
+use crate::index::{ChunkKey, Index, IndexedBlock, Key, KeyRange, NotCached, Place, Stamp, Usage};
 use crate::ondisk::layout::Layout;
 use crate::ondisk::meta_record::EntryChange;
 use crate::params::Budget;
 use crate::space::Space;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock};
+use crate::state::pack_backlog::PackBacklog;
 use crate::state::tables::Tables;
 
 /// Blocks per chunk.
@@ -33,6 +35,10 @@ pub struct State {
     pub dirty: Dirty,
     /// Number of data cells in the index, per local layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
+    /// The number of data blocks minus the number of cells, for the layers in which they differ.
+    /// Packed pieces with overwritten blocks can make it negative.
+    pub layer_savings: BTreeMap<u32, i64>,
+    pub backlog: PackBacklog,
 }
 
 /// The newest state of a block, and where it was found.
@@ -95,6 +101,8 @@ impl State {
             space: Space::new(layout.cells, layout.pages),
             dirty: Dirty::default(),
             layer_blocks: BTreeMap::new(),
+            layer_savings: BTreeMap::new(),
+            backlog: PackBacklog::default(),
         }
     }
 
@@ -178,12 +186,24 @@ impl State {
             self.crcs.set(cell, crc);
             self.space.set_indexed(cell, true);
         }
-        if change.added_cells != 0 {
-            let count = self.layer_blocks.entry(change.entry.key().layer).or_default();
-            *count = count.saturating_add_signed(change.added_cells.into());
-        }
+        change.packed().for_each(|cell| self.space.set_indexed(cell, true));
+        self.count_usage(change.entry.key().layer, change.added);
         mutant!(FreedCellNotLogged => return);
         change.freed().for_each(|cell| self.space.set_indexed(cell, false));
+    }
+
+    fn count_usage(&mut self, layer: u32, added: Usage) {
+        if added.cells != 0 {
+            let count = self.layer_blocks.entry(layer).or_default();
+            *count = count.saturating_add_signed(added.cells.into());
+        }
+        if added.blocks != added.cells {
+            let saved = self.layer_savings.entry(layer).or_default();
+            *saved += i64::from(added.blocks) - i64::from(added.cells);
+            if *saved == 0 {
+                self.layer_savings.remove(&layer);
+            }
+        }
     }
 
     /// Applies a change of the index that has become durable, and frees the cells that it released.
@@ -199,6 +219,12 @@ impl State {
                 self.space.release(cell);
             }
         }
+    }
+
+    /// Returns the number of a layer's data blocks in the index, packed or not.
+    pub fn blocks_of(&self, layer: u32) -> u64 {
+        let cells = self.layer_blocks.get(&layer).copied().unwrap_or(0);
+        cells.saturating_add_signed(self.layer_savings.get(&layer).copied().unwrap_or(0))
     }
 
     pub fn blocks_stored(&self) -> u64 {

@@ -8,12 +8,15 @@ use std::path::PathBuf;
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
 use crate::index::page::{self, PageSummary};
-use crate::index::{ChunkKey, Encoded, Entry, Group, Image, KeyRange, Place, Stamp};
+use crate::index::{
+    ChunkKey, Encoded, Entry, Group, Image, KeyRange, PackedPiece, Place, Stamp, Usage,
+};
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
 use crate::ondisk::codec::{Reader, Seal};
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::ondisk::layout::{Layout, Region};
-use crate::ondisk::meta_record::{EntryChange, MetaRecord, TableItem};
+use crate::ondisk::meta_record::{CellChanges, EntryChange, MetaRecord, TableItem};
+use crate::ondisk::packed_piece::PieceCodec;
 use crate::ondisk::root::{BodyReader, BodyWriter, RootHeader, RootRecord};
 use crate::ondisk::superblock::{Parsed, Superblock};
 use crate::params::Identity;
@@ -153,6 +156,38 @@ fn spaced_entry() {
 }
 
 #[test]
+fn packed_entry() {
+    let mut entry = entry();
+    let piece = PackedPiece::new(0xcd_0000_0010..0xcd_0000_0013, 0x7ff2 << 16);
+    for bit in [20, 21, 30] {
+        entry.places[bit] = Place::Packed { piece, crc: 0x0102_0300 + bit as u32 };
+    }
+    entry.is_incompressible = [true, false];
+    let added = Usage { blocks: 0, cells: -9 };
+    let cells = CellChanges { packed: piece.cells().collect(), ..CellChanges::default() };
+    let mut record = Vec::new();
+    EntryChange::encode(4, (None, &entry), added, &cells, &mut record);
+    let stored = golden("packed-entry", &record);
+    let change = EntryChange::decode_all(&stored).next().expect("one record");
+    assert_eq!((change.entry.decode(), change.added), (entry.clone(), added));
+    assert!(change.packed().eq(piece.cells()));
+    assert!((0..32).all(|bit| change.entry.find(bit) == entry.found(bit)));
+}
+
+/// Only decoding is checked, because another version of zstd may write another frame.
+#[test]
+fn packed_piece() {
+    let blocks: Vec<u8> = (0..3 * 4096).map(|at| (at / 100) as u8).collect();
+    let (mut codec, seal) = (PieceCodec::default(), Seal::new(&UUID));
+    if !path("packed-piece").exists() {
+        golden("packed-piece", &codec.pack(&blocks, seal).expect("it is compressible"));
+    }
+    let stored = std::fs::read(path("packed-piece")).expect("a golden file");
+    assert_eq!(codec.unpack(&stored, 3, seal), Some(blocks.into()));
+    assert_eq!((codec.unpack(&stored, 2, seal), codec.unpack(&stored, 4, seal)), (None, None));
+}
+
+#[test]
 fn map_slot() {
     let (order, body) = (MapOrder { incarnation: 3, index: 0x0102_0304 }, b"a cluster state");
     let stored = golden("map", &crate::state_backup::encode(order, body, Seal::new(&UUID)));
@@ -183,7 +218,9 @@ fn meta_batch() {
     let (written, freed) = ([(0xab_cdef_0123, 7), (9000, 8)], [500, 501, 77]);
     let tail = LogPoint { lsn: 1 << 50, chain: 0x5555_aaaa };
     let mut records = Vec::new();
-    EntryChange::encode(4, (None, &entry()), -1, &written, &freed, &mut records);
+    let added = Usage { blocks: -1, cells: -1 };
+    let cells = CellChanges { written: written.into(), packed: Vec::new(), freed: freed.into() };
+    EntryChange::encode(4, (None, &entry()), added, &cells, &mut records);
     MetaRecord::encode_tail(tail, &mut records);
     table_items().iter().for_each(|item| item.encode(&mut records));
     let stored = golden("meta-batch", &batch(LogKind::Meta, &records, 12));
@@ -191,7 +228,7 @@ fn meta_batch() {
     assert!(verify_crc(&stored, Seal::new(&UUID)).is_some());
     let mut r = Reader::new(&stored[FIXED_BYTES..FIXED_BYTES + header.record_bytes as usize]);
     let Some(MetaRecord::Entry(change)) = MetaRecord::decode(&mut r) else { panic!("no entry") };
-    assert_eq!((change.pg, change.entry.decode(), change.added_cells), (4, entry(), -1));
+    assert_eq!((change.pg, change.entry.decode(), change.added), (4, entry(), added));
     assert_eq!(change.added_bytes as usize, entry_run().size());
     assert!(change.written().eq(written) && change.freed().eq(freed));
     assert_eq!(MetaRecord::decode(&mut r), Some(MetaRecord::Tail(tail)));
@@ -213,6 +250,7 @@ fn root_records() -> Vec<RootRecord> {
     let mut records: Vec<_> = table_items().into_iter().map(RootRecord::Table).collect();
     records.extend([
         RootRecord::LayerBlocks { layer: 1, blocks: 1 << 33 },
+        RootRecord::LayerSavings { layer: 1, cells: -3 },
         RootRecord::IndexPage { pg: 4, summary: PageSummary::of(&entry_run()), image },
         RootRecord::CrcPage { number: 17, image: Image { cell: 5000, crc: 10 } },
         RootRecord::FullZone { number: 2 },

@@ -10,6 +10,7 @@ mod index_pages;
 mod index_size;
 mod integrity;
 mod merged_writes;
+mod packing;
 mod planned_reads;
 mod random_ops;
 mod recovery;

@@ -11,13 +11,14 @@ use crate::tests::harness::rig::{Rig, recover};
 use crate::tests::harness::snapshot::identify;
 use crate::tests::harness::workload::{BLOCKS, Workload, pg_of};
 
-fn run(seed: u64, ops: u64) {
+fn run(seed: u64, ops: u64, packs: bool) {
     let mut rng = SeededRng::new(seed);
     let mut rig = match seed % 3 {
         0 => Rig::crowded(120 + seed * 20, &mut rng),
         _ => Rig::fresh(&mut rng),
     };
     let mut workload = Workload::new();
+    workload.is_compressible = packs;
     let mut reads = Vec::new();
     for i in 0..ops {
         let op = workload.next(&mut rng);
@@ -26,6 +27,10 @@ fn run(seed: u64, ops: u64) {
             0 => rig.store.fold(),
             1 => rig.store.checkpoint(),
             _ => {}
+        }
+        if packs {
+            rig.pack_at_random(&mut rng);
+            (0..rng.below(12)).for_each(|_| _ = rig.step(&mut rng));
         }
         if rng.one_in(3) {
             reads.push(PendingRead::new(&mut rig, &mut rng, &workload));
@@ -119,6 +124,13 @@ fn compare(mut rig: Rig, rng: &mut SeededRng, restart: bool) -> Rig {
 #[test]
 fn random_runs_agree_with_the_model() {
     for seed in 0..6 * effort() {
-        run(seed, 600);
+        run(seed, 600, false);
+    }
+}
+
+#[test]
+fn random_runs_with_packing_agree_with_the_model() {
+    for seed in 0..4 * effort() {
+        run(seed, 600, true);
     }
 }

@@ -25,6 +25,8 @@ pub(crate) const CHUNKS_PER_PAGE: u64 = 4;
 const GROWTH_CELLS: u64 = 64;
 /// Root fill level, in 32nds, up to which client data is admitted.
 const DATA_SHARE: u64 = 24;
+/// The same limit for packing, which lengthens entries and must leave room for client data.
+const PACK_SHARE: u64 = 20;
 /// The same limit for merges, whose upper layer keeps its entries until it is dropped.
 const MERGE_SHARE: u64 = 25;
 /// The same limit for new tombstones. It is higher because they may undo a rejected write.
@@ -77,7 +79,7 @@ impl Store {
     /// Reserves cells for an op and, if it is a large write, starts writing its data. `first` means
     /// that every earlier op is already in the log.
     pub(crate) fn admit(&mut self, op: &mut PendingOp, first: bool) -> Admission {
-        if !self.choose_pages(op) {
+        if !self.choose_pages(op) || self.is_being_packed(&op.change) {
             return Admission::Wait;
         }
         let assign = match &mut op.change {
@@ -124,6 +126,12 @@ impl Store {
         self.cells_left(0) >= cells + self.soft_reserve() && !self.zeros_fill_root(DATA_SHARE)
     }
 
+    /// Returns the number of cells that the pack job may take. It may use all reserves, because it
+    /// frees more than it takes, and ops that lack space wait for it.
+    pub(crate) fn cells_for_packing(&self) -> u64 {
+        if self.zeros_fill_root(PACK_SHARE) { 0 } else { self.cells_left(0) }
+    }
+
     /// Returns the number of cells that the data of an op may take.
     fn cells_available(&self, assign: &Assign) -> u64 {
         let leaving = |reserve: u64| self.hard_free().saturating_sub(reserve);
@@ -133,6 +141,8 @@ impl Store {
             _ if assign.bypasses_log() && self.overwrites_only(assign) => {
                 self.cells_left(GROWTH_CELLS / 2)
             }
+            // This reaches furthest, because no other write may keep an undo from ending.
+            _ if self.must_replace_packed(assign) => self.cells_left(0),
             Room::Flatten if self.enters_client_margin(assign) => 0,
             Room::Merge if self.metadata_full() && self.zeros_fill_root(MERGE_SHARE) => 0,
             // This reaches further than a resync, but not as far as an overwrite of a shard.
@@ -277,6 +287,7 @@ impl Store {
         state.index.pages_expected() * INDEX_REF_BYTES
             + root::bytes_for_disk(&self.layout)
             + state.tables.bytes()
+            + state.layer_savings.len() as u64 * root::LAYER_BLOCKS_BYTES
             + self.commits.queued_rows
     }
 
@@ -324,6 +335,8 @@ impl Store {
         if op.waits_for.is_none() && (may_free || self.background.is_running()) {
             op.waits_for = Some(end);
         }
-        op.waits_for.is_some_and(|end| tail < end) || self.background.purge_is_pending()
+        op.waits_for.is_some_and(|end| tail < end)
+            || self.background.purge_is_pending()
+            || self.pack_holds_cells()
     }
 }

@@ -14,7 +14,7 @@ use crate::state::dirty::{Content, DirtyBlock};
 use crate::state::splits::SplitRow;
 use crate::state::tables::LayerRow;
 use crate::store::Store;
-use crate::write::change::{Assign, Change, PendingBody, PendingRun, WriteRaise};
+use crate::write::change::{Assign, Change, PendingBody, PendingRun, Room, WriteRaise};
 use crate::write::commit::Draft;
 
 /// The destination of a run's blocks, with IDs resolved to local numbers.
@@ -71,7 +71,11 @@ impl Store {
             return Ok(());
         }
         let target = Target { lsn, volume: assign.volume, layer: assign.layer, origin };
+        let is_copy = matches!(assign.room, Room::Resync | Room::Merge | Room::Flatten);
         for run in assign.runs {
+            if is_copy && assign.expected_cell.is_none() {
+                self.state.backlog.on_copied((assign.volume, pg), run.stamp.version);
+            }
             match run.body {
                 PendingBody::Clear { .. } => self.apply_clear(target, &run, assign.forced, draft),
                 _ => self.apply_run(target, run, assign.forced, draft),

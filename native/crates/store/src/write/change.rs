@@ -48,6 +48,8 @@ pub struct Assign {
     pub forced: bool,
     /// Which of the free cells it may use.
     pub room: Room,
+    /// Whether it undoes or rolls forward a write, so that the head cannot give it up.
+    pub is_undo: bool,
     /// For a repair: applies only if the block is still in this cell.
     pub expected_cell: Option<u64>,
     pub runs: Vec<PendingRun>,
@@ -74,7 +76,7 @@ impl Room {
     /// Returns the room of a head's write. A client's write gets `for_client`.
     fn of(origin: WriteOrigin, for_client: Self) -> Self {
         match origin {
-            WriteOrigin::Client => for_client,
+            WriteOrigin::Client | WriteOrigin::Undo => for_client,
             WriteOrigin::Merge => Self::Merge,
             WriteOrigin::Flatten => Self::Flatten,
         }
@@ -144,7 +146,8 @@ impl Assign {
     pub fn copied(volume: VolumeId, pg: PgId, layer: LayerId, runs: Vec<PendingRun>) -> Self {
         let forced = true;
         let room = Room::Resync;
-        Self { volume, pg, layer, raise: None, forced, room, expected_cell: None, runs }
+        let (raise, expected_cell) = (None, None);
+        Self { volume, pg, layer, raise, forced, room, is_undo: false, expected_cell, runs }
     }
 
     /// Returns whether the data must go directly to cells, because it includes lost blocks.
@@ -163,7 +166,7 @@ impl Assign {
         zeros.map(|r| (r.block + r.blocks() - 1) / CHUNK - r.block / CHUNK + 1).sum()
     }
 
-    fn touches(&self, layer: LayerId, block: u64, blocks: u64) -> bool {
+    pub fn touches(&self, layer: LayerId, block: u64, blocks: u64) -> bool {
         let overlaps = |r: &PendingRun| r.block < block + blocks && block < r.block + r.blocks();
         self.layer == layer && self.runs.iter().any(overlaps)
     }
@@ -215,6 +218,7 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
                     raise,
                     forced: false,
                     room: Room::of(origin, Room::Client),
+                    is_undo: origin == WriteOrigin::Undo,
                     ..copied
                 })
             })
@@ -285,7 +289,8 @@ fn assign_runs(assignment: Assignment) -> Result<Assign, StoreError> {
     } else {
         Room::of(assignment.origin, Room::Pending)
     };
-    Ok(Assign { raise, room, ..Assign::copied(volume, pg, layer, runs) })
+    let is_undo = assignment.origin == WriteOrigin::Undo;
+    Ok(Assign { raise, room, is_undo, ..Assign::copied(volume, pg, layer, runs) })
 }
 
 fn copy_runs(layer: LayerId, items: Vec<CopyItem>) -> Result<Vec<PendingRun>, StoreError> {

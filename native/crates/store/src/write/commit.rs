@@ -294,6 +294,7 @@ impl Store {
             pins: Pins::default(),
         };
         self.record_activity();
+        self.packer.has_clients = true;
         let is_next = self.commits.admitted == self.commits.queue.len();
         if !is_next {
             // Its pages can be read while it waits for the ops before it.

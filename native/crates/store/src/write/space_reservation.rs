@@ -33,8 +33,8 @@ impl Store {
         blocks.filter(|block| self.needs_cell(at.with(*block))).count() as u64
     }
 
-    /// Returns whether every block that the op writes data to already holds data. For a pending shard,
-    /// that is the block which it will replace.
+    /// Returns whether every block that the op writes data to already holds data that is not packed.
+    /// For a pending shard, that is the block which it will replace.
     pub(crate) fn overwrites_only(&self, assign: &Assign) -> bool {
         let tables = &self.state.tables;
         let Some(at) = tables.locate(assign.pg, assign.layer, 0) else { return false };
@@ -45,6 +45,21 @@ impl Store {
         };
         let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
         data.flat_map(|r| r.block..r.block + r.blocks()).map(row_at).all(holds_data)
+    }
+
+    /// Returns whether the head cannot give the op up, and it needs cells because the data that it
+    /// replaces is packed.
+    pub(crate) fn must_replace_packed(&self, assign: &Assign) -> bool {
+        mutant!(UndoWithoutReserve => return false);
+        if !assign.is_undo && !assign.bypasses_log() {
+            return false;
+        }
+        let Some(at) = self.state.tables.locate(assign.pg, assign.layer, 0) else { return false };
+        let is_packed = |block| match self.state.newest(at.with(block)) {
+            Newest::Indexed(found) => matches!(found.place, Place::Packed { .. }),
+            Newest::Dirty(_) | Newest::Nothing | Newest::NotCached => false,
+        };
+        assign.runs.iter().flat_map(|r| r.block..r.block + r.blocks()).map(row_at).any(is_packed)
     }
 
     /// Returns whether the op duplicates a write that the store has already applied or superseded.

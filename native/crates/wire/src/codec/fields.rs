@@ -65,6 +65,7 @@ pub trait PutFields: Put {
             WriteOrigin::Client => 0,
             WriteOrigin::Merge => 1,
             WriteOrigin::Flatten => 2,
+            WriteOrigin::Undo => 3,
         });
     }
 
@@ -193,6 +194,7 @@ impl GetFields for Reader<'_> {
             0 => Ok(WriteOrigin::Client),
             1 => Ok(WriteOrigin::Merge),
             2 => Ok(WriteOrigin::Flatten),
+            3 => Ok(WriteOrigin::Undo),
             other => Err(Malformed::Value { field: "origin", value: other.into() }),
         }
     }

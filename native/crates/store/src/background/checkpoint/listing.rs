@@ -31,6 +31,9 @@ impl TableListing {
             if blocks > 0 && state.tables.layer(layer).is_some() {
                 body.push(&RootRecord::LayerBlocks { layer, blocks });
             }
+            if let Some(&cells) = state.layer_savings.get(&layer) {
+                body.push(&RootRecord::LayerSavings { layer, cells });
+            }
             self.next_layer = layer + 1;
             left -= 1;
         }

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, Version, mutant};
 
 use crate::index::entry::bits;
-use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp};
-use crate::ondisk::meta_record::EntryChange;
+use crate::index::packed::UNITS;
+use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp, Usage};
+use crate::ondisk::meta_record::{CellChanges, EntryChange};
 use crate::space::{Space, Stream};
 use crate::state::State;
 use crate::state::dirty::{Content, Dirty, DirtyChunk};
@@ -24,10 +25,8 @@ pub(super) struct Plans {
     chunks: Vec<ChunkPlan>,
     /// The records of the chunks, concatenated.
     records: Vec<u8>,
-    /// (cell, checksum) of every cell with new content, for the chunk being planned.
-    crcs: Vec<(u64, u32)>,
-    /// The cells that its new entry no longer references.
-    freed: Vec<u64>,
+    /// The cells that the chunk being planned gains and loses.
+    cells: CellChanges,
     /// (cell, data) of the blocks to write.
     pub writes: Vec<(u64, Bytes)>,
 }
@@ -48,8 +47,7 @@ impl Plans {
         Self {
             chunks: Vec::with_capacity(chunks),
             records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
-            crcs: Vec::new(),
-            freed: Vec::new(),
+            cells: CellChanges::default(),
             writes: Vec::with_capacity(dirty.bytes() as usize / BLOCK_BYTES),
         }
     }
@@ -61,7 +59,7 @@ impl Plans {
 
     /// Plans the blocks of one chunk that were logged before `cut`, and returns their number.
     pub fn add(&mut self, state: &mut State, key: Key, cut: u64) -> Result<u32, NotCached> {
-        let State { tables, index, dirty, space, .. } = state;
+        let State { tables, index, dirty, space, backlog, .. } = state;
         let chunk = dirty.chunk(key).expect("the chunk is dirty");
         let due = chunk.iter().filter(|(_, block)| block.lsn < cut);
         let folded = due.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
@@ -70,26 +68,24 @@ impl Plans {
         }
         // Blocks of a layer that no longer exists are left to the purge.
         let Some(row) = tables.layer(key.chunk.layer) else { return Ok(0) };
-        let watermark = tables.watermark_row(row.volume, tables.owner_of(key)).watermark;
+        let owner = tables.owner_of(key);
+        let watermark = tables.watermark_row(row.volume, owner).watermark;
         mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
         let stored = index.get(key)?;
         let before = stored.map_or_else(|| Entry::new(key.chunk), Encoded::decode);
         let mut entry = before.clone();
-        self.crcs.clear();
-        self.freed.clear();
+        self.cells.written.clear();
+        self.cells.freed.clear();
         let is_bottom = || tables.is_bottom_layer(row.volume, key.chunk.layer);
         self.place_blocks(space, &mut entry, chunk, folded, is_bottom);
-        let added_cells = self.free_replaced_cells(&mut entry, &before, folded);
+        let added = self.free_replaced_cells(&mut entry, &before, folded);
         restamp(&mut entry, &before, chunk, folded, watermark);
+        for (is_incompressible, unit) in entry.is_incompressible.iter_mut().zip(UNITS) {
+            *is_incompressible &= folded & unit == 0;
+        }
+        backlog.on_folded((row.volume, owner), &entry);
         let start = self.records.len();
-        EntryChange::encode(
-            key.pg,
-            (stored, &entry),
-            added_cells,
-            &self.crcs,
-            &self.freed,
-            &mut self.records,
-        );
+        EntryChange::encode(key.pg, (stored, &entry), added, &self.cells, &mut self.records);
         self.chunks.push(ChunkPlan { folded, record: start..self.records.len() });
         Ok(folded.count_ones())
     }
@@ -119,7 +115,7 @@ impl Plans {
 
     /// Assigns a cell to each block in `mask`. A block that has a cell is overwritten in place; a new
     /// one of a volume's bottom layer goes where it would lie if the chunk were contiguous. The
-    /// chunks of other layers mostly stay sparse, so their blocks are packed.
+    /// chunks of other layers mostly stay sparse, so their blocks go side by side.
     fn place_blocks(
         &mut self,
         space: &mut Space,
@@ -134,7 +130,7 @@ impl Plans {
                 Content::Pass => Place::Pass,
                 Content::Absent => Place::Absent,
                 Content::Direct { cell, crc } => {
-                    self.crcs.push((*cell, *crc));
+                    self.cells.written.push((*cell, *crc));
                     Place::Cell(*cell)
                 }
                 Content::Inline { data, crc } => {
@@ -143,7 +139,7 @@ impl Plans {
                         _ if is_bottom() => cell_for(space, entry, bit),
                         _ => next_cell(space),
                     };
-                    self.crcs.push((cell, *crc));
+                    self.cells.written.push((cell, *crc));
                     self.writes.push((cell, data.clone()));
                     Place::Cell(cell)
                 }
@@ -152,22 +148,25 @@ impl Plans {
     }
 
     /// Lists the cells that the blocks in `mask` have left, and selects the encoding of the new
-    /// places. Returns the change in the number of cells.
-    fn free_replaced_cells(&mut self, entry: &mut Entry, before: &Entry, mask: u32) -> i8 {
+    /// places. Returns the change in the numbers of blocks and cells.
+    fn free_replaced_cells(&mut self, entry: &mut Entry, before: &Entry, mask: u32) -> Usage {
         if bits(mask).all(|bit| entry.places[bit] == before.places[bit]) {
-            return 0;
+            return Usage::default();
         }
         entry.choose_pieces();
-        let mut added = 0;
         for bit in bits(mask) {
-            added += i8::from(entry.has_cell(bit)) - i8::from(before.has_cell(bit));
             if let place @ Place::Cell(cell) = before.places[bit]
                 && !entry.places.contains(&place)
             {
-                self.freed.push(cell);
+                self.cells.freed.push(cell);
             }
         }
-        added
+        for unit in UNITS {
+            if let (Some(dead), None) = (before.packed_piece(unit), entry.packed_piece(unit)) {
+                self.cells.freed.extend(dead.cells());
+            }
+        }
+        entry.usage() - before.usage()
     }
 }
 

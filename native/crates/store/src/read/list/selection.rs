@@ -161,7 +161,7 @@ fn exact_state((entry, dirty): &Held<'_>, bit: usize) -> Option<(EntryKind, Stam
     }
     let found = entry.as_ref()?.found(bit);
     let kind = match found.place {
-        Place::Cell(_) => EntryKind::Data,
+        Place::Cell(_) | Place::Packed { .. } => EntryKind::Data,
         Place::Zero => EntryKind::Zero,
         Place::Pass => EntryKind::Pass,
         Place::Absent => return None,

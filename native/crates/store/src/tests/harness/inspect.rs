@@ -68,6 +68,24 @@ impl Rig {
         Ok(owners)
     }
 
+    /// Fails if a logged block has neither a cell to overwrite nor a reservation. A running fold
+    /// changes both, so nothing is checked then.
+    pub fn check_reservations(&self) -> Result<(), String> {
+        if self.store.background.fold().is_some() || self.store.background.purge_is_pending() {
+            return Ok(());
+        }
+        let entries = self.entries();
+        for (key, chunk) in self.store.state.dirty.from(Key::MIN) {
+            let cells = entries.get(&key).map_or(0, Entry::cell_mask);
+            for (bit, block) in chunk.iter().filter(|(_, block)| !block.reserves) {
+                if matches!(block.content, Content::Inline { .. }) && cells >> bit & 1 == 0 {
+                    return Err(format!("block {bit} of {key:?} has no cell and reserves none"));
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn check_stored_totals(&self, entries: &BTreeMap<Key, Entry>) -> Result<(), String> {
         let state = &self.store.state;
         let region = self.store.layout.cells;
@@ -75,6 +93,10 @@ impl Rig {
         let stored = (region.first..region.end()).filter(|cell| state.space.is_indexed(*cell));
         if !stored.eq(derived.iter().copied()) {
             return Err("the stored free map differs from the entries".to_owned());
+        }
+        let blocks: u64 = entries.values().map(|entry| entry.usage().blocks as u64).sum();
+        if self.store.stats().blocks_logical != blocks {
+            return Err(format!("{:?} does not count {blocks} blocks", self.store.stats()));
         }
         let mut bytes = Vec::new();
         entries.values().for_each(|entry| entry.encode(&mut bytes));

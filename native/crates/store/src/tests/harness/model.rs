@@ -231,14 +231,18 @@ impl Model {
     }
 }
 
+/// A seed with this bit generates a block that is mostly zeros.
+pub const COMPRESSIBLE: u64 = 1 << 60;
+
 /// Returns the 4 KiB block that `seed` generates.
 pub fn fill(seed: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(4096);
     let mut x = seed;
-    for _ in 0..512 {
+    for _ in 0..if seed & COMPRESSIBLE == 0 { 512 } else { 144 } {
         out.extend_from_slice(&x.to_le_bytes());
         x = x.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(1);
     }
+    out.resize(4096, 0);
     out
 }
 

@@ -201,6 +201,19 @@ impl Rig {
         self.drain();
     }
 
+    /// Has the store pack both volumes of the workload, once their data has not changed for 20 ms.
+    /// Now and then it lets that time pass, or asks for a volume at once.
+    pub fn pack_at_random(&mut self, rng: &mut SeededRng) {
+        self.store.set_compressed([VolumeId(1), VolumeId(2)].into(), 20);
+        match rng.below(24) {
+            volume @ 1..=2 => self.store.pack_now(VolumeId(volume)),
+            3..8 => self.store.tick(self.store.now_ms() + 10),
+            _ => {}
+        }
+        self.drain();
+        self.check_reservations().unwrap_or_else(|why| panic!("{why}"));
+    }
+
     pub fn outstanding(&self) -> usize {
         self.ops.iter().rev().take_while(|(_, r)| r.is_none()).count()
     }
@@ -229,10 +242,11 @@ impl Rig {
         }
     }
 
-    /// Completes one disk command. If none is in flight, it ends the pause of a paced fold or of a
-    /// page read, or else returns false.
+    /// Completes one disk command. If none is in flight, it ends the pause of a paced fold, of a
+    /// page read or of packing, or else returns false.
     pub fn step(&mut self, rng: &mut SeededRng) -> bool {
         let pause = self.store.pacing_deadline().or(self.store.index_reads.retry_at());
+        let pause = pause.or(self.store.pack_pause());
         match (self.disk.complete_one(rng), pause) {
             (Some((id, bytes)), _) => self.store.on_io(id, Ok(bytes)),
             (None, Some(due_ms)) => self.store.tick(due_ms),

@@ -8,7 +8,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::store_op::Assignment;
 use shoal_types::{CopyItem, LayerId, PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
 
-use super::model::fill;
+use super::model::{COMPRESSIBLE, fill};
 
 /// Number of blocks per layer that the workload uses.
 pub const BLOCKS: u64 = 192;
@@ -49,6 +49,8 @@ pub struct Workload {
     next_layer: u64,
     /// Whether some resync copies contain lost blocks.
     pub with_lost_blocks: bool,
+    /// Whether most data is compressible.
+    pub is_compressible: bool,
     /// Whether far chunks are written too.
     far: bool,
     /// The commits of the staged shards; `None` if the workload stages none.
@@ -68,6 +70,7 @@ impl Workload {
             head,
             next_layer,
             with_lost_blocks,
+            is_compressible: false,
             far,
             commits: None,
             layers,
@@ -160,7 +163,8 @@ impl Workload {
     fn seeds(&mut self, count: u64) -> Vec<u64> {
         let first = self.next_seed;
         self.next_seed += count;
-        (first..first + count).collect()
+        let kind = if self.is_compressible && !first.is_multiple_of(4) { COMPRESSIBLE } else { 0 };
+        (first..first + count).map(|seed| seed | kind).collect()
     }
 
     fn write(&mut self, rng: &mut SeededRng) -> StoreOp {

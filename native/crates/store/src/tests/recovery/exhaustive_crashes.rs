@@ -9,6 +9,7 @@ use super::random_crashes::Crashes;
 use crate::mutants::{Mutant, enable};
 use crate::tests::harness::disk::Disk;
 use crate::tests::harness::effort;
+use crate::tests::harness::model::COMPRESSIBLE;
 use crate::tests::harness::rig::Rig;
 use crate::tests::harness::workload::{data, pg_of};
 
@@ -32,6 +33,8 @@ enum Action {
     /// One step of a merge: the lower layer gets a block, and the upper one passes it through.
     Merge,
     DeleteUpper,
+    WriteSecondUnit,
+    Pack,
 }
 
 const ACTIONS: [Action; 6] = [
@@ -47,10 +50,15 @@ const ACTIONS: [Action; 6] = [
 const LAYERED_ACTIONS: [Action; 5] =
     [Action::WriteUpper, Action::Merge, Action::Fold, Action::Checkpoint, Action::DeleteUpper];
 
+/// The actions on a compressed volume. Sequences with `Pack` start with one packed unit and one plain one.
+const PACKING_ACTIONS: [Action; 5] =
+    [Action::Pack, Action::Write, Action::Discard, Action::Checkpoint, Action::Delete];
+
 impl Action {
     fn begin(self, rig: &mut Rig) {
         let seq = rig.ops.len() as u64;
-        let blocks = |count: u64| (0..count).map(|i| 100 * seq + i).collect::<Vec<_>>();
+        let blocks =
+            |count: u64| (0..count).map(|i| COMPRESSIBLE + 100 * seq + i).collect::<Vec<_>>();
         let write_to = |layer, block, body| StoreOp::Write {
             volume: VOLUME,
             pg: pg_of(block),
@@ -80,6 +88,8 @@ impl Action {
                 rig.submit(pass);
             }
             Self::DeleteUpper => rig.submit(StoreOp::DeleteLayer { layer: UPPER }),
+            Self::WriteSecondUnit => rig.submit(write(16, data(LAYER, 16, &blocks(16)))),
+            Self::Pack => rig.store.pack_now(VOLUME),
         }
         rig.drain();
     }
@@ -99,6 +109,16 @@ fn prepared(is_layered: bool, has_log: bool, rng: &mut SeededRng) -> Rig {
         rig.settle(rng);
     }
     rig
+}
+
+/// Packs the first unit of a prepared store, and then writes the second.
+fn pack_first_unit(rig: &mut Rig, rng: &mut SeededRng) {
+    rig.store.set_compressed([VOLUME].into(), 600_000);
+    Action::Pack.begin(rig);
+    rig.settle(rng);
+    assert!(rig.store.layer_savings(LAYER) > 0, "the unit is packed");
+    Action::WriteSecondUnit.begin(rig);
+    rig.settle(rng);
 }
 
 /// The extent of an enumeration.
@@ -125,6 +145,9 @@ fn cut_everywhere(actions: &[Action], together: usize, depth: Depth, crashes: &m
         matches!(action, Action::WriteUpper | Action::Merge | Action::DeleteUpper)
     };
     let mut rig = prepared(actions.iter().any(is_layered), has_log, &mut rng);
+    if actions.iter().any(|action| matches!(action, Action::Pack)) {
+        pack_first_unit(&mut rig, &mut rng);
+    }
     let (earlier, last) = actions.split_at(actions.len() - together);
     for action in earlier {
         action.begin(&mut rig);
@@ -175,6 +198,50 @@ fn all_crash_states_of_two_devices_keep_acknowledged_writes() {
 fn all_crash_states_of_two_layers_resolve_to_acknowledged_writes() {
     let states = enumerate(&LAYERED_ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
+}
+
+#[test]
+fn all_crash_states_of_packing_keep_acknowledged_writes() {
+    let states = enumerate(&PACKING_ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
+    eprintln!("{states} crash states");
+}
+
+/// Packs while the disk discards whatever becomes free, and cuts power at every point.
+fn pack_with_discards() -> Option<String> {
+    let mut crashes = Crashes::default();
+    for seed in 0..8 {
+        let mut rng = SeededRng::new(seed);
+        let mut rig = Rig::fresh(&mut rng);
+        rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
+        Action::LongWrite.begin(&mut rig);
+        rig.settle(&mut rng);
+        rig.store.budget.discard_rate = u64::MAX;
+        rig.store.set_compressed([VOLUME].into(), 600_000);
+        Action::Pack.begin(&mut rig);
+        while rig.step(&mut rng) {
+            for image in rig.disk.every_power_cut(1) {
+                crashes.check(Disk::new(image), &rig, &mut rng, 0);
+            }
+        }
+    }
+    crashes.failure
+}
+
+#[test]
+fn packed_cells_are_discarded_only_when_their_entry_is_durable() {
+    assert_eq!(pack_with_discards(), None);
+    enable(Some(Mutant::PackFreesBeforeDurable));
+    let failure = pack_with_discards();
+    enable(None);
+    assert!(failure.is_some(), "the mutant was not caught");
+}
+
+#[test]
+fn enumeration_catches_pieces_that_are_not_synced() {
+    enable(Some(Mutant::PackNotSynced));
+    let outcome = enumerate(&[Action::Pack], depth(false));
+    enable(None);
+    assert!(outcome.is_err());
 }
 
 #[test]

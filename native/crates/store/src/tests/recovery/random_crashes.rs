@@ -19,10 +19,14 @@ const DEPTH: u32 = 3;
 const FIRST_SHARD_SEED: u64 = 1_000_000;
 /// The seeds from this one on have a log device, and the odd ones also discard their free space.
 const FIRST_DEVICE_SEED: u64 = 500_000;
+/// A seed of any kind plus this one also packs its data.
+const PACKING: u64 = 30_000_000;
 
 #[derive(Default)]
 pub struct Crashes {
     pub states: u64,
+    /// The number of steps after which the store held packed pieces.
+    with_pieces: u64,
     pub failure: Option<String>,
 }
 
@@ -72,6 +76,7 @@ impl Crashes {
 /// Runs one seed, stopping at the first failure.
 fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
     let mut rng = SeededRng::new(seed);
+    let (packs, seed) = (seed >= PACKING, seed % PACKING);
     let mut rig = match seed % 3 {
         _ if seed >= FIRST_SHARD_SEED => Rig::fresh(&mut rng),
         _ if seed >= FIRST_DEVICE_SEED => Rig::with_log(&mut rng),
@@ -84,6 +89,7 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
         _ => Workload::new(),
     };
     workload.with_lost_blocks = seed % 4 == 3;
+    workload.is_compressible = packs;
     let busy = 1 + rng.below(10) as usize;
     let folds = 4 + rng.below(60);
     for _ in 0..steps {
@@ -101,9 +107,14 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
         if rng.one_in(folds * 2) {
             rig.store.checkpoint();
         }
-        for _ in 0..rng.below(4) {
+        if packs {
+            rig.pack_at_random(&mut rng);
+        }
+        // A batch of the pack job takes many completions, during which its chunks must stay untouched.
+        for _ in 0..rng.below(if packs { 12 } else { 4 }) {
             rig.step(&mut rng);
         }
+        crashes.with_pieces += u64::from(!rig.store.state.layer_savings.is_empty());
         if rng.one_in(12) {
             let cut = Disk::new(rig.disk.power_cut(&mut rng));
             crashes.check(cut, &rig, &mut rng, DEPTH);
@@ -142,6 +153,21 @@ fn every_crash_state_keeps_acknowledged_writes() {
     eprintln!("{} crash states", crashes.states);
     let enough = only.is_some() || crashes.states > 1000 * effort();
     assert!(enough, "{} crash states are too few", crashes.states);
+}
+
+#[test]
+fn every_crash_state_of_packing_keeps_acknowledged_writes() {
+    let mut crashes = Crashes::default();
+    let seeds = if effort() > 1 { 20 * effort() } else { 3 };
+    let others = (0..seeds / 3).flat_map(|n| [FIRST_SHARD_SEED + n, FIRST_DEVICE_SEED + 1 + n]);
+    for seed in (1..=seeds).chain(others).map(|seed| PACKING + seed) {
+        run(seed, 400, &mut crashes);
+        if let Some(why) = &crashes.failure {
+            panic!("seed {seed}: {why}");
+        }
+    }
+    eprintln!("{} crash states, {} steps with pieces", crashes.states, crashes.with_pieces);
+    assert!(crashes.with_pieces > 200 * seeds, "too little was packed");
 }
 
 /// Asserts that one of `seeds` catches the mutant.
@@ -191,5 +217,7 @@ catch_mutants! {
     catches_a_freed_cell_kept_in_the_stored_map: FreedCellNotLogged 1000..1200,
     catches_a_sync_of_the_wrong_device: SyncOnWrongDevice FIRST_DEVICE_SEED..FIRST_DEVICE_SEED + 200,
     catches_a_moved_cell_released: MovedCellReleased FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
+    catches_packing_under_an_overwrite: PackIgnoresOverwrite PACKING + 1..PACKING + 60,
+    catches_packed_blocks_counted_as_cells: PackedCountsAsCell PACKING + 1..PACKING + 60,
     catches_a_cell_moved_under_a_fold: FoldedCellMoved FIRST_SHARD_SEED..FIRST_SHARD_SEED + 200,
 }

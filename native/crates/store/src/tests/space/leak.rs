@@ -26,14 +26,15 @@ fn check_fully_folded(rig: &mut Rig, model: &Model, filler: u64, rng: &mut Seede
     let is_data =
         |held: &&crate::tests::harness::model::ModelBlock| matches!(held.value, Value::Data(_));
     let blocks = model.blocks.values().map(|(_, held)| held).filter(is_data).count() as u64;
-    assert_eq!(count("data"), blocks + filler, "blocks of data");
-    assert_eq!(rig.store.stats().blocks_stored, blocks + filler, "blocks in the statistics");
+    let saved: i64 = rig.store.state.layer_savings.values().sum();
+    assert_eq!(count("data").strict_add_signed(saved), blocks + filler, "blocks of data");
+    assert_eq!(rig.store.stats().blocks_logical, blocks + filler, "blocks in the statistics");
     assert_eq!((count("direct write"), count("retired page")), (0, 0), "everything is folded");
     assert_eq!(rig.store.state.space.quarantined(), 0, "no cell is quarantined");
     assert_eq!(rig.store.state.dirty.blocks(), 0);
 }
 
-fn run(seed: u64, steps: u64) {
+fn run(seed: u64, steps: u64, packs: bool) {
     let mut rng = SeededRng::new(seed + 7_000);
     let mut rig = match seed % 3 {
         0 => Rig::fresh(&mut rng),
@@ -41,7 +42,12 @@ fn run(seed: u64, steps: u64) {
     };
     let filler = rig.store.stats().blocks_stored + rig.store.state.dirty.blocks();
     let mut workload = Workload::new();
+    workload.is_compressible = packs;
     for i in 0..steps {
+        if packs {
+            rig.pack_at_random(&mut rng);
+            (0..rng.below(8)).for_each(|_| _ = rig.step(&mut rng));
+        }
         if rig.outstanding() < 8 {
             let op = workload.next(&mut rng);
             rig.submit(op);
@@ -77,7 +83,14 @@ fn cut(mut before: Rig, rng: &mut SeededRng) -> Rig {
 #[test]
 fn no_cell_is_ever_leaked() {
     for seed in 0..20 * effort() {
-        run(seed, 600);
+        run(seed, 600, false);
+    }
+}
+
+#[test]
+fn no_cell_is_leaked_by_packing() {
+    for seed in 0..6 * effort() {
+        run(seed, 600, true);
     }
 }
 
