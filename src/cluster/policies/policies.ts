@@ -303,7 +303,15 @@ function withDraft(
   rules: Rules & Pick<PolicyRecord, 'follows_disks'>,
 ): ClusterState {
   const limits = { iops_max: null, bandwidth_max: null }
-  const draft = { ...record, ...rules, id: draftId, table_epoch: 0, limits, pgs: [] }
+  const draft = {
+    ...record,
+    ...rules,
+    id: draftId,
+    table_epoch: 0,
+    limits,
+    compresses: false,
+    pgs: [],
+  }
   return { ...state, policies: [...state.policies, draft] }
 }
 

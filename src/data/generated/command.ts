@@ -1431,6 +1431,28 @@ export type Command =
       /** The new record. */
       record: Array<number>
     }
+  | {
+      /** Sets whether the stores compress a volume's cold data. What is compressed already stays so. */
+      type: 'set_volume_compression'
+      /** The volume to change. */
+      volume: VolumeId
+      /** The new setting. */
+      is_compressed: boolean
+    }
+  | {
+      /** Sets whether the volumes that are created with a policy from now on are compressed. */
+      type: 'set_policy_compression'
+      /** The policy to change. */
+      policy: PolicyId
+      /** The new default. */
+      compresses: boolean
+    }
+  | {
+      /** Has the stores compress the data of a compressed volume without waiting for it to be cold. */
+      type: 'pack_volume'
+      /** The volume to pack. */
+      volume: VolumeId
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }

@@ -21,7 +21,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 220;
+const LAST_OF_LEVEL_1: u16 = 242;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -59,6 +59,7 @@ fn every_command() -> Vec<Command> {
         driver_commands(),
         alert_commands(),
         iscsi_commands(),
+        compression_commands(),
     ]
     .concat()
 }
@@ -196,6 +197,15 @@ fn later_commands() -> Vec<Command> {
         Command::RecordRequests { requests: vec![fixture::request(10, RequestOutcome::Failed)] },
         Command::SetVolumeLimits { volume, limits: IoLimits { iops_max: Some(5), bandwidth_max: None } },
         Command::SetPolicyLimits { policy: fixture::POLICY, limits: IoLimits::default() },
+    ]
+}
+
+fn compression_commands() -> Vec<Command> {
+    let volume = VolumeId(5);
+    vec![
+        Command::SetVolumeCompression { volume, is_compressed: true },
+        Command::SetPolicyCompression { policy: fixture::POLICY, compresses: true },
+        Command::PackVolume { volume },
     ]
 }
 

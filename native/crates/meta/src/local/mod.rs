@@ -3,6 +3,7 @@
 //! decisions.
 
 mod chains;
+mod compression;
 mod disks;
 mod heads;
 mod integrity;
@@ -16,6 +17,7 @@ mod stores;
 mod views;
 
 pub use chains::{ChainCache, ChainTracker, chain_of, layers_to_reset, volume_chains};
+pub use compression::{CompressedVolumes, CompressionTracker};
 pub use disks::{new_disk, resize, set_initial_weight};
 pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{

@@ -1185,6 +1185,28 @@ commands! {
         /// The new record.
         record: Vec<u8>,
     } => cluster.commit_unit(*volume, *expected, *author, record);
+
+    /// Sets whether the stores compress a volume's cold data. What is compressed already stays so.
+    240 => SetVolumeCompression {
+        /// The volume to change.
+        volume: VolumeId,
+        /// The new setting.
+        is_compressed: bool,
+    } => cluster.set_volume_compression(*volume, *is_compressed);
+
+    /// Sets whether the volumes that are created with a policy from now on are compressed.
+    241 => SetPolicyCompression {
+        /// The policy to change.
+        policy: PolicyId,
+        /// The new default.
+        compresses: bool,
+    } => cluster.set_policy_compression(*policy, *compresses);
+
+    /// Has the stores compress the data of a compressed volume without waiting for it to be cold.
+    242 => PackVolume {
+        /// The volume to pack.
+        volume: VolumeId,
+    } => cluster.pack_volume(*volume);
 }
 
 impl Command {

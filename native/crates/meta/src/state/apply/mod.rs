@@ -5,6 +5,7 @@ mod alerts;
 mod api_access;
 mod attachments;
 mod clock;
+mod compression;
 mod disks;
 mod events;
 mod faults;

@@ -111,6 +111,8 @@ impl ClusterState {
             fenced: Vec::new(),
             labels: BTreeMap::new(),
             limits: Default::default(),
+            is_compressed: self.policies[&policy].compresses,
+            pack_requests: 0,
             protected: false,
             recycled: None,
             keeps_snapshots: false,

@@ -38,6 +38,9 @@ pub struct Policy {
     /// The limits of each volume that has none of its own.
     #[serde(default)]
     pub limits: IoLimits,
+    /// Whether a new volume of this policy is compressed.
+    #[serde(default)]
+    pub compresses: bool,
 }
 
 /// A policy that is about to be created.
@@ -192,6 +195,7 @@ impl NewPolicy {
             algorithm_version: self.algorithm_version,
             table_epoch: epoch,
             limits: IoLimits::default(),
+            compresses: false,
         }
     }
 }
@@ -217,6 +221,7 @@ codec_struct!(Policy {
     algorithm_version,
     table_epoch,
     limits,
+    compresses,
 });
 codec_struct!(NewPolicy {
     name,

@@ -69,6 +69,12 @@ pub struct Volume {
     /// The limits that override those of the policy.
     #[serde(default)]
     pub limits: IoLimits,
+    /// Whether the stores compress the cold data of all of its layers.
+    #[serde(default)]
+    pub is_compressed: bool,
+    /// How often the operator has asked for that without waiting for the data to be cold.
+    #[serde(default)]
+    pub pack_requests: u64,
     /// Whether deleting the volume is refused.
     pub protected: bool,
     /// Set while the volume is in the recycle bin. It is still active, so its data keeps its
@@ -375,6 +381,8 @@ codec_struct!(Volume {
     fenced,
     labels,
     limits,
+    is_compressed,
+    pack_requests,
     protected,
     recycled,
     keeps_snapshots,

@@ -450,6 +450,8 @@ mod tests {
             attachments: vec![Attachment::new(peer, generation, via)],
             forwarders: vec![],
             limits: Default::default(),
+            is_compressed: false,
+            pack_requests: 0,
             protected: false,
             recycled: None,
             keeps_snapshots: false,

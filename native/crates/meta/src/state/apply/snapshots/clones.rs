@@ -44,10 +44,12 @@ impl ClusterState {
             size_bytes * count as u64
         })?;
         let parent = Some(Parent { volume: id, snapshot, is_flattening: options.flatten });
+        let is_compressed = self.volumes[&id].is_compressed;
         let mut volumes = Vec::new();
         for name in names {
             let clone = self.add_volume(name, size_bytes, block_size, policy);
             clone.parent = parent;
+            clone.is_compressed |= is_compressed;
             clone.labels = labels.clone();
             clone.shared = options.shared;
             let clone = clone.id;
