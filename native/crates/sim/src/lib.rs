@@ -26,8 +26,8 @@ use shoal_engine::{cover, mutants};
 
 pub use cluster::Counts;
 pub use plan::{
-    FIRST_ERASURE_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
-    FIRST_SPLIT_SEED,
+    FIRST_ERASURE_SEED, FIRST_PACKING_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
+    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
 };
 
 /// The result of simulating one seed.
@@ -104,6 +104,7 @@ fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
     let simulate = || {
         let mut cluster = SimCluster::new(base_of(seed), plan, verbose);
         cluster.run(base_of(seed) != seed);
+        cluster.counts.packed_bytes = cluster.packed_bytes();
         Outcome {
             seed,
             hash: cluster.trace.hash(),

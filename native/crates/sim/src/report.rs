@@ -31,6 +31,9 @@ pub struct Report {
     blamed: u64,
     /// Client requests that succeeded while all metadata messages were being dropped.
     pub ops_in_meta_outage: u64,
+    /// Number of seeds in which a store packed data.
+    pub packing_seeds: u64,
+    packed_bytes: u64,
     cover: BTreeMap<&'static str, u64>,
 }
 
@@ -56,6 +59,8 @@ impl Report {
         self.commands += counts.commands;
         self.service_messages += counts.service_messages;
         self.blamed += counts.blamed;
+        self.packing_seeds += u64::from(counts.packed_bytes > 0);
+        self.packed_bytes += counts.packed_bytes;
         self.ops_in_meta_outage += counts.ops_in_meta_outage;
     }
 
@@ -108,6 +113,9 @@ impl fmt::Display for Report {
             "{} disks restored with their peer, {} clones refused, {} erased chunks repaired",
             self.restored_disks, self.refused_clones, self.repaired_chunks
         )?;
+        if self.packing_seeds > 0 {
+            writeln!(f, "{} seeds packed {} cells", self.packing_seeds, self.packed_bytes / 4096)?;
+        }
         writeln!(
             f,
             "metadata service: {} commands, {} messages, {} heads blamed, {} requests completed \

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_LIVENESS_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
-    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
+    FIRST_ERASURE_SEED, FIRST_LIVENESS_SEED, FIRST_PACKING_SEED, FIRST_RECOVERY_SEED,
+    FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
@@ -276,6 +276,13 @@ fn seeds_with_splits_pass() {
     let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 4) };
     let report = run_seeds((first..first + count).map(|seed| FIRST_SPLIT_SEED + seed));
     assert!(report.to_string().contains("  split "), "{report}");
+}
+
+#[test]
+fn seeds_with_compression_pass() {
+    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 3) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_PACKING_SEED + seed));
+    assert!(report.packing_seeds > count / 2, "{report}");
 }
 
 /// The long tier runs fresh seeds of every range instead.

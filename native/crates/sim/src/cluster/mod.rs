@@ -113,6 +113,8 @@ pub struct Counts {
     pub repaired_chunks: u64,
     /// Writes that failed for lack of space.
     pub no_space: u64,
+    /// Data that the stores' pack jobs wrote.
+    pub packed_bytes: u64,
     /// Commands that the metadata services committed.
     pub commands: u64,
     /// Messages sent between metadata services.
@@ -166,6 +168,10 @@ impl SimCluster {
         };
         cluster.start();
         cluster
+    }
+
+    pub fn packed_bytes(&self) -> u64 {
+        self.disks.values().map(|disk| disk.store.packed_bytes()).sum()
     }
 
     fn start(&mut self) {

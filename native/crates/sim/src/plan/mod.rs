@@ -3,6 +3,7 @@
 //! calls [`Plan::from_seed`].
 
 mod erasure;
+mod packing;
 mod recovery;
 mod scenario;
 mod shared;
@@ -13,6 +14,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
 pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
+pub use packing::FIRST_PACKING_SEED;
 pub use recovery::FIRST_RECOVERY_SEED;
 use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
@@ -87,6 +89,9 @@ pub struct Plan {
     pub reviews_recoveries: bool,
     /// Relative weight of the operator's splits of PGs among the faults.
     pub split_weight: u64,
+    /// How often a store is asked to pack its volumes at once, in percent of its rounds of I/O. At 0,
+    /// no volume is compressed.
+    pub pack_percent: u64,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -130,6 +135,9 @@ impl Plan {
         }
         if (FIRST_RECOVERY_SEED..FIRST_RECOVERY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_reviewed_recoveries(seed);
+        }
+        if (FIRST_PACKING_SEED..FIRST_PACKING_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_packing(seed);
         }
         if (FIRST_SPLIT_SEED..FIRST_SPLIT_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_splits(seed);
@@ -261,6 +269,7 @@ impl Plan {
             shared: None,
             reviews_recoveries: false,
             split_weight: 0,
+            pack_percent: 0,
             layout: None,
             second_policy: None,
         }

@@ -69,7 +69,9 @@ impl Snapshot {
 impl SimStore {
     pub fn new(plan: &Plan, disk: DiskId) -> Self {
         if plan.production_store {
-            Self::Production(Box::new(ProductionStore::new(disk, plan.scenario.device_bytes)))
+            let mut store = ProductionStore::new(disk, plan.scenario.device_bytes);
+            store.pack_percent = plan.pack_percent;
+            Self::Production(Box::new(store))
         } else {
             Self::Model(Box::new(ModelStore::new(disk, plan.capacity)))
         }
@@ -91,6 +93,14 @@ impl SimStore {
         match self {
             Self::Model(model) => model.begin(),
             Self::Production(disk) => disk.begin(),
+        }
+    }
+
+    /// Returns how much the pack job has written since the run began.
+    pub fn packed_bytes(&self) -> u64 {
+        match self {
+            Self::Model(_) => 0,
+            Self::Production(disk) => disk.packed_bytes(),
         }
     }
 

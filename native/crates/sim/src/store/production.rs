@@ -32,6 +32,9 @@ const DRAIN_ROUNDS_MAX: usize = 20_000;
 /// Tolerance of the leak check, in cells, for pages that a restarted store has not written yet.
 const LEAK_TOLERANCE_CELLS: u64 = 4;
 
+/// In a run that packs, data is cold after this long.
+const COLD_AFTER_MS: u64 = 300;
+
 type Done = (u64, Result<StoreReply, StoreError>);
 
 pub struct ProductionStore {
@@ -59,6 +62,10 @@ pub struct ProductionStore {
     /// The highest log position that the store had when it was closed.
     last_position: u64,
     rng: SeededRng,
+    /// See [`crate::plan::Plan::pack_percent`].
+    pub pack_percent: u64,
+    /// What the pack job wrote before the store was last closed.
+    packed_bytes: u64,
 }
 
 impl ProductionStore {
@@ -81,6 +88,8 @@ impl ProductionStore {
             damaged: Vec::new(),
             last_position: 0,
             rng: SeededRng::new(disk.0),
+            pack_percent: 0,
+            packed_bytes: 0,
         };
         fresh.format(disk, 0);
         fresh
@@ -173,8 +182,22 @@ impl ProductionStore {
         found.or(open).unwrap_or(self.last_position)
     }
 
+    pub fn packed_bytes(&self) -> u64 {
+        self.packed_bytes + self.store.as_ref().map_or(0, |store| store.stats().pack_written_bytes)
+    }
+
+    /// Has the store compress all of its volumes, and now and then without waiting.
+    fn pack(&mut self, rng: &mut SeededRng) {
+        let volumes = self.volumes();
+        self.open_store().set_compressed(volumes.clone(), COLD_AFTER_MS);
+        if rng.percent(self.pack_percent) {
+            volumes.into_iter().for_each(|volume| self.open_store().pack_now(volume));
+        }
+    }
+
     pub fn close(&mut self) {
         self.last_position = self.last_position.max(self.position());
+        self.packed_bytes = self.packed_bytes();
         self.found = None;
         self.store = None;
         self.done.clear();
@@ -281,6 +304,9 @@ impl ProductionStore {
         self.open_store().tick(now_ms);
         if rng.permille(5) {
             self.open_store().fold();
+        }
+        if self.pack_percent > 0 {
+            self.pack(rng);
         }
         self.pump();
         for _ in 0..count {
