@@ -406,6 +406,14 @@ export type DetachParams = {
   force: boolean
 }
 
+/** The compression of a volume on one disk. */
+export type DiskCompression = {
+  /** The bytes that it saves. Overwritten parts of compressed data can make this negative. */
+  saved_bytes: number
+  /** The volume's `pack_requests` if the disk has finished them all, or else 0. */
+  finished_requests: number
+}
+
 /** The content that a probe recognized. The IDs are present only for a Shoal store. */
 export type DiskContent = {
   /** What the disk holds, such as the name of a file system. */
@@ -773,6 +781,8 @@ export type PolicyUsage = {
    * volumes is absent.
    */
   disks: { [key in DiskId]: { [key in PolicyId]: number } }
+  /** How many of those bytes compression saves. */
+  saved?: { [key in DiskId]: { [key in PolicyId]: number } }
 }
 
 /** The parameters of `disk.probe`. */
@@ -1564,8 +1574,10 @@ export type VolumeRef = string | VolumeId
 
 /** The space that a volume uses. */
 export type VolumeUsage = {
-  /** The stored bytes, by disk. */
+  /** The stored bytes before compression, by disk. */
   written_bytes: { [key in DiskId]: number }
+  /** The state of compression on the same disks. */
+  compression?: { [key in DiskId]: DiskCompression }
 }
 
 /** The parameters of `volume.usage`. */

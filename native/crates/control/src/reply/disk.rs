@@ -246,6 +246,9 @@ pub struct PolicyUsage {
     /// The stored bytes by disk and policy, without the data that is being purged. A policy without
     /// volumes is absent.
     pub disks: BTreeMap<DiskId, BTreeMap<PolicyId, u64>>,
+    /// How many of those bytes compression saves.
+    #[ts(as = "Option<_>", optional)]
+    pub saved: BTreeMap<DiskId, BTreeMap<PolicyId, i64>>,
 }
 
 /// The space that one store uses for the layers of a volume, and the size of its root.

@@ -136,6 +136,18 @@ pub struct BenchResult {
 /// The space that a volume uses.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct VolumeUsage {
-    /// The stored bytes, by disk.
+    /// The stored bytes before compression, by disk.
     pub written_bytes: BTreeMap<DiskId, u64>,
+    /// The state of compression on the same disks.
+    #[ts(as = "Option<_>", optional)]
+    pub compression: BTreeMap<DiskId, DiskCompression>,
+}
+
+/// The compression of a volume on one disk.
+#[derive(Clone, Copy, Debug, Serialize, serde::Deserialize, TS)]
+pub struct DiskCompression {
+    /// The bytes that it saves. Overwritten parts of compressed data can make this negative.
+    pub saved_bytes: i64,
+    /// The volume's `pack_requests` if the disk has finished them all, or else 0.
+    pub finished_requests: u64,
 }

@@ -301,6 +301,7 @@ impl Disks {
         self.reopen_outdated();
         self.open_listed();
         self.stores.update_resync_limits();
+        self.stores.update_compression();
     }
 
     /// Sends each store the views that concern it.

@@ -68,6 +68,7 @@ pub struct Stores {
     scan_cache: ScanCache,
     /// The resync limits that the stores have received.
     resync_limits: ThrottleSettings,
+    compression: shoal_meta::local::CompressionTracker,
     /// The resync throttle that all stores of this peer share.
     peer_throttle: PeerThrottle,
 }
@@ -80,6 +81,7 @@ impl Stores {
             log_marks: LogMarkWriter::default(),
             scan_cache: ScanCache::default(),
             resync_limits: ThrottleSettings::default(),
+            compression: Default::default(),
             peer_throttle: PeerThrottle::default(),
         }
     }
@@ -244,6 +246,7 @@ impl Stores {
         self.context.open_stores.insert(disk, sender.clone());
         self.send_local_link(disk, Some(&port));
         sender.send(StoreMessage::Throttle(self.resync_limits.clone()));
+        sender.send(StoreMessage::Compress(self.compression.volumes()));
         let class = self.context.meta.read(|state| Some(state.disks().get(&disk)?.class));
         if let Some(Some(class)) = class {
             sender.send(StoreMessage::Class(class));
@@ -369,6 +372,13 @@ impl Stores {
         self.peer_throttle.set(limits.peer_rate);
         self.send_to_all(|| StoreMessage::Throttle(limits.clone()));
         self.resync_limits = limits;
+    }
+
+    /// Sends the stores the volumes to compress, if they have changed.
+    pub(super) fn update_compression(&mut self) {
+        if self.context.meta.read(|state| self.compression.update(state)) == Some(true) {
+            self.send_to_all(|| StoreMessage::Compress(self.compression.volumes()));
+        }
     }
 
     /// Frees the space of the PGs that have moved away from a store. The state of an unfinished recovery

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_control::{ControlError, Responder, params, reply};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
+use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
-use super::status::{Reporter, join_progress};
+use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::gateways::requests::{local_status, target_status};
@@ -45,6 +45,14 @@ enum Waiter {
     Policies(Responder<reply::PolicyUsage>),
     Status(Responder<reply::DataStatus>),
     Target(VolumeId, Responder<reply::TargetStatus>),
+}
+
+/// Joins the pairs of the local and the remote disks, and returns one map for each half.
+fn split<A, B>(
+    local: BTreeMap<DiskId, (A, B)>,
+    remote: impl Iterator<Item = (DiskId, (A, B))>,
+) -> (BTreeMap<DiskId, A>, BTreeMap<DiskId, B>) {
+    local.into_iter().chain(remote).map(|(disk, (a, b))| ((disk, a), (disk, b))).unzip()
 }
 
 /// This peer's queries that wait for replies.
@@ -143,7 +151,7 @@ impl PeerQueries {
         }
         let reply = match serde_json::from_value(body) {
             Ok(Query::Usage(volume)) => {
-                PeerMessage::reply(message.id, &reporter.written_bytes(VolumeId(volume)))
+                PeerMessage::reply(message.id, &reporter.volume_usage(VolumeId(volume)))
             }
             Ok(Query::Stores(volume)) => {
                 PeerMessage::reply(message.id, &reporter.store_usage(volume))
@@ -164,9 +172,9 @@ impl PeerQueries {
         for (waiter, replies) in self.pending.take_finished(clock::now_ms()) {
             match waiter {
                 Waiter::Usage(volume, responder) => {
-                    let mut written_bytes = reporter.written_bytes(volume);
-                    written_bytes.extend(parse_replies::<BTreeMap<DiskId, u64>>(replies).flatten());
-                    responder.answer(Ok(reply::VolumeUsage { written_bytes }));
+                    let remote = parse_replies::<VolumeOnDisks>(replies).flatten();
+                    let (written_bytes, compression) = split(reporter.volume_usage(volume), remote);
+                    responder.answer(Ok(reply::VolumeUsage { written_bytes, compression }));
                 }
                 Waiter::Stores(volume, responder) => {
                     let mut disks = reporter.store_usage(volume);
@@ -175,11 +183,9 @@ impl PeerQueries {
                     responder.answer(Ok(reply::StoreUsages { disks }));
                 }
                 Waiter::Policies(responder) => {
-                    let mut disks = reporter.policy_usage();
-                    let remote =
-                        parse_replies::<BTreeMap<DiskId, BTreeMap<PolicyId, u64>>>(replies);
-                    disks.extend(remote.flatten());
-                    responder.answer(Ok(reply::PolicyUsage { disks }));
+                    let remote = parse_replies::<PoliciesOnDisks>(replies).flatten();
+                    let (disks, saved) = split(reporter.policy_usage(), remote);
+                    responder.answer(Ok(reply::PolicyUsage { disks, saved }));
                 }
                 Waiter::Target(volume, responder) => {
                     responder.answer(target_status(&self.context, volume, parse_replies(replies)));

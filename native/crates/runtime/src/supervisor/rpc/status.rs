@@ -23,6 +23,11 @@ use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
 /// A store that does not reply in this time is left out, so that it cannot block the supervisor.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// By disk: the bytes of a volume before compression, and the state of its compression.
+pub type VolumeOnDisks = BTreeMap<DiskId, (u64, reply::DiskCompression)>;
+/// By disk: the bytes of each policy before compression, and those that compression saves.
+pub type PoliciesOnDisks = BTreeMap<DiskId, (BTreeMap<PolicyId, u64>, BTreeMap<PolicyId, i64>)>;
+
 /// A read-only view of the components.
 pub struct Reporter<'a> {
     context: &'a Context,
@@ -62,23 +67,31 @@ impl<'a> Reporter<'a> {
         self.stores.iter().map(line).collect()
     }
 
-    /// Returns the bytes that each local disk stores of the volume.
-    pub fn written_bytes(&self, volume: VolumeId) -> BTreeMap<DiskId, u64> {
-        let stores = self.store_usage(Some(volume)).into_iter();
-        stores.map(|(disk, usage)| (disk, usage.layer_bytes.values().sum())).collect()
+    /// Returns what each local disk stores of the volume.
+    pub fn volume_usage(&self, volume: VolumeId) -> VolumeOnDisks {
+        let Some(layers) = self.layers_of(volume) else { return BTreeMap::new() };
+        let usage = |(disk, entry): (DiskId, &StoreEntry)| {
+            let StoreReport { usage, savings, packed, .. } = query_store(entry, &layers)?;
+            let compression = reply::DiskCompression {
+                saved_bytes: savings.iter().sum::<i64>() * 4096,
+                finished_requests: packed.get(&volume).copied().unwrap_or(0),
+            };
+            Some((disk, (usage.iter().map(|(_, blocks)| blocks * 4096).sum(), compression)))
+        };
+        self.stores.iter().filter_map(usage).collect()
+    }
+
+    fn layers_of(&self, volume: VolumeId) -> Option<Vec<LayerId>> {
+        self.context.meta.read(|state| {
+            Some(state.volumes().get(&volume)?.layers_in_use().map(|(layer, _)| layer).collect())
+        })?
     }
 
     /// Returns the root size of each local store, and the bytes that it stores of each layer of
     /// `volume`. The result is empty if this peer does not know that volume.
     pub fn store_usage(&self, volume: Option<VolumeId>) -> BTreeMap<DiskId, reply::StoreUsage> {
-        let layers = self.context.meta.read(|state| match volume {
-            Some(volume) => {
-                let layers = state.volumes().get(&volume)?.layers_in_use();
-                Some(layers.map(|(layer, _)| layer).collect())
-            }
-            None => Some(Vec::new()),
-        });
-        let Some(Some(layers)) = layers else { return BTreeMap::new() };
+        let layers = volume.map_or(Some(Vec::new()), |volume| self.layers_of(volume));
+        let Some(layers) = layers else { return BTreeMap::new() };
         let usage = |(disk, entry): (DiskId, &StoreEntry)| {
             let StoreReport { usage, stats, .. } = query_store(entry, &layers)?;
             let used = usage.into_iter().filter(|(_, blocks)| *blocks > 0);
@@ -90,7 +103,7 @@ impl<'a> Reporter<'a> {
     }
 
     /// Returns the bytes that each local store holds under each policy.
-    pub fn policy_usage(&self) -> BTreeMap<DiskId, BTreeMap<PolicyId, u64>> {
+    pub fn policy_usage(&self) -> PoliciesOnDisks {
         let policies = self.context.meta.read(|state| {
             let volumes = state.volumes().values().filter(|volume| !volume.is_tombstone());
             volumes.flat_map(Volume::layers_in_use).collect::<BTreeMap<LayerId, PolicyId>>()
@@ -98,11 +111,13 @@ impl<'a> Reporter<'a> {
         let Some(policies) = policies else { return BTreeMap::new() };
         let layers: Vec<LayerId> = policies.keys().copied().collect();
         let usage = |(disk, entry): (DiskId, &StoreEntry)| {
-            let mut bytes = BTreeMap::new();
-            for (layer, blocks) in query_store(entry, &layers)?.usage {
+            let StoreReport { usage, savings, .. } = query_store(entry, &layers)?;
+            let (mut bytes, mut saved) = (BTreeMap::new(), BTreeMap::new());
+            for ((layer, blocks), cells) in usage.into_iter().zip(savings) {
                 *bytes.entry(policies[&layer]).or_default() += blocks * 4096;
+                *saved.entry(policies[&layer]).or_default() += cells * 4096;
             }
-            Some((disk, bytes))
+            Some((disk, (bytes, saved)))
         };
         self.stores.iter().filter_map(usage).collect()
     }
@@ -192,6 +207,7 @@ impl<'a> Reporter<'a> {
         for (disk, entry) in self.stores.iter() {
             if let Some(report) = query_store(entry, &[]) {
                 store_metrics(&mut out, disk, &report);
+                compression_metrics(&mut out, disk, &report.stats);
             }
         }
         self.context.targets.render(&mut out);
@@ -337,12 +353,27 @@ fn disk_counters(id: DiskId, report: &StoreReport) -> reply::DiskCounters {
         written_bytes: stats.committed_bytes
             + stats.direct_bytes
             + stats.fold_bytes
+            + stats.pack_written_bytes
             + stats.checkpoint_bytes,
         commits: stats.commits,
         queued: stats.queued_ops,
         read_us: report.latency.read_us,
         write_us: report.latency.write_us,
     }
+}
+
+fn compression_metrics(out: &mut Exposition, disk: DiskId, stats: &shoal_store::Stats) {
+    let labels = format!("disk=\"{}\"", disk.0);
+    let logical = stats.blocks_logical * 4096;
+    let (read, written) = (stats.pack_read_bytes, stats.pack_written_bytes);
+    out.add(
+        "shoal_store_logical_bytes",
+        "Size of the blocks before compression.",
+        &labels,
+        logical,
+    );
+    out.add("shoal_store_pack_read_bytes_total", "Bytes read for compression.", &labels, read);
+    out.add("shoal_store_pack_written_bytes_total", "Bytes that replaced them.", &labels, written);
 }
 
 fn store_metrics(out: &mut Exposition, disk: DiskId, report: &StoreReport) {

@@ -7,6 +7,7 @@ use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use shoal_engine::member::{JoinFailure, ResyncNeeded, VolumeChains};
+use shoal_meta::local::CompressedVolumes;
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
 use shoal_types::split::PgMapping;
@@ -37,6 +38,8 @@ pub enum StoreMessage {
     Class(DiskClass),
     /// The store's new memory budget.
     Budget(Budget),
+    /// The volumes to compress.
+    Compress(Arc<CompressedVolumes>),
     /// Grows the store into its enlarged disk. The answer follows once that is durable.
     Grow { device_bytes: u64, answer: SyncSender<Result<(), GrowError>> },
     /// Queues a scrub.
@@ -100,6 +103,10 @@ pub struct StoreReport {
     pub free_blocks: u64,
     /// The number of stored blocks of each requested layer.
     pub usage: Vec<(LayerId, u64)>,
+    /// For each of those layers, the cells that compression saves.
+    pub savings: Vec<i64>,
+    /// The volumes for which the store has finished all requests to compress them at once.
+    pub packed: CompressedVolumes,
     pub joins: Vec<RunningJoin>,
     pub scrub: Option<ScrubProgress>,
     pub connections: usize,

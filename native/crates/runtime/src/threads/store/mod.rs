@@ -2,6 +2,7 @@
 //! member that guards the store, and the connections of the heads that write to it. A write is
 //! received, decrypted, logged and acknowledged without leaving the thread.
 
+mod compression;
 mod direct_reads;
 mod discards;
 mod disk_health;
@@ -33,6 +34,7 @@ use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, S
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PgView, Reply, Request};
 
+use compression::Compression;
 pub(crate) use direct_reads::DirectReads;
 use discards::Discards;
 use disk_health::DeviceHealth;
@@ -87,6 +89,7 @@ pub(crate) struct StoreThread {
     devices: [DeviceHealth; 2],
     is_rotating: bool,
     discards: Discards,
+    compression: Compression,
     /// When the damaged PGs were last reported.
     damage_reported_us: u64,
     held: HeldWrites,
@@ -151,6 +154,7 @@ impl StoreThread {
             devices: Default::default(),
             is_rotating: false,
             discards: Discards::default(),
+            compression: Compression::default(),
             damage_reported_us: 0,
             held: HeldWrites::default(),
             latency: Latency::default(),
@@ -331,6 +335,7 @@ impl StoreThread {
             StoreMessage::Throttle(settings) => self.throttle.set(settings),
             StoreMessage::Class(class) => self.set_class(class),
             StoreMessage::Budget(budget) => self.set_budget(budget),
+            StoreMessage::Compress(volumes) => self.compression.set(volumes, &mut self.store),
             StoreMessage::Split(mapping) => self.member_events.push(MemberEvent::Split(mapping)),
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
@@ -635,6 +640,8 @@ impl StoreThread {
             latency: self.latency.medians(clock::now_us()),
             free_blocks: self.store.free_blocks_soft(),
             usage: self.store.layer_usages(layers),
+            savings: layers.iter().map(|layer| self.store.layer_savings(*layer)).collect(),
+            packed: self.compression.finished(&self.store),
             joins: self.join_clock.running(self.member.progress(), clock::now_ms()),
             scrub: self.scrubs.progress(clock::now_us()),
             connections: self.conns.len(),
