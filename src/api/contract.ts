@@ -9,6 +9,7 @@ import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { capacityRoutes } from './routes/capacity.ts'
 import { clusterRoutes } from './routes/cluster.ts'
+import { compressionRoutes } from './routes/compression.ts'
 import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
@@ -41,6 +42,7 @@ export const routes = {
   ...volumeRoutes,
   ...recycleBinRoutes,
   ...ioLimitRoutes,
+  ...compressionRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
   ...mirrorRoutes,

@@ -31,6 +31,7 @@ import type { SiteServices } from '../site/sites.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
 import type { Clones } from '../volume/clones.ts'
+import type { Compression } from '../volume/compression.ts'
 import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
 import type { Flattens } from '../volume/flatten.ts'
@@ -66,6 +67,7 @@ export interface Services {
   alerts: Alerts
   volumeSearch: VolumeSearch
   volumes: Volumes
+  compression: Compression
   clones: Clones
   releases: Releases
   recycleBin: RecycleBin

@@ -79,6 +79,8 @@ export interface PolicyView {
   deferred_min_in_sync: number | null
   /** The limits of each volume that has none of its own. */
   limits: IoLimits
+  /** Whether its new volumes are compressed. */
+  compresses: boolean
   blocks_per_extent: number
   volumes: number
   state: PolicyState
@@ -164,6 +166,7 @@ export function policyView(
     follows_peers: policy.id === state.automatic_policy,
     deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
     limits: limitsInForce(policy.limits),
+    compresses: policy.compresses,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,
     state: currentState,

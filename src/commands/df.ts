@@ -9,6 +9,7 @@ export default class Df extends ShoalCommand {
     'space, so their figures do not add up. Disks that are down are not counted.\n\n' +
     'ON DISKS is the real space that the data takes, with all replicas or parity. Under erasure ' +
     'coding, USED includes the excess parity of rows that are only partly written.\n\n' +
+    'If any data is compressed, LOGICAL is what USED would be without compression.\n\n' +
     'PEER LOSS shows whether the replicas of any one peer could be rebuilt on the others.\n\n' +
     'The USE of a disk refers to its data capacity, which excludes the logs and the reserve of ' +
     'its store. Shoal warns at 80 %, background data movement stops at 90 %, and writes of new ' +

@@ -20,6 +20,7 @@ import {
   fromLabel,
   fsLabel,
   nameLabel,
+  parseCompress,
   parseOptions,
   type VolumeOptions,
 } from './options.ts'
@@ -100,10 +101,12 @@ export class VolumeDriver {
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
     const limits = parseLimits(given)
+    const compressed = parseCompress(given)
     await this.#createIfAbsent(name, parseOptions(given))
-    if (!limits) return
     const params = { name: this.#cached(name)?.volume ?? name }
-    await this.#init.api.call('volume.limit', { params, body: limits })
+    if (limits) await this.#init.api.call('volume.limit', { params, body: limits })
+    if (compressed !== null)
+      await this.#init.api.call('volume.set_compression', { params, body: { compressed } })
   }
 
   async #createIfAbsent(name: string, options: VolumeOptions): Promise<void> {

@@ -18,7 +18,7 @@ export const fromLabel = 'docker.from'
 /** The file system of a volume that was created without the option `fs`. */
 export const defaultFs: FileSystemType = 'ext4'
 
-const optionNames = ['size', 'fs', 'policy', 'from', 'iops-max', 'bandwidth-max']
+const optionNames = ['size', 'fs', 'policy', 'from', 'compress', 'iops-max', 'bandwidth-max']
 const hashLength = 16
 const prefixLengthMax = 40
 
@@ -80,6 +80,16 @@ export function parseOptions(options: Readonly<Record<string, string>>): VolumeO
     policy: policy ?? null,
     from: from ?? null,
   }
+}
+
+/**
+ * Returns the option `compress`, or null if it is not given.
+ * @throws ShoalError `usage` unless it is `true` or `false`.
+ */
+export function parseCompress({ compress }: Readonly<Record<string, string>>): boolean | null {
+  if (compress === undefined) return null
+  if (compress === 'true' || compress === 'false') return compress === 'true'
+  throw new ShoalError('usage', `invalid compress "${compress}"`, { next: 'use true or false' })
 }
 
 /**

@@ -114,7 +114,9 @@ export class Conversions {
       this.#sources.seen(),
       this.#sources.usage(state, [volume, ...others]),
     ])
-    const needed = usage.get(volume.id)?.bytes
+    // The copy is compressed only after it has been written.
+    const logicalBytes = (id: number) => usage.get(id)?.logical ?? usage.get(id)?.bytes
+    const needed = logicalBytes(volume.id)
     const room = roomUnder(state, target, spaces, seen)
     if (needed === undefined || room === null) {
       throw new ShoalError('unavailable', `cannot determine whether ${volume.name} would fit`, {
@@ -125,8 +127,7 @@ export class Conversions {
     let promised = 0
     for (const other of others) {
       const to = policyById(state, conversionOf(other)!.to)
-      const left =
-        (usage.get(other.id)?.bytes ?? 0) * (1 - other.sweeps.copy.progress.percent / 100)
+      const left = (logicalBytes(other.id) ?? 0) * (1 - other.sweeps.copy.progress.percent / 100)
       if (sharesDisks(to, target)) promised += (left * overheadOf(to)) / overheadOf(target)
     }
     const available = Math.max(0, Math.floor(room - promised))

@@ -6,7 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
-import { usedBytes } from './volume-view.ts'
+import { measuredUsage } from './volume-view.ts'
 
 const concurrency = 16
 /** No measurement starts after this time, so that a list stays fast while a peer is silent. */
@@ -26,8 +26,8 @@ export function measureVolumes(
   volumes: readonly VolumeRecord[],
 ): Promise<ReadonlyMap<number, Used>> {
   return measureEach(clock, volumes, async volume => {
-    const { written_bytes } = await cluster.data.request('volume.usage', { volume: volume.id })
-    return usedBytes(state, volume, written_bytes)
+    const usage = await cluster.data.request('volume.usage', { volume: volume.id })
+    return measuredUsage(state, volume, usage)
   })
 }
 

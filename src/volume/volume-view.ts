@@ -2,7 +2,7 @@
 // uses. These are pure functions of the cluster state, called by the volume and export services and
 // by the metrics.
 
-import { type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
+import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
@@ -10,6 +10,7 @@ import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import type { Labels } from '../common/labels.ts'
 import { iscsiUri, targetOf } from '../data/iscsi.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../data/lookups.ts'
+import type { DataMethods } from '../data/protocol.ts'
 import type { IscsiTarget } from '../data/state.ts'
 import {
   type ClusterState,
@@ -41,6 +42,8 @@ export interface VolumeView {
   used: number | null
   /** `Used.stored` of the same. */
   stored: number | null
+  /** `used` before compression. */
+  logical: number | null
   /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
   used_is_estimate: boolean
   block_size: number
@@ -56,6 +59,8 @@ export interface VolumeView {
   state: PolicyState | 'deleted' | 'deleting' | 'retained'
   /** The limits in force, including those that come from the policy. */
   limits: IoLimits
+  /** Whether the stores compress the volume's cold data. */
+  compressed: boolean
   /** Whether deleting the volume is refused. */
   protected: boolean
   /** Whether several peers may attach the volume at once. */
@@ -173,6 +178,7 @@ function viewOf(
     size: volume.size_bytes,
     used: used?.bytes ?? null,
     stored: used?.stored ?? null,
+    logical: used && (used.logical ?? used.bytes),
     used_is_estimate: used?.isEstimate ?? false,
     block_size: volume.block_size,
     policy: policyName(state, volume.policy),
@@ -180,6 +186,7 @@ function viewOf(
     conversion: conversionView(state, volume),
     state: stateOf(volume),
     limits: limitsInForce(volume.limits, policy?.limits),
+    compressed: volume.is_compressed,
     protected: volume.protected,
     shared: volume.shared && !volume.is_handing_over,
     handover: volume.is_handing_over,
@@ -255,6 +262,16 @@ function exportsOf(state: ClusterState, volume: number): ExportView[] {
   const target = targetOf(state, volume)
   if (target) return [targetAsExport(state, target)]
   return state.exports.filter(one => one.volume === volume).map(one => exportView(state, one))
+}
+
+/** Like `usedBytes`, for a reply of the data process, and with the savings of compression. */
+export function measuredUsage(
+  state: ClusterState,
+  volume: VolumeRecord,
+  { written_bytes, compression }: DataMethods['volume.usage']['result'],
+): Used | null {
+  const savedOn = (disk: number) => compression?.[disk]?.saved_bytes ?? 0
+  return afterCompression(bytes => usedBytes(state, volume, bytes), written_bytes, savedOn)
 }
 
 /**

@@ -46,7 +46,7 @@ import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type RedundancyView, redundancyOf } from './redundancy.ts'
 import { type FenceRequest, fence, setShared } from './sharing.ts'
 import type { MeasureVolumes } from './usage.ts'
-import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
+import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
 /** A volume's size is a whole number of store blocks. */
 const alignBytes = 4096
@@ -104,7 +104,7 @@ export class Volumes {
     const volume = findIntactVolume(state, name)
     if (!isMeasured) return volumeView(state, volume, null, this.#presenceOf)
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
-    const used = usedBytes(state, volume, usage.written_bytes)
+    const used = measuredUsage(state, volume, usage)
     return volumeView(state, volume, used, this.#presenceOf)
   }
 

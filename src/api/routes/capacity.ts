@@ -27,6 +27,7 @@ export const PolicyCapacitySchema = Type.Object({
   stored: Nullable(
     Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
   ),
+  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
   used_is_estimate: Type.Boolean({ description: 'some replicas are out of sync or did not reply' }),
   peer_loss: Type.Object({
     outcome: Type.Enum([...peerLossOutcomes]),

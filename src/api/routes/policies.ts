@@ -42,6 +42,7 @@ const policyFields = {
   follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
   follows_peers: Type.Boolean({ description: 'copies grows to 3 as peers with disks are added' }),
   limits: LimitsSchema,
+  compresses: Type.Boolean({ description: 'its new volumes are compressed' }),
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),

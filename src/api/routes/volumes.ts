@@ -68,6 +68,7 @@ export const VolumeSchema = Type.Object({
   stored: Nullable(
     Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
   ),
+  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
   used_is_estimate: Type.Boolean({
     description:
       'some replicas could not be counted because they are offline, being rebuilt or moving',
@@ -86,6 +87,7 @@ export const VolumeSchema = Type.Object({
       'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots',
   }),
   limits: LimitsSchema,
+  compressed: Type.Boolean({ description: 'the stores compress its cold data' }),
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
   handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),

@@ -13,7 +13,7 @@ export function formatCapacity(capacity: Capacity, isExact: boolean): string {
   const { raw, policies, disks, recycle_bin: bin } = capacity
   const size = (bytes: number) => formatSizeCell(bytes, isExact)
   return [
-    renderTable(policies, policyColumns(isExact)),
+    renderTable(policies, policyColumns(isExact, policies.some(hasCompressedData))),
     renderTable(disks, diskColumns(isExact)),
     `raw: ${size(raw.used)} of ${size(raw.total)} used on live disks`,
     ...(bin.volumes > 0 ? [formatRecycleBin(bin, size)] : []),
@@ -54,11 +54,20 @@ function formatMeasured(policy: Policy, bytes: number | null, isExact: boolean):
   return `${policy.used_is_estimate ? 'about ' : ''}${formatSizeCell(bytes, isExact)}`
 }
 
-function policyColumns(isExact: boolean): Column<Policy>[] {
+function hasCompressedData({ used, logical }: Policy): boolean {
+  return logical !== used
+}
+
+function policyColumns(isExact: boolean, showsLogical: boolean): Column<Policy>[] {
   const size = (bytes: number | null) => formatSizeCell(bytes, isExact)
   const usable = ({ used, available }: Policy) =>
     available === null || used === null ? null : used + available
   const fill = (row: Policy) => (usable(row) ? row.used! / usable(row)! : null)
+  const logical: Column<Policy> = {
+    header: 'logical',
+    value: row => formatMeasured(row, row.logical, isExact),
+    align: 'right',
+  }
   return [
     { header: 'policy', value: row => row.name },
     { header: 'redundancy', value: row => row.redundancy },
@@ -66,6 +75,7 @@ function policyColumns(isExact: boolean): Column<Policy>[] {
     { header: 'used', value: row => formatMeasured(row, row.used, isExact), align: 'right' },
     { header: 'avail', value: row => size(row.available), align: 'right' },
     { header: 'use', value: row => formatFill(fill(row)), align: 'right' },
+    ...(showsLogical ? [logical] : []),
     { header: 'provisioned', value: row => size(row.provisioned), align: 'right' },
     { header: 'on disks', value: row => formatMeasured(row, row.stored, isExact), align: 'right' },
     { header: 'limited by', value: row => (row.limited_by ? `disk ${row.limited_by.disk}` : '-') },

@@ -60,6 +60,7 @@ export function formatVolume(volume: Volume): string {
     ['name', volume.name],
     ['size', formatSizeCell(volume.size, false)],
     ['used', formatUsed(volume.used, volume)],
+    ...compressionFields(volume),
     ['on disks', formatUsed(volume.stored, volume)],
     ['policy', formatVolumePolicy(volume)],
     ['redundancy', volume.redundancy],
@@ -74,6 +75,16 @@ export function formatVolume(volume: Volume): string {
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
+}
+
+function compressionFields(volume: Volume): [string, string][] {
+  const { compressed, used, logical } = volume
+  if (!compressed && logical === used) return []
+  const ratio = used && logical ? `, ratio ${(logical / used).toFixed(2)}` : ''
+  return [
+    ['logical', formatUsed(logical, volume)],
+    ['compression', `${compressed ? 'on' : 'off'}${ratio}`],
+  ]
 }
 
 function attachmentFields({
@@ -285,6 +296,7 @@ export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
     ['extent', formatSizeCell(policy.blocks_per_extent * 4096, false)],
     ['volumes', String(policy.volumes)],
     ...limitFields('volume limits', policy.limits),
+    ...(policy.compresses ? [['new volumes', 'compressed'] as const] : []),
     ['state', policy.state],
     ...('capacity' in policy ? capacityFields(policy.capacity) : []),
   ])

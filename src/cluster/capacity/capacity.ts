@@ -13,7 +13,7 @@ import {
 import { findPolicy } from '../policies/policies.ts'
 import { type CapacityView, capacityView, type PolicyCapacity } from './capacity-view.ts'
 import type { DiskSpaces } from './disk-space.ts'
-import { type Used, usageEstimator } from './used-space.ts'
+import { afterCompression, type Used, usageEstimator } from './used-space.ts'
 
 /** The sources of the figures that the cluster state does not contain. */
 export interface CapacitySources {
@@ -32,6 +32,8 @@ export interface PolicyUsage {
   used: number | null
   /** Bytes on the disks, with all replicas or parity. */
   stored: number | null
+  /** `used` before compression. */
+  logical: number | null
   /** The figures were scaled up from the disks that replied, or replicas are out of sync. */
   used_is_estimate: boolean
 }
@@ -84,7 +86,7 @@ export class Capacity {
   }
 
   async #report(state: ClusterState): Promise<Omit<CapacityReport, 'recycle_bin'>> {
-    const [spaces, seen, { disks }] = await Promise.all([
+    const [spaces, seen, usage] = await Promise.all([
       this.#sources.spaces(),
       this.#sources.seen(),
       this.#cluster.data.request('policy.usage', {}),
@@ -92,7 +94,7 @@ export class Capacity {
     const view = capacityView(state, spaces, seen)
     const policies = view.policies.map((policy, i) => ({
       ...policy,
-      ...usageOf(state, state.policies[i]!.id, disks),
+      ...usageOf(state, state.policies[i]!.id, usage),
     }))
     return { ...view, policies }
   }
@@ -101,12 +103,17 @@ export class Capacity {
 function usageOf(
   state: ClusterState,
   policy: number,
-  disks: DataMethods['policy.usage']['result']['disks'],
+  { disks, saved }: DataMethods['policy.usage']['result'],
 ): PolicyUsage {
   if (!state.volumes.some(one => hasData(one) && usesPolicy(one, policy)))
-    return { used: 0, stored: 0, used_is_estimate: false }
+    return { used: 0, stored: 0, logical: 0, used_is_estimate: false }
   const estimate = usageEstimator(state, policy, disk => disks[disk] !== undefined)
-  if (!estimate) return { used: null, stored: null, used_is_estimate: false }
-  const { bytes, stored, isEstimate } = estimate(disk => disks[disk]![policy] ?? 0)
-  return { used: bytes, stored, used_is_estimate: isEstimate }
+  if (!estimate) return { used: null, stored: null, logical: null, used_is_estimate: false }
+  const written = Object.entries(disks).map(([disk, bytes]) => [disk, bytes[policy] ?? 0])
+  const { bytes, stored, logical, isEstimate } = afterCompression(
+    bytesByDisk => estimate(disk => bytesByDisk[disk]!),
+    Object.fromEntries(written),
+    disk => saved?.[disk]?.[policy] ?? 0,
+  )!
+  return { used: bytes, stored, logical: logical ?? bytes, used_is_estimate: isEstimate }
 }

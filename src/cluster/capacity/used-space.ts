@@ -11,7 +11,28 @@ export interface Used {
   bytes: number
   /** The bytes on the disks, with all replicas or parity. */
   stored: number
+  /** `bytes` before compression, if any data is compressed. */
+  logical?: number
   isEstimate: boolean
+}
+
+/**
+ * Returns the space after compression. `measure` adds up one figure of the disks; it receives the
+ * bytes that each disk holds before compression, and those that remain after its savings.
+ */
+export function afterCompression(
+  measure: (bytesByDisk: Readonly<Record<string, number>>) => Used | null,
+  written: Readonly<Record<string, number>>,
+  savedOn: (disk: number) => number,
+): Used | null {
+  const before = measure(written)
+  if (!before || Object.keys(written).every(disk => savedOn(Number(disk)) === 0)) return before
+  // A discard lowers the first figure at once, and the savings only with the next fold.
+  const left = Object.entries(written).map(([disk, all]) => [
+    disk,
+    Math.max(0, all - savedOn(Number(disk))),
+  ])
+  return { ...measure(Object.fromEntries(left))!, logical: before.bytes }
 }
 
 /**

@@ -38,6 +38,10 @@ export default class PolicySet extends ChangeCommand {
     ...changeFlags,
     ...confirmFlags,
     ...limitFlags,
+    compress: Flags.boolean({
+      description: 'compress the volumes that are created from now on',
+      allowNo: true,
+    }),
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     copies: Flags.integer({ description: 'number of replicas of each block', min: 1, max: 7 }),
     // Accepted only so that the error can explain the alternative.
@@ -98,6 +102,13 @@ export default class PolicySet extends ChangeCommand {
     }
     const isUnchanged = Object.values(change).every(value => value === null)
     const body = parseLimits(flags)
+    if (flags.compress !== undefined) {
+      if (!isUnchanged || body || flags['dry-run'])
+        throw new ShoalError('usage', 'compression cannot be combined with other options', {
+          next: 'set it in a command of its own',
+        })
+      return this.#setCompression(args.name, flags.compress, flags)
+    }
     if (body) {
       if (!isUnchanged || flags['dry-run'])
         throw new ShoalError('usage', 'limits cannot be combined with other options', {
@@ -116,6 +127,17 @@ export default class PolicySet extends ChangeCommand {
     await this.change(policySet, flags, `updated policy ${name}`)
     if (!flags['dry-run'] && change.copies !== null && change.min_in_sync === null)
       await this.#reportMinInSync(name, flags)
+  }
+
+  async #setCompression(
+    name: string,
+    compresses: boolean,
+    flags: ClientValues & { json: boolean },
+  ): Promise<void> {
+    const request = { params: { name }, body: { compresses } }
+    const reply = await this.client(flags).call('policy.set_compression', request)
+    const text = `new volumes of ${name} are ${compresses ? '' : 'not '}compressed`
+    this.print(flags.json, reply, () => text)
   }
 
   async #reportMinInSync(name: string, flags: ClientValues): Promise<void> {

@@ -17,6 +17,7 @@ export default class VolumeCreate extends ShoalCommand {
     '<%= config.bin %> volume create db0 --size 100GiB',
     '<%= config.bin %> volume create logs --size 1TiB --policy fast --block-size 4096',
     '<%= config.bin %> volume create gfs --size 1TiB --shared',
+    '<%= config.bin %> volume create archive --size 1TiB --compress',
     '<%= config.bin %> volume create batch --size 1TiB --iops-max 5000',
   ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
@@ -38,6 +39,10 @@ export default class VolumeCreate extends ShoalCommand {
     shared: Flags.boolean({
       description: 'allow several peers to use the volume at once, for a cluster file system',
       default: false,
+    }),
+    compress: Flags.boolean({
+      description: 'compress cold data (default: as the policy says)',
+      allowNo: true,
     }),
     ...limitFlags,
     ...ifAbsentFlag,
@@ -65,7 +70,10 @@ export default class VolumeCreate extends ShoalCommand {
       },
     })
     const params = { name: created.name }
-    const volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
+    let volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
+    const compressed = flags.compress
+    if (compressed !== undefined)
+      volume = await api.call('volume.set_compression', { params, body: { compressed } })
     this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

@@ -57,6 +57,7 @@ import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
 import { Clones } from '../../volume/clones.ts'
+import { Compression } from '../../volume/compression.ts'
 import { Conversions } from '../../volume/conversions.ts'
 import { Exports } from '../../volume/exports.ts'
 import { Flattens } from '../../volume/flatten.ts'
@@ -122,6 +123,7 @@ export function buildServices(init: ServicesInit): Services {
     policies: new Policies(cluster, presenceOf),
     ...monitoringServices(init, new Capacity(cluster, { spaces, seen, usage }), usage, tasks),
     volumes,
+    compression: new Compression(cluster),
     recycleBin: new RecycleBin(cluster, usage),
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
     flattens: new Flattens(cluster, { spaces, seen }),

@@ -115,6 +115,7 @@ function Properties({ volume }: { volume: Volume }) {
   const facts = {
     Size: show.size(volume.size),
     Used: orDash(volume.used, space),
+    'Before compression': volume.logical !== volume.used && orDash(volume.logical, space),
     'On disks': orDash(volume.stored, space),
     Policy: conversion
       ? `${conversion.from} to ${conversion.to}, ${conversion.percent} % done`
@@ -123,6 +124,7 @@ function Properties({ volume }: { volume: Volume }) {
     'Clone of': parent?.snapshot ?? false,
     'Block size': show.size(volume.block_size),
     Shared: volume.shared ? 'Yes' : 'No',
+    Compressed: volume.compressed ? 'Yes' : 'No',
     Limits: formatLimits(volume.limits) || false,
     Protected: volume.protected ? 'Yes' : 'No',
     Created: showTime(volume.created_at),

@@ -1,0 +1,67 @@
+// The API routes that control the compression of volumes.
+import { Type } from 'typebox'
+import { define } from '../route.ts'
+import { Name, Nullable } from './schemas.ts'
+import { VolumeSchema } from './volumes.ts'
+
+const ByName = Type.Object({ name: Name })
+const DefaultSchema = Type.Object({ compresses: Type.Boolean() })
+
+const CompressionSchema = Type.Object({
+  volume: Type.String(),
+  compressed: Type.Boolean(),
+  used: Nullable(Type.Integer({ description: 'bytes without redundancy; null if not measured' })),
+  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
+  pending_disks: Type.Array(Type.Integer(), {
+    description: 'the disks that have not finished the last request to compress the volume',
+  }),
+  silent_disks: Type.Array(Type.Integer(), { description: 'the in-sync disks that did not reply' }),
+})
+
+/** The routes of compression. */
+export const compressionRoutes = {
+  'volume.set_compression': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/compression',
+      role: 'operator',
+      summary: 'Set whether the cold data of a volume is compressed',
+      params: ByName,
+      body: Type.Object({ compressed: Type.Boolean() }),
+      reply: VolumeSchema,
+    },
+    async ({ services, params, body }) => {
+      await services.compression.set(params.name, body.compressed)
+      return services.volumes.show(params.name, false)
+    },
+  ),
+  'volume.compression': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/compression',
+      summary: 'Show the effect and the progress of the compression of a volume',
+      params: ByName,
+      reply: CompressionSchema,
+    },
+    ({ services, params }) => services.compression.show(params.name),
+  ),
+  'volume.compress': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/compress',
+      role: 'operator',
+      summary: 'Start compressing the data of a volume without waiting for it to be cold',
+      params: ByName,
+      reply: CompressionSchema,
+    },
+    ({ services, params }) => services.compression.start(params.name),
+  ),
+  'policy.set_compression': define(
+    {
+      endpoint: 'POST /v1/policies/:name/compression',
+      role: 'admin',
+      summary: 'Set whether the new volumes of a policy are compressed',
+      params: ByName,
+      body: DefaultSchema,
+      reply: DefaultSchema,
+    },
+    ({ services, params, body }) => services.compression.setDefault(params.name, body.compresses),
+  ),
+}
