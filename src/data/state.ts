@@ -180,3 +180,8 @@ export function hasData({ state }: VolumeRecord): boolean {
 export function isEncrypted(volume: Pick<VolumeRecord, 'encryption'>): boolean {
   return volume.encryption.kind !== 'plain'
 }
+
+/** Returns whether the stores compress the volume's cold data. They leave out thick and encrypted volumes. */
+export function isCompressed(volume: VolumeRecord): boolean {
+  return volume.is_compressed && !volume.is_thick && !isEncrypted(volume)
+}

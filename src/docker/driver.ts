@@ -4,6 +4,7 @@
 import type { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
+import { checkCompressible } from '../common/compressible.ts'
 import { parseLimits } from '../common/io-limits.ts'
 import type { Log } from '../common/log.ts'
 import { formatSize } from '../common/units.ts'
@@ -20,6 +21,7 @@ import {
   fromLabel,
   fsLabel,
   nameLabel,
+  parseCompress,
   parseOptions,
   type VolumeOptions,
 } from './options.ts'
@@ -100,7 +102,9 @@ export class VolumeDriver {
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
     const limits = parseLimits(given)
+    const compressed = parseCompress(given)
     const options = parseOptions(given)
+    checkCompressible({ ...options, compress: compressed })
     await this.#createIfAbsent(name, options)
     const [{ api }, { encrypt, thick, weight }] = [this.#init, options]
     const params = { name: this.#cached(name)?.volume ?? name }
@@ -112,6 +116,8 @@ export class VolumeDriver {
     if (thick) await api.call('volume.set_thick', { params, body: { thick } })
     if (weight) await api.call('volume.set_weight', { params, body: { weight } })
     if (limits) await api.call('volume.limit', { params, body: limits })
+    if (compressed !== null)
+      await api.call('volume.set_compression', { params, body: { compressed } })
   }
 
   async #createIfAbsent(name: string, options: VolumeOptions): Promise<void> {

@@ -28,6 +28,7 @@ const optionNames = [
   'weight',
   'encrypt',
   'thick',
+  'compress',
 ]
 const hashLength = 16
 const prefixLengthMax = 40
@@ -108,6 +109,16 @@ function parseWeight(text: string): number {
   const weight = Number(text)
   if (Number.isInteger(weight) && weight >= 1 && weight <= 1000) return weight
   throw new ShoalError('usage', `invalid weight "${text}"`, { next: 'use a number from 1 to 1000' })
+}
+
+/**
+ * Returns the option `compress`, or null if it is not given.
+ * @throws ShoalError `usage` unless it is `true` or `false`.
+ */
+export function parseCompress({ compress }: Readonly<Record<string, string>>): boolean | null {
+  if (compress === undefined) return null
+  if (compress === 'true' || compress === 'false') return compress === 'true'
+  throw new ShoalError('usage', `invalid compress "${compress}"`, { next: 'use true or false' })
 }
 
 /**

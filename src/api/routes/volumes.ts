@@ -69,6 +69,7 @@ export const VolumeSchema = Type.Object({
   stored: Nullable(
     Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
   ),
+  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
   used_is_estimate: Type.Boolean({
     description:
       'some replicas could not be counted because they are offline, being rebuilt or moving',
@@ -90,6 +91,7 @@ export const VolumeSchema = Type.Object({
   weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
   encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
   thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),
+  compressed: Type.Boolean({ description: 'the stores compress its cold data' }),
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
   handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),

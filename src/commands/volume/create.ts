@@ -4,6 +4,7 @@ import { formatVolume } from '../../cli/format/resources.ts'
 import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
 import { limitFlags, weightFlag } from '../../cli/parse/limit-flags.ts'
 import { defaults } from '../../common/defaults.ts'
+import { checkCompressible } from '../../common/compressible.ts'
 import { parseLimits } from '../../common/io-limits.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { parseSize } from '../../common/units.ts'
@@ -18,6 +19,7 @@ export default class VolumeCreate extends ShoalCommand {
     '<%= config.bin %> volume create logs --size 1TiB --policy fast --block-size 4096',
     '<%= config.bin %> volume create gfs --size 1TiB --shared',
     '<%= config.bin %> volume create db1 --size 100GiB --encrypt --thick',
+    '<%= config.bin %> volume create archive --size 1TiB --compress',
     '<%= config.bin %> volume create batch --size 1TiB --iops-max 5000',
   ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
@@ -43,6 +45,9 @@ export default class VolumeCreate extends ShoalCommand {
     encrypt: Flags.boolean({ description: 'encrypt the data; this needs shoal key create' }),
     thick: Flags.boolean({
       description: 'reserve space for all blocks, so that a write never fails on a full pool',
+    }),
+    compress: Flags.boolean({
+      description: 'compress cold data (default: as the policy says)',
       allowNo: true,
     }),
     ...limitFlags,
@@ -59,6 +64,7 @@ export default class VolumeCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeCreate)
     const limits = parseLimits(flags)
+    checkCompressible(flags)
     const api = this.client(flags)
     const created = await api.call('volume.create', {
       body: {
@@ -77,6 +83,9 @@ export default class VolumeCreate extends ShoalCommand {
     const { weight } = flags
     let volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
     if (weight) volume = await api.call('volume.set_weight', { params, body: { weight } })
+    const compressed = flags.compress
+    if (compressed !== undefined)
+      volume = await api.call('volume.set_compression', { params, body: { compressed } })
     this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

@@ -119,6 +119,7 @@ function Properties({ volume }: { volume: Volume }) {
   const facts = {
     Size: show.size(volume.size),
     Used: orDash(volume.used, space),
+    'Before compression': volume.logical !== volume.used && orDash(volume.logical, space),
     'On disks': orDash(volume.stored, space),
     Policy: conversion
       ? `${conversion.from} to ${conversion.to}, ${conversion.percent} % done`
@@ -127,6 +128,7 @@ function Properties({ volume }: { volume: Volume }) {
     'Clone of': parent?.snapshot ?? false,
     'Block size': show.size(volume.block_size),
     Shared: volume.shared ? 'Yes' : 'No',
+    Compressed: volume.compressed ? 'Yes' : 'No',
     Encrypted: volume.encrypted ? 'Yes' : 'No',
     Provisioning: volume.thick ? 'Thick' : 'Thin',
     Weight: String(volume.weight),

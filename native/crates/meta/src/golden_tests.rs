@@ -59,6 +59,7 @@ fn every_command() -> Vec<Command> {
         driver_commands(),
         alert_commands(),
         iscsi_commands(),
+        compression_commands(),
         option_commands(),
     ]
     .concat()
@@ -197,6 +198,15 @@ fn later_commands() -> Vec<Command> {
         Command::RecordRequests { requests: vec![fixture::request(10, RequestOutcome::Failed)] },
         Command::SetVolumeLimits { volume, limits: IoLimits { iops_max: Some(5), bandwidth_max: None } },
         Command::SetPolicyLimits { policy: fixture::POLICY, limits: IoLimits::default() },
+    ]
+}
+
+fn compression_commands() -> Vec<Command> {
+    let volume = VolumeId(5);
+    vec![
+        Command::SetVolumeCompression { volume, is_compressed: true },
+        Command::SetPolicyCompression { policy: fixture::POLICY, compresses: true },
+        Command::PackVolume { volume },
     ]
 }
 

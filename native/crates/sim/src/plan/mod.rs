@@ -4,6 +4,7 @@
 
 mod erasure;
 mod keys;
+mod packing;
 mod recovery;
 mod scenario;
 mod shared;
@@ -15,6 +16,7 @@ use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
 pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
 pub use keys::FIRST_KEY_SEED;
+pub use packing::FIRST_PACKING_SEED;
 pub use recovery::FIRST_RECOVERY_SEED;
 use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
@@ -91,6 +93,9 @@ pub struct Plan {
     pub split_weight: u64,
     /// Whether most volumes are encrypted, and reads avoid loaded replicas.
     pub has_keys: bool,
+    /// How often a store is asked to pack its volumes at once, in percent of its rounds of I/O. At 0,
+    /// no volume is compressed.
+    pub pack_percent: u64,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -134,6 +139,9 @@ impl Plan {
         }
         if (FIRST_RECOVERY_SEED..FIRST_RECOVERY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_reviewed_recoveries(seed);
+        }
+        if (FIRST_PACKING_SEED..FIRST_PACKING_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_packing(seed);
         }
         if (FIRST_SPLIT_SEED..FIRST_SPLIT_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_splits(seed);
@@ -269,6 +277,7 @@ impl Plan {
             reviews_recoveries: false,
             split_weight: 0,
             has_keys: false,
+            pack_percent: 0,
             layout: None,
             second_policy: None,
         }

@@ -124,6 +124,8 @@ impl ClusterState {
             weight: None,
             is_thick: false,
             plan: None,
+            is_compressed: self.policies[&policy].compresses,
+            pack_requests: 0,
             protected: false,
             recycled: None,
             keeps_snapshots: false,

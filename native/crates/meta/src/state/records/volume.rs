@@ -88,6 +88,12 @@ pub struct Volume {
     /// The reservation for a change that is about to be proposed.
     #[serde(default)]
     pub plan: Option<ReservationPlan>,
+    /// Whether the stores compress the cold data of all of its layers.
+    #[serde(default)]
+    pub is_compressed: bool,
+    /// How often the operator has asked for that without waiting for the data to be cold.
+    #[serde(default)]
+    pub pack_requests: u64,
     /// Whether deleting the volume is refused.
     pub protected: bool,
     /// Set while the volume is in the recycle bin. It is still active, so its data keeps its
@@ -413,6 +419,8 @@ codec_struct!(Volume {
     weight,
     is_thick,
     plan,
+    is_compressed,
+    pack_requests,
     protected,
     recycled,
     keeps_snapshots,

@@ -306,6 +306,7 @@ impl Disks {
         self.reopen_outdated();
         self.open_listed();
         self.stores.update_resync_limits();
+        self.stores.update_compression();
         self.send_volume_settings();
     }
 

@@ -207,9 +207,10 @@ fn cost_of(request: &Request) -> u64 {
 }
 
 fn is_sweep(request: &Request) -> bool {
-    match request {
-        Request::Write(write) => write.origin != WriteOrigin::Client,
-        Request::WriteShard(write) => write.origin != WriteOrigin::Client,
-        _ => false,
-    }
+    let origin = match request {
+        Request::Write(write) => write.origin,
+        Request::WriteShard(write) => write.origin,
+        _ => return false,
+    };
+    !matches!(origin, WriteOrigin::Client | WriteOrigin::Undo)
 }
