@@ -3,8 +3,8 @@
 
 import type { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
-import { ShoalError } from '../common/errors.ts'
 import { checkCompressible } from '../common/compressible.ts'
+import { ShoalError } from '../common/errors.ts'
 import { parseLimits } from '../common/io-limits.ts'
 import type { Log } from '../common/log.ts'
 import { formatSize } from '../common/units.ts'

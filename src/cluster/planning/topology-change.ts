@@ -87,7 +87,7 @@ export function applyChange(
         weight: change.weight ?? disk.weight,
         labels: change.labels ?? disk.labels,
         key: null,
-    reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
+        reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
       }))
     case 'peer_state':
       return withPeer(state, change.peer, () => ({ state: change.state }))

@@ -1438,6 +1438,28 @@ export type Command =
       record: Array<number>
     }
   | {
+      /** Sets whether the stores compress a volume's cold data. What is compressed already stays so. */
+      type: 'set_volume_compression'
+      /** The volume to change. */
+      volume: VolumeId
+      /** The new setting. */
+      is_compressed: boolean
+    }
+  | {
+      /** Sets whether the volumes that are created with a policy from now on are compressed. */
+      type: 'set_policy_compression'
+      /** The policy to change. */
+      policy: PolicyId
+      /** The new default. */
+      compresses: boolean
+    }
+  | {
+      /** Has the stores compress the data of a compressed volume without waiting for it to be cold. */
+      type: 'pack_volume'
+      /** The volume to pack. */
+      volume: VolumeId
+    }
+  | {
       /** Creates the cluster key, or begins its rotation. Idempotent. */
       type: 'set_cluster_key'
       /** The ID of a new key, which the proposing peer stores. */
@@ -1448,12 +1470,14 @@ export type Command =
       previous: Array<WrappedKey>
     }
   | {
-      /** Records that a peer stores the current cluster key. Idempotent. */
+      /** Records whether a peer stores the current cluster key. Idempotent. */
       type: 'hold_cluster_key'
       /** The peer. */
       peer: PeerId
       /** The key. The command changes nothing if another one is current. */
       id: string
+      /** False if the peer has lost it. */
+      is_held: boolean
     }
   | {
       /** Replaces wrapped keys, and retires the previous cluster keys that then wrap nothing. Idempotent. */

@@ -1076,6 +1076,8 @@ export type PolicyRecord = {
   table_epoch: MapEpoch
   /** The limits of each volume that has none of its own. */
   limits: IoLimits
+  /** Whether a new volume of this policy is compressed. */
+  compresses: boolean
   /**
    * The maximum number of members of one PG per domain of each kind. An entry for the policy's
    * failure domain overrides its default of 1.
@@ -1540,6 +1542,10 @@ export type VolumeRecord = {
   is_thick: boolean
   /** The reservation for a change that is about to be proposed. */
   plan: ReservationPlan | null
+  /** Whether the stores compress the cold data of all of its layers. */
+  is_compressed: boolean
+  /** How often the operator has asked for that without waiting for the data to be cold. */
+  pack_requests: number
   /** Whether deleting the volume is refused. */
   protected: boolean
   /**

@@ -6,8 +6,9 @@ use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_PACKING_SEED, FIRST_RECOVERY_SEED,
-    FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_PACKING_SEED,
+    FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run,
+    run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.

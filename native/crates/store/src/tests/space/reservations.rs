@@ -1,11 +1,14 @@
-//! Tests that a thick volume can write all of its blocks, whatever a thin one does.
+//! Tests that a thick volume can write all of its blocks, whatever a thin one does, and across
+//! power cuts.
 
 use shoal_types::message::Body;
 use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, Reservation, StoreOp, Version, VolumeId};
 
+use crate::tests::harness::disk::Disk;
 use crate::tests::harness::effort;
-use crate::tests::harness::rig::Rig;
+use crate::tests::harness::model::COMPRESSIBLE;
+use crate::tests::harness::rig::{Rig, recover};
 use crate::tests::harness::workload::data;
 
 const THICK: u64 = 1;
@@ -15,6 +18,8 @@ struct Volumes {
     rig: Rig,
     rng: SeededRng,
     seq: u64,
+    /// `COMPRESSIBLE` or 0.
+    kind: u64,
 }
 
 impl Volumes {
@@ -27,7 +32,8 @@ impl Volumes {
         }
         rig.settle(&mut rng);
         let blocks = rig.store.free_blocks_soft() * rng.range(30, 90) / 100;
-        let mut volumes = Self { rig, rng, seq: 0 };
+        let mut volumes =
+            Self { rig, rng, seq: 0, kind: if seed % 2 == 1 { COMPRESSIBLE } else { 0 } };
         volumes.reserve(Some(LayerId(THICK)), blocks);
         (volumes, blocks)
     }
@@ -36,8 +42,7 @@ impl Volumes {
         self.rig.store.set_reservations(&[Reservation { volume: VolumeId(THICK), layer, blocks }]);
     }
 
-    /// Returns whether the store accepts the write.
-    fn run(&mut self, id: u64, block: u64, body: Body) -> bool {
+    fn submit(&mut self, id: u64, block: u64, body: Body) {
         self.seq += 1;
         self.rig.submit(StoreOp::Write {
             volume: VolumeId(id),
@@ -50,13 +55,30 @@ impl Volumes {
             body,
             origin: Default::default(),
         });
+    }
+
+    /// Returns whether the store accepts the write.
+    fn run(&mut self, id: u64, block: u64, body: Body) -> bool {
+        self.submit(id, block, body);
         self.rig.settle(&mut self.rng);
         self.rig.ops.last().expect("just submitted").1.expect("the store is idle").is_ok()
     }
 
     fn write(&mut self, id: u64, block: u64, count: u64) -> bool {
-        let seeds: Vec<u64> = (self.seq..self.seq + count).collect();
+        let seeds: Vec<u64> = (self.seq..self.seq + count).map(|n| n | self.kind).collect();
         self.run(id, block, data(LayerId(id), block, &seeds))
+    }
+
+    /// Cuts the power during a write of `THIN` at `block`, and restarts with `blocks` reserved.
+    fn crash(&mut self, block: u64, blocks: u64) {
+        self.submit(THIN, block, data(LayerId(THIN), block, &[self.seq]));
+        for _ in 0..self.rng.below(8) {
+            self.rig.step(&mut self.rng);
+        }
+        let cut = Disk::new(self.rig.disk.power_cut(&mut self.rng));
+        let (disk, outcome) = recover(cut, &mut self.rng, |_, _| {});
+        self.rig = Rig::new(disk, outcome.expect("the store recovers").0, self.rig.base.clone());
+        self.reserve(Some(LayerId(THICK)), blocks);
     }
 }
 
@@ -66,6 +88,13 @@ fn a_thick_volume_is_never_refused() {
         let (mut volumes, blocks) = Volumes::new(seed);
         let mut thin_end = 0;
         for _ in 0..150 {
+            if volumes.rng.percent(10) {
+                volumes.rig.store.set_compressed([VolumeId(THIN)].into(), 20);
+                volumes.rig.store.pack_now(VolumeId(THIN));
+            }
+            if volumes.rng.percent(10) {
+                volumes.crash(thin_end, blocks);
+            }
             // The thin volume takes all that it can get, also after each discard of the thick one.
             for count in [32, 1] {
                 while volumes.write(THIN, thin_end, count) {
@@ -81,7 +110,10 @@ fn a_thick_volume_is_never_refused() {
             };
             assert!(is_accepted, "seed {seed}");
         }
-        assert!(thin_end > 0 && volumes.write(THIN, 0, 1), "an overwrite needs no space");
+        let is_packed = volumes.rig.store.layer_savings(LayerId(THIN)) > 0;
+        assert_eq!(is_packed, volumes.kind == COMPRESSIBLE, "seed {seed}");
+        assert!(thin_end > 0);
+        assert!(is_packed || volumes.write(THIN, 0, 1), "an overwrite needs no space");
         assert!((0..blocks).all(|block| volumes.write(THICK, block, 1)), "seed {seed}");
     }
 }
