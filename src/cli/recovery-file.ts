@@ -29,7 +29,7 @@ export const recoveryFileAdvice =
 export async function setClusterKey(api: ApiClient, path: string, replaces: string | null) {
   const { name } = await api.call('cluster.show')
   const secret = randomBytes(64)
-  const id = createHash('sha256').update('shoal key id').update(secret).digest().subarray(0, 8)
+  const id = createHash('sha256').update('shoal-key-id').update(secret).digest().subarray(0, 8)
   const key =
     `# The key ${id.toString('hex')} of the Shoal cluster ${name}. Keep it secret, and keep it safe.\n` +
     `shoal-cluster-key-1 ${Buffer.concat([secret, id]).toString('base64url')}\n`
@@ -66,7 +66,7 @@ export async function readRecoveryFile(path: string): Promise<string> {
     const stats = await file.stat()
     if (stats.isFile() && (stats.mode & 0o077) !== 0) {
       throw new ShoalError('refused', `other users can access the recovery file ${path}`, {
-        next: `chmod 600 ${shellQuote(path)}; if they may have read it, afterwards: shoal key rotate`,
+        next: `chmod 600 ${shellQuote(path)}; if they may have read it, afterwards: shoal key rotate --recovery-file FILE`,
       })
     }
     if (stats.size <= fileBytesMax) return await file.readFile('utf8').catch(fail)

@@ -6,7 +6,7 @@ import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from './cluster-port.ts'
 import { downDisks } from './presence.ts'
-import type { StoreUsage } from './protocol.ts'
+import type { LocalDisk, StoreUsage } from './protocol.ts'
 import { type ClusterState, pgsOf, type SpaceNeed } from './state.ts'
 
 /** The data of the rejection `unreserved`. */
@@ -69,4 +69,10 @@ function silentDisk(name: string, disk: number): ShoalError {
   return new ShoalError('unavailable', `disk ${disk} has not confirmed the space for ${name}`, {
     next: 'retry when shoal status shows that disk as either serving or down',
   })
+}
+
+/** Returns the bytes that a store holds, or holds back for thick volumes. Both count as used. */
+export function takenBytes(stats: LocalDisk['stats']): number {
+  const { used_bytes = 0, reserved_bytes = 0, overcommitted_bytes = 0 } = stats
+  return used_bytes + reserved_bytes - overcommitted_bytes
 }

@@ -4,8 +4,6 @@
 import type { Stats } from 'node:fs'
 import { realpath, rm, stat, truncate } from 'node:fs/promises'
 import { isAbsolute } from 'node:path'
-import { takenBytes } from '../cluster/capacity/disk-space.ts'
-import { newKey } from '../cluster/keys.ts'
 import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
@@ -16,6 +14,7 @@ import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
 import { countReplicas, describeLoss, type ReplicaCounts } from '../data/holdings.ts'
+import { newKey } from '../data/keys.ts'
 import { refuseLockedReplicas } from '../data/locks.ts'
 import {
   availableDisks,
@@ -24,6 +23,7 @@ import {
   type Observations,
 } from '../data/presence.ts'
 import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
+import { takenBytes } from '../data/reservations.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { checkBacking } from './backing.ts'
 import { type BlockDevice, listBlockDevices } from './lsblk.ts'

@@ -1,6 +1,6 @@
 // Implements `shoal volume clone`. The clones appear in one cluster command with their final size and
 // settings, so that a failure leaves nothing half-made. The API routes call this service.
-import { newKey } from '../cluster/keys.ts'
+
 import type { PresenceOf } from '../cluster/views.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkLabels, cloneSourceLabel, type Labels } from '../common/labels.ts'
@@ -8,6 +8,7 @@ import { checkNewVolumeName, isSnapshotName } from '../common/names.ts'
 import type { Random } from '../common/random.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { newKey } from '../data/keys.ts'
 import { findSnapshot, findVolume, type OwnedSnapshot, parentOf } from '../data/lookups.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'

@@ -1,7 +1,6 @@
 // Implements the `shoal volume` operations. Each validates the request, proposes a cluster command,
 // and turns a refusal into advice for the operator. The API routes call this service.
 
-import { newKey } from '../cluster/keys.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import { findPolicy } from '../cluster/policies/policies.ts'
 import type { PresenceOf } from '../cluster/views.ts'
@@ -21,6 +20,7 @@ import { formatExactSize, formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { releaseAdvice } from '../data/held-elsewhere.ts'
+import { newKey } from '../data/keys.ts'
 import { explainLock } from '../data/locks.ts'
 import { findIntactVolume, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'

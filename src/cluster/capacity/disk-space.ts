@@ -2,7 +2,6 @@
 // threshold is a fraction of the disk's data capacity: its size without the logs and the store's
 // reserve. The other modules in this folder build on these figures.
 import { absentDisks, closedDisks, type Observations } from '../../data/presence.ts'
-import type { LocalDisk } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 
 /** The space of one disk, in bytes. The sum of both fields is its data capacity. */
@@ -28,12 +27,6 @@ export const suspendRatio = 0.94
 /** Returns the space that a store reported, or null if it is not open and has reported none. */
 export function reportedSpace(used = 0, free = 0): DiskSpace | null {
   return used + free > 0 ? { used, free } : null
-}
-
-/** Returns the bytes that a store holds, or holds back for thick volumes. Both count as used. */
-export function takenBytes(stats: LocalDisk['stats']): number {
-  const { used_bytes = 0, reserved_bytes = 0, overcommitted_bytes = 0 } = stats
-  return used_bytes + reserved_bytes - overcommitted_bytes
 }
 
 /** Returns the used fraction of the data capacity, from 0 to 1. Writes fail at 1. */

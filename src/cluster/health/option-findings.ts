@@ -1,6 +1,7 @@
 // Health findings about encrypted and thick volumes. `clusterStatus` collects them.
+
+import { peersWithoutKey } from '../../data/keys.ts'
 import { type ClusterState, isActive } from '../../data/state.ts'
-import { peersWithoutKey } from '../keys.ts'
 import { makeRoomAdvice } from './space-findings.ts'
 import type { Finding } from './status.ts'
 

@@ -128,6 +128,7 @@ function newDisk(
     incarnation: state.incarnation,
     store_session: 0,
     fill_factor: fillFactorOne,
+    key: null,
   }
 }
 

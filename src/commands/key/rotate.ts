@@ -1,7 +1,7 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { newRecoveryFileFlag, recoveryFileAdvice, setClusterKey } from '../../cli/recovery-file.ts'
+import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 const pollMs = 200

@@ -2,7 +2,6 @@
 // usage and scrub progress. A digest goes out when it changes significantly, and otherwise every
 // few seconds. `Control` wakes the feed on every change.
 import { loadavg } from 'node:os'
-import { takenBytes } from '../../cluster/capacity/disk-space.ts'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -11,6 +10,7 @@ import type { Log } from '../../common/log.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
+import { takenBytes } from '../../data/reservations.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { digestIntervalMs } from '../../gossip/membership/failure-detector.ts'
 import type { PeerState } from '../peer-state.ts'

@@ -1,9 +1,10 @@
 // The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
 // only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
-import { newKey, plaintextError } from '../../cluster/keys.ts'
+
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { BackupStep } from '../../data/command.ts'
+import { newKey, plaintextError } from '../../data/keys.ts'
 import { findIntactVolume, findVolume, recycledNamed } from '../../data/lookups.ts'
 import { backupJobId, reservedVolumes, restoreJobId, volumeById } from '../../data/sites.ts'
 import type {

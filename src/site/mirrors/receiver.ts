@@ -1,10 +1,11 @@
 // Answers the requests of a mirror's other side (docs/internals/mirrors.md). That side is not trusted:
 // it can create a secondary and append recovery points to it, and nothing else. Any peer can receive,
 // because the cluster state has the progress and fences earlier attempts.
-import { newKey } from '../../cluster/keys.ts'
+
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { MirrorSummary } from '../../data/command.ts'
+import { newKey } from '../../data/keys.ts'
 import { memberIdentity, volumeById } from '../../data/sites.ts'
 import type { ClusterState, MirrorRecord } from '../../data/state.ts'
 import { type ChannelOffer, type Transfer, unwrap } from '../../native.ts'

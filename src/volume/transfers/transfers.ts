@@ -1,10 +1,11 @@
 // Implements the daemon's side of `shoal snapshot diff`, `digest`, `send` and `receive`. It validates
 // each request and prepares temporary exports. A stream passes through them in the command itself.
-import { plaintextError } from '../../cluster/keys.ts'
+
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, parseSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfPeerRemoved } from '../../data/held-elsewhere.ts'
+import { plaintextError } from '../../data/keys.ts'
 import { isActive, isEncrypted, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
 import { transferOf } from '../../data/transfer-exports.ts'
 import {

@@ -51,7 +51,7 @@ pub enum ParseError {
 impl Key {
     /// Makes a key of random bytes.
     pub fn new(secret: &[u8; KEY_BYTES]) -> Self {
-        let id = *derive("shoal key id", secret).first_chunk().expect("a hash has 32 bytes");
+        let id = *derive("shoal-key-id", secret).first_chunk().expect("a hash has 32 bytes");
         Self { secret: Zeroizing::new(*secret), id }
     }
 
@@ -121,7 +121,7 @@ impl Key {
     }
 
     fn aead(&self) -> LessSafeKey {
-        let key = UnboundKey::new(&AES_256_GCM, &*derive("shoal key wrap", &self.secret));
+        let key = UnboundKey::new(&AES_256_GCM, &*derive("shoal-key-wrap", &self.secret));
         LessSafeKey::new(key.expect("a hash has the size of an AES-256 key"))
     }
 }

@@ -1238,7 +1238,7 @@ commands! {
         keys: Vec<WrappedKey>,
     } => cluster.rewrap_keys(keys);
 
-    /// Encrypts a volume with a new key while it is in use, by a conversion within its policy. Idempotent.
+    /// Encrypts a volume with a new key while it is in use, by a conversion. Idempotent.
     253 => RekeyVolume {
         /// A volume without snapshots or a parent.
         volume: VolumeId,

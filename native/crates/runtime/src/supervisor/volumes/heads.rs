@@ -324,17 +324,7 @@ impl Heads {
                 self.context
                     .propose(command, move |result| VolumeEvent::answer(volume, purpose, result));
             }
-            Action::Export(key) => {
-                if let Some(export) = exports::describe(&self.context, volume) {
-                    let thread = self.context.io_thread_of(volume);
-                    self.context.exports.insert(ExportTarget {
-                        export,
-                        volume,
-                        thread,
-                        port: PortKey(key),
-                    });
-                }
-            }
+            Action::Export(key) => self.export(volume, PortKey(key)),
             Action::Unexport(key) => {
                 if self.context.exports.remove(PortKey(key)) {
                     self.send(volume, IoMessage::EndExport { port: PortKey(key) });
@@ -353,6 +343,13 @@ impl Heads {
             Action::Ready | Action::FenceDevice(_) | Action::Reconcile | Action::Closed(_) => {
                 unreachable!("the caller executes these actions")
             }
+        }
+    }
+
+    fn export(&self, volume: VolumeId, port: PortKey) {
+        if let Some(export) = exports::describe(&self.context, volume) {
+            let thread = self.context.io_thread_of(volume);
+            self.context.exports.insert(ExportTarget { export, volume, thread, port });
         }
     }
 

@@ -378,18 +378,13 @@ impl StoreThread {
             StoreMessage::ForgetVolume(volume) => {
                 self.member_events.push(MemberEvent::ForgetVolume { volume });
             }
-            StoreMessage::Link(message) => self.links.on_message(
-                self.now_us,
-                message,
-                &mut self.conns,
-                &mut self.reactor,
-                &mut self.link_events,
-            ),
+            StoreMessage::Link(message) => {
+                let Self { now_us, conns, reactor, link_events, .. } = self;
+                self.links.on_message(*now_us, message, conns, reactor, link_events);
+            }
             StoreMessage::Fence => self.fence(),
             StoreMessage::MembersChanged => self.conns.close_revoked(),
-            StoreMessage::Report { layers, answer } => {
-                let _ = answer.send(self.report(&layers));
-            }
+            StoreMessage::Report { layers, answer } => _ = answer.send(self.report(&layers)),
             StoreMessage::Stop(answer) => {
                 self.store.close();
                 self.stopping = Some(answer);

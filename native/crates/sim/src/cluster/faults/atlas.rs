@@ -61,12 +61,8 @@ impl SimCluster {
             return;
         }
         if let Some(layout) = self.plan.layout {
-            return self.check_acknowledged_row(
-                layout,
-                (volume, head_epoch),
-                from..from + count,
-                value,
-            );
+            let sectors = from..from + count;
+            return self.check_acknowledged_row(layout, (volume, head_epoch), sectors, value);
         }
         for sector in from..from + count {
             if self.predates_risky_recovery(volume, sector, head_epoch) {

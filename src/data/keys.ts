@@ -1,8 +1,8 @@
 // Implements `shoal key`. The data processes store, distribute and rotate the cluster keys; this service
 // passes a new one to the local data process, and shows the progress. No reply contains a key.
 import { ShoalError } from '../common/errors.ts'
-import type { ClusterPort } from '../data/cluster-port.ts'
-import type { ClusterState, Encryption, PeerRecord, WrappedKey } from '../data/state.ts'
+import type { ClusterPort } from './cluster-port.ts'
+import type { ClusterState, Encryption, PeerRecord, WrappedKey } from './state.ts'
 
 /** One cluster key. `wraps` counts the keys of volumes and disks that it protects. */
 export interface KeyView {
