@@ -83,9 +83,9 @@ fn unrecognized_data_is_foreign() {
 #[test]
 fn a_newer_format_is_not_reported_as_damage() {
     let newer = |major, incompat| Probe::Newer { major, incompat };
-    for (at, newer) in [(12, newer(5, 0)), (16, newer(1, 4)), (24, newer(1, 4))] {
+    for (at, newer) in [(12, newer(65, 0)), (16, newer(1, 64)), (24, newer(1, 64))] {
         let mut bytes = superblock().encode(None).to_vec();
-        bytes[at] ^= 4;
+        bytes[at] ^= 64;
         bytes[8..12].fill(0);
         let crc = shoal_types::checksum::crc32c(&bytes);
         bytes[8..12].copy_from_slice(&crc.to_le_bytes());

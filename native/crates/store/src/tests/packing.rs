@@ -52,7 +52,7 @@ impl Test {
             StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body, origin };
         self.rig.submit(op);
         self.settle();
-        self.rig.ops.last().and_then(|(_, result)| result.clone()).expect("it has completed")
+        self.rig.ops.last().and_then(|(_, result)| *result).expect("it has completed")
     }
 
     /// Writes blocks whose seeds are `kind` plus their numbers.

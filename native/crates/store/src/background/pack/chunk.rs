@@ -14,6 +14,18 @@ use crate::space::{Space, Stream};
 use crate::state::State;
 use crate::state::pack_backlog::Scope;
 
+/// The most chunks in a batch, which then reads 2 MiB.
+const BATCH_CHUNKS: usize = if cfg!(test) { 3 } else { 16 };
+/// A batch also ends at this many runs of cells, because a rotating disk seeks to each of them.
+const BATCH_RUNS: usize = 16;
+
+/// Returns whether a batch takes no further chunk.
+pub(super) fn is_full(chunks: &[ChunkPack]) -> bool {
+    let cells: Vec<u64> = chunks.iter().flat_map(|chunk| chunk.entry.cells()).collect();
+    let runs = cells.chunk_by(|one, next| one + 1 == *next).count();
+    chunks.len() >= BATCH_CHUNKS || runs >= BATCH_RUNS
+}
+
 /// A chunk in a batch.
 pub(super) struct ChunkPack {
     pub key: Key,
@@ -34,17 +46,15 @@ pub(super) struct ChunkPack {
 }
 
 impl State {
-    /// Adds up to `room` chunks of a segment to `chunks`. Returns the last key that it has examined.
+    /// Adds chunks of a segment to a batch until that is full. Returns the last key that it has examined.
     pub(super) fn choose_chunks(
         &mut self,
         scope: Scope,
         segment: KeyRange,
-        room: usize,
         chunks: &mut Vec<ChunkPack>,
     ) -> ChunkKey {
         let Self { index, tables, backlog, dirty, .. } = self;
         let pg = tables.live_pg(scope.pair.1).expect("the pass has checked its PG").pg;
-        let full = chunks.len() + room;
         for stored in index.entries(segment, |page: &PageSummary| page.version_max >= scope.floor) {
             let key = Key { pg: segment.pg, chunk: stored.key() };
             let Some(row) = tables.layer(key.chunk.layer).filter(|row| !row.deleted) else {
@@ -59,7 +69,7 @@ impl State {
                 continue;
             }
             chunks.push(chunk);
-            if chunks.len() == full {
+            if is_full(chunks) {
                 return key.chunk;
             }
         }

@@ -24,10 +24,8 @@ use crate::state::pack_backlog::Scope;
 use crate::store::Store;
 use crate::write::change::Change;
 
-use chunk::ChunkPack;
+use chunk::{ChunkPack, is_full};
 
-/// The most chunks in a batch, which then reads 2 MiB.
-const BATCH_CHUNKS: usize = if cfg!(test) { 3 } else { 16 };
 /// The most index pages scanned per time slice.
 const SLICE_PAGES: usize = if cfg!(test) { 2 } else { 4 };
 /// While the store has other work, a batch is followed by a pause of this many times its duration.
@@ -271,10 +269,9 @@ impl Store {
             else {
                 break;
             };
-            let room = BATCH_CHUNKS - pack.chunks.len();
-            let last = self.state.choose_chunks(scope, segment, room, &mut pack.chunks);
+            let last = self.state.choose_chunks(scope, segment, &mut pack.chunks);
             self.packer.pass = keys.after(last).map(|keys| Pass { scope, keys });
-            if pack.chunks.len() == BATCH_CHUNKS {
+            if is_full(&pack.chunks) {
                 break;
             }
         }
