@@ -277,6 +277,11 @@ plugin('the option from creates a clone, once', async () => {
   assert.match(await refused('Create', { Name: 'My DB', Opts }), 'is no clone of My DB@s')
 })
 
+plugin('the option compress switches compression on', async () => {
+  await ok('Create', { Name: 'db', Opts: { compress: 'true' } })
+  assert.is(volumes.fixture.data.state!.volumes[0]!.is_compressed, true)
+})
+
 plugin('bad options get a clear message and create nothing', async () => {
   const cases: [object, string][] = [
     [{ szie: '1G' }, 'unknown option "szie"; did you mean size?'],
@@ -284,6 +289,7 @@ plugin('bad options get a clear message and create nothing', async () => {
     [{ size: '1M' }, 'too small for ext4'],
     [{ size: 5 }, 'does not follow the volume plugin protocol'],
     [{ fs: 'ntfs' }, 'choose from ext4, xfs'],
+    [{ compress: 'yes' }, 'use true or false'],
     [{ policy: 'gold' }, 'policy gold does not exist'],
     [{ from: 'a@b' }, 'volume a does not exist'],
     [{ from: 'a' }, 'VOLUME@NAME'],
