@@ -82,10 +82,14 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
         for outcome in receive {
             report.add(&outcome);
             let timed_out = options.limit.is_some_and(|limit| now() - started > limit);
-            if outcome.failure.is_some() {
+            if let Some(failure) = &outcome.failure {
+                if options.keep_going {
+                    print_line(&format!("seed {}: {failure}", outcome.seed));
+                }
                 failed.push(outcome);
             }
-            stop.store(timed_out || !failed.is_empty(), Ordering::Relaxed);
+            let gives_up = !failed.is_empty() && !options.keep_going;
+            stop.store(timed_out || gives_up, Ordering::Relaxed);
         }
     });
     failed.sort_by_key(|o| o.seed);

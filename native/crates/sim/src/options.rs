@@ -15,6 +15,8 @@ usage: shoal-sim --seed N                              replay one seed and print
 
   --jobs    number of threads (default: all cores)
   --for     start no further seed after this time, such as 40s, 10m or 2h
+  --keep-going
+            continue after a failure, and print each one at once
   --every   run every Kth seed; with 32, all seeds have the same scenario
   --from    start state of the walks (default: each basic start in turn)
   --states  maximum number of states per search (default: 2000000)
@@ -55,6 +57,7 @@ pub struct Options {
     pub jobs: usize,
     pub limit: Option<Duration>,
     pub every: u64,
+    pub keep_going: bool,
     pub start: Option<u64>,
     pub states_max: usize,
     /// The function that simulates one seed.
@@ -82,6 +85,7 @@ impl Options {
             jobs: std::thread::available_parallelism().map_or(1, |n| n.get()),
             limit: None,
             every: 1,
+            keep_going: false,
             start: None,
             states_max: 2_000_000,
             run: shoal_sim::run,
@@ -103,6 +107,7 @@ impl Options {
                 "--all" => set_task(&mut task, Task::All { start: parse_number(&value()?)? })?,
                 "--jobs" => options.jobs = parse_jobs(&value()?)?,
                 "--every" => options.every = parse_number(&value()?)?.max(1),
+                "--keep-going" => options.keep_going = true,
                 "--from" => options.start = Some(parse_number(&value()?)?),
                 "--states" => options.states_max = parse_number(&value()?)? as usize,
                 "--for" => options.limit = Some(parse_duration(&value()?)?),
