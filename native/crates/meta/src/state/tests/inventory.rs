@@ -216,6 +216,20 @@ fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
 }
 
 #[test]
+fn a_missed_layer_that_one_late_disk_has_deleted_is_not_adopted_from_another() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, top) = held.deleted[0];
+    let missed = vec![(volume, LayerId(top.0 + 1))];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.state.history.inventory.unreported.insert(DiskId(2));
+    cluster.ok(report_layers(3, &HeldLayers { deleted: missed.clone(), ..HeldLayers::default() }));
+    cluster.ok(report_layers(2, &HeldLayers { live: missed.clone(), ..HeldLayers::default() }));
+    let tree = &record(&cluster, volume).tree;
+    assert!(tree.stores(missed[0].1) && tree.layer(missed[0].1).is_none(), "{tree:?}");
+}
+
+#[test]
 fn the_mutant_of_rule_s16_is_detected() {
     use shoal_engine::mutants::{Mutant, enable};
     enable(Some(Mutant::LateDiskDropsLayer));

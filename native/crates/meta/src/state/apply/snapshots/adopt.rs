@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use shoal_types::{DiskId, LayerId, VolumeId, mutant};
 
-use crate::state::{ClusterState, HeldLayers, Rejection, Severity};
+use crate::state::{ClusterState, DroppedLayer, HeldLayers, Rejection, Severity};
 
 impl ClusterState {
     /// Rejects a change of a tree while disks may still report layers that it lacks.
@@ -32,10 +32,14 @@ impl ClusterState {
         held.deleted.iter().for_each(|&(volume, layer)| self.drop_deleted_layer(volume, layer));
     }
 
-    fn adopt_layer(&mut self, id: VolumeId, layer: LayerId) {
+    /// Returns whether the lost voters may have assigned this ID without the survivor's knowledge.
+    fn is_missed(&self, layer: LayerId) -> bool {
         // A store that is forgetting a volume uses a placeholder ID above all others.
-        let is_missed = layer > self.inventory().newest_layer && layer.0 <= self.counters.layer;
-        if !is_missed || !self.take_from_other_volume(id, layer) {
+        layer > self.inventory().newest_layer && layer.0 <= self.counters.layer
+    }
+
+    fn adopt_layer(&mut self, id: VolumeId, layer: LayerId) {
+        if !self.is_missed(layer) || !self.take_from_other_volume(id, layer) {
             return;
         }
         if self
@@ -83,8 +87,23 @@ impl ClusterState {
         match base {
             Some(_) if self.has_resumed(id) => self.report_missed_snapshots(id),
             Some(base) => self.remove_layer(id, (layer, base), &self.disks_of_volume(id)),
+            None if self.has_resumed(id) => self.drop_unknown_layer(id, layer),
             None => {}
         }
+    }
+
+    /// Has all disks purge a missed layer that no volume knows. A later report could otherwise add it
+    /// to the tree, and the disk that has deleted it would refuse every merge into it (rule S16).
+    fn drop_unknown_layer(&mut self, id: VolumeId, layer: LayerId) {
+        let is_known = self.volumes.values().any(|volume| volume.tree.stores(layer));
+        if is_known || !self.is_missed(layer) || self.with_layers(id).is_err() {
+            return;
+        }
+        let purge = self.disks_of_volume(id);
+        let tree = &mut self.volume_mut(id).tree;
+        tree.dropped.push(DroppedLayer { id: layer, purge });
+        tree.epoch = tree.epoch.next();
+        self.on_tree_corrected(id);
     }
 
     /// Returns whether a head may have written to the volume's layers since the recovery (rule S16).
