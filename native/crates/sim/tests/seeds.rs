@@ -14,7 +14,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 84] = [
+const REGRESSION_SEEDS: [u64; 86] = [
     0,
     2,
     10,
@@ -181,6 +181,10 @@ const REGRESSION_SEEDS: [u64; 84] = [
     16000700027,
     // The checker did not know a split that only the survivor of a recovery had logged.
     18_000_000_306,
+    // A lost voter returned after a recovery, and served beside the recovered cluster.
+    8_000_100_583,
+    // A late disk's report adopted a layer that an earlier one had deleted.
+    8_000_100_695,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

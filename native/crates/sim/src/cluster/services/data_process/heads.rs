@@ -283,6 +283,7 @@ impl SimCluster {
     /// did.
     pub fn on_head_active(&mut self, volume: VolumeId, generation: u64, head_epoch: HeadEpoch) {
         self.note_replicas_compared(volume, head_epoch);
+        self.end_if_old_cluster_serves(head_epoch);
         // The attachments of a shared volume take turns.
         if self.plan.shared.is_some() {
             return;

@@ -10,10 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{PgRecord, RECOVERY_JUMP};
+use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, HeadEpoch, PgId, VolumeId};
 
 use crate::check::value::SECTORS;
 use crate::cluster::SimCluster;
+use crate::cluster::services::SimPeer;
 
 #[derive(Debug, Default)]
 pub struct Guarantees {
@@ -141,6 +143,21 @@ impl SimCluster {
             && has_lost_member
             && !record.is_served_by(|_| true)
         {
+            self.early_end_us = self.early_end_us.min(self.now_us);
+        }
+    }
+
+    /// Ends the run if a head became active under a lost voter that has returned and has found a
+    /// quorum. Two clusters then serve the volume, which is why the operator must keep lost voters off.
+    pub fn end_if_old_cluster_serves(&mut self, head_epoch: HeadEpoch) {
+        let Some(services) = self.meta.services() else { return };
+        let leads_old = |peer: &SimPeer| {
+            let is_leader = peer.process.service.as_ref().is_some_and(|one| one.is_leader());
+            let is_old =
+                |state: &ClusterState| state.incarnation() <= services.guarantees.recoveries;
+            is_leader && peer.state().is_some_and(is_old)
+        };
+        if services.guarantees.is_old(head_epoch) && services.sim_peers.iter().any(leads_old) {
             self.early_end_us = self.early_end_us.min(self.now_us);
         }
     }
