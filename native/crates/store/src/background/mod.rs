@@ -8,14 +8,14 @@ pub mod discard;
 mod fold;
 pub mod purge;
 mod throttle;
+mod write_delay;
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use shoal_types::mutant;
 
 use crate::background::checkpoint::Checkpoint;
-use crate::background::fold::Fold;
+use crate::background::fold::{Fold, FoldWrites};
 use crate::background::purge::Purge;
 use crate::io::{Device, IoKind};
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint};
@@ -79,8 +79,8 @@ pub(crate) struct Background {
     meta_next: LogPoint,
     /// Number of the job's writes and syncs in flight.
     pub in_flight: u32,
-    /// The job's writes that are not issued yet, as (byte offset, buffers).
-    pub writes: VecDeque<(u64, Vec<Bytes>)>,
+    /// The job's writes that are not issued yet.
+    writes: FoldWrites,
     /// The number of writes that a paced fold may still issue (see `throttle`).
     quota: u64,
     /// The number of blocks that it may still plan until the next batch is durable.
@@ -427,7 +427,7 @@ impl Store {
     fn issue_writes(&mut self) -> bool {
         let mut wrote = false;
         while !self.background.writes.is_empty() && self.may_issue_write() {
-            let (offset, bufs) = self.background.writes.pop_front().expect("checked above");
+            let (offset, bufs) = self.background.writes.pop().expect("checked above");
             self.background.quota = self.background.quota.saturating_sub(1);
             self.background.in_flight += 1;
             self.issue(IoUse::Job, IoKind::Write { offset, bufs, durable: false });

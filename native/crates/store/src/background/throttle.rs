@@ -38,7 +38,7 @@ impl Store {
         let left = |limit: u64, used: u64| (limit * PACED_END / 1000).saturating_sub(used);
         let in_memory = left(self.budget.dirty_bytes, self.state.dirty.bytes()) / CELL_BYTES;
         let headroom = in_memory.min(left(self.data_log.cells(), self.data_log.used()));
-        let share = (cells * self.background.writes.len() as u64).div_ceil(headroom.max(1));
+        let share = (cells * self.background.writes.runs()).div_ceil(headroom.max(1));
         self.background.quota += share.max(self.budget.gentle_depth.into());
     }
 
@@ -59,7 +59,7 @@ impl Store {
     }
 
     fn is_paced(&self) -> bool {
-        self.commits.is_in_flight() || self.expects_batch()
+        (self.commits.is_in_flight() || self.expects_batch()) && !self.delays_write(0)
     }
 
     /// Returns whether a fold should wait for the next batch. It never does while an op, another job or
@@ -91,7 +91,7 @@ impl Store {
     /// Returns the number of writes that a job may have in flight while it is not paced.
     fn background_depth(&self) -> u32 {
         let max_depth = self.budget.background_depth.max(1);
-        if self.commits.waits_for_space() || !self.meta_has_room() {
+        if self.commits.waits_for_space() || !self.meta_has_room() || self.delays_write(0) {
             return max_depth;
         }
         depth_at(self.fill(), self.budget.gentle_depth.clamp(1, max_depth), max_depth)

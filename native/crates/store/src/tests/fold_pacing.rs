@@ -112,3 +112,38 @@ fn each_batch_carries_a_small_share_and_no_write_waits_for_memory() {
     assert!(store.stats().folds > 5, "{:?}", store.stats());
     assert!(most <= 4 * BATCH_OPS, "{most} writes of a fold during one batch");
 }
+
+/// The log is fast, and the disk completes one command of the fold at a time. The client always has a
+/// write waiting.
+#[test]
+fn a_client_that_outruns_the_disk_is_slowed_and_never_stalls() {
+    let store = &mut small_store(&mut SeededRng::new(1)).store;
+    store.set_budget(Budget { dirty_bytes: 640 << 10, background_depth: 2, ..Budget::default() });
+    let cells = store.layout.cells;
+    let (mut fast, mut slow) = (VecDeque::new(), VecDeque::new());
+    let (mut seq, mut waited, mut longest) = (1, 0, 0);
+    store.submit(seq, write(seq));
+    while store.stats().folds < 6 {
+        match store.poll() {
+            Some(Output::Io(DiskIo { id, kind: IoKind::Write { offset, .. } }))
+                if cells.contains(offset / 4096) =>
+            {
+                slow.push_back(id);
+            }
+            Some(Output::Io(io)) => fast.push_back(io.id),
+            Some(Output::Done { .. }) => {
+                longest = longest.max(std::mem::take(&mut waited));
+                seq += 1;
+                store.submit(seq, write(seq));
+            }
+            Some(Output::More) => {}
+            None => {
+                waited += u64::from(fast.is_empty());
+                let id = fast.pop_front().or_else(|| slow.pop_front());
+                store.on_io(id.expect("the write waits for a command"), Ok(None));
+            }
+        }
+    }
+    // A fold has about 80 writes.
+    assert!((1..=12).contains(&longest), "a write waited for {longest} writes of a fold");
+}

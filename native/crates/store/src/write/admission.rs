@@ -228,6 +228,9 @@ impl Store {
             Change::Assign(assign) if !op.may_move => assign.data_blocks(),
             _ => 0,
         };
+        if inline > 0 && self.delays_write(draft.data_cells) {
+            return false;
+        }
         let headers = header_cells(draft.records.len() + op.change.record_bytes()) as u64;
         let cells = headers + draft.data_cells + inline;
         // Only an `Open` batch may have the maximum length (see `recovery::opening`).

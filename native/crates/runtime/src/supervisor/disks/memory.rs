@@ -21,6 +21,8 @@ const DIRTY_DIVISOR: u64 = 4;
 /// The most dirty memory of a store. A rotating disk gets more, so that a fold can sort more writes.
 const DIRTY_BYTES_MAX: u64 = 256 << 20;
 const ROTATING_DIRTY_BYTES_MAX: u64 = 1 << 30;
+/// A rotating disk serves one command at a time, so a read waits for every write of a fold in flight.
+const ROTATING_DEPTH: u32 = 2;
 /// The fraction of a store's equal share that goes to the checksum cache.
 const CRC_CACHE_DIVISOR: u64 = 16;
 /// At most this fraction of the remaining share is guaranteed to the store's own index.
@@ -67,11 +69,12 @@ pub(super) fn divide(
     let rest = u128::from(share * disks - all_guaranteed);
     let total_size: u128 = sizes.values().map(|size| u128::from(*size).max(1)).sum();
     let by_size = |size: u64| (rest * u128::from(size).max(1) / total_size) as u64;
+    let shallow = Budget { background_depth: ROTATING_DEPTH, gentle_depth: 1, ..Budget::default() };
     let budget = |disk: &DiskId, size: u64| Budget {
         dirty_bytes: dirty(disk),
         crc_cache_bytes,
         index_bytes: guaranteed(size) + by_size(size),
-        ..Budget::default()
+        ..if rotating.contains(disk) { shallow } else { Budget::default() }
     };
     sizes.iter().map(|(disk, size)| (*disk, budget(disk, *size))).collect()
 }

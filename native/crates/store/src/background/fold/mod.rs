@@ -6,9 +6,11 @@
 //! (docs/internals/store.md, rules 3 and 4).
 
 mod plan;
+mod writes;
 
 use shoal_types::mutant;
 
+use crate::background::write_delay::{Progress, WriteDelay};
 use crate::background::{Job, RecordQueue};
 use crate::index::{Key, Pins};
 use crate::ondisk::batch::LogPoint;
@@ -16,14 +18,13 @@ use crate::ondisk::meta_record::MetaRecord;
 use crate::store::Store;
 
 use plan::Plans;
+pub(super) use writes::FoldWrites;
 
 /// Blocks planned per time slice, which takes about 0.25 ms. Tests use a smaller value, so that ops
 /// interleave between almost any two chunks.
 const PLAN_SLICE_BLOCKS: u32 = if cfg!(test) { 2 } else { 256 };
 /// The number of chunks whose index pages are read together.
 const LOADED_CHUNKS: usize = if cfg!(test) { 2 } else { 32 };
-/// Maximum length of one write of folded data, in cells.
-const WRITE_CELLS_MAX: usize = 256;
 
 /// Maximum size of the index entries in one metadata batch, in bytes. A durable batch is applied
 /// without yielding, which takes about 1 ms.
@@ -62,6 +63,10 @@ pub(crate) struct Fold {
     applied: usize,
     /// Number of plans in the batch in flight.
     in_flight: usize,
+    pub(super) delay: Option<WriteDelay>,
+    /// The number of dirty chunks at the start, and of the runs of cells that the plan writes.
+    chunks: u64,
+    runs: u64,
 }
 
 impl Store {
@@ -95,6 +100,9 @@ impl Store {
             records: RecordQueue::default(),
             applied: 0,
             in_flight: 0,
+            delay: self.write_delay(),
+            chunks: self.state.dirty.chunk_count(),
+            runs: 0,
         })
     }
 
@@ -146,26 +154,11 @@ impl Store {
     fn end_planning(&mut self, fold: &mut Fold) {
         fold.pins = Pins::default();
         fold.superseded_by = self.commits.formed_end(self.data_log.head);
-        self.queue_writes(fold);
+        self.background.writes = std::mem::take(&mut fold.plans.writes);
+        self.counters.fold_bytes += self.background.writes.bytes();
+        fold.runs = self.background.writes.runs();
         self.background.quota = self.budget.gentle_depth.into();
         fold.phase = Phase::Writing;
-    }
-
-    /// Queues the planned writes, merging adjacent cells.
-    fn queue_writes(&mut self, fold: &mut Fold) {
-        let mut writes = std::mem::take(&mut fold.plans.writes);
-        writes.sort_unstable_by_key(|(cell, _)| *cell);
-        let mut next = None;
-        for (cell, data) in writes {
-            assert!(next.is_none_or(|next| cell >= next), "a fold writes cell {cell} once");
-            self.counters.fold_bytes += data.len() as u64;
-            let last = self.background.writes.back_mut();
-            match last.filter(|(_, bufs)| next == Some(cell) && bufs.len() < WRITE_CELLS_MAX) {
-                Some((_, bufs)) => bufs.push(data),
-                None => self.background.writes.push_back((cell * 4096, vec![data])),
-            }
-            next = Some(cell + 1);
-        }
     }
 
     fn finish_writes(&mut self, fold: &mut Fold) -> bool {
@@ -291,6 +284,15 @@ impl Fold {
     /// Returns whether the fold is writing its data.
     pub fn is_writing(&self) -> bool {
         matches!(self.phase, Phase::Writing)
+    }
+
+    /// Returns how far the fold is. `queued` are the writes that it has yet to issue.
+    pub(super) fn progress(&self, queued: &FoldWrites) -> Progress {
+        let (planned, ahead, past) = (self.plans.len() as u64, (0, 1), (1, 1));
+        match self.phase {
+            Phase::Planning => [(planned, self.chunks), ahead, ahead],
+            _ => [past, (self.runs - queued.runs(), self.runs), (self.applied as u64, planned)],
+        }
     }
 
     fn take_entries(&mut self, max: usize) -> (Vec<u8>, u32) {

@@ -4,9 +4,9 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use shoal_types::{BLOCK_BYTES, Version, mutant};
+use shoal_types::{Version, mutant};
 
+use super::FoldWrites;
 use crate::index::entry::bits;
 use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp};
 use crate::ondisk::meta_record::EntryChange;
@@ -28,8 +28,7 @@ pub(super) struct Plans {
     crcs: Vec<(u64, u32)>,
     /// The cells that its new entry no longer references.
     freed: Vec<u64>,
-    /// (cell, data) of the blocks to write.
-    pub writes: Vec<(u64, Bytes)>,
+    pub writes: FoldWrites,
 }
 
 struct ChunkPlan {
@@ -50,7 +49,7 @@ impl Plans {
             records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
             crcs: Vec::new(),
             freed: Vec::new(),
-            writes: Vec::with_capacity(dirty.bytes() as usize / BLOCK_BYTES),
+            writes: FoldWrites::default(),
         }
     }
 

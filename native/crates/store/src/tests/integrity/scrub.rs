@@ -390,6 +390,10 @@ fn repair_never_overwrites_a_newer_write() {
         let mut rng = SeededRng::new(seed + 1300);
         let mut rig = used_store(0, &mut rng);
         let model = rig.model_at(rig.ops.len());
+        if !model.blocks.values().any(|(_, block)| matches!(block.value, Value::Data(_))) {
+            // The workload has ended with deletions, and left no block to damage.
+            continue;
+        }
         let bad = loop {
             if let Some(bad) = damage(&mut rig, 1, &mut rng).0.pop_first() {
                 break bad;

@@ -1,0 +1,75 @@
+//! The data writes of a fold, which leave in ascending order.
+//!
+//! They are ordered as they are planned. Sorting tens of thousands at once would block the store's
+//! thread for many milliseconds.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::ondisk::layout::CELL_BYTES;
+
+/// Maximum length of one write, in cells.
+const WRITE_CELLS_MAX: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct FoldWrites {
+    cells: BTreeMap<u64, Bytes>,
+    runs: u64,
+}
+
+impl FoldWrites {
+    /// Adds the content of a cell.
+    pub fn push(&mut self, (cell, data): (u64, Bytes)) {
+        let neighbours = self.cells.range(cell - 1..=cell + 1).count() as u64;
+        let earlier = self.cells.insert(cell, data);
+        assert!(earlier.is_none(), "a fold writes cell {cell} once");
+        self.runs = self.runs + 1 - neighbours;
+    }
+
+    /// Removes the lowest cell and those adjacent to it. Returns their byte offset and content.
+    pub fn pop(&mut self) -> Option<(u64, Vec<Bytes>)> {
+        let (first, data) = self.cells.pop_first()?;
+        let mut bufs = vec![data];
+        while let Some(next) = self.cells.first_entry()
+            && *next.key() == first + bufs.len() as u64
+        {
+            if bufs.len() == WRITE_CELLS_MAX {
+                return Some((first * CELL_BYTES, bufs));
+            }
+            bufs.push(next.remove());
+        }
+        self.runs -= 1;
+        Some((first * CELL_BYTES, bufs))
+    }
+
+    /// Returns the number of runs of adjacent cells, each of which costs a seek.
+    pub fn runs(&self) -> u64 {
+        self.runs
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.cells.len() as u64 * CELL_BYTES
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.cells.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adjacent_cells_leave_together_in_ascending_order() {
+        let mut writes = FoldWrites::default();
+        for cell in (100..400).rev().chain([7, 5, 9, 6]) {
+            writes.push((cell, Bytes::new()));
+        }
+        assert_eq!(writes.runs(), 3);
+        let pop = || writes.pop().map(|(at, bufs)| (at / CELL_BYTES, bufs.len(), writes.runs()));
+        let popped: Vec<_> = std::iter::from_fn(pop).collect();
+        assert_eq!(popped, [(5, 3, 2), (9, 1, 1), (100, 256, 1), (356, 44, 0)]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Delays writes that arrive faster than a large fold makes room for them.
+//!
+//! A fold frees memory and log space only at its end, which is minutes away on a rotating disk. If
+//! clients could use up the remaining room at once, the store would then answer no write for that
+//! long, and be evicted. The room is therefore released in proportion to the fold's progress
+//! (docs/decisions/0043).
+
+use crate::store::Store;
+
+/// A fold of less data than this ends soon enough on any disk.
+const DIRTY_BYTES_MIN: u64 = if cfg!(test) { 128 << 10 } else { 4 << 20 };
+
+/// The shares of the room, per mille, that are released at the start and during each phase. They
+/// leave a tenth, so that a store which restarts during a fold has some room for the next one.
+const START_SHARE: u64 = 50;
+const PHASE_SHARES: [u64; 3] = [300, 450, 100];
+
+/// The progress of a fold's planning, of its writes and of its index records, each as the completed
+/// and the total number of its steps.
+pub(super) type Progress = [(u64, u64); 3];
+
+/// The use of one resource when a fold began, and what was left of it.
+#[derive(Clone, Copy)]
+struct Room {
+    used: u64,
+    left: u64,
+}
+
+impl Room {
+    /// Returns how much may be used after this progress.
+    fn limit(self, progress: Progress) -> u64 {
+        let part = |(share, (done, total)): (u64, (u64, u64))| {
+            let all = self.left * share / 1000;
+            if done >= total { all } else { all * done / total }
+        };
+        let earned: u64 = PHASE_SHARES.into_iter().zip(progress).map(part).sum();
+        self.used + self.left * START_SHARE / 1000 + earned
+    }
+}
+
+/// The room that clients had when a fold began.
+#[derive(Clone, Copy)]
+pub(super) struct WriteDelay {
+    log_cells: Room,
+    dirty_bytes: Room,
+}
+
+impl Store {
+    /// Returns the delay for a fold that begins now, or `None` if it needs none.
+    pub(super) fn write_delay(&self) -> Option<WriteDelay> {
+        let used = self.state.dirty.bytes();
+        (used >= DIRTY_BYTES_MIN).then(|| WriteDelay {
+            log_cells: Room { used: self.data_log.used(), left: self.data_log.room() },
+            dirty_bytes: Room { used, left: self.budget.dirty_bytes.saturating_sub(used) },
+        })
+    }
+
+    /// Returns whether a write has to wait for the fold, if `drafted` cells precede it in its batch.
+    pub(crate) fn delays_write(&self, drafted: u64) -> bool {
+        let Some(fold) = self.background.fold() else { return false };
+        let Some(WriteDelay { log_cells, dirty_bytes }) = fold.delay else { return false };
+        let progress = fold.progress(&self.background.writes);
+        let is_ahead = self.data_log.used() + drafted > log_cells.limit(progress)
+            || self.state.dirty.bytes() > dirty_bytes.limit(progress);
+        // A stuck fold releases nothing more. The log then fills, which fences the store.
+        is_ahead && !self.is_stuck()
+    }
+}
