@@ -4,6 +4,9 @@
 //! in microseconds on the caller's monotonic clock. Rule numbers refer to
 //! `docs/internals/protocol.md`.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, Layout, LineageId, PgId, PgView, PolicyId, Reply, Request, VolumeId,
 };
@@ -117,6 +120,8 @@ pub enum HeadEvent {
         /// The time at which the lease expires; 0 if there is no lease.
         valid_until_us: u64,
     },
+    /// The rotating disks of the cluster, which reads avoid. This replaces the previous set.
+    RotatingDisks(Arc<BTreeSet<DiskId>>),
     /// The client submitted a request.
     Request {
         /// An ID chosen by the caller, which [`HeadCommand::Complete`] returns.

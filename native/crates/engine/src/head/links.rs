@@ -3,7 +3,8 @@
 //! Every message to a member goes through [`Links::send`]. The request stays outstanding until it
 //! is answered or cancelled, so that it can be resent after a reconnection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use shoal_types::{DiskId, LayerId, Request};
 
@@ -26,6 +27,7 @@ pub(super) struct Links {
     sent: Slab<Sent>,
     /// The disks of the head's own peer.
     local_disks: Vec<DiskId>,
+    rotating: Arc<BTreeSet<DiskId>>,
 }
 
 /// The head's state for one disk.
@@ -87,7 +89,12 @@ pub(super) struct Timeouts {
 
 impl Links {
     pub(super) fn new(local_disks: Vec<DiskId>) -> Self {
-        Self { links: BTreeMap::new(), sent: Slab::default(), local_disks }
+        Self {
+            links: BTreeMap::new(),
+            sent: Slab::default(),
+            local_disks,
+            rotating: Arc::default(),
+        }
     }
 
     fn link(&mut self, disk: DiskId) -> &mut Link {
@@ -185,6 +192,14 @@ impl Links {
 
     pub(super) fn is_local(&self, disk: DiskId) -> bool {
         self.local_disks.contains(&disk)
+    }
+
+    pub(super) fn set_rotating(&mut self, disks: Arc<BTreeSet<DiskId>>) {
+        self.rotating = disks;
+    }
+
+    pub(super) fn is_rotating(&self, disk: DiskId) -> bool {
+        self.rotating.contains(&disk)
     }
 
     pub(super) fn is_slow(&self, disk: DiskId, now_us: u64) -> bool {

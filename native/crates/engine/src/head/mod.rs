@@ -175,6 +175,7 @@ impl Head {
             }
             HeadEvent::Chain { chain, views } => self.on_chain(*chain, views),
             HeadEvent::Lease { valid_until_us } => self.cx.grant.lease_until_us = valid_until_us,
+            HeadEvent::RotatingDisks(disks) => self.cx.links.set_rotating(disks),
             HeadEvent::Disconnected { disk } => self.on_disconnected(disk),
             HeadEvent::Connected { disk } => self.on_connected(disk),
             HeadEvent::Tick => self.on_tick(),

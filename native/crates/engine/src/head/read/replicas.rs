@@ -1,7 +1,7 @@
 //! Reads the blocks of a sub-request from one replica (rule 27).
 //!
-//! The head reads from one in-sync member, and prefers a local one unless it was slow recently. It
-//! verifies the checksum of every block.
+//! The head reads from one in-sync member, and prefers one on an SSD, and then a local one, unless it
+//! was slow recently. It verifies the checksum of every block.
 
 use std::borrow::Cow;
 
@@ -108,13 +108,15 @@ fn replicas<'a>(sub: &SubRequest, pg: &'a Pg) -> Cow<'a, [DiskId]> {
     }
 }
 
-/// Returns the best replica that the fetch may still use: one that is not slow, then a local one.
+/// Returns the best replica that the fetch may still use: one that is not slow, then one on an SSD,
+/// then a local one.
 fn choose(replicas: &[DiskId], sub: &SubRequest, cx: &Context) -> Option<DiskId> {
     let first = (sub.block / ROTATION_BLOCKS) as usize % replicas.len().max(1);
     let rotated = replicas[first..].iter().chain(&replicas[..first]).copied();
-    rotated
-        .filter(|disk| is_usable(*disk, sub, cx))
-        .min_by_key(|disk| (cx.links.is_slow(*disk, cx.env.now_us), !cx.links.is_local(*disk)))
+    let links = &cx.links;
+    rotated.filter(|disk| is_usable(*disk, sub, cx)).min_by_key(|&disk| {
+        (links.is_slow(disk, cx.env.now_us), links.is_rotating(disk), !links.is_local(disk))
+    })
 }
 
 /// Checks the blocks of a reply. `layer_of` returns the layer of the block with an index.

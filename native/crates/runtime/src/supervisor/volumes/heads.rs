@@ -2,7 +2,7 @@
 //! inputs, executes its actions on the I/O threads and the cluster, and reports changes to a
 //! [`HeadObserver`].
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -17,6 +17,7 @@ use shoal_meta::local::{
     Action, HeadEntry, HeadSequencer, HeadState, Input, PeerView, Purpose, SequencerTiming,
     VolumeInput,
 };
+use shoal_meta::state::DiskClass;
 use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
 use super::export_sockets::ExportSockets;
@@ -101,6 +102,8 @@ pub struct Heads {
     waiters: HashMap<HeadKey, Vec<Event>>,
     /// The disks of this peer, which new heads prefer for reads.
     local_disks: Vec<DiskId>,
+    /// The rotating disks of the cluster, as the I/O threads know them.
+    rotating_disks: Arc<BTreeSet<DiskId>>,
     sockets: ExportSockets,
 }
 
@@ -112,6 +115,7 @@ impl Heads {
             metrics: HashMap::new(),
             waiters: HashMap::new(),
             local_disks: Vec::new(),
+            rotating_disks: Arc::default(),
             sockets: ExportSockets::default(),
         }
     }
@@ -161,8 +165,21 @@ impl Heads {
     /// `local_disks` for reads.
     pub fn reconcile(&mut self, local_disks: &[DiskId], observer: &mut impl HeadObserver) {
         local_disks.clone_into(&mut self.local_disks);
+        self.send_rotating_disks();
         self.sockets.reconcile(&self.context);
         self.apply(Input::Reconcile, observer);
+    }
+
+    fn send_rotating_disks(&mut self) {
+        let rotating: Option<BTreeSet<DiskId>> = self.context.meta.read(|state| {
+            let disks = state.disks().values().filter(|disk| disk.class == DiskClass::Hdd);
+            disks.map(|disk| disk.id).collect()
+        });
+        if let Some(disks) = rotating.filter(|disks| *disks != *self.rotating_disks) {
+            self.rotating_disks = Arc::new(disks);
+            let message = || VolumeMessage::RotatingDisks(self.rotating_disks.clone()).into();
+            self.context.send_to_io_threads(message);
+        }
     }
 
     /// See [`Input::Tick`].
