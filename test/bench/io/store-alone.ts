@@ -1,4 +1,4 @@
-// Measures a single store on a real file, by running native/crates/runtime/examples/store_disk.
+// Measures a single store on a real file, by running the examples `store_disk` and `large_disk`.
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -33,7 +33,7 @@ export interface StoreReport {
 }
 
 export async function measureStore(seconds: number): Promise<StoreReport> {
-  const rows = await runStore<StoreRow | StartRow>(file => [file, String(seconds)])
+  const rows = await runStore<StoreRow | StartRow>('store_disk', seconds)
   return {
     loads: rows.filter(row => 'iops' in row),
     starts: rows.filter(row => 'start' in row),
@@ -42,15 +42,18 @@ export async function measureStore(seconds: number): Promise<StoreReport> {
 
 /** Measures a dense, aged store with `gib` of data. Its sparse file takes about 3 GiB per TiB. */
 export async function measureLargeDisk(gib: number): Promise<Record<string, number>> {
-  return Object.assign({}, ...(await runStore<object>(file => ['--large', file, String(gib)])))
+  return Object.assign({}, ...(await runStore<object>('large_disk', gib)))
 }
 
-async function runStore<Row>(argsFor: (file: string) => string[]): Promise<Row[]> {
-  const program = process.env.SHOAL_BENCH_STORE
-  if (!program) throw new Error('SHOAL_BENCH_STORE is not set: run npm run bench')
+async function runStore<Row>(example: string, amount: number): Promise<Row[]> {
+  const examples = process.env.SHOAL_BENCH_EXAMPLES
+  if (!examples) throw new Error('SHOAL_BENCH_EXAMPLES is not set: run npm run bench')
   const dir = mkdtempSync(join(tmpdir(), 'shoal-bench-'))
   try {
-    const { stdout } = await promisify(execFile)(program, argsFor(join(dir, 'store')))
+    const { stdout } = await promisify(execFile)(join(examples, example), [
+      join(dir, 'store'),
+      `${amount}`,
+    ])
     const lines = stdout.split('\n').filter(line => line.startsWith('{'))
     return lines.map(line => JSON.parse(line) as Row)
   } finally {

@@ -8,21 +8,20 @@ use shoal_runtime::disk::{DiskFile, port, prepare_file};
 use shoal_runtime::ring::Tag;
 use shoal_runtime::ring::{Completion, Mailbox, Reactor, mailbox};
 use shoal_runtime::threads::store::{RING_ENTRIES, begin, format, recover};
-use shoal_store::layout::{CELL_BYTES, Layout};
-use shoal_store::{Budget, FormatParams, Identity, IoKind, Output, Params, RecoveryStats, Store};
+use shoal_store::{Budget, FormatParams, Identity, Output, Params, RecoveryStats, Store};
 use shoal_types::buffer::{AlignedBuf, BufferPool};
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{Body, Encoding};
 use shoal_types::rng::SeededRng;
 use shoal_types::{
-    BLOCK_BYTES, DiskId, LayerId, PgEpoch, PgId, StoreError, StoreOp, Version, VolumeId,
+    BLOCK_BYTES, DiskId, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId,
 };
 
 const DISK_BYTES: u64 = 4 << 30;
-pub const PGS: u64 = 128;
-pub const BLOCKS_PER_EXTENT: u64 = 1024;
-pub const LAYER: LayerId = LayerId(1);
-pub const VOLUME: VolumeId = VolumeId(1);
+const PGS: u64 = 128;
+const BLOCKS_PER_EXTENT: u64 = 1024;
+const LAYER: LayerId = LayerId(1);
+const VOLUME: VolumeId = VolumeId(1);
 
 /// An open store with its disk and ring.
 pub struct Bench {
@@ -32,15 +31,6 @@ pub struct Bench {
     _inbox: Mailbox<()>,
     pool: BufferPool,
     pub seq: u64,
-    /// The PG epoch of the writes.
-    pub stamp: PgEpoch,
-    /// Whether blocks are zeros that never reach the file, which must be sparse. The log must be
-    /// folded before the store is closed.
-    pub omits_data: bool,
-    /// The number of ops that were rejected for lack of space.
-    pub refused: u64,
-    /// The most processor time that one call of the store's `poll` took, if that is measured.
-    pub longest_step_us: Option<u64>,
     /// The origin of the store's clock.
     opened: Instant,
     random: SeededRng,
@@ -51,16 +41,6 @@ impl Bench {
     /// Creates an empty store in the file at `path`.
     pub fn format(path: &Path) -> Result<(), Box<dyn Error>> {
         prepare_file(path, DISK_BYTES, DISK_BYTES, |_, _| {})?;
-        Self::format_file(path)
-    }
-
-    /// Creates an empty store in a new sparse file of `bytes`.
-    pub fn format_sparse(path: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
-        std::fs::File::create(path)?.set_len(bytes)?;
-        Self::format_file(path)
-    }
-
-    fn format_file(path: &Path) -> Result<(), Box<dyn Error>> {
         let disk = DiskFile::open_when_free(path)?;
         let identity =
             Identity { cluster_id: [1; 16], disk: DiskId(1), store_uuid: [2; 16], incarnation: 1 };
@@ -90,21 +70,7 @@ impl Bench {
         let seq = store.newest_version(VOLUME, PgId::new(1, 0)).seq.0 + (1 << 32);
         let (pool, done) = (BufferPool::new(256 << 20), Vec::new());
         let (opened, random) = (Instant::now(), SeededRng::new(1));
-        let bench = Self {
-            disk,
-            store,
-            reactor,
-            _inbox: inbox,
-            pool,
-            seq,
-            stamp: PgEpoch(1),
-            omits_data: false,
-            refused: 0,
-            longest_step_us: None,
-            opened,
-            random,
-            done,
-        };
+        let bench = Self { disk, store, reactor, _inbox: inbox, pool, seq, opened, random, done };
         Ok((bench, figures))
     }
 
@@ -116,7 +82,7 @@ impl Bench {
     pub fn write(&mut self, block: u64, blocks: u64) -> StoreOp {
         self.seq += 1;
         let mut data = self.pool.take(blocks as usize * BLOCK_BYTES);
-        fill(&mut data, blocks as usize, if self.omits_data { 0 } else { self.seq });
+        fill(&mut data, blocks as usize, self.seq);
         let data = data.freeze();
         let numbered = data.chunks(BLOCK_BYTES).zip(block..);
         let crcs = numbered.map(|(bytes, at)| block_crc(LAYER, at, bytes)).collect();
@@ -126,7 +92,7 @@ impl Bench {
             layer: LAYER,
             block,
             version: Version::new(1, self.seq),
-            stamp: self.stamp,
+            stamp: PgEpoch(1),
             watermark: Some(Version::new(1, self.seq - 1)),
             body: Body::Data { data, crcs, encoding: Encoding::PLAIN },
             origin: Default::default(),
@@ -143,25 +109,12 @@ impl Bench {
 
     /// Like `poll`, but waits for the disk if nothing has completed.
     pub fn run_once(&mut self) -> Vec<usize> {
-        self.run_for(Duration::from_secs(1))
-    }
-
-    /// Runs the store until the requested background work has started and finished.
-    pub fn settle(&mut self) {
-        self.poll();
-        while !self.store.is_idle() {
-            self.run_once();
-        }
-    }
-
-    /// Like `run_once`, but waits for at most `limit`.
-    pub fn run_for(&mut self, limit: Duration) -> Vec<usize> {
         let mut finished = self.poll();
-        if finished.is_empty() && !(self.omits_data && self.store.is_idle()) {
+        if finished.is_empty() {
             let until =
                 |due_ms: u64| Duration::from_millis(due_ms).saturating_sub(self.opened.elapsed());
-            let timeout = self.store.next_deadline().map_or(limit, until).min(limit);
-            self.reactor.wait(Some(timeout), &mut self.done).expect("io_uring works");
+            let timeout = self.store.next_deadline().map(until);
+            self.reactor.wait(timeout, &mut self.done).expect("io_uring works");
             self.store.tick(self.opened.elapsed().as_millis() as u64);
             for Completion { tag, result } in self.done.drain(..) {
                 let Tag::Disk(op) = tag else { continue };
@@ -176,51 +129,24 @@ impl Bench {
     /// Submits the store's disk commands, and returns the tokens of completed operations.
     pub fn poll(&mut self) -> Vec<usize> {
         let mut finished = Vec::new();
-        while let Some(output) = self.timed_poll() {
+        while let Some(output) = self.store.poll() {
             match output {
-                Output::Io(io) if self.is_omitted(&io.kind) => self.store.on_io(io.id, Ok(None)),
-                Output::Done { token, result: Err(StoreError::NoSpace) } => {
-                    self.refused += 1;
-                    finished.push(token as usize);
-                }
                 Output::Io(io) => match port::prepare(&self.disk, &self.pool, io) {
                     // SAFETY: the tag owns the buffers.
                     Ok((entry, op)) => drop(unsafe { self.reactor.push(entry, Tag::Disk(op)) }),
                     Err((id, result)) => self.store.on_io(id, result),
                 },
                 Output::Done { token, result } => {
-                    result.expect("the disk works");
+                    assert!(!matches!(
+                        result.expect("the disk works"),
+                        StoreReply::Unsettled { .. }
+                    ));
                     finished.push(token as usize);
                 }
-                Output::More => {
-                    self.reactor.stay_awake();
-                    break;
-                }
+                Output::More => {}
             }
         }
         finished
-    }
-
-    fn timed_poll(&mut self) -> Option<Output> {
-        let Some(longest_us) = &mut self.longest_step_us else { return self.store.poll() };
-        let before_us = crate::cpu_us(libc::CLOCK_THREAD_CPUTIME_ID);
-        let output = self.store.poll();
-        *longest_us = (*longest_us).max(crate::cpu_us(libc::CLOCK_THREAD_CPUTIME_ID) - before_us);
-        output
-    }
-
-    fn is_omitted(&self, kind: &IoKind) -> bool {
-        match kind {
-            IoKind::Write { offset, bufs, .. } if self.omits_data => {
-                let layout = Layout::choose(self.disk.size).expect("the store has this layout");
-                let cell = offset / CELL_BYTES;
-                let is_zero = |buf: &bytes::Bytes| buf[..] == [0; BLOCK_BYTES];
-                layout.data_log.contains(cell)
-                    || (layout.cells.contains(cell) && bufs.iter().all(is_zero))
-            }
-            IoKind::Sync(_) => self.omits_data,
-            _ => false,
-        }
     }
 
     pub fn open_layer(&mut self) {
@@ -241,6 +167,6 @@ fn fill(data: &mut AlignedBuf, blocks: usize, seq: u64) {
     }
 }
 
-pub fn pg_of(block: u64) -> PgId {
+fn pg_of(block: u64) -> PgId {
     PgId::new(1, (block / BLOCKS_PER_EXTENT % PGS) as u32)
 }

@@ -1,11 +1,9 @@
 //! Benchmarks one store on a real file, without a network: `store_disk FILE [SECONDS]`. It prints
 //! one JSON object per line, which `npm run bench` compares with the raw disk.
-//! `store_disk --large FILE GIB` measures a store with that much data instead.
 // A benchmark needs the real clock.
 #![allow(clippy::disallowed_methods)]
 
 mod bench;
-mod large;
 mod starts;
 
 use std::error::Error;
@@ -53,11 +51,6 @@ const fn shape(
 fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let path = args.next().ok_or("usage: store_disk FILE [SECONDS]")?;
-    if path == "--large" {
-        let (path, gib) =
-            args.next().zip(args.next()).ok_or("usage: store_disk --large FILE GIB")?;
-        return large::measure(Path::new(&path), gib.parse()?);
-    }
     let seconds = args.next().map_or(Ok(5), |text| text.parse())?;
     let path = Path::new(&path);
     let budget = Budget { dirty_bytes: 128 << 20, crc_cache_bytes: 32 << 20, ..Budget::default() };
