@@ -113,6 +113,21 @@ export function outgrownBackupFindings(
   ]
 }
 
+/** Reports the disks among `damaged`, by ID, on which a replica has lost an index page. */
+export function damagedIndexFindings(state: ClusterState, damaged: ReadonlySet<number>): Finding[] {
+  const disks = state.disks.filter(disk => damaged.has(disk.id))
+  return disks.map(({ id, path }) => ({
+    health: 'warn',
+    code: 'index_page_lost',
+    message:
+      `disk ${id} (${path}) has an unreadable index page: its replica is rebuilt once another ` +
+      'one is in sync, and until then cannot be copied to other disks',
+    next:
+      'bring back the other replicas; if there are none, copy out and purge the volumes that ' +
+      'the event index_page_lost names: shoal event list',
+  }))
+}
+
 function dataFullFinding({ id, path }: DiskRecord): Finding {
   return {
     health: 'warn',

@@ -40,6 +40,7 @@ import { clockFindings } from './clock-findings.ts'
 import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
 import {
   closedStoreFindings,
+  damagedIndexFindings,
   diskFullFindings,
   enlargedDiskFindings,
   type Fullness,
@@ -118,6 +119,8 @@ export interface StatusInput {
   possibleSizes?: ReadonlyMap<number, number>
   /** The IDs of the disks that have no room to back up the cluster state. */
   outgrownBackups?: ReadonlySet<number>
+  /** The IDs of the disks on which a replica has lost an index page. */
+  damagedIndexes?: ReadonlySet<number>
   /** ID of the local peer. */
   self: number | null
   /** Current addresses of the local peer, if they could be determined. */
@@ -147,6 +150,7 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
     ...smartFindings(state, input.smart),
     ...slowDiskFindings(state, input.writeUs),
     ...diskFullFindings(state, input.fullness),
+    ...damagedIndexFindings(state, input.damagedIndexes ?? new Set()),
     ...outgrownBackupFindings(state, input.outgrownBackups ?? new Set()),
   ]
 }

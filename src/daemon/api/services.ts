@@ -339,6 +339,10 @@ async function readStatus(
       ...peer.remoteSizes(),
       ...local.map((disk): [number, number] => [disk.disk_id, disk.enlarged_size ?? 0]),
     ]),
+    damagedIndexes: new Set([
+      ...peer.remoteDamagedIndexes(),
+      ...local.filter(disk => disk.stats.lost_index_pages).map(disk => disk.disk_id),
+    ]),
     outgrownBackups: new Set([
       ...peer.remoteOutgrownBackups(),
       ...local.filter(disk => disk.backup_outgrown).map(disk => disk.disk_id),

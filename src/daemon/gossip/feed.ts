@@ -143,6 +143,7 @@ export class GossipFeed {
         write_us: Math.min(disk.stats.write_us ?? 0, 2 ** 32 - 1),
         full: fullnessOf(disk),
         ...(disk.backup_outgrown && { backup_outgrown: true }),
+        ...(Boolean(disk.stats.lost_index_pages) && { index_damaged: true }),
       })),
       scrubs: disks.flatMap(runningScrubOf),
       ...(health.length > 0 && { health }),

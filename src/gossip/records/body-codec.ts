@@ -29,8 +29,9 @@ import type {
 const kinds = ['map', 'digest', 'event'] as const satisfies readonly Kind[]
 const states = ['up', 'leaving'] as const
 const fullnesses = ['no', 'data', 'tables'] as const satisfies readonly Fullness[]
-/** This bit shares a byte with the fullness. */
+/** These bits share a byte with the fullness. */
 const backupOutgrownBit = 0x80
+const indexDamagedBit = 0x40
 /** Encoded size of a scrub: disk, order, done and total as u64, and the seconds left as u32. */
 const scrubBytes = 36
 /** Encodes an unknown number of seconds left. */
@@ -92,8 +93,10 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks)
     out.u64(disk.id).u64(disk.size_bytes).u64(disk.used_bytes).text(disk.state, stateBytesMax)
   for (const disk of disks) out.u32(disk.write_us)
-  for (const disk of disks)
-    out.u8(fullnesses.indexOf(disk.full) | (disk.backup_outgrown ? backupOutgrownBit : 0))
+  for (const { full, backup_outgrown, index_damaged } of disks) {
+    const flags = (backup_outgrown ? backupOutgrownBit : 0) | (index_damaged ? indexDamagedBit : 0)
+    out.u8(fullnesses.indexOf(full) | flags)
+  }
   for (const disk of disks) out.u64(disk.free_bytes)
   writeScrubs(out, body.scrubs)
   writeHealth(out, body.health ?? [])
@@ -151,8 +154,9 @@ function readDigest(from: ByteReader): DigestBody {
   for (const disk of disks) {
     const byte = from.u8()
     // A later version may define more kinds of fullness.
-    disk.full = fullnesses[byte & ~backupOutgrownBit] ?? 'no'
+    disk.full = fullnesses[byte & ~(backupOutgrownBit | indexDamagedBit)] ?? 'no'
     if (byte & backupOutgrownBit) disk.backup_outgrown = true
+    if (byte & indexDamagedBit) disk.index_damaged = true
   }
   for (const disk of disks) disk.free_bytes = from.u64()
   const scrubs = readScrubs(from)

@@ -38,6 +38,8 @@ export interface DigestDisk {
   full: Fullness
   /** Set while the cluster state is too large for the disk's backup of it. */
   backup_outgrown?: boolean
+  /** Set while a replica on the disk has lost an index page. */
+  index_damaged?: boolean
 }
 
 /**

@@ -394,7 +394,7 @@ impl Supervisor {
                 self.resyncs.on_failed(disk, pg, join_at, reason);
             }
             StoreNotice::ResyncNeeded(replicas) => self.resyncs.evict_unverified(disk, &replicas),
-            StoreNotice::Damaged(pgs) => self.resyncs.rebuild_damaged(disk, &pgs),
+            StoreNotice::Damaged(pgs, volumes) => self.resyncs.rebuild_damaged(disk, &pgs, volumes),
             StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
             StoreNotice::PgEmptied { pg, epoch } => {
                 self.resyncs.restart_abandoned(JoinItem { pg, disk, expected: epoch })

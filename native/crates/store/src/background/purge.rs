@@ -166,6 +166,7 @@ impl Store {
             state.tables.mark_purged(*layer);
             state.layer_blocks.remove(layer);
         }
+        state.tables.remove_purged_losses();
         state.tables.remove_watermarks(&purge.layers);
         state.tables.remove_layers(&purge.forgotten);
         self.end_job();

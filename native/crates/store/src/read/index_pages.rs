@@ -3,10 +3,12 @@
 //! A page that stays unreadable loses only its key range, which the tables record. Reads of that range
 //! then fail, so that it never looks unwritten (docs/internals/store.md, "Lost index pages").
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{PgId, mutant};
+use shoal_types::{PgId, VolumeId, mutant};
 
 use crate::index::page::Run;
 use crate::index::{Key, KeyRange, PageRead};
@@ -54,6 +56,12 @@ impl Store {
         pgs.sort_unstable();
         pgs.dedup();
         pgs
+    }
+
+    /// Returns the volumes whose entries a lost index page may have held.
+    pub fn damaged_volumes(&self) -> BTreeSet<VolumeId> {
+        let tables = &self.state.tables;
+        tables.lost().flat_map(|keys| tables.layers_within(keys)).map(|row| row.volume).collect()
     }
 
     /// Returns whether every index page is in memory, so that no request has to load any.

@@ -208,6 +208,22 @@ impl Tables {
         self.lost.iter().map(|&(pg, first, last)| KeyRange { pg, first, last })
     }
 
+    /// Iterates over the layers that may have entries in a range.
+    pub fn layers_within(&self, keys: KeyRange) -> impl Iterator<Item = &LayerRow> {
+        let rows = self.layers.iter().map(|(_, row)| row);
+        rows.filter(move |row| {
+            !row.purged && (keys.first.tree..=keys.last.tree).contains(&row.tree)
+        })
+    }
+
+    /// Removes the lost ranges whose layers are all purged. A last replica is then intact again.
+    pub fn remove_purged_losses(&mut self) {
+        let is_purged = |keys: &KeyRange| self.layers_within(*keys).next().is_none();
+        for keys in self.lost().filter(is_purged).collect::<Vec<_>>() {
+            self.lost.remove(&(keys.pg, keys.first, keys.last));
+        }
+    }
+
     /// Returns whether any of the keys lies in a lost range.
     pub fn is_lost(&self, keys: KeyRange) -> bool {
         self.lost().any(|lost| lost.overlaps(keys))

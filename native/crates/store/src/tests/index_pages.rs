@@ -353,6 +353,27 @@ fn a_corrupt_page_loses_only_its_range_until_the_pg_is_dropped() {
 }
 
 #[test]
+fn deleting_the_damaged_volume_makes_the_replica_intact() {
+    let mut paged = Paged::filled(12);
+    let other = LayerId(1);
+    paged.copy(PG, other, [(0, BlockState::Zero)].into_iter());
+    paged.flush();
+    paged.cut_power();
+    paged.rig.disk.rot(paged.rig.index_cells()[3] * 4096 + 77, 1);
+    assert!(paged.list(PG).is_err());
+    assert_eq!(paged.rig.store.damaged_volumes(), [VOLUME].into());
+    for (layer, damaged) in [(LayerId(4), vec![PG]), (LAYER, vec![])] {
+        paged.rig.submit(StoreOp::DeleteLayer { layer });
+        paged.rig.settle(&mut paged.rng);
+        assert_eq!(paged.rig.store.damaged_pgs(), damaged);
+        paged.cut_power();
+        paged.rig.settle(&mut paged.rng);
+        assert_eq!(paged.rig.store.damaged_pgs(), damaged);
+    }
+    assert_eq!(paged.list(PG), Ok([((other, 0), 1)].into()));
+}
+
+#[test]
 fn a_read_error_loses_a_page_only_after_all_retries() {
     for (errors, is_lost) in [(4, false), (u32::MAX, true)] {
         let mut paged = Paged::filled(9);

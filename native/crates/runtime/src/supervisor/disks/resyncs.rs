@@ -2,18 +2,21 @@
 //! is cancelled. The stores run the resyncs and report each result only once, so [`Resyncs`]
 //! repeats a proposal until the cluster state reflects it. It also owns the backoff of restarts.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
 use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_meta::local::{self, ResyncBackoff};
 use shoal_meta::state::{Command, InSyncItem, JoinItem, Severity};
-use shoal_types::{DiskId, PgEpoch, PgId};
+use shoal_types::{DiskId, PgEpoch, PgId, VolumeId};
 use tracing::{info, warn};
 
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::context::ProposalResult;
+
+/// The most volumes that the event of a lost index page names.
+const NAMES_MAX: usize = 4;
 
 /// One attempt to resync a member, identified by the PG epoch in which the member began to join.
 #[derive(Clone, Copy)]
@@ -37,8 +40,8 @@ pub struct Resyncs {
     backoff: ResyncBackoff,
     /// The disks whose rollback this process has reported to the operator.
     rolled_back: HashSet<DiskId>,
-    /// The same for lost index pages.
-    damaged: HashSet<DiskId>,
+    /// The volumes of each disk's last event about a lost index page.
+    damaged: HashMap<DiskId, BTreeSet<VolumeId>>,
 }
 
 impl Resyncs {
@@ -92,15 +95,22 @@ impl Resyncs {
 
     /// Has the replicas that lost an index page rebuilt (docs/internals/protocol.md, rule 42). The
     /// store repeats its request until it has dropped them.
-    pub fn rebuild_damaged(&mut self, disk: DiskId, pgs: &[PgId]) {
+    pub fn rebuild_damaged(&mut self, disk: DiskId, pgs: &[PgId], volumes: BTreeSet<VolumeId>) {
         let command = self.context.meta.read(|state| local::rebuild_damaged(state, disk, pgs));
         if let Some(Some(command)) = command {
             self.context.propose_best_effort(command);
         }
-        if self.damaged.insert(disk) {
+        if !volumes.is_empty() && self.damaged.get(&disk) != Some(&volumes) {
+            let names = self.context.meta.read(|state| {
+                let known = volumes.iter().filter_map(|volume| state.volumes().get(volume));
+                let names: Vec<&str> = known.take(NAMES_MAX).map(|one| one.name.as_str()).collect();
+                names.join(", ") + if volumes.len() > NAMES_MAX { " and more" } else { "" }
+            });
+            self.damaged.insert(disk, volumes);
             let message = format!(
-                "{disk} has an unreadable index page; the affected replica is rebuilt once another \
-                 one is in sync"
+                "{disk} has an unreadable index page (volumes: {}); the affected replica is rebuilt \
+                 once another one is in sync",
+                names.unwrap_or_default()
             );
             self.context.record_disk_event(disk, Severity::Error, "index_page_lost", message);
         }

@@ -96,7 +96,10 @@ impl StoreThread {
     pub(super) fn report_damage(&mut self) {
         if self.damage_due_us().is_some_and(|due_us| due_us <= self.now_us) {
             self.damage_reported_us = self.now_us;
-            self.notify(StoreNotice::Damaged(self.store.damaged_pgs()));
+            self.notify(StoreNotice::Damaged(
+                self.store.damaged_pgs(),
+                self.store.damaged_volumes(),
+            ));
         }
     }
 }

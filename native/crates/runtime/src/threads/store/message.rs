@@ -116,8 +116,9 @@ pub enum StoreNotice {
     JoinFailed { pg: PgId, join_at: PgEpoch, reason: JoinFailure },
     /// These replicas could not be verified after the start, and must be resynced.
     ResyncNeeded(Vec<ResyncNeeded>),
-    /// These replicas have lost an index page, and must be rebuilt. Repeated until they are dropped.
-    Damaged(Vec<PgId>),
+    /// These replicas have lost an index page, and must be rebuilt. Repeated until they are dropped,
+    /// or the volumes whose entries the page may have held are deleted.
+    Damaged(Vec<PgId>, BTreeSet<VolumeId>),
     /// The outcomes of repairs of corrupt blocks since the previous notice.
     Repairs { repaired: u64, postponed: u64, lost: Vec<BadBlock> },
     /// A scrub found data that differs from the replica on `other`, and repaired it if it was older.
