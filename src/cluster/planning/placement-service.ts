@@ -17,6 +17,7 @@ import {
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { noSpaceWarnings } from '../capacity/plan-fit.ts'
 import { findPolicy } from '../policies/policies.ts'
+import { refuseOversizedSplit } from '../policies/split-room.ts'
 import { commandsFor } from './change-commands.ts'
 import { refuseShortPolicy, rethrowPlacementError } from './placement-errors.ts'
 import { planInput, topologyOf } from './placement-input.ts'
@@ -55,7 +56,7 @@ export class PlacementService {
   /**
    * Commits `change` and returns its plan.
    * @throws ShoalError `bad_request` if the result cannot be placed, in which case nothing is
-   *   changed; also the errors of `applyChange` and `commandsFor`.
+   *   changed; also the errors of `applyChange`, `commandsFor` and `refuseOversizedSplit`.
    */
   async change(
     change: TopologyChange,
@@ -72,7 +73,9 @@ export class PlacementService {
       state,
       'a lock protects the redundancy of the policies that store it',
     )
-    for (const [index, command] of commandsFor(state, change, after).entries()) {
+    const commands = commandsFor(state, change, after)
+    await refuseOversizedSplit(this.#cluster, state, commands)
+    for (const [index, command] of commands.entries()) {
       await this.#cluster
         .propose(command)
         .catch(explain)

@@ -35,6 +35,8 @@ export interface ReconcileInput {
   storeStates: ReadonlyMap<number, string>
   /** IDs of the disks that are too full to continue copying new replicas. */
   suspended: ReadonlySet<number>
+  /** The IDs of the policies whose PGs must not split now. */
+  unsplittable?: ReadonlySet<number>
 }
 
 /** Limits on the work that the reconciler starts. */
@@ -76,7 +78,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   ]
   if (commands.length > 0) return commands
   // Smaller PGs may even out the disks, so fill factors are corrected only afterwards.
-  const splits = planGrowth(state)
+  const splits = planGrowth(state, input.unsplittable)
   return splits.length > 0 || usedBytes === null ? splits : planFillFactors(state, usedBytes)
 }
 

@@ -4,6 +4,7 @@
 import { type DiskSpaces, liveSpaces, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
 import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { byTopology, Planner } from '../../cluster/planning/planner.ts'
+import { refuseOversizedSplit } from '../../cluster/policies/split-room.ts'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -14,7 +15,7 @@ import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch, SpaceBudget } from '../../placement/index.ts'
 import { AbsenceTracker, countOverdueDisks } from './absences.ts'
-import { decide, type Limits, presentDisks } from './decide.ts'
+import { decide, type Limits, presentDisks, type ReconcileInput } from './decide.ts'
 import { fillIntervalMs } from './fill-factors.ts'
 import { LivenessTracker } from './liveness.ts'
 import { RecentCopies } from './recent-copies.ts'
@@ -151,10 +152,8 @@ export class ReconcileLoop {
     const batch = await this.#batch(state, present, withoutRoom, budget)
     const usedBytes = isFillCheckDue ? usedBytesOf(spaces) : null
     const { suspended } = budget
-    const commands = decide(
-      { state, sessions, batch, nowMs, absences, usedBytes, storeStates, suspended },
-      this.#init.limits,
-    )
+    const input = { state, sessions, batch, nowMs, absences, usedBytes, storeStates, suspended }
+    const commands = await this.#decide(input)
     // A store opens without any change of the cluster state, so keep polling while one that should
     // be serving is closed.
     const awaitsStore = hasClosedStore(state, storeStates)
@@ -164,6 +163,23 @@ export class ReconcileLoop {
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     else if (commands.length === 0) this.#awaitJoins(state)
     return false
+  }
+
+  /** Calls `decide`, and repeats that without any split for which a disk has no room. */
+  async #decide(input: ReconcileInput): Promise<Command[]> {
+    const unsplittable = new Set<number>()
+    for (;;) {
+      const commands = decide({ ...input, unsplittable }, this.#init.limits)
+      const split = commands.find(command => command.type === 'grow_policy')
+      try {
+        await refuseOversizedSplit(this.#cluster, input.state, commands)
+        return commands
+      } catch (thrown) {
+        if (!split || !(thrown instanceof ShoalError) || thrown.code !== 'no_space') throw thrown
+        this.#init.log.info({ policy: split.policy, why: thrown.why }, 'split postponed')
+        unsplittable.add(split.policy)
+      }
+    }
   }
 
   /** Lets the end of a running join start the next pass quickly, so that its disk is not left idle. */

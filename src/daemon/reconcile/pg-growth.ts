@@ -9,9 +9,9 @@ import type { ClusterState, PolicyRecord } from '../../data/state.ts'
  * Returns the commands that grow at most one policy, which must be fully placed and in sync. PG
  * counts never shrink, so a disk that comes and goes causes at most one step.
  */
-export function planGrowth(state: ClusterState): Command[] {
+export function planGrowth(state: ClusterState, skipped?: ReadonlySet<number>): Command[] {
   for (const policy of state.policies) {
-    if (!policy.follows_disks || !isFullyPlaced(policy)) continue
+    if (!policy.follows_disks || skipped?.has(policy.id) || !isFullyPlaced(policy)) continue
     const wanted = allowedPgCount(state, policy, policy.pg_count)
     if (wanted >= 2 * policy.pg_count) return grow(policy, wanted)
   }

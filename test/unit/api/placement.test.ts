@@ -363,6 +363,20 @@ api('raising the PG count of a balanced policy moves no data', async context => 
   assert.match((await failure(make(24), 'bad_request')).why ?? '', 'bad_pg_count')
 })
 
+api('a split that could overflow the tables of a disk is refused', async ({ fixture }) => {
+  await fixture.mutate(state => void state.volumes.push(makeVolume(1, 'db')))
+  const usage = { layer_bytes: {}, root_bytes: 1000, root_bytes_max: 30_000 }
+  fixture.data.overrides.set('store.usage', () => ({ disks: { 2: usage } }))
+  const grow = (pg_count: number) => {
+    const change = { ...unchangedPolicy, pg_count }
+    const body = { change: { type: 'policy_set', policy: 'default', change } } as const
+    return fixture.api.call('placement.change', { body })
+  }
+  assert.match((await failure(grow(512), 'no_space')).why ?? '', 'disk 2 on p2 would hold 512')
+  assert.equal(fixture.data.proposals, [])
+  await grow(256)
+})
+
 api('a drain with no eligible target is a blocked task and a warning', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.disks[2]!.state = 'draining'

@@ -9,7 +9,7 @@ import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { plan } from '../../../src/placement/index.ts'
-import { makePg, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const loop = suite('reconcile loop')
@@ -104,10 +104,12 @@ loop('a rejected proposal is retried at the normal interval', async () => {
 })
 
 /** Returns what is proposed in ten seconds when PG growth is due and is accepted or rejected. */
-async function growing(accepts: boolean): Promise<string[]> {
+async function growing(accepts: boolean, root_bytes = 0): Promise<string[]> {
   const clock = new SteppedClock(10)
   const { state, policy } = placed([1, 2, 3])
   policy.follows_disks = true
+  state.volumes.push(makeVolume(1, 'db'))
+  const disks = { 1: { root_bytes, root_bytes_max: 1e6 } }
   const proposed: string[] = []
   const propose = ({ type }: Command) => {
     proposed.push(type)
@@ -120,7 +122,7 @@ async function growing(accepts: boolean): Promise<string[]> {
   const data = {
     request: async (method: string, params: { command: Command }) => {
       if (method === 'state.get') return structuredClone(state)
-      return method === 'propose' ? propose(params.command) : { sessions: [] }
+      return method === 'propose' ? propose(params.command) : { sessions: [], disks }
     },
   } as unknown as DataPort
   const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
@@ -137,6 +139,10 @@ async function growing(accepts: boolean): Promise<string[]> {
   reconciler.stop()
   return proposed
 }
+
+loop('postpones a split while the tables of a disk are full', async () => {
+  assert.equal(await growing(true, 1e6), [])
+})
 
 loop('records an event only for an accepted command', async () => {
   assert.equal(await growing(true), ['grow_policy', 'record_event'])
