@@ -2,12 +2,13 @@
 // to overwrite existing data, and to remove a disk whose data would be lost. The API routes call
 // it, and the data process does the formatting.
 import type { Stats } from 'node:fs'
-import { realpath, rm, stat, truncate } from 'node:fs/promises'
-import { isAbsolute } from 'node:path'
+import { readFile, realpath, rm, stat, truncate } from 'node:fs/promises'
+import { basename, isAbsolute } from 'node:path'
 import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
+import { logLabelOf } from '../common/log-labels.ts'
 import { findOverlap, layersOf } from '../common/os/device-stack.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
@@ -207,6 +208,9 @@ export class Disks {
       await this.#undoAdd(wanted.path, stats, toShoalError(thrown)).catch(() => undefined)
       throw thrown
     })
+    const labels = wanted.log === undefined ? [] : await logLabels(wanted.log)
+    if (labels.length > 0)
+      await this.#cluster.propose({ type: 'set_disk_labels', disk: added.disk_id, labels })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
   }
@@ -402,6 +406,19 @@ export function findDisk(state: ClusterState, id: number): DiskRecord {
   throw new ShoalError('not_found', `disk ${id} does not exist`, {
     next: 'list the disks: shoal disk list',
   })
+}
+
+/**
+ * Returns the label of the drive that holds a log device. The lowest layer stands for a mirror too.
+ * A serial number is preferred, because the kernel's names can change.
+ */
+async function logLabels(log: string): Promise<string[]> {
+  const drive = (await layersOf(log)).findLast(layer => layer.path.startsWith('/dev/'))
+  if (!drive) return []
+  const name = basename(drive.path)
+  const read = (file: string) => readFile(`/sys/block/${name}/${file}`, 'utf8').catch(() => '')
+  const ids = await Promise.all(['device/serial', 'device/wwid', 'serial'].map(read))
+  return [logLabelOf(ids.map(id => id.trim()).find(Boolean) ?? name)]
 }
 
 interface ViewContext {

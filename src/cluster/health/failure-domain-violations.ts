@@ -1,9 +1,11 @@
-// Finds PGs that have more replicas in one peer, rack or zone than their policy allows.
-// `clusterStatus` shows the result as the `copies_together` warning.
+// Finds PGs that have more replicas in one peer, rack or zone than their policy allows, or
+// behind one log device. `clusterStatus` shows the result as the `copies_together` warning.
 
+import { isLogLabel } from '../../common/log-labels.ts'
 import { countPositions } from '../../common/shards.ts'
 import {
   type ClusterState,
+  type DiskRecord,
   type FailureDomain,
   memberNoun,
   type PgRecord,
@@ -15,9 +17,33 @@ import type { Finding } from './status.ts'
 
 /** Returns one warning for each policy and domain level whose replica limit is exceeded. */
 export function failureDomainFindings(state: ClusterState): Finding[] {
-  return state.policies.flatMap(policy =>
-    limitsOf(policy).flatMap(([domain, limit]) => findViolations(state, policy, domain, limit)),
-  )
+  return state.policies.flatMap(policy => [
+    ...limitsOf(policy).flatMap(([domain, limit]) => findViolations(state, policy, domain, limit)),
+    ...findSharedLogs(state, policy),
+  ])
+}
+
+/** Disks that share a log device are on one peer, so only the domain `disk` can combine them. */
+function findSharedLogs(state: ClusterState, policy: PolicyRecord): Finding[] {
+  if (policy.failure_domain !== 'disk') return []
+  const logsOf = ({ labels, peer }: DiskRecord) =>
+    labels.filter(isLogLabel).map(label => `${label} on ${peerName(state, peer)}`)
+  const logs = new Map(state.disks.map(disk => [disk.id, logsOf(disk)]))
+  const namesOf = (pg: PgRecord) => pg.members.flatMap(disk => logs.get(disk) ?? [])
+  const pgs = policy.pgs.filter(pg => !isMoving(pg, policy))
+  const shared = pgs.map(pg => firstOverLimit(namesOf(pg), 1)).filter(isNamed)
+  if (shared.length === 0) return []
+  const where = [...new Set(shared)].sort().slice(0, namesShown).join(', ')
+  return [
+    {
+      health: 'warn',
+      code: 'copies_together',
+      message:
+        `policy ${policy.name}: ${shared.length} of ${policy.pgs.length} placement groups have ` +
+        `several ${memberNoun(policy)}s behind one log device (${where}): its failure would affect several`,
+      next: `put the logs on separate SSDs, or: shoal policy set ${policy.name} --domain peer`,
+    },
+  ]
 }
 
 type DomainLevel = Exclude<FailureDomain, 'disk'>

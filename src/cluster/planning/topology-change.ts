@@ -4,6 +4,7 @@
 
 import { formatErasureCode, parseErasureCode } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { withLogLabel } from '../../common/log-labels.ts'
 import { formatSize } from '../../common/units.ts'
 import {
   type ClusterState,
@@ -85,7 +86,7 @@ export function applyChange(
     case 'disk_set':
       return withDisk(state, change.disk, disk => ({
         weight: change.weight ?? disk.weight,
-        labels: change.labels ?? disk.labels,
+        labels: change.labels ? withLogLabel(change.labels, disk.labels) : disk.labels,
         reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
       }))
     case 'peer_state':

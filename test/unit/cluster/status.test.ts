@@ -459,6 +459,18 @@ status('a peer that the leader marked down is down regardless of gossip', () => 
   assert.is(found.peers[1]!.state, 'down')
 })
 
+status('warns about replicas behind one log device', () => {
+  const reasons = (...labels: string[]) =>
+    of(state => {
+      state.policies[0]!.failure_domain = 'disk'
+      state.disks[1]!.peer = 1
+      for (const [at, label] of labels.entries()) state.disks[at]!.labels = [label]
+    }).reasons
+  assert.equal(reasons('log-on-a', 'log-on-b', 'log-on-a'), [], 'disk 3 is on another peer')
+  const [shared] = reasons('log-on-a', 'log-on-a')
+  assert.match(shared!.message, 'several replicas behind one log device (log-on-a on p1)')
+})
+
 status('warns about replicas that violate the failure domain', () => {
   const codes = (change: (state: ClusterState) => void) =>
     of(change).reasons.map(reason => `${reason.code}: ${reason.message}`)
