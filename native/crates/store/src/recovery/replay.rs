@@ -18,15 +18,20 @@ use crate::state::tables::LayerRow;
 use crate::state::{BlockAt, State};
 use crate::stats::RecoveryStats;
 
+/// The most checksums that wait to be sorted, which take 16 bytes each.
+const SORTED_CRCS_MAX: usize = if cfg!(test) { 8 } else { 1 << 21 };
+
 pub(super) struct Replay {
     state: State,
+    /// The (cell, checksum) pairs of the metadata log that are not set yet, in log order.
+    crcs: Vec<(u64, u32)>,
     /// The position from which the data log has to be replayed.
     pub data_tail: LogPoint,
 }
 
 impl Replay {
     pub fn new(state: State, data_tail: LogPoint) -> Self {
-        Self { state, data_tail }
+        Self { state, crcs: Vec::new(), data_tail }
     }
 
     pub fn meta_batch(&mut self, batch: &Batch) -> Result<(), RecoveryError> {
@@ -56,6 +61,7 @@ impl Replay {
 
     /// Claims the cells of the entries and the pages, after the metadata log has been replayed.
     pub fn claim_stored(&mut self) -> Result<(), RecoveryError> {
+        self.set_crcs();
         let State { index, crcs, space, .. } = &mut self.state;
         space.claim_indexed();
         let index_pages = index.pages_from(Key::MIN).map(|(.., image)| image);
@@ -81,11 +87,22 @@ impl Replay {
                     return Err(damaged(Damage::CellRange { cell }));
                 }
                 self.state.replay_change(change);
+                self.crcs.extend(change.written());
+                if self.crcs.len() >= SORTED_CRCS_MAX {
+                    self.set_crcs();
+                }
             }
             MetaRecord::Tail(point) => self.data_tail = point,
             MetaRecord::Table(item) => self.state.tables.apply(item),
         }
         Ok(())
+    }
+
+    /// Sets the checksums in cell order, because in log order each one misses the processor's caches.
+    /// The sort is stable, so a cell keeps its newest.
+    fn set_crcs(&mut self) {
+        self.crcs.sort_by_key(|(cell, _)| *cell);
+        self.crcs.drain(..).for_each(|(cell, crc)| self.state.crcs.set(cell, crc));
     }
 
     fn table_record(&mut self, record: DataRecord) {

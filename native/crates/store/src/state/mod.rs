@@ -171,13 +171,10 @@ impl State {
         self.dirty.insert(at.key(), at.bit(), block)
     }
 
-    /// Applies a durable change of the index, without freeing any cell.
+    /// Applies a durable change of the index, without freeing any cell or setting its checksums.
     pub fn replay_change(&mut self, change: EntryChange<'_>) {
         self.index.set(change.pg, change.entry, change.added_bytes.into());
-        for (cell, crc) in change.written() {
-            self.crcs.set(cell, crc);
-            self.space.set_indexed(cell, true);
-        }
+        change.written().for_each(|(cell, _)| self.space.set_indexed(cell, true));
         if change.added_cells != 0 {
             let count = self.layer_blocks.entry(change.entry.key().layer).or_default();
             *count = count.saturating_add_signed(change.added_cells.into());
@@ -189,6 +186,7 @@ impl State {
     /// Applies a change of the index that has become durable, and frees the cells that it released.
     pub fn apply_change(&mut self, change: EntryChange<'_>) {
         self.replay_change(change);
+        change.written().for_each(|(cell, crc)| self.crcs.set(cell, crc));
         change.freed().for_each(|cell| self.space.release(cell));
     }
 
