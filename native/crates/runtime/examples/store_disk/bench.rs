@@ -126,6 +126,14 @@ impl Bench {
         finished
     }
 
+    /// Runs the store until the requested background work has started and finished.
+    pub fn settle(&mut self) {
+        self.poll();
+        while !self.store.is_idle() {
+            self.run_once();
+        }
+    }
+
     /// Submits the store's disk commands, and returns the tokens of completed operations.
     pub fn poll(&mut self) -> Vec<usize> {
         let mut finished = Vec::new();

@@ -105,7 +105,7 @@ pub fn age(driver: &mut Driver<Model>, blocks: u64, per_mille: u64) {
 /// its identity and its tables, and loses its data.
 pub fn enlarge(path: &Path, gib: u64) -> Result<(), Box<dyn Error>> {
     let file = File::options().read(true).write(true).open(path)?;
-    let mut head = vec![0; PROBE_BYTES as usize];
+    let mut head = vec![0; PROBE_BYTES];
     file.read_exact_at(&mut head, 0)?;
     let Probe::Shoal(superblock) = probe(&head, &head) else { return Err("no store".into()) };
     let identity = superblock.identity;

@@ -2,7 +2,8 @@
 //! object per line.
 //!
 //! `large_disk FILE GIB [PART...]` runs the parts `file`, `full` and `rotating`, by default all. The
-//! part `enlarge` instead turns the disk of a stopped peer into a fixture, for a test.
+//! part `enlarge` instead turns the disk of a stopped peer into a fixture, for a test, and `open`
+//! only opens the fixture of an earlier run.
 // A benchmark needs the real clock.
 #![allow(clippy::disallowed_methods)]
 
@@ -47,6 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for part in parts {
         match *part {
             "file" => measure_file(Path::new(path), gib)?,
+            "open" => drop(open(Path::new(path), file_params(gib))?),
             "full" => fill_up(gib.div_ceil(128)),
             "enlarge" => fixture::enlarge(Path::new(path), gib)?,
             "rotating" => rotating::measure(gib.div_ceil(8) * BLOCKS_PER_GIB),
@@ -62,15 +64,13 @@ fn print(name: &str, value: f64) {
 
 /// Measures a dense, aged store with `gib` of data in a sparse file.
 fn measure_file(path: &Path, gib: u64) -> Result<(), Box<dyn Error>> {
-    let (blocks, params) = (gib * BLOCKS_PER_GIB, params(gib * (9 << 27), None));
+    let (blocks, params) = (gib * BLOCKS_PER_GIB, file_params(gib));
     let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
     file.set_len(params.device_bytes)?;
     age(&mut build(Model::new(Content::File(file.try_clone()?)), params, blocks), blocks, 440);
     allocate_written_parts(&file, params.device_bytes)?;
 
-    let before_us = thread_cpu_us();
-    let mut driver = Driver::open(RealFile::open(path)?, Params { start_id: 2, ..params });
-    print("open_cpu_s", (thread_cpu_us() - before_us) as f64 / 1e6);
+    let mut driver = open(path, params)?;
     let memory = driver.store.stats().memory;
     let fixed = memory.index + memory.crc_overlay + memory.free_map + memory.tables;
     print("fixed_gib_per_tib", fixed as f64 / f64::from(1 << 20) / gib as f64);
@@ -79,6 +79,17 @@ fn measure_file(path: &Path, gib: u64) -> Result<(), Box<dyn Error>> {
     // These come last, because a small budget would start the checkpoint.
     reads(&mut driver, blocks);
     Ok(())
+}
+
+fn file_params(gib: u64) -> Params {
+    params(gib * (9 << 27), None)
+}
+
+fn open(path: &Path, params: Params) -> std::io::Result<Driver<RealFile>> {
+    let (start_id, before_us) = (u64::from(std::process::id()) << 1, thread_cpu_us());
+    let driver = Driver::open(RealFile::open(path)?, Params { start_id, ..params });
+    print("open_cpu_s", (thread_cpu_us() - before_us) as f64 / 1e6);
+    Ok(driver)
 }
 
 /// Fills the holes into which the timed part writes. The file system would otherwise commit its
