@@ -14,7 +14,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 86] = [
+const REGRESSION_SEEDS: [u64; 87] = [
     0,
     2,
     10,
@@ -185,6 +185,8 @@ const REGRESSION_SEEDS: [u64; 86] = [
     8_000_100_583,
     // A late disk's report adopted a layer that an earlier one had deleted.
     8_000_100_695,
+    // A layer that was adopted under a pending snapshot hid the writes before its cut.
+    8_000_202_307,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -190,6 +190,9 @@ impl LayerTree {
             Some(child) => child.base.replace(id),
             None => Some(std::mem::replace(&mut self.top, id)),
         };
+        // Writes go to the layer of a pending snapshot until its cut. The new layer would hide them.
+        let pending = self.snapshots.iter_mut().filter(|one| one.state == SnapshotState::Pending);
+        pending.filter(|one| Some(one.layer) == base).for_each(|one| one.layer = id);
         let at = self.layers.partition_point(|layer| layer.id < id);
         self.layers.insert(at, Layer { id, base });
     }
