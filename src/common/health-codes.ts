@@ -34,6 +34,7 @@ export const healthCodes: readonly string[] = [
   'disks_withheld',
   'expiry_suspended',
   'flapping',
+  'index_page_lost',
   'io_waits',
   'iscsi_disabled',
   'iscsi_no_path',

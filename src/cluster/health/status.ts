@@ -40,6 +40,7 @@ import { clockFindings } from './clock-findings.ts'
 import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
 import {
   closedStoreFindings,
+  damagedIndexFindings,
   diskFullFindings,
   enlargedDiskFindings,
   type Fullness,
@@ -123,6 +124,8 @@ export interface StatusInput {
   /** The IDs of the disks on which thick volumes have reserved more than is free. */
   overcommitted?: ReadonlySet<number>
   queues?: DiskQueues
+  /** The IDs of the disks on which a replica has lost an index page. */
+  damagedIndexes?: ReadonlySet<number>
   /** ID of the local peer. */
   self: number | null
   /** Current addresses of the local peer, if they could be determined. */
@@ -154,6 +157,7 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
     ...overloadFindings(state, input.queues ?? new Map()),
     ...diskFullFindings(state, input.fullness),
     ...reservationFindings(state, input.overcommitted ?? new Set()),
+    ...damagedIndexFindings(state, input.damagedIndexes ?? new Set()),
     ...outgrownBackupFindings(state, input.outgrownBackups ?? new Set()),
   ]
 }

@@ -146,6 +146,7 @@ export class GossipFeed {
         ...(Boolean(disk.stats.overcommitted_bytes) && { overcommitted: true }),
         ...(Boolean(disk.stats.mean_queue) && { queue: Math.min(disk.stats.mean_queue!, 255) }),
         ...(disk.backup_outgrown && { backup_outgrown: true }),
+        ...(Boolean(disk.stats.lost_index_pages) && { index_damaged: true }),
       })),
       scrubs: disks.flatMap(runningScrubOf),
       ...(health.length > 0 && { health }),

@@ -39,6 +39,8 @@ export interface ReconcileInput {
   storeStates: ReadonlyMap<number, string>
   /** IDs of the disks that are too full to continue copying new replicas. */
   suspended: ReadonlySet<number>
+  /** The IDs of the policies whose PGs must not split now. */
+  unsplittable?: ReadonlySet<number>
 }
 
 /** Limits on the work that the reconciler starts. */
@@ -80,7 +82,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   ]
   if (commands.length > 0) return commands
   // Smaller PGs may even out the disks, so fill factors are corrected only afterwards.
-  const splits = planGrowth(state)
+  const splits = planGrowth(state, input.unsplittable)
   if (splits.length > 0 || usedBytes === null) return splits
   return planFillFactors(state, usedBytes, input.queues)
 }

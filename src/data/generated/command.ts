@@ -1486,7 +1486,7 @@ export type Command =
       keys: Array<WrappedKey>
     }
   | {
-      /** Encrypts a volume with a new key while it is in use, by a conversion within its policy. Idempotent. */
+      /** Encrypts a volume with a new key while it is in use, by a conversion. Idempotent. */
       type: 'rekey_volume'
       /** A volume without snapshots or a parent. */
       volume: VolumeId

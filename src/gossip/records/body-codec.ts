@@ -29,10 +29,12 @@ import type {
 const kinds = ['map', 'digest', 'event'] as const satisfies readonly Kind[]
 const states = ['up', 'leaving'] as const
 const fullnesses = ['no', 'data', 'tables'] as const satisfies readonly Fullness[]
-/** This bit shares a byte with the fullness. */
+/** These bits share a byte with the fullness. */
 const backupOutgrownBit = 0x80
+/** Likewise, set while a replica has lost an index page. */
+const indexDamagedBit = 0x40
 /** Likewise, set if thick volumes have reserved more than is free. */
-const overcommittedBit = 0x40
+const overcommittedBit = 0x20
 /** Encoded size of a scrub: disk, order, done and total as u64, and the seconds left as u32. */
 const scrubBytes = 36
 /** Encodes an unknown number of seconds left. */
@@ -94,9 +96,12 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks)
     out.u64(disk.id).u64(disk.size_bytes).u64(disk.used_bytes).text(disk.state, stateBytesMax)
   for (const disk of disks) out.u32(disk.write_us)
-  for (const { full, backup_outgrown, overcommitted } of disks) {
-    const bits = (backup_outgrown ? backupOutgrownBit : 0) | (overcommitted ? overcommittedBit : 0)
-    out.u8(fullnesses.indexOf(full) | bits)
+  for (const disk of disks) {
+    const flags =
+      (disk.backup_outgrown ? backupOutgrownBit : 0) |
+      (disk.index_damaged ? indexDamagedBit : 0) |
+      (disk.overcommitted ? overcommittedBit : 0)
+    out.u8(fullnesses.indexOf(disk.full) | flags)
   }
   for (const disk of disks) out.u64(disk.free_bytes)
   for (const disk of disks) out.u8(disk.queue ?? 0)
@@ -156,9 +161,10 @@ function readDigest(from: ByteReader): DigestBody {
   for (const disk of disks) {
     const byte = from.u8()
     // A later version may define more kinds of fullness.
-    disk.full = fullnesses[byte & ~(backupOutgrownBit | overcommittedBit)] ?? 'no'
+    disk.full = fullnesses[byte & ~(backupOutgrownBit | indexDamagedBit | overcommittedBit)] ?? 'no'
     if (byte & backupOutgrownBit) disk.backup_outgrown = true
     if (byte & overcommittedBit) disk.overcommitted = true
+    if (byte & indexDamagedBit) disk.index_damaged = true
   }
   for (const disk of disks) disk.free_bytes = from.u64()
   for (const disk of disks) {

@@ -42,6 +42,8 @@ export interface DigestDisk {
   overcommitted?: boolean
   /** The mean number of requests in the store over the last minutes, up to 255; absent for 0. */
   queue?: number
+  /** Set while a replica on the disk has lost an index page. */
+  index_damaged?: boolean
 }
 
 /**

@@ -13,6 +13,7 @@ const REWRAP_BATCH: usize = 256;
 
 /// What a peer has to do next. A step is repeated until the state or the peer's keys show its effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a pass has only a few steps")]
 pub enum KeyStep {
     /// Requests a cluster key from the other peers.
     Fetch(KeyId),

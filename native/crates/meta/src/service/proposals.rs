@@ -18,6 +18,7 @@ const PENDING_MAX: usize = 16_384;
 
 /// A request that this peer is waiting on.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all proposals are commands")]
 pub enum Pending {
     Command(Command),
     TakeHead { volume: VolumeId, generation: u64, expected: HeadEpoch },

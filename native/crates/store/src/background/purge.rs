@@ -168,6 +168,7 @@ impl Store {
             state.layer_savings.remove(layer);
             state.update_reservation(*layer);
         }
+        state.tables.remove_purged_losses();
         state.tables.remove_watermarks(&purge.layers);
         state.tables.remove_layers(&purge.forgotten);
         self.end_job();

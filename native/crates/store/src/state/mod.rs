@@ -181,13 +181,10 @@ impl State {
         self.dirty.insert(at.key(), at.bit(), block)
     }
 
-    /// Applies a durable change of the index, without freeing any cell.
+    /// Applies a durable change of the index, without freeing any cell or setting its checksums.
     pub fn replay_change(&mut self, change: EntryChange<'_>) {
         self.index.set(change.pg, change.entry, change.added_bytes.into());
-        for (cell, crc) in change.written() {
-            self.crcs.set(cell, crc);
-            self.space.set_indexed(cell, true);
-        }
+        change.written().for_each(|(cell, _)| self.space.set_indexed(cell, true));
         change.packed().for_each(|cell| self.space.set_indexed(cell, true));
         self.count_usage(change.entry.key().layer, change.added);
         mutant!(FreedCellNotLogged => return);
@@ -211,6 +208,7 @@ impl State {
     /// Applies a change of the index that has become durable, and frees the cells that it released.
     pub fn apply_change(&mut self, change: EntryChange<'_>) {
         self.replay_change(change);
+        change.written().for_each(|(cell, crc)| self.crcs.set(cell, crc));
         self.update_reservation(change.entry.key().layer);
         change.freed().for_each(|cell| self.space.release(cell));
     }

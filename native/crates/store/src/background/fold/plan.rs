@@ -4,9 +4,9 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use shoal_types::{BLOCK_BYTES, Version, mutant};
+use shoal_types::{Version, mutant};
 
+use super::FoldWrites;
 use crate::index::entry::bits;
 use crate::index::packed::UNITS;
 use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp, Usage};
@@ -27,8 +27,7 @@ pub(super) struct Plans {
     records: Vec<u8>,
     /// The cells that the chunk being planned gains and loses.
     cells: CellChanges,
-    /// (cell, data) of the blocks to write.
-    pub writes: Vec<(u64, Bytes)>,
+    pub writes: FoldWrites,
 }
 
 struct ChunkPlan {
@@ -48,7 +47,7 @@ impl Plans {
             chunks: Vec::with_capacity(chunks),
             records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
             cells: CellChanges::default(),
-            writes: Vec::with_capacity(dirty.bytes() as usize / BLOCK_BYTES),
+            writes: FoldWrites::default(),
         }
     }
 

@@ -310,14 +310,10 @@ impl Store {
         } else if unit + 1 < 2 * pack.chunks.len() {
             return Phase::Compressing(unit + 1);
         }
-        let mut end = None;
-        for (cell, data) in pack.chunks.iter_mut().flat_map(|chunk| chunk.writes.drain(..)) {
-            let offset = cell * CELL_BYTES;
-            let is_adjacent = end.replace(offset + data.len() as u64) == Some(offset);
+        for (first, data) in pack.chunks.iter_mut().flat_map(|chunk| chunk.writes.drain(..)) {
             self.counters.pack_written_bytes += data.len() as u64;
-            match self.background.writes.back_mut() {
-                Some((_, bufs)) if is_adjacent => bufs.push(data),
-                _ => self.background.writes.push_back((offset, vec![data])),
+            for (cell, content) in (first..).zip(data.chunks(CELL_BYTES as usize)) {
+                self.background.writes.push((cell, data.slice_ref(content)));
             }
         }
         Phase::Writing
