@@ -158,7 +158,9 @@ impl Context {
     /// have shrunk, by a cluster recovery.
     pub(super) fn changed_placement(&self) -> Option<(Placement, u32)> {
         let lineage = self.pgs.placement(0).lineage;
-        let is_resized = !self.grant.is_granted() && self.changed_pg_counts().next().is_some();
+        let has_new_level = self.layers.chain().ancestors.len() >= self.pgs.levels();
+        let is_resized = !self.grant.is_granted()
+            && (has_new_level || self.changed_pg_counts().next().is_some());
         self.layers
             .chain()
             .placement

@@ -237,6 +237,10 @@ impl PgTable {
         &self.placements[usize::from(level)]
     }
 
+    pub(super) fn levels(&self) -> usize {
+        self.placements.len()
+    }
+
     pub(super) fn own_scheme(&self) -> &'static dyn Scheme {
         self.own_scheme
     }
