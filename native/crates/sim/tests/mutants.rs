@@ -5,8 +5,8 @@
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, Outcome, run,
-    run_without_verification,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
+    Outcome, run, run_without_verification,
 };
 
 /// Each mutant with a seed that detects it.
@@ -109,6 +109,9 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::ChildWithoutWatermark, FIRST_SPLIT_SEED + 1),
     (Mutant::OldMappingAccepted, FIRST_SPLIT_SEED + 9),
     (Mutant::SplitWithoutDrain, FIRST_SPLIT_SEED + 77),
+    // These need encrypted volumes.
+    (Mutant::PatchOnCiphertext, FIRST_KEY_SEED),
+    (Mutant::AncestorKeyIgnored, FIRST_KEY_SEED + 3),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -184,6 +187,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::BlockGivenUpWhileDegraded,
     Mutant::SplitNotAdopted,
     Mutant::SnapshotWithoutReservation,
+    Mutant::ZeroBlockDecrypted,
+    Mutant::OldKeyDroppedEarly,
 ];
 
 #[test]

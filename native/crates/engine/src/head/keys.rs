@@ -175,3 +175,41 @@ fn data_blocks(first: u64, blocks: &mut [BlockState]) -> impl Iterator<Item = (u
         _ => None,
     })
 }
+
+#[cfg(all(test, feature = "mutants"))]
+mod tests {
+    use shoal_types::LayerId;
+    use shoal_types::cipher::BlockCipher;
+
+    use super::*;
+    use crate::mutants::{Mutant, enable};
+
+    struct Inverter;
+
+    impl BlockCipher for Inverter {
+        fn id(&self) -> KeyId {
+            [1; 8]
+        }
+
+        fn encrypt(&self, _: u64, blocks: &mut [u8]) {
+            blocks.iter_mut().for_each(|byte| *byte = !*byte);
+        }
+
+        fn decrypt(&self, first_block: u64, blocks: &mut [u8]) {
+            self.encrypt(first_block, blocks);
+        }
+    }
+
+    #[test]
+    fn a_hole_that_was_rebuilt_as_zeros_is_not_decrypted() {
+        let mut keys = Keys::default();
+        keys.add(vec![Cipher(std::sync::Arc::new(Inverter))]);
+        let chain = Chain { key: LayerKey::Encrypted(Inverter.id()), ..Chain::flat(LayerId(1)) };
+        let patched = |old| keys.patch(0, &old, &Patch::Zeros { at: 0, len: 512 }, &chain);
+        let rebuilt = BlockState::Data { data: vec![0; BLOCK_BYTES].into(), crc: 0 };
+        assert_eq!(patched(rebuilt.clone()), patched(BlockState::Absent));
+        enable(Some(Mutant::ZeroBlockDecrypted));
+        assert_ne!(patched(rebuilt), patched(BlockState::Absent));
+        enable(None);
+    }
+}

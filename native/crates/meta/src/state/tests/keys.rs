@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use shoal_engine::head::LayerKey;
+use shoal_engine::mutants::Mutant;
 use shoal_types::{LayerId, PeerId, VolumeId};
 
-use super::review::recover_with_layers;
+use super::review::{needs_rule, recover_with_layers};
 use super::snapshots::{record, report, serve};
 use crate::hex::{Hex, KeyId};
 use crate::local::{KeyStep, chain_of, key_steps, unwrap_path};
@@ -86,10 +87,18 @@ fn a_rotation_rewraps_only_when_every_running_peer_has_the_new_key() {
     assert_eq!(steps(&cluster, 1, &both), [KeyStep::Rewrap(SECOND, vec![wrapped(DATA, FIRST)])]);
     assert_eq!(steps(&cluster, 2, &both), []);
     cluster.refused(Command::RewrapKeys { keys: vec![wrapped(DATA, FIRST)] });
-    cluster.ok(Command::RewrapKeys { keys: vec![] });
-    assert_eq!(cluster.state.keys().retired, [], "the old key still wraps one");
     cluster.ok(Command::RewrapKeys { keys: vec![wrapped(DATA, SECOND)] });
     assert_eq!(steps(&cluster, 2, &both), [KeyStep::Delete(FIRST)]);
     cluster.refused(rekey(FIRST));
     cluster.refused(Command::SetClusterKey { id: FIRST, expected: Some(SECOND), previous: vec![] });
+}
+
+#[test]
+fn a_cluster_key_stays_while_it_wraps_a_key() {
+    assert!(needs_rule(Mutant::OldKeyDroppedEarly, || {
+        let (mut cluster, previous) = (encrypting(), vec![wrapped(FIRST, SECOND)]);
+        cluster.ok(Command::SetClusterKey { id: SECOND, expected: Some(FIRST), previous });
+        cluster.ok(Command::RewrapKeys { keys: vec![] });
+        cluster.state.keys().retired.is_empty()
+    }));
 }
