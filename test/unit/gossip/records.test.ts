@@ -90,7 +90,7 @@ records('strings are truncated at a character boundary, and lists at their limit
   const disks = Array.from({ length: 400 }, () => disk)
   assert.equal(
     decodedCounts(digestOf(1, { disks, scrubs })),
-    [256, 10],
+    [256, 3],
     'only as many scrubs as fit',
   )
   const open = disks.map(one => ({ ...one, state: 'open' }))
