@@ -75,10 +75,12 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
   return untilServed(cluster, request.volume)
 }
 
-/** A renamed volume keeps the name of its target, so the plain name may be taken. */
+/**
+ * An initiator reconnects to a deleted target indefinitely, and then resumes its writes. The ID keeps
+ * those away from another volume that has taken the name.
+ */
 function defaultName(state: ClusterState, volume: { id: number; name: string }): string {
-  const name = `${namePrefix}:${state.name}:${volume.name}`.replaceAll('_', '-')
-  return state.iscsi.targets.some(one => one.name === name) ? `${name}:${volume.id}` : name
+  return `${namePrefix}:${state.name}:${volume.name}:${volume.id}`.replaceAll('_', '-')
 }
 
 function requireSame(
