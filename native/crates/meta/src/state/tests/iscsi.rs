@@ -130,6 +130,20 @@ fn a_recovery_disables_all_targets() {
 }
 
 #[test]
+fn a_volume_is_not_rolled_back_while_its_gateways_may_return() {
+    let mut cluster = exported();
+    take_head(&mut cluster);
+    let snapshot = cluster.begin_snapshot(&[VOLUME], "a");
+    super::snapshots::report(&mut cluster, VOLUME, LayerReport::Cut { group: snapshot });
+    cluster.ok(update(&[3], &[1, 2], &[], None));
+    let rollback = Command::RollbackVolume { volume: VOLUME, snapshot };
+    let refusal = Rejection::Invalid { what: Kind::Volume, fault: Fault::IscsiTarget };
+    assert_eq!(cluster.refused(rollback.clone()), refusal);
+    cluster.ok(update(&[], &[], &[], Some(false)));
+    cluster.ok(rollback);
+}
+
+#[test]
 fn invalid_and_duplicate_names_and_addresses_are_rejected() {
     let mut cluster = exported();
     for address in ["10.0.0.2:3260", "0.0.0.0:3260", "10.0.0.9", "10.0.0.9:0", "name:3260"] {

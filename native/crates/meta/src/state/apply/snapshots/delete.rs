@@ -169,6 +169,10 @@ impl ClusterState {
             let (peer, generation) = (attachment.peer, attachment.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }
+        // Gateways that were fenced attach again by themselves, and their hosts then continue.
+        if self.iscsi.target(id).is_some_and(|target| target.is_enabled) {
+            self.check_not_a_target(id)?;
+        }
         check_room_for_layer(volume)?;
         self.abort_snapshots_of(id);
         self.replace_top_layer(id, layer);
