@@ -14,14 +14,19 @@ use crate::{Response, Sense, Status};
 /// The session and the tag of a task.
 pub(super) type TaskId = (u64, u32);
 
-/// The gateway's own task, which releases an abandoned RESERVE(6).
-pub(super) const RELEASE: TaskId = (0, 0);
+/// Stands for the session of the tasks that no initiator has started.
+const OWN: u64 = 0;
+/// The gateway's task that releases an abandoned RESERVE(6).
+pub(super) const RELEASE: TaskId = (OWN, 0);
+/// The gateway's task for the operator's clearing of the record.
+const CLEAR: TaskId = (OWN, 1);
 
 #[derive(Debug)]
 pub(super) enum Job {
     Command(Command),
     Reset,
     Release,
+    Clear { generation: u32 },
 }
 
 #[derive(Debug)]
@@ -62,8 +67,19 @@ pub(super) struct Task {
 }
 
 impl Gateway {
+    /// Removes all reservations and registrations under the lock of the volume (rule G11), unless the
+    /// PRgeneration differs from `generation`. Clearing raises it, so any number of gateways may be
+    /// asked any number of times. The result shows only in the record.
+    pub fn clear(&mut self, now_us: u64, generation: u32) {
+        self.now_us = now_us;
+        match self.tasks.get_mut(&CLEAR) {
+            Some(task) => task.job = Job::Clear { generation },
+            None => self.start(CLEAR, Job::Clear { generation }),
+        }
+    }
+
     pub(super) fn start(&mut self, id: TaskId, job: Job) {
-        if id != RELEASE && self.sessions.get(&id.0).is_none_or(|session| session.has_logged_out) {
+        if id.0 != OWN && self.sessions.get(&id.0).is_none_or(|session| session.has_logged_out) {
             return;
         }
         if self.tasks.contains_key(&id) {
@@ -123,7 +139,10 @@ impl Gateway {
                 next.holder = None;
                 return Some(commit(next));
             }
-            Job::Release => return Some(Step::Finish(Response::good(0))),
+            Job::Clear { generation } if *generation == record.generation => {
+                return Some(commit(record.cleared()));
+            }
+            Job::Release | Job::Clear { .. } => return Some(Step::Finish(Response::good(0))),
         };
         let session = self.sessions.get_mut(&id.0).expect("a session outlives its tasks");
         let context = Context {
@@ -217,7 +236,7 @@ impl Gateway {
             (Verdict::Done(Err(error)), _) if is_unknown(error) => {
                 // No record can be committed any more, so the gateway's own task just stays.
                 task.stage = Stage::Sent { op_id, guard, kind, then: Then::Continue };
-                if id != RELEASE {
+                if id.0 != OWN {
                     self.evict(id.0, SessionEnd::Detached);
                 }
             }
@@ -260,7 +279,7 @@ impl Gateway {
         let action = match self.tasks[&id].job {
             Job::Command(_) => Some(Action::Respond { session, tag, response }),
             Job::Reset => Some(Action::Managed { session, tag, is_done }),
-            Job::Release => None,
+            Job::Release | Job::Clear { .. } => None,
         };
         self.remove_task(id);
         self.actions.extend(action);
@@ -290,4 +309,62 @@ fn is_unknown(error: ClientError) -> bool {
 
 fn miscompare(offset: u32) -> Response {
     Sense { information: Some(offset), ..Sense::MISCOMPARE }.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_engine::shared::ForwarderId;
+
+    use super::*;
+    use crate::{Unit, UnitRecord, UnitView};
+
+    fn view(revision: u64, record: UnitRecord) -> UnitView {
+        let forwarder = ForwarderId { generation: 1, epoch: 1 };
+        let unit = Unit {
+            designator: [0; 16],
+            target_name: String::new(),
+            size_bytes: 4096,
+            block_bytes: 512,
+            tag: 1,
+            tags: vec![1],
+            optimized: None,
+        };
+        UnitView {
+            unit,
+            revision,
+            record,
+            forwarder,
+            forwarders: vec![forwarder],
+            has_leader: true,
+        }
+    }
+
+    /// Returns the ID and the guard of the change that the gateway has sent, if any.
+    fn sent_change(gateway: &mut Gateway) -> Option<(u64, u64)> {
+        match gateway.next_action()? {
+            Action::Forward(GatewayRequest::Submit {
+                op_id,
+                guard,
+                op: GuardedOp::Change(_),
+                ..
+            }) => Some((op_id, guard)),
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+
+    #[test]
+    fn clearing_is_a_guarded_change_that_ends_with_its_generation() {
+        let mut gateway = Gateway::new(view(5, UnitRecord::default()));
+        gateway.clear(0, 0);
+        gateway.clear(0, 0);
+        assert_eq!([sent_change(&mut gateway), sent_change(&mut gateway)], [Some((1, 5)), None]);
+        gateway.on_verdict(0, 1, Verdict::Behind);
+        gateway.set_view(0, view(6, UnitRecord::default()));
+        assert_eq!(sent_change(&mut gateway), Some((2, 6)));
+        // Another gateway was faster.
+        gateway.on_verdict(0, 2, Verdict::Behind);
+        gateway.set_view(0, view(7, UnitRecord::default().cleared()));
+        gateway.clear(0, 0);
+        assert!(sent_change(&mut gateway).is_none() && gateway.tasks.is_empty());
+    }
 }

@@ -75,6 +75,16 @@ pub fn check_sessions() -> FrontMessage {
     FrontMessage::new(IscsiFront::check_sessions)
 }
 
+/// Returns the message that clears the reservations of a port, if they have this PRgeneration.
+pub fn clear_reservations(port: PortKey, generation: u32) -> FrontMessage {
+    FrontMessage::new(move |front: &mut IscsiFront, io| {
+        if let Some(gateway) = front.units.gateway(port) {
+            gateway.clear(io.now_us, generation);
+            front.execute(port, io);
+        }
+    })
+}
+
 /// Returns the message that creates or updates the gateway of a port.
 pub fn set_view(port: PortKey, view: UnitView) -> FrontMessage {
     FrontMessage::new(move |front: &mut IscsiFront, io| {
