@@ -25,7 +25,7 @@ use crate::export::{Export, Exports, NoExports};
 use crate::in_flight::{InFlight, InFlightTable};
 use crate::input::Input;
 use crate::limits::{Limits, OPTION_BYTES_MAX, OPTION_SKIP_BYTES_MAX, OPTIONS_MAX};
-use crate::negotiation::{Negotiation, Next};
+use crate::negotiation::{Negotiation, Next, Tls};
 use crate::option::OptionHeader;
 use crate::outbox::Outbox;
 use crate::request::{Event, Header, Request};
@@ -56,7 +56,7 @@ pub struct Connection {
 }
 
 enum Phase {
-    ClientFlags,
+    ClientFlags(Tls),
     Options(Negotiation),
     Transmission(Negotiated),
 }
@@ -72,7 +72,45 @@ impl Connection {
     /// Creates a connection that negotiates one of `exports`, and queues the server's greeting.
     /// Write payloads are allocated from `pool`.
     pub fn new(exports: Arc<dyn Exports + Send + Sync>, limits: Limits, pool: BufferPool) -> Self {
-        let mut connection = Self::in_phase(Phase::ClientFlags, exports, limits, pool);
+        Self::greeting(Tls::Unavailable, exports, limits, pool)
+    }
+
+    /// Creates a connection whose client must start TLS first. The owner performs the handshake
+    /// while [`Connection::is_starting_tls`], and then calls [`Connection::continue_in_tls`].
+    pub fn requiring_tls(limits: Limits, pool: BufferPool) -> Self {
+        Self::greeting(Tls::Required, Arc::new(NoExports), limits, pool)
+    }
+
+    /// Returns whether the client's next bytes are a TLS handshake. The queued output is plaintext.
+    pub fn is_starting_tls(&self) -> bool {
+        matches!(&self.phase, Phase::Options(negotiation) if negotiation.tls == Tls::Starting)
+    }
+
+    /// Resumes the negotiation with the `exports` of the authenticated client.
+    ///
+    /// # Panics
+    /// Unless [`Connection::is_starting_tls`].
+    pub fn continue_in_tls(&mut self, exports: Arc<dyn Exports + Send + Sync>) {
+        let Phase::Options(negotiation) = &mut self.phase else { panic!("not negotiating") };
+        assert_eq!(std::mem::replace(&mut negotiation.tls, Tls::Established), Tls::Starting);
+        self.exports = exports;
+    }
+
+    /// Returns the export that the client has selected.
+    pub fn export(&self) -> Option<&Export> {
+        match &self.phase {
+            Phase::Transmission(negotiated) => Some(&negotiated.export),
+            Phase::ClientFlags(_) | Phase::Options(_) => None,
+        }
+    }
+
+    fn greeting(
+        tls: Tls,
+        exports: Arc<dyn Exports + Send + Sync>,
+        limits: Limits,
+        pool: BufferPool,
+    ) -> Self {
+        let mut connection = Self::in_phase(Phase::ClientFlags(tls), exports, limits, pool);
         // u64 "NBDMAGIC", u64 "IHAVEOPT", u16 handshake flags
         connection.out.put(18, |buf| {
             buf.put_u64(NBDMAGIC);
@@ -130,8 +168,12 @@ impl Connection {
     /// The memory stays in place until [`Connection::received`], whatever else is called, so its
     /// address can be submitted to a ring. The connection must outlive that operation.
     pub fn recv_targets(&mut self) -> Option<[&mut [MaybeUninit<u8>]; 2]> {
-        let open = !self.paused && self.closing.is_none();
-        open.then(|| self.input.targets())
+        self.accepts_input().then(|| self.input.targets())
+    }
+
+    /// Returns whether [`Connection::recv_targets`] has buffers.
+    pub fn accepts_input(&self) -> bool {
+        !self.paused && self.closing.is_none() && !self.is_starting_tls()
     }
 
     /// Returns the first non-empty buffer of [`Connection::recv_targets`].
@@ -237,7 +279,7 @@ impl Connection {
 
     /// Returns whether the negotiation is incomplete. The owner should apply a timeout to it.
     pub fn is_negotiating(&self) -> bool {
-        matches!(self.phase, Phase::ClientFlags | Phase::Options(_))
+        self.export().is_none()
     }
 
     /// Returns the number of accepted requests that have no reply yet.
@@ -291,21 +333,25 @@ impl Connection {
 
     fn step(&mut self) -> Result<Step, Violation> {
         match &self.phase {
-            Phase::ClientFlags => self.parse_client_flags(),
+            Phase::ClientFlags(tls) => self.parse_client_flags(*tls),
+            Phase::Options(_) if self.is_starting_tls() => match self.input.staged() {
+                [] => Ok(Step::NeedBytes),
+                _ => Err(Violation::PlaintextAfterStartTls),
+            },
             Phase::Options(_) => self.parse_option(),
             Phase::Transmission(_) if self.incoming.is_some() => Ok(self.finish_payload()),
             Phase::Transmission(_) => self.parse_request(),
         }
     }
 
-    fn parse_client_flags(&mut self) -> Result<Step, Violation> {
+    fn parse_client_flags(&mut self, tls: Tls) -> Result<Step, Violation> {
         let Some(raw) = self.input.staged().first_chunk::<4>() else { return Ok(Step::NeedBytes) };
         let flags = u32::from_be_bytes(*raw);
         if flags & !(FLAG_C_FIXED_NEWSTYLE | FLAG_C_NO_ZEROES) != 0 {
             return Err(Violation::UnknownClientFlags(flags));
         }
         self.input.consume(4);
-        self.phase = Phase::Options(Negotiation::new(flags));
+        self.phase = Phase::Options(Negotiation::new(flags, tls));
         Ok(Step::Again)
     }
 

@@ -73,6 +73,9 @@ pub enum Violation {
     /// The export named by EXPORT_NAME is unavailable.
     #[error("export refused")]
     ExportRefused,
+    /// Plaintext follows STARTTLS. It must not be mistaken for a part of the encrypted stream.
+    #[error("plaintext after STARTTLS")]
+    PlaintextAfterStartTls,
     /// A request does not start with the request magic.
     #[error("invalid request magic {0:#x}")]
     BadRequestMagic(u32),

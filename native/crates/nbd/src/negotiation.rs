@@ -16,11 +16,24 @@ use crate::outbox::Outbox;
 #[derive(Default)]
 pub struct Negotiation {
     no_zeroes: bool,
+    pub tls: Tls,
     structured: bool,
     /// The canonical name of the export for which contexts are selected, and those contexts.
     selected: Option<(String, Vec<MetaContext>)>,
     /// The number of options received so far.
     pub options: u32,
+}
+
+/// The use of TLS on a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Tls {
+    #[default]
+    Unavailable,
+    /// The client must send STARTTLS before any other option.
+    Required,
+    /// STARTTLS was acknowledged, and the owner performs the handshake.
+    Starting,
+    Established,
 }
 
 /// What the connection does after an option.
@@ -33,8 +46,8 @@ pub enum Next {
 }
 
 impl Negotiation {
-    pub fn new(client_flags: u32) -> Self {
-        Self { no_zeroes: client_flags & FLAG_C_NO_ZEROES != 0, ..Self::default() }
+    pub fn new(client_flags: u32, tls: Tls) -> Self {
+        Self { no_zeroes: client_flags & FLAG_C_NO_ZEROES != 0, tls, ..Self::default() }
     }
 
     /// Handles one option and queues its replies.
@@ -45,6 +58,9 @@ impl Negotiation {
         exports: &dyn Exports,
         out: &mut Outbox,
     ) -> Next {
+        if self.tls == Tls::Required && option != opt::ABORT {
+            return self.handle_before_tls(option, data, out);
+        }
         match option {
             opt::EXPORT_NAME => return self.export_name(data, exports, out),
             opt::ABORT => {
@@ -57,8 +73,24 @@ impl Negotiation {
             opt::LIST_META_CONTEXT | opt::SET_META_CONTEXT => {
                 self.meta_context(option, data, exports, out);
             }
+            opt::STARTTLS if self.tls == Tls::Established => {
+                refuse(out, option, rep::ERR_INVALID, "TLS is already in use");
+            }
             opt::STARTTLS => refuse(out, option, rep::ERR_POLICY, "no TLS on this socket"),
             _ => refuse(out, option, rep::ERR_UNSUP, "option not supported"),
+        }
+        Next::Option
+    }
+
+    fn handle_before_tls(&mut self, option: u32, data: &[u8], out: &mut Outbox) -> Next {
+        match option {
+            opt::EXPORT_NAME => return Next::Close(Violation::ExportRefused),
+            opt::STARTTLS if data.is_empty() => {
+                ack(out, option);
+                self.tls = Tls::Starting;
+            }
+            opt::STARTTLS => refuse_bad(out, option, BadOption::Invalid),
+            _ => refuse(out, option, rep::ERR_TLS_REQD, "this server requires TLS"),
         }
         Next::Option
     }

@@ -181,7 +181,7 @@ impl Connection {
     fn structured(&self) -> bool {
         match &self.phase {
             Phase::Transmission(negotiated) => negotiated.structured,
-            Phase::ClientFlags | Phase::Options(_) => false,
+            Phase::ClientFlags(_) | Phase::Options(_) => false,
         }
     }
 }
@@ -190,7 +190,7 @@ impl Phase {
     fn contexts(&self) -> &[MetaContext] {
         match self {
             Self::Transmission(negotiated) => &negotiated.contexts,
-            Self::ClientFlags | Self::Options(_) => &[],
+            Self::ClientFlags(_) | Self::Options(_) => &[],
         }
     }
 }

@@ -228,3 +228,35 @@ fn a_shut_down_server_refuses_options() {
     assert_eq!(kinds(&sent(&mut connection)), [rep::ERR_SHUTDOWN]);
     assert_eq!(connection.finished(), Some(CloseReason::Shutdown));
 }
+
+fn requiring_tls() -> Connection {
+    let mut connection = Connection::requiring_tls(Limits::default(), BufferPool::new(0));
+    sent(&mut connection);
+    connection.feed(&3u32.to_be_bytes());
+    connection
+}
+
+#[test]
+fn only_starttls_is_served_before_tls_and_only_once() {
+    let mut connection = requiring_tls();
+    let reply_to = |connection: &mut Connection, number| {
+        connection.feed(&option(number, &[]));
+        option_replies(&sent(connection))[0].1
+    };
+    for number in [opt::LIST, opt::GO, opt::STRUCTURED_REPLY] {
+        assert_eq!(reply_to(&mut connection, number), rep::ERR_TLS_REQD);
+    }
+    assert_eq!(reply_to(&mut connection, opt::STARTTLS), rep::ACK);
+    assert!(connection.is_starting_tls() && !connection.accepts_input());
+    connection.continue_in_tls(Arc::new(NoExports));
+    assert_eq!(reply_to(&mut connection, opt::STARTTLS), rep::ERR_INVALID);
+    assert_eq!(reply_to(&mut connection, opt::LIST), rep::ACK);
+}
+
+#[test]
+fn an_option_that_is_injected_after_starttls_closes() {
+    let mut connection = requiring_tls();
+    connection.feed(&[option(opt::STARTTLS, &[]), option(opt::LIST, &[])].concat());
+    let reason = CloseReason::Violation(Violation::PlaintextAfterStartTls);
+    assert_eq!(connection.finished(), Some(reason));
+}
