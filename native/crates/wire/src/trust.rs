@@ -2,6 +2,7 @@
 //! the topology map, and the TLS configuration and verifiers that enforce it.
 
 mod config;
+pub mod hosts;
 mod member_keys;
 mod verifier;
 
