@@ -4,6 +4,7 @@ import { type ClientValues, ShoalCommand } from '../cli/base-command.ts'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { runMachineChecks } from '../doctor/doctor.ts'
+import { runIscsiHostChecks } from '../doctor/iscsi-host.ts'
 
 type Checks = Reply<'doctor.show'>['checks']
 
@@ -23,6 +24,10 @@ export default class Doctor extends ShoalCommand {
       default: '/var/lib/shoal',
       env: 'SHOAL_DIR',
     }),
+    'iscsi-host': Flags.boolean({
+      description:
+        'instead check whether this machine is ready to use iSCSI exports with multipath',
+    }),
     'exit-code': Flags.boolean({
       char: 'x',
       description: 'exit with status 10 if there is a warning or an error',
@@ -31,7 +36,7 @@ export default class Doctor extends ShoalCommand {
 
   async run(): Promise<void> {
     const { flags } = await this.parse(Doctor)
-    const checks = await this.#checks(flags)
+    const checks = flags['iscsi-host'] ? runIscsiHostChecks() : await this.#checks(flags)
     this.print(flags.json, { checks }, () => formatChecks(checks, flags.all))
     const hasProblem = checks.some(check => check.result === 'warn' || check.result === 'error')
     if (flags['exit-code'] && hasProblem) process.exitCode = exitCode.degraded
