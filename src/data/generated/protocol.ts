@@ -31,6 +31,7 @@ import type {
   ExportRecord,
   FaultsRecord,
   HeadEpoch,
+  HostAccess,
   HostChap,
   Iscsi,
   LayerId,
@@ -208,6 +209,8 @@ export type CreateExportParams = {
    * it. Such a socket serves only this export.
    */
   socket: string | null
+  /** If set, the export is served over TCP with TLS instead. */
+  tls?: TlsExportParams
   /** Whether to fence the attachment of another peer whose lease is still valid. */
   takeover: boolean
   /** The settings that volume drivers use. */
@@ -371,11 +374,17 @@ export type DataMethods = {
   'key.generate': { params: Empty; result: WrappedKey }
   /** Encrypts the CHAP secrets of a host for every peer that has reported an iSCSI portal. */
   'iscsi.seal': { params: SealParams; result: HostChap }
-  /** Returns the sessions of an iSCSI target, from all gateways that reply within a second. */
+  /**
+   * Returns the sessions of a volume's iSCSI target or NBD exports with TLS, from all of their peers
+   * that reply within a second.
+   */
   'iscsi.status': { params: TargetParams; result: TargetStatus }
   /** Returns the SCSI reservations of an iSCSI target, as this peer has applied them. */
   'iscsi.reservations': { params: TargetParams; result: Reservations }
-  /** Removes all SCSI reservations and registrations of an iSCSI target. */
+  /**
+   * Starts the removal of all SCSI reservations and registrations of an iSCSI target. The caller
+   * repeats it until the PRgeneration has changed.
+   */
   'iscsi.clear': { params: TargetParams; result: Empty }
   /** Lists the devices and exports of this peer. A volume that is both appears twice. */
   'device.list': { params: Empty; result: Array<ServedDevice> }
@@ -1590,6 +1599,14 @@ export type TimeReport = {
    * from the cluster time.
    */
   skewed: Array<SkewedClock>
+}
+
+/** Where and to which hosts an export is served with TLS. */
+export type TlsExportParams = {
+  /** An IP address of this peer, and a port. */
+  address: string
+  /** The hosts that may select the export. */
+  access: Array<HostAccess>
 }
 
 /** The reply to a client that already has the current state. */

@@ -568,11 +568,21 @@ export type EventRecord = {
 }
 
 /** The protocol and address of an export. */
-export type ExportEndpoint = {
-  type: 'nbd_unix'
-  /** The path of the socket. */
-  path: string
-}
+export type ExportEndpoint =
+  | {
+      type: 'nbd_unix'
+      /** The path of the socket. */
+      path: string
+    }
+  | {
+      type: 'nbd_tls'
+      /** An IP address of the peer, and a port. */
+      address: string
+      /** The hosts that may select the export. */
+      access: Array<HostAccess>
+      /** Why the peer has last failed to listen, unless it has succeeded since. */
+      error: string | null
+    }
 
 /** The owner of an export. */
 export type ExportOwner =

@@ -123,11 +123,13 @@ methods! {
     "key.generate" => GenerateKey(Empty) -> WrappedKey;
     /// Encrypts the CHAP secrets of a host for every peer that has reported an iSCSI portal.
     "iscsi.seal" => SealSecrets(SealParams) -> HostChap;
-    /// Returns the sessions of an iSCSI target, from all gateways that reply within a second.
+    /// Returns the sessions of a volume's iSCSI target or NBD exports with TLS, from all of their peers
+    /// that reply within a second.
     "iscsi.status" => GetTargetStatus(TargetParams) -> TargetStatus;
     /// Returns the SCSI reservations of an iSCSI target, as this peer has applied them.
     "iscsi.reservations" => GetReservations(TargetParams) -> Reservations;
-    /// Removes all SCSI reservations and registrations of an iSCSI target.
+    /// Starts the removal of all SCSI reservations and registrations of an iSCSI target. The caller
+    /// repeats it until the PRgeneration has changed.
     "iscsi.clear" => ClearReservations(TargetParams) -> Empty;
     /// Lists the devices and exports of this peer. A volume that is both appears twice.
     "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;

@@ -302,12 +302,26 @@ pub struct CreateExportParams {
     /// If set, it must be the path of this peer's NBD socket, or one in the directory `nbd.d` beside
     /// it. Such a socket serves only this export.
     pub socket: Option<String>,
+    /// If set, the export is served over TCP with TLS instead.
+    #[serde(default)]
+    #[ts(optional)]
+    pub tls: Option<TlsExportParams>,
     /// Whether to fence the attachment of another peer whose lease is still valid.
     pub takeover: bool,
     /// The settings that volume drivers use.
     #[serde(default)]
     #[ts(as = "Option<AttachOptions>", optional)]
     pub options: AttachOptions,
+}
+
+/// Where and to which hosts an export is served with TLS.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct TlsExportParams {
+    /// An IP address of this peer, and a port.
+    pub address: String,
+    /// The hosts that may select the export.
+    pub access: Vec<shoal_meta::state::HostAccess>,
 }
 
 /// The protocol of a new export.

@@ -406,6 +406,13 @@ fn populated_cluster() -> Cluster {
 }
 
 #[test]
+fn endpoint_with_tls() {
+    let access = vec![HostAccess { host: "h".into(), read_only: true }];
+    let (address, error) = ("10.0.0.1:10809".into(), Some("e".into()));
+    check("meta-endpoint-tls.bin", &encode(&Endpoint::NbdTls { address, access, error }));
+}
+
+#[test]
 fn state_snapshot() {
     let cluster = populated_cluster();
     let bytes = cluster.state.encode();

@@ -28,5 +28,5 @@ pub use listener::{AcceptHandler, Listener};
 pub use local_store::{
     DirectRead, DiskRead, LocalReply, LocalRequest, LocalStore, StorePort, read_reply,
 };
-pub use socket_options::set_options;
+pub use socket_options::{set_client_options, set_options};
 pub use trust_root::{Membership, TrustRoot};

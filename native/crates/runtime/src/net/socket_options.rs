@@ -27,6 +27,17 @@ pub fn set_options(socket: &TcpStream) -> io::Result<()> {
     tcp(libc::TCP_USER_TIMEOUT, UNACKNOWLEDGED_MAX_MS)
 }
 
+/// Like [`set_options`], for a client that may not reconnect. It may stop reading for any time, and its
+/// idle connection survives an outage of a minute.
+///
+/// # Errors
+/// The error of `setsockopt`.
+pub fn set_client_options(socket: &TcpStream) -> io::Result<()> {
+    set_options(socket)?;
+    set(socket, libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT, 0)?;
+    set(socket, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, 60 / KEEPALIVE_INTERVAL_S)
+}
+
 /// Opens a connection on which neither side sends packets of more than `mtu` bytes. The segment size
 /// must be set before connecting, which the standard library does not allow. Blocks.
 ///

@@ -145,6 +145,7 @@ impl ClusterState {
         let volume = self.attachable(id, peer)?;
         endpoint.check()?;
         owner.check()?;
+        let endpoint = &self.settle_endpoint(id, peer, endpoint)?;
         if let Some(held) = volume.rival_of(peer) {
             let (peer, generation) = (held.peer, held.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });

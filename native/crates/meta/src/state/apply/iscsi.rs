@@ -10,8 +10,7 @@ use crate::state::limits::{GATEWAYS_MAX, HOSTS_MAX, ISCSI_TARGETS_MAX};
 use crate::state::records::iscsi::{check_iscsi_name, check_portal_address};
 use crate::state::{
     Applied, ClusterState, Command, Fault, Gateway, Host, HostAccess, Iscsi, IscsiTarget, Kind,
-    Outcome, Portal, PortalReport, Rejection, SealedSecrets, Severity, StoredUnit, UnitAuthor,
-    check_text,
+    Outcome, Portal, PortalReport, Rejection, SealedSecrets, StoredUnit, UnitAuthor, check_text,
 };
 
 impl ClusterState {
@@ -63,8 +62,8 @@ impl ClusterState {
     ) -> Outcome {
         check_text(Kind::Portal, report.error.as_deref().unwrap_or(""))?;
         let portal = self.iscsi.portals.iter_mut().find(|p| p.peer == peer && p.address == address);
-        portal.ok_or(Rejection::NotFound { what: Kind::Portal, id: peer.0 })?.report =
-            Some(report.clone());
+        let Some(portal) = portal else { return self.report_tls_listener(peer, address, report) };
+        portal.report = Some(report.clone());
         Ok(Applied::Done)
     }
 
@@ -127,6 +126,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn delete_host(&mut self, name: &str) -> Outcome {
+        self.check_no_tls_export_admits(name)?;
         let index = self.host_index(name)?;
         if let Some(target) = self.targets_of(name).next() {
             let (what, by) = (Kind::Host, Kind::Export);
@@ -180,11 +180,20 @@ impl ClusterState {
                 target.gateways.push(Gateway { peer, tag: target.last_tag });
             }
         }
+        self.grant_access(&mut target.access, grants)
+    }
+
+    /// Adds hosts to a list, or changes their permissions.
+    pub(super) fn grant_access(
+        &self,
+        access: &mut Vec<HostAccess>,
+        grants: &[HostAccess],
+    ) -> Result<(), Rejection> {
         for grant in grants {
             self.host_index(&grant.host)?;
-            match target.access.iter_mut().find(|known| known.host == grant.host) {
+            match access.iter_mut().find(|known| known.host == grant.host) {
                 Some(known) => known.read_only = grant.read_only,
-                None => target.access.push(grant.clone()),
+                None => access.push(grant.clone()),
             }
         }
         Ok(())
@@ -233,7 +242,9 @@ impl ClusterState {
         else {
             unreachable!("dispatched by variant");
         };
-        let index = self.target_index(*volume)?;
+        let Ok(index) = self.target_index(*volume) else {
+            return self.update_tls_exports(*volume, grant, revoke);
+        };
         let mut target = self.iscsi.targets[index].clone();
         target.gateways.retain(|gateway| !remove_peers.contains(&gateway.peer));
         target.access.retain(|access| !revoke.contains(&access.host));
@@ -272,7 +283,8 @@ impl ClusterState {
         Ok(Applied::Attached { generation: self.ensure_attachment(volume, peer).generation })
     }
 
-    /// A deposed head must not commit, because its lock excludes nothing any more (rule G11).
+    /// A deposed head must not commit, because its lock excludes nothing any more (rule G11). Only a
+    /// disabled target, which has no requests, can be changed without a lock.
     pub(in crate::state) fn commit_unit(
         &mut self,
         id: VolumeId,
@@ -280,7 +292,9 @@ impl ClusterState {
         author: Option<UnitAuthor>,
         record: &[u8],
     ) -> Outcome {
-        self.target_index(id)?;
+        if self.iscsi.targets[self.target_index(id)?].is_enabled && author.is_none() {
+            return Err(Rejection::Invalid { what: Kind::Export, fault: Fault::State });
+        }
         let volume = self.active(id)?;
         author.map_or(Ok(()), |author| check_head(volume, author.head_epoch))?;
         let current = self.unit(id).map_or(0, |unit| unit.revision);
@@ -289,11 +303,6 @@ impl ClusterState {
         }
         if record.len() > RECORD_BYTES_MAX {
             return Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Size });
-        }
-        if author.is_none() {
-            let message = format!("the SCSI reservations of {} were cleared", volume.name);
-            let subject = format!("volume {}", id.0);
-            self.push_event(Severity::Warn, "reservations_cleared", message, subject);
         }
         let unit = self.units.entry(id).or_default();
         let author = author.or(unit.author);

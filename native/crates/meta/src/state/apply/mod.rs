@@ -32,6 +32,7 @@ mod snapshots;
 mod splits;
 mod table;
 mod tasks;
+mod tls_exports;
 mod tokens;
 mod volumes;
 

@@ -6,7 +6,8 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::TransferId;
-use crate::state::{Fault, Kind, Rejection, check_name, check_text};
+use crate::state::records::iscsi::check_portal_address;
+use crate::state::{Fault, HostAccess, Kind, Rejection, check_name, check_text};
 
 /// An endpoint at which a peer serves a volume to clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -33,6 +34,15 @@ pub enum Endpoint {
     NbdUnix {
         /// The path of the socket.
         path: String,
+    },
+    /// The same protocol over TCP, with TLS. Several exports of a peer may share an address.
+    NbdTls {
+        /// An IP address of the peer, and a port.
+        address: String,
+        /// The hosts that may select the export.
+        access: Vec<HostAccess>,
+        /// Why the peer has last failed to listen, unless it has succeeded since.
+        error: Option<String>,
     },
 }
 
@@ -63,11 +73,24 @@ pub struct Undo {
 
 impl Endpoint {
     pub(in crate::state) fn check(&self) -> Result<(), Rejection> {
-        let Self::NbdUnix { path } = self;
-        if path.is_empty() {
-            return Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Text });
+        match self {
+            Self::NbdUnix { path } if path.is_empty() => {
+                Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Text })
+            }
+            Self::NbdUnix { path } => check_text(Kind::Export, path),
+            Self::NbdTls { address, error, .. } => {
+                check_text(Kind::Export, error.as_deref().unwrap_or(""))?;
+                check_portal_address(address)
+            }
         }
-        check_text(Kind::Export, path)
+    }
+
+    /// Returns the address and the hosts of an endpoint with TLS.
+    pub fn tls(&self) -> Option<(&str, &[HostAccess])> {
+        match self {
+            Self::NbdTls { address, access, .. } => Some((address, access)),
+            Self::NbdUnix { .. } => None,
+        }
     }
 }
 
@@ -81,6 +104,6 @@ impl ExportOwner {
 }
 
 codec_struct!(Export { id, volume, peer, endpoint, owner });
-codec_enum!(Endpoint: u8 { 1 => NbdUnix { path } });
+codec_enum!(Endpoint: u8 { 1 => NbdUnix { path }, 2 => NbdTls { address, access, error } });
 codec_enum!(ExportOwner: u8 { 1 => Operator, 2 => Transfer { id, undo } });
 codec_struct!(Undo { base, to });

@@ -181,6 +181,21 @@ impl IscsiTarget {
 }
 
 impl Host {
+    /// Returns the fingerprints of the certificates by which it authenticates itself over TLS.
+    pub fn certificates(&self) -> impl Iterator<Item = Hex<32>> {
+        self.initiators.iter().filter_map(|entry| Self::certificate(entry))
+    }
+
+    /// Returns the other entries of `initiators`, which a client only has to state.
+    pub fn initiator_names(&self) -> impl Iterator<Item = &String> {
+        self.initiators.iter().filter(|entry| Self::certificate(entry).is_none())
+    }
+
+    /// An entry of the form `sha256:HEX` is the fingerprint of a certificate.
+    fn certificate(entry: &str) -> Option<Hex<32>> {
+        Hex::parse(entry.strip_prefix("sha256:")?)
+    }
+
     pub(in crate::state) fn check(&self) -> Result<(), Rejection> {
         let invalid = |fault| Err(Rejection::Invalid { what: Kind::Host, fault });
         check_name(Kind::Host, &self.name)?;
@@ -191,7 +206,7 @@ impl Host {
         if !is_bounded {
             return invalid(Fault::Count);
         }
-        self.initiators.iter().try_for_each(|name| check_iscsi_name(Kind::Host, name))?;
+        self.initiator_names().try_for_each(|name| check_iscsi_name(Kind::Host, name))?;
         if self.networks.iter().any(|network| Network::parse(network).is_none()) {
             return invalid(Fault::Network);
         }

@@ -102,8 +102,11 @@ fn only_the_current_head_commits_and_only_on_the_current_revision() {
     assert!(matches!(cluster.refused(commit(0, old)), Rejection::Stale { what: Kind::Head, .. }));
     cluster.ok(commit(0, new));
     assert!(matches!(cluster.refused(commit(0, new)), Rejection::Stale { what: Kind::Export, .. }));
-    // A resent change is still recognized after the operator has cleared the record.
-    cluster.ok(Command::CommitUnit { volume: VOLUME, expected: 1, author: None, record: vec![] });
+    let unlocked =
+        Command::CommitUnit { volume: VOLUME, expected: 1, author: None, record: vec![] };
+    cluster.refused(unlocked.clone());
+    cluster.ok(update(&[], &[], &[], Some(false)));
+    cluster.ok(unlocked);
     let version = cluster.state.unit(VOLUME).unwrap().version();
     assert_eq!((version.revision, version.author.map(|(_, number)| number)), (2, Some(7)));
     assert_eq!(
@@ -124,12 +127,6 @@ fn a_revocation_outdates_the_guards_of_all_gateways() {
 }
 
 #[test]
-fn a_recovery_disables_all_targets() {
-    let state = exported().state.recover_from(PeerId(1), key(9), 0);
-    assert!(!state.iscsi().target(VOLUME).unwrap().is_enabled);
-}
-
-#[test]
 fn a_volume_is_not_rolled_back_while_its_gateways_may_return() {
     let mut cluster = exported();
     take_head(&mut cluster);
@@ -141,6 +138,12 @@ fn a_volume_is_not_rolled_back_while_its_gateways_may_return() {
     assert_eq!(cluster.refused(rollback.clone()), refusal);
     cluster.ok(update(&[], &[], &[], Some(false)));
     cluster.ok(rollback);
+}
+
+#[test]
+fn a_recovery_disables_all_targets() {
+    let state = exported().state.recover_from(PeerId(1), key(9), 0);
+    assert!(!state.iscsi().target(VOLUME).unwrap().is_enabled);
 }
 
 #[test]
@@ -163,4 +166,29 @@ fn a_network_contains_the_addresses_with_its_prefix() {
     assert!(contains("10.0.0.1/32", "::ffff:10.0.0.1") && !contains("0.0.0.0/0", "fd00::1"));
     assert!(contains("::/0", "fd00::1") && !contains("fd00::/64", "fd00:0:0:1::"));
     assert_eq!(["10.0.0.0", "10.0.0.0/33", "x/8"].map(Network::parse), [None; 3]);
+}
+
+#[test]
+fn an_export_with_tls_needs_known_hosts_and_keeps_them_from_being_deleted() {
+    let mut cluster = exported();
+    cluster.ok(Command::DeleteTarget { volume: VOLUME });
+    let create = |address: &str, host: &str| {
+        let access = vec![HostAccess { host: host.into(), read_only: false }];
+        let endpoint = Endpoint::NbdTls { address: address.into(), access, error: None };
+        let owner = ExportOwner::Operator;
+        Command::CreateExport { volume: VOLUME, peer: PeerId(1), endpoint, owner }
+    };
+    for (address, host) in [("10.0.0.1:1", "b"), ("0.0.0.0:1", "a"), ("10.0.0.1:3260", "a")] {
+        cluster.refused(create(address, host));
+    }
+    let created = cluster.ok(create("10.0.0.1:1", "a"));
+    let report = PortalReport { sealing_key: Hex([0; 32]), error: Some("in use".into()) };
+    cluster.ok(Command::ReportPortal { peer: PeerId(1), address: "10.0.0.1:1".into(), report });
+    assert_eq!(cluster.ok(create("10.0.0.1:1", "a")), created);
+    cluster.refused(create("10.0.0.1:2", "a"));
+    let decoded = ClusterState::decode(&cluster.state.encode()).unwrap();
+    assert_eq!(decoded.exports(), cluster.state.exports());
+    cluster.refused(Command::DeleteHost { name: "a".into() });
+    cluster.ok(update(&[], &[], &["a"], None));
+    cluster.ok(Command::DeleteHost { name: "a".into() });
 }

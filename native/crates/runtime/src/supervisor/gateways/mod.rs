@@ -1,10 +1,13 @@
 //! This peer's role as an iSCSI gateway (docs/internals/iscsi.md). [`Gateways`] follows the cluster
 //! state: it opens the portal, attaches the volumes of its targets, and publishes the hosts, targets
-//! and unit records to the I/O threads, which serve the initiators.
+//! and unit records to the I/O threads, which serve the initiators. It also drives the NBD exports
+//! with TLS, which have the same hosts.
 
+mod head_spread;
 mod portal;
 pub mod requests;
 mod secrets;
+mod tls_exports;
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -16,8 +19,10 @@ use shoal_scsi::{Unit, UnitRecord, UnitView};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::identity::short_hash;
 
+use head_spread::HeadSpread;
 use portal::PortalListener;
 use secrets::Secrets;
+use tls_exports::TlsExports;
 
 use super::Context;
 use super::volumes::{HeadState, Heads};
@@ -51,6 +56,8 @@ pub struct Gateways {
     context: Rc<Context>,
     portal: PortalListener,
     secrets: Secrets,
+    spread: HeadSpread,
+    tls_exports: TlsExports,
     /// The inputs of the last pass, unless it has left something to retry.
     settled: Option<Inputs>,
     /// The views that the I/O threads have.
@@ -63,6 +70,8 @@ impl Gateways {
         Self {
             portal: PortalListener::default(),
             secrets: Secrets::new(&context.opening_key),
+            spread: HeadSpread::default(),
+            tls_exports: TlsExports::default(),
             settled: None,
             views: BTreeMap::new(),
             proposed_at_ms: HashMap::new(),
@@ -74,10 +83,15 @@ impl Gateways {
     pub fn reconcile(&mut self, heads: &Heads) {
         let context = self.context.clone();
         let has_leader = context.meta.shared().leader().is_some();
-        let passed = context
-            .peer_id()
-            .and_then(|me| context.meta.read(|state| self.follow(state, me, has_leader, heads)));
-        let proposals = passed.unwrap_or_else(|| self.withdraw());
+        let mut follow = |state: &ClusterState, me| {
+            let reports = self.tls_exports.follow(&context, state, me);
+            [reports, self.follow(state, me, has_leader, heads)].concat()
+        };
+        let passed = context.peer_id().and_then(|me| context.meta.read(|state| follow(state, me)));
+        let proposals = passed.unwrap_or_else(|| {
+            self.tls_exports.withdraw(&context);
+            self.withdraw()
+        });
         let now_ms = clock::now_ms();
         self.proposed_at_ms.retain(|_, at_ms| now_ms < *at_ms + RETRY_MS);
         for (subject, command) in proposals {
@@ -120,7 +134,7 @@ impl Gateways {
                 networks: host.networks.iter().filter_map(|text| Network::parse(text)).collect(),
                 proof: self.secrets.proof(host),
             });
-            table.hosts.extend(host.initiators.iter().map(|name| (name.clone(), entry.clone())));
+            table.hosts.extend(host.initiator_names().map(|name| (name.clone(), entry.clone())));
         }
         for target in &state.iscsi().targets {
             let served = self.serve(state, target, me, &inputs);
@@ -128,13 +142,36 @@ impl Gateways {
             let (portals, access) = (portals_of(state, target), target.access.clone());
             table.targets.insert(target.name.clone(), TargetEntry { portals, access, place });
             views.extend(served);
-            proposals.extend(attachment_needed(state, target, me));
         }
+        proposals.extend(self.attachments_needed(state, me));
         // The portal opens last, so that no initiator is refused by an empty table.
         self.publish(table, views);
         proposals.extend(self.portal.follow(&self.context, portal));
-        self.settled = (proposals.is_empty() && self.portal.is_listening()).then_some(inputs);
+        let is_idle = proposals.is_empty() && !self.spread.is_waiting();
+        self.settled = (is_idle && self.portal.is_listening()).then_some(inputs);
         proposals
+    }
+
+    /// A gateway attaches its volumes by itself, also after it was fenced (rule G8).
+    fn attachments_needed(
+        &mut self,
+        state: &ClusterState,
+        peer: PeerId,
+    ) -> Vec<(Subject, Command)> {
+        let is_unattached = |target: &&IscsiTarget| {
+            let is_gateway = target.is_enabled && target.tag_of(peer).is_some();
+            is_gateway && state.volumes()[&target.volume].attachment_of(peer).is_none()
+        };
+        let unattached = state.iscsi().targets.iter().filter(is_unattached).collect();
+        let attach = |&IscsiTarget { volume, .. }| {
+            let subject = Subject::Attachment(volume, state.volumes()[&volume].generation);
+            (subject, Command::AttachGateway { volume, peer })
+        };
+        self.spread
+            .select(state, unattached, peer, clock::now_ms())
+            .into_iter()
+            .map(attach)
+            .collect()
     }
 
     /// Returns where and how this peer serves a target, if it does.
@@ -196,19 +233,6 @@ impl Gateways {
 fn portals_of(state: &ClusterState, target: &IscsiTarget) -> Vec<(String, u16)> {
     let address = |peer| Some(state.iscsi().portal(peer)?.address.clone());
     target.gateways.iter().filter_map(|one| Some((address(one.peer)?, one.tag))).collect()
-}
-
-/// A gateway attaches its volume by itself, also after it was fenced (rule G8).
-fn attachment_needed(
-    state: &ClusterState,
-    target: &IscsiTarget,
-    peer: PeerId,
-) -> Option<(Subject, Command)> {
-    let volume = state.volumes().get(&target.volume)?;
-    let is_gateway = target.is_enabled && target.tag_of(peer).is_some();
-    let command = Command::AttachGateway { volume: volume.id, peer };
-    let subject = Subject::Attachment(volume.id, volume.generation);
-    (is_gateway && volume.attachment_of(peer).is_none()).then_some((subject, command))
 }
 
 /// Returns the NAA 6 designator of a volume. The cluster's ID is random and the volume's is never

@@ -1,16 +1,20 @@
 //! The control requests for iSCSI that need more than the cluster state's JSON view: sealing secrets,
 //! reading and clearing reservations, and the status of a gateway.
 
+use std::collections::BTreeSet;
+
 use shoal_control::{ControlError, Empty, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{ClusterState, Command, HostChap};
 use shoal_scsi::{Registration, UnitRecord};
-use shoal_types::VolumeId;
+use shoal_types::{PeerId, VolumeId};
 
 use super::secrets::{SEPARATOR, seal_for};
 use crate::os::random;
 use crate::supervisor::errors::{applied, no_cluster};
 use crate::supervisor::{Context, Followup};
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::iscsi;
 
 /// Handles `iscsi.seal`.
 pub fn seal(context: &Context, request: &params::SealParams) -> Result<HostChap, ControlError> {
@@ -59,24 +63,56 @@ pub fn reservations(
     })
 }
 
-/// Handles `iscsi.clear`. It needs no lock, because it forbids no request that is running.
-pub fn clear(context: &Context, volume: VolumeId, responder: Responder<Empty>) {
+/// Handles `iscsi.clear`. The record of an enabled target changes only under the lock of its volume
+/// (rule G11), which a gateway has to request. Returns the PRgeneration to send to the other gateways.
+pub fn clear(context: &Context, volume: VolumeId, responder: Responder<Empty>) -> Option<u32> {
     let (expected, record) = match unit_record(context, volume) {
-        Ok((revision, record)) => (revision, record.cleared().encode().to_vec()),
-        Err(error) => return responder.answer(Err(error)),
+        Ok(found) => found,
+        Err(error) => {
+            responder.answer(Err(error));
+            return None;
+        }
     };
+    let is_enabled = |state: &ClusterState| state.iscsi().target(volume).map(|one| one.is_enabled);
+    if context.meta.read(is_enabled).flatten() == Some(true) {
+        clear_locally(context, volume, record.generation);
+        responder.answer(Ok(Empty {}));
+        return Some(record.generation);
+    }
+    let record = record.cleared().encode().to_vec();
     context
         .propose(Command::CommitUnit { volume, expected, author: None, record }, move |result| {
             Followup::reconcile_and_reply(responder, applied(result).map(|_| Empty {}))
         });
+    None
 }
 
-/// Returns what this peer does for a target.
+/// Has this peer's gateway of a volume clear the reservations, if it serves the volume.
+pub fn clear_locally(context: &Context, volume: VolumeId, generation: u32) {
+    if let Some(place) = context.targets.place_of(volume) {
+        let message = iscsi::clear_reservations(place.port, generation);
+        context.io_threads[place.thread].send(IoMessage::Front(message));
+    }
+}
+
+/// Returns the other peers that serve a volume to hosts, over iSCSI or over NBD with TLS.
+pub fn other_servers(context: &Context, volume: VolumeId) -> BTreeSet<PeerId> {
+    let servers = context.meta.read(|state| {
+        let gateways = state.iscsi().target(volume).into_iter().flat_map(|one| &one.gateways);
+        let exports = state.tls_exports().filter(|(export, ..)| export.volume == volume);
+        let all = gateways.map(|one| one.peer).chain(exports.map(|(export, ..)| export.peer));
+        all.filter(|peer| Some(*peer) != context.peer_id()).collect()
+    });
+    servers.unwrap_or_default()
+}
+
+/// Returns what this peer does for the hosts of a volume, which never has both kinds of export.
 pub fn local_status(context: &Context, volume: VolumeId) -> reply::GatewayStatus {
+    let tls = &context.exports.tls;
     reply::GatewayStatus {
         peer: context.peer_id().unwrap_or_default(),
-        is_serving: context.targets.is_serving(volume),
-        sessions: context.targets.sessions_of(volume),
+        is_serving: context.targets.place_of(volume).is_some() || tls.is_serving(volume),
+        sessions: [context.targets.sessions_of(volume), tls.sessions_of(volume)].concat(),
     }
 }
 

@@ -89,7 +89,7 @@ impl Supervisor {
             Request::GetReservations(params, to) => {
                 to.answer(iscsi::reservations(context, params.volume))
             }
-            Request::ClearReservations(params, to) => iscsi::clear(context, params.volume, to),
+            Request::ClearReservations(params, to) => self.peer_queries.clear(params.volume, to),
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),

@@ -7,20 +7,22 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use shoal_control::{ControlError, Responder, params, reply};
+use shoal_control::{ControlError, Empty, Responder, params, reply};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
 use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
-use crate::supervisor::gateways::requests::{local_status, target_status};
+use crate::supervisor::gateways::requests::{self as gateway, local_status, target_status};
 use crate::threads::meta::{MetaMessage, PeerMessage};
 
 /// How long a query waits for replies.
 const TIMEOUT_MS: u64 = 1_000;
 /// The limit on peers per query.
 const PEERS_MAX: usize = 64;
+/// The ID of a query that has no reply. The ID 0 belongs to the messages about keys.
+const UNANSWERED: u64 = u64::MAX;
 
 /// A query as it is sent on the wire (docs/internals/formats/wire.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,8 @@ enum Query {
     Policies,
     /// The sessions of the iSCSI target of the volume with this ID.
     Target(VolumeId),
+    /// Asks a gateway to clear the volume's reservations if they have this PRgeneration. It has no reply.
+    Clear(VolumeId, u32),
 }
 
 /// A control request that waits for the replies to a query.
@@ -113,11 +117,17 @@ impl PeerQueries {
         responder: Responder<reply::TargetStatus>,
         reporter: &Reporter,
     ) {
-        let target = self.context.meta.read(|state| state.iscsi().target(volume).cloned());
-        let gateways = target.flatten().into_iter().flat_map(|target| target.gateways);
-        let me = self.context.peer_id();
-        let peers = gateways.map(|gateway| gateway.peer).filter(|peer| Some(*peer) != me).collect();
+        let peers = gateway::other_servers(&self.context, volume);
         self.send(peers, Query::Target(volume), Waiter::Target(volume, responder), reporter);
+    }
+
+    /// Handles `iscsi.clear`. It asks every gateway, because any of them may be down.
+    pub fn clear(&self, volume: VolumeId, responder: Responder<Empty>) {
+        let Some(generation) = gateway::clear(&self.context, volume, responder) else { return };
+        for to in gateway::other_servers(&self.context, volume) {
+            let message = PeerMessage::request(UNANSWERED, &Query::Clear(volume, generation));
+            self.context.meta.send(MetaMessage::SendToPeer { to, message });
+        }
     }
 
     fn resolve(&self, volume: &params::VolumeRef) -> Result<VolumeId, ControlError> {
@@ -160,6 +170,9 @@ impl PeerQueries {
             Ok(Query::Policies) => PeerMessage::reply(message.id, &reporter.policy_usage()),
             Ok(Query::Target(volume)) => {
                 PeerMessage::reply(message.id, &local_status(&self.context, volume))
+            }
+            Ok(Query::Clear(volume, generation)) => {
+                return gateway::clear_locally(&self.context, volume, generation);
             }
             // The query comes from a later version.
             Err(_) => return,

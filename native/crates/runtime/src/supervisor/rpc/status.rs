@@ -219,6 +219,7 @@ impl<'a> Reporter<'a> {
             }
         }
         self.context.targets.render(&mut out);
+        self.context.exports.tls.render(&mut out);
         let traffic = self.context.meta.shared().log_traffic();
         let (polls, published) = (traffic.polls_received, traffic.deltas_published);
         out.add("shoal_log_polls_received_total", "Requests for log entries.", "", polls);

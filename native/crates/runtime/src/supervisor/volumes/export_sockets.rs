@@ -59,8 +59,9 @@ fn wanted_sockets(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId,
     let me = context.peer_id();
     let mut wanted = BTreeMap::new();
     for export in state.exports().values().filter(|export| Some(export.peer) == me) {
-        let Endpoint::NbdUnix { path } = &export.endpoint;
-        if is_private(context, Path::new(path)) {
+        if let Endpoint::NbdUnix { path } = &export.endpoint
+            && is_private(context, Path::new(path))
+        {
             wanted.entry(export.volume).or_insert_with(|| PathBuf::from(path));
         }
     }

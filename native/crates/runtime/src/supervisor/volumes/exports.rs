@@ -2,6 +2,7 @@
 //! part of the cluster state, and [`Heads`] publishes them when it reconciles.
 
 use std::collections::HashSet;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
@@ -50,8 +51,15 @@ pub fn create(
         Ok(volume) => volume,
         Err(error) => return responder.answer(Err(error)),
     };
-    let endpoint = match request.kind {
-        params::ExportKind::Nbd => Endpoint::NbdUnix { path: socket.clone() },
+    let endpoint = match (request.kind, request.tls.clone()) {
+        (params::ExportKind::Nbd, None) => Endpoint::NbdUnix { path: socket.clone() },
+        (params::ExportKind::Nbd, Some(params::TlsExportParams { address, access })) => {
+            // This precedes the attachment, which may fence another peer.
+            if let Err(error) = check_can_listen(context, &address) {
+                return responder.answer(Err(error));
+            }
+            Endpoint::NbdTls { address, access, error: None }
+        }
     };
     let command = Command::CreateExport { volume, peer, endpoint, owner: ExportOwner::Operator };
     let export = NewExport { command, socket, responder };
@@ -67,6 +75,16 @@ pub fn create(
     let (via, read_only, queues) = (Via::Export, false, 0);
     let attach = Command::Attach { volume, peer, via, read_only, queues, takeover, options };
     context.propose(attach, move |result| ExportEvent::Claimed { export, result });
+}
+
+fn check_can_listen(context: &Context, text: &str) -> Result<(), ControlError> {
+    let address: SocketAddr =
+        text.parse().map_err(|_| ControlError::bad_request(format!("invalid address {text}")))?;
+    if context.exports.tls.table().listening.contains(&address) {
+        return Ok(());
+    }
+    let refusal = |error| format!("this peer cannot listen on {address}: {error}");
+    TcpListener::bind(address).map(drop).map_err(|e| ControlError::new(ErrorCode::Busy, refusal(e)))
 }
 
 pub fn handle(context: &Context, event: ExportEvent) {

@@ -33,6 +33,7 @@ type Constructor = fn(&FrontParts) -> Box<dyn FrontEnd>;
 const FRONT_ENDS: &[Constructor] = &[
     ublk::front_end,
     nbd::front_end,
+    nbd::tls::front_end,
     load::front_end,
     iscsi::front_end,
     #[cfg(test)]

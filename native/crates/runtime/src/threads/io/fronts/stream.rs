@@ -16,7 +16,7 @@ pub mod tests;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use shoal_engine::client::{ClientOp, OpResult};
@@ -58,6 +58,9 @@ pub unsafe trait Connection: Send + 'static {
     /// The caller must have written `count` bytes, in order, to the buffers from `recv_targets`.
     unsafe fn received(&mut self, count: usize);
 
+    /// Is called before `slices` while no send is in flight, so that a layer can encode in batches.
+    fn prepare_send(&mut self) {}
+
     /// Fills `slices` with the bytes to send, in order, and returns the number of slices used.
     fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize;
 
@@ -88,8 +91,8 @@ pub trait Protocol: 'static {
     type Op;
 
     /// Returns the connection for a client that was just accepted. If its listener serves `only` one
-    /// volume, it must not be able to select another.
-    fn accept(&self, only: Option<VolumeId>) -> Self::Connection;
+    /// volume, it must not be able to select another. `None` closes the socket.
+    fn accept(&self, socket: BorrowedFd, only: Option<VolumeId>) -> Option<Self::Connection>;
 
     /// Returns the next event that the received bytes contain.
     fn next_event(&self, connection: &mut Self::Connection) -> Option<Event<Self::Op>>;
@@ -204,6 +207,24 @@ impl<P: Protocol> StreamFront<P> {
         FrontMessage::new(move |front: &mut Self, io| front.listeners.remove(volume, io))
     }
 
+    /// Returns the message that replaces all listeners of a thread. Connected clients stay.
+    pub fn set_listeners(listeners: Vec<OwnedFd>) -> FrontMessage {
+        FrontMessage::new(move |front: &mut Self, io| {
+            front.listeners.stop(io);
+            listeners.into_iter().for_each(|listener| front.listeners.add(listener, None, io));
+        })
+    }
+
+    /// Returns the message that calls [`Protocol::next_event`] for each client, even an idle one.
+    pub fn revisit_clients() -> FrontMessage {
+        FrontMessage::new(|front: &mut Self, io| {
+            for key in front.clients.iter().map(|(key, _)| key).collect::<Vec<_>>() {
+                front.take_events(key, io);
+                front.touched.push(key);
+            }
+        })
+    }
+
     /// Returns the message that hands a client to the thread of its port.
     pub fn hand_over(client: MovedClient<P::Connection>) -> FrontMessage {
         FrontMessage::new(|front: &mut Self, io| front.adopt(client, io))
@@ -214,7 +235,8 @@ impl<P: Protocol> StreamFront<P> {
         if Arc::strong_count(&self.tokens) > CLIENTS_MAX {
             return;
         }
-        let key = self.insert(socket, self.protocol.accept(only), self.tokens.clone());
+        let Some(connection) = self.protocol.accept(socket.as_fd(), only) else { return };
+        let key = self.insert(socket, connection, self.tokens.clone());
         self.clients[key].accepted_at_us = Some(now_us);
         self.accepted.push_back((now_us, key));
     }

@@ -137,8 +137,9 @@ impl TargetDirectory {
         sessions.values().filter(|(of, _)| *of == volume).map(|(_, one)| one.clone()).collect()
     }
 
-    pub fn is_serving(&self, volume: VolumeId) -> bool {
-        self.table().targets.values().any(|one| one.place.is_some_and(|at| at.volume == volume))
+    /// Returns where this peer serves the target of a volume, if it does.
+    pub fn place_of(&self, volume: VolumeId) -> Option<Place> {
+        self.table().targets.values().filter_map(|one| one.place).find(|at| at.volume == volume)
     }
 
     pub fn count_closed(&self, reason: &'static str) {

@@ -23,6 +23,8 @@ pub struct ExportTarget {
 #[derive(Debug, Default)]
 pub struct ExportDirectory {
     table: RwLock<Table>,
+    /// Which of the exports are served with TLS, and to which hosts.
+    pub tls: super::tls::TlsDirectory,
 }
 
 /// A one-to-one mapping between names and ports. An exported volume can be renamed, and its old
@@ -68,6 +70,12 @@ impl ExportDirectory {
     /// Looks up an export by name.
     pub fn get(&self, name: &str) -> Option<ExportTarget> {
         self.read().by_name.get(name).cloned()
+    }
+
+    /// Returns the volume of an exported port.
+    pub fn volume_of(&self, port: PortKey) -> Option<VolumeId> {
+        let table = self.read();
+        Some(table.by_name.get(table.names.get(&port)?)?.volume)
     }
 
     /// Returns whether the port is exported.

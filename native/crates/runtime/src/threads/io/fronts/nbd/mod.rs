@@ -6,9 +6,10 @@ mod exports;
 mod session;
 #[cfg(test)]
 mod tests;
+pub mod tls;
 mod translate;
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
@@ -90,14 +91,14 @@ impl Protocol for Nbd {
     type Connection = Session;
     type Op = PendingOp;
 
-    fn accept(&self, only: Option<VolumeId>) -> Session {
+    fn accept(&self, _socket: BorrowedFd, only: Option<VolumeId>) -> Option<Session> {
         let directory = self.directory.clone();
         let exports: Arc<dyn Exports + Send + Sync> = match only {
             Some(volume) => Arc::new(SingleExport { directory, volume }),
             None => directory,
         };
         let connection = Connection::new(exports, Limits::default(), self.pool.clone());
-        Session::new(connection.with_budget(self.budget.clone()))
+        Some(Session::new(connection.with_budget(self.budget.clone())))
     }
 
     fn next_event(&self, session: &mut Session) -> Option<Event<PendingOp>> {

@@ -104,6 +104,7 @@ impl<C: Connection> Socket<C> {
             }
             return;
         }
+        self.connection.prepare_send();
         let mut slices = [IoSlice::new(&[]); SEND_PARTS_MAX];
         let count = self.connection.slices(&mut slices);
         if count == 0 {

@@ -1,0 +1,150 @@
+//! This peer's NBD exports with TLS. [`TlsExports`] follows the cluster state: it owns the listening
+//! sockets, and publishes the hosts and this peer's certificate to the I/O threads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use shoal_meta::hex::Hex;
+use shoal_meta::state::{ClusterState, Command, Endpoint, HostAccess, Network, PortalReport};
+use shoal_types::{PeerId, VolumeId};
+use shoal_wire::trust::hosts::{self, Fingerprint};
+
+use super::Subject;
+use crate::supervisor::Context;
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::nbd::tls::{self, HostGrant, TlsExport, TlsTable};
+
+#[derive(Default)]
+pub(super) struct TlsExports {
+    listeners: BTreeMap<SocketAddr, TcpListener>,
+    /// The last certificate that the state has had. It has none while a new one is being issued.
+    certificate: Option<String>,
+    /// The index of the state in the last pass, unless that has left something to retry.
+    settled: Option<u64>,
+}
+
+impl TlsExports {
+    /// Returns the reports that the state lacks.
+    pub(super) fn follow(
+        &mut self,
+        context: &Context,
+        state: &ClusterState,
+        me: PeerId,
+    ) -> Vec<(Subject, Command)> {
+        if self.settled == Some(state.index()) {
+            return Vec::new();
+        }
+        let issued = state.certificate_of(me).map(str::to_owned);
+        let is_renewed = issued.is_some() && issued != self.certificate;
+        self.certificate = issued.or(self.certificate.take());
+        let exports = own_exports(state, me);
+        let known = context.exports.tls.table();
+        let config = match &known.config {
+            Some(config) if !is_renewed && known.exports == exports => Ok(config.clone()),
+            _ => self.configure(context, &exports),
+        };
+        let mut errors = self.listen(&exports);
+        if let Err(error) = &config {
+            errors.extend(exports.values().map(|export| (export.address, error.clone())));
+        }
+        let listening = self.listeners.keys().copied().collect();
+        self.publish(context, TlsTable { exports, listening, config: config.ok() });
+        let reports = reports(context, state, me, &errors);
+        self.settled = (errors.is_empty() && reports.is_empty()).then_some(state.index());
+        reports
+    }
+
+    /// Stops serving, because this peer has no state.
+    pub(super) fn withdraw(&mut self, context: &Context) {
+        *self = Self::default();
+        self.publish(context, TlsTable::default());
+    }
+
+    fn configure(
+        &self,
+        context: &Context,
+        exports: &BTreeMap<VolumeId, TlsExport>,
+    ) -> Result<Arc<ServerConfig>, String> {
+        if exports.is_empty() {
+            return Err("the peer has no export".to_owned());
+        }
+        let certificate = self.certificate.as_ref();
+        let certificate = certificate.ok_or("the peer has no certificate for its remote API")?;
+        let identity = context.files.identity().map_err(|error| error.to_string())?;
+        let admitted = exports.values().flat_map(|export| export.grants.keys().copied());
+        hosts::server_config(&identity, certificate, admitted.collect()).map_err(|e| e.to_string())
+    }
+
+    /// Opens and closes sockets to match the exports. Returns the errors by address.
+    fn listen(&mut self, exports: &BTreeMap<VolumeId, TlsExport>) -> BTreeMap<SocketAddr, String> {
+        let wanted: BTreeSet<SocketAddr> = exports.values().map(|export| export.address).collect();
+        self.listeners.retain(|address, _| wanted.contains(address));
+        let mut errors = BTreeMap::new();
+        for address in wanted {
+            if self.listeners.contains_key(&address) {
+                continue;
+            }
+            match TcpListener::bind(address) {
+                Ok(listener) => drop(self.listeners.insert(address, listener)),
+                Err(error) => drop(errors.insert(address, error.to_string())),
+            }
+        }
+        errors
+    }
+
+    fn publish(&self, context: &Context, table: TlsTable) {
+        let known = context.exports.tls.table();
+        let has_new_sockets = known.listening != table.listening;
+        let has_new_terms = known.exports != table.exports;
+        context.exports.tls.replace(table);
+        if has_new_terms {
+            context.send_to_io_threads(|| IoMessage::Front(tls::check_sessions()));
+        }
+        if has_new_sockets {
+            let copies =
+                self.listeners.values().filter_map(|one| Some(one.try_clone().ok()?.into()));
+            context.io_threads[0].send(IoMessage::Front(tls::set_listeners(copies.collect())));
+        }
+    }
+}
+
+fn own_exports(state: &ClusterState, me: PeerId) -> BTreeMap<VolumeId, TlsExport> {
+    let own = state.tls_exports().filter(|(export, ..)| export.peer == me);
+    own.filter_map(|(export, address, access)| {
+        let name = state.volumes().get(&export.volume)?.name.clone();
+        let (address, grants) = (address.parse().ok()?, grants_of(state, access));
+        Some((export.volume, TlsExport { name, address, grants }))
+    })
+    .collect()
+}
+
+fn grants_of(state: &ClusterState, access: &[HostAccess]) -> BTreeMap<Fingerprint, HostGrant> {
+    let mut grants = BTreeMap::new();
+    for HostAccess { host, read_only } in access {
+        let host = state.iscsi().hosts.iter().find(|one| one.name == *host);
+        let host = host.expect("a host with access cannot be deleted");
+        let networks = host.networks.iter().filter_map(|text| Network::parse(text)).collect();
+        let grant = HostGrant { networks, is_read_only: *read_only };
+        grants.extend(host.certificates().map(|certificate| (certificate.0, grant.clone())));
+    }
+    grants
+}
+
+fn reports(
+    context: &Context,
+    state: &ClusterState,
+    peer: PeerId,
+    errors: &BTreeMap<SocketAddr, String>,
+) -> Vec<(Subject, Command)> {
+    let own = state.exports().values().filter(|export| export.peer == peer);
+    own.filter_map(|export| {
+        let Endpoint::NbdTls { address, error: known, .. } = &export.endpoint else { return None };
+        let error = Some(errors.get(&address.parse().ok()?).cloned()).filter(|now| now != known)?;
+        let report = PortalReport { sealing_key: Hex(context.opening_key.sealing_key()), error };
+        let command = Command::ReportPortal { peer, address: address.clone(), report };
+        Some((Subject::Portal(address.clone()), command))
+    })
+    .collect()
+}

@@ -1,0 +1,90 @@
+//! The front end for NBD over TCP, whose clients must use TLS and a host's certificate
+//! (docs/internals/formats/nbd.md, "TLS"). It wraps the plain [`Nbd`] protocol, and adds the encryption
+//! and the check of each client's access.
+
+mod directory;
+mod session;
+
+use std::net::TcpStream;
+use std::os::fd::{BorrowedFd, OwnedFd};
+
+use shoal_engine::client::OpResult;
+use shoal_nbd::{Connection, Limits};
+use shoal_types::VolumeId;
+
+pub use directory::{HostGrant, TlsDirectory, TlsExport, TlsTable};
+use session::TlsSession;
+
+use super::{Nbd, PendingOp, Session};
+use crate::threads::io::fronts::stream::{Event, Protocol, Reaction, Request, StreamFront};
+use crate::threads::io::fronts::{FrontEnd, FrontMessage, FrontParts, VolumeChange};
+use crate::threads::io::volumes::{Completed, PortKey};
+
+type TlsFront = StreamFront<NbdTls>;
+
+pub(in crate::threads::io::fronts) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
+    Box::new(TlsFront::new(NbdTls(Nbd::new(parts)), parts))
+}
+
+/// Returns the message that replaces a thread's listening TCP sockets.
+pub fn set_listeners(listeners: Vec<OwnedFd>) -> FrontMessage {
+    TlsFront::set_listeners(listeners)
+}
+
+/// Returns the message that closes the sessions which the directory no longer permits.
+pub fn check_sessions() -> FrontMessage {
+    TlsFront::revisit_clients()
+}
+
+struct NbdTls(Nbd);
+
+impl Protocol for NbdTls {
+    type Connection = TlsSession;
+    type Op = PendingOp;
+
+    fn accept(&self, socket: BorrowedFd, _only: Option<VolumeId>) -> Option<TlsSession> {
+        let Nbd { directory, pool, budget } = &self.0;
+        // These calls fail if the client has reset the connection already.
+        let socket = TcpStream::from(socket.try_clone_to_owned().ok()?);
+        crate::net::set_client_options(&socket).ok()?;
+        let (address, source) = (socket.local_addr().ok()?, socket.peer_addr().ok()?);
+        // A machine outside the networks of all hosts cannot even occupy a slot.
+        if !directory.tls.table().is_expected(address, source.ip()) {
+            directory.tls.report(source, "access", "no export admits a host at this address");
+            return None;
+        }
+        let nbd = Connection::requiring_tls(Limits::default(), pool.clone());
+        let plain = Session::new(nbd.with_budget(budget.clone()));
+        Some(TlsSession::new(plain, directory.clone(), address, source))
+    }
+
+    fn next_event(&self, session: &mut TlsSession) -> Option<Event<PendingOp>> {
+        session.check_access();
+        let event = self.0.next_event(&mut session.plain)?;
+        if let Event::Opened { port, .. } = event {
+            session.open(port)?;
+        }
+        Some(event)
+    }
+
+    fn on_result(
+        &self,
+        session: &mut TlsSession,
+        op: PendingOp,
+        result: OpResult,
+    ) -> (Completed, Option<Request<PendingOp>>) {
+        self.0.on_result(&mut session.plain, op, result)
+    }
+
+    fn on_change(&self, session: &mut TlsSession, change: VolumeChange) -> Reaction {
+        self.0.on_change(&mut session.plain, change)
+    }
+
+    fn is_device(&self, _session: &TlsSession) -> bool {
+        false
+    }
+
+    fn is_exported(&self, port: PortKey) -> bool {
+        self.0.is_exported(port)
+    }
+}
