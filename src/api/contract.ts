@@ -18,6 +18,7 @@ import { ioLimitRoutes } from './routes/io-limits.ts'
 import { iscsiRoutes } from './routes/iscsi.ts'
 import { keyRoutes } from './routes/keys.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
+import { nbdRoutes } from './routes/nbd.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
@@ -52,6 +53,7 @@ export const routes = {
   ...backupRoutes,
   ...benchRoutes,
   ...deviceRoutes,
+  ...nbdRoutes,
   ...iscsiRoutes,
   ...statusRoutes,
   ...statsRoutes,

@@ -37,6 +37,7 @@ import type { Conversions } from '../volume/conversions.ts'
 import type { Exports } from '../volume/exports.ts'
 import type { Flattens } from '../volume/flatten.ts'
 import type { IscsiService } from '../volume/iscsi/service.ts'
+import type { NbdExports } from '../volume/nbd-exports.ts'
 import type { RecycleBin } from '../volume/recycle-bin.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { VolumeSearch } from '../volume/search.ts'
@@ -83,6 +84,7 @@ export interface Services {
   bench: Bench
   devices: Devices
   exports: Exports
+  nbd: NbdExports
   iscsi: IscsiService
   tokens: ApiTokens
   remote: RemoteApi

@@ -46,6 +46,8 @@ export const healthCodes: readonly string[] = [
   'mirror_diverged',
   'mirror_failed',
   'mirror_late',
+  'nbd_export_down',
+  'nbd_listen_failed',
   'newer_state',
   'no_leader',
   'no_placement',

@@ -13,6 +13,7 @@ import { replaceFile } from '../common/os/replace-file.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { CertificateRequest, ClusterState } from '../data/state.ts'
+import { exportHosts } from '../data/tls-exports.ts'
 import { loadIdentity } from '../gossip/membership/identity.ts'
 import { issueCertificates } from './issuance.ts'
 import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
@@ -147,8 +148,11 @@ export class RemoteApi {
 
   async #register(state: ClusterState, peer: number): Promise<void> {
     const { cluster, listen, names } = this.#init
+    const { addresses, hosts } = names()
+    // The data process presents the same certificate to the clients of NBD exports.
+    const covered = { addresses, hosts: [...new Set([...hosts, ...exportHosts(state, peer)])] }
     const request =
-      listen === null ? null : { ...names(), public_key: (await this.#loadKey()).publicKey }
+      listen === null ? null : { ...covered, public_key: (await this.#loadKey()).publicKey }
     // Without an address the network is not up yet, and the registered request may still be right.
     if (request?.addresses.length === 0 && this.#isServing()) return
     const registered = state.api_endpoints.find(one => one.peer === peer)?.request ?? null

@@ -1,6 +1,7 @@
 // Creates the X.509 certificates of the remote API (RFC 5280). Node.js can parse certificates but
-// not create them. Only the leader loads this module, when a certificate is due.
-import { createHash, type KeyObject, sign, X509Certificate } from 'node:crypto'
+// not create them. The leader loads this module when a certificate is due, and the CLI to create
+// that of a host.
+import { createHash, generateKeyPairSync, type KeyObject, sign, X509Certificate } from 'node:crypto'
 import { isIPv4, isIPv6 } from 'node:net'
 import { AsnConvert, OctetString } from '@peculiar/asn1-schema'
 import * as asn from '@peculiar/asn1-x509'
@@ -20,14 +21,14 @@ export interface Period {
   notAfter: Date
 }
 
+const always = { notBefore: new Date('2000-01-01Z'), notAfter: new Date('2099-12-31Z') }
 const commonName = '2.5.4.3'
 const ecdsaWithSha256 = '1.2.840.10045.4.3.2'
 
 /** Returns the issuer's self-signed certificate in PEM format. It does not depend on a clock. */
 export function createCaCertificate(issuer: Issuer): string {
-  const period = { notBefore: new Date('2000-01-01Z'), notAfter: new Date('2099-12-31Z') }
   const constraints = new asn.BasicConstraints({ cA: true, pathLenConstraint: 0 })
-  return createCertificate(issuer, issuer.name, encodePublicKey(issuer.key), period, [
+  return createCertificate(issuer, issuer.name, encodePublicKey(issuer.key), always, [
     extension(asn.id_ce_basicConstraints, constraints, true),
     extension(asn.id_ce_keyUsage, new asn.KeyUsage(asn.KeyUsageFlags.keyCertSign), true),
   ])
@@ -47,6 +48,26 @@ export function createServerCertificate(
     extension(asn.id_ce_extKeyUsage, new asn.ExtendedKeyUsage([asn.id_kp_serverAuth])),
     extension(asn.id_ce_subjectAltName, hosts),
   ])
+}
+
+/**
+ * Returns a new key and TLS client certificate for a host, and the certificate of its issuer, in PEM
+ * format. Peers go by the fingerprint, but QEMU checks its own certificate against a CA. The issuer's
+ * key is therefore used once, and discarded.
+ */
+export function createHostCredentials(name: string) {
+  const newKey = () => generateKeyPairSync('ec', { namedCurve: 'prime256v1' }).privateKey
+  const [issuer, key] = [
+    { name: `Shoal host issuer ${systemRandom.hex(8)}`, key: newKey() },
+    newKey(),
+  ]
+  const certificate = createCertificate(issuer, name, encodePublicKey(key), always, [
+    extension(asn.id_ce_basicConstraints, new asn.BasicConstraints({ cA: false }), true),
+    extension(asn.id_ce_keyUsage, new asn.KeyUsage(asn.KeyUsageFlags.digitalSignature), true),
+    extension(asn.id_ce_extKeyUsage, new asn.ExtendedKeyUsage([asn.id_kp_clientAuth])),
+  ])
+  const pem = key.export({ format: 'pem', type: 'pkcs8' }).toString()
+  return { key: pem, certificate, issuer: createCaCertificate(issuer) }
 }
 
 function createCertificate(

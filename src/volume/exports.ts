@@ -13,9 +13,10 @@ import {
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
 import { targetOf } from '../data/iscsi.ts'
-import type { CreateExportParams } from '../data/protocol.ts'
+import type { CreateExportParams, TlsExportParams } from '../data/protocol.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
 import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from '../data/state.ts'
+import { socketOf } from '../data/tls-exports.ts'
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
@@ -30,6 +31,8 @@ const socketPathBytesMax = 107
 export interface ExportSettings extends AttachSettings {
   /** Serve the export on a socket of its own, which offers no other. */
   own_socket?: boolean | undefined
+  /** Serve the export over TCP with TLS (`nbd-exports.ts`). */
+  tls?: TlsExportParams | undefined
 }
 
 /** Dependencies of `Exports`. */
@@ -78,7 +81,7 @@ export class Exports {
     refuseIfReceiving(state, volume)
     const socket = settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
     const here = lastingExports(state, volume.id).find(
-      one => one.peer === self && one.endpoint.path === socket,
+      one => one.peer === self && socketOf(one) === (settings.tls ? null : socket),
     )
     let created: { export_id: number; socket: string }
     try {
@@ -86,6 +89,7 @@ export class Exports {
         volume: volumeName,
         kind: 'nbd',
         socket,
+        ...(settings.tls && { tls: settings.tls }),
         takeover,
         options: attachOptions(state, settings),
       })
@@ -132,19 +136,22 @@ export class Exports {
         next: 'give the volume a shorter name, or use the common socket',
       })
     }
-    const own = state.exports.filter(
-      one => one.peer === this.#init.selfId() && one.endpoint.path !== this.#init.socketPath,
-    )
-    const renamed = own.find(one => (one.endpoint.path === path) !== (one.volume === id))
+    const own = state.exports.filter(one => this.#hasOwnSocket(one))
+    const renamed = own.find(one => (socketOf(one) === path) !== (one.volume === id))
     if (!renamed) return path
     const { volume } = exportView(state, renamed)
     throw new ShoalError(
       'conflict',
-      `${volume} was renamed, and still has the socket ${renamed.endpoint.path}`,
+      `${volume} was renamed, and still has the socket ${socketOf(renamed)}`,
       {
         next: `stop its clients, then: shoal export delete ${volume}`,
       },
     )
+  }
+
+  #hasOwnSocket(record: ExportRecord): boolean {
+    const { selfId, socketPath } = this.#init
+    return record.peer === selfId() && ![null, socketPath].includes(socketOf(record))
   }
 
   async #share(socket: string): Promise<void> {
@@ -156,11 +163,9 @@ export class Exports {
 
   /** Restores the permissions of the exports' own sockets, which a new data process has opened again. */
   async shareSockets(): Promise<void> {
-    const { socketPath, selfId, shareSocket } = this.#init
-    for (const { peer, endpoint } of (await this.#cluster.state()).exports) {
-      const isOwn = peer === selfId() && endpoint.path !== socketPath
-      if (isOwn && existsSync(endpoint.path)) await shareSocket(endpoint.path)
-    }
+    const own = (await this.#cluster.state()).exports.filter(one => this.#hasOwnSocket(one))
+    for (const path of own.map(one => socketOf(one)!).filter(existsSync))
+      await this.#init.shareSocket(path)
   }
 
   async #request(request: CreateExportParams) {

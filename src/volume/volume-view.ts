@@ -32,8 +32,9 @@ import {
   type VolumeRecord,
   width,
 } from '../data/state.ts'
+import { exportedName } from '../data/tls-exports.ts'
 import { isTransferExport } from '../data/transfer-exports.ts'
-import { nbdUri } from './nbd-uri.ts'
+import { endpointUri } from './nbd-uri.ts'
 import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
 
 /** The output of `shoal volume show`. Sizes are bytes. */
@@ -246,15 +247,13 @@ function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['
 
 /** Builds the view of one export. */
 export function exportView(state: ClusterState, record: ExportRecord): ExportView {
-  const isExported = (one: VolumeRecord) => one.id === record.volume
-  const volume = state.volumes.find(isExported) ?? state.readers.find(isExported)
-  const name = volume?.name ?? `volume ${record.volume}`
+  const name = exportedName(state, record)
   return {
     id: record.id,
     volume: name,
     peer: peerName(state, record.peer),
     kind: isTransferExport(record) ? 'transfer' : 'nbd',
-    uri: nbdUri(name, record.endpoint.path),
+    uri: endpointUri(name, record.endpoint),
   }
 }
 

@@ -59,6 +59,7 @@ const allowedImports: Record<string, readonly string[]> = {
 
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
+  'src/cli/host-certificates.ts': ['remote/x509'],
   'src/cli/transfer.ts': ['native'],
   'src/commands/csi.ts': ['csi'],
   'src/commands/libvirt-hook.ts': ['hypervisors'],

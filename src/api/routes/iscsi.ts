@@ -9,7 +9,8 @@ import { Default, Flag, Name, Nullable, OrNull } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
 const Strings = Type.Array(Type.String())
-const Names = (description: string) =>
+/** A list of names in a request body, which is empty unless it is given. */
+export const Names = (description: string) =>
   Default(Type.Array(Name, { maxItems: 4096, description }), [])
 
 const PortalSchema = Type.Object({
@@ -25,6 +26,7 @@ const Initiators = Type.Array(Name, { minItems: 1, maxItems: 64, description: 'i
 const hostFields = {
   name: Type.String(),
   initiators: Strings,
+  certificates: Strings,
   networks: Strings,
   chap: ChapMode,
   volumes: Strings,
@@ -46,6 +48,12 @@ const ChangedHostSchema = Type.Object({
 })
 
 const hostSettings = {
+  certificates: Type.Optional(
+    Type.Array(Type.String({ pattern: '^sha256:[0-9a-f]{64}$' }), {
+      maxItems: 8,
+      description: 'the fingerprints of its certificates in DER, for NBD with TLS',
+    }),
+  ),
   networks: OrNull(
     Type.Array(Name, { maxItems: 64, description: 'ADDRESS/BITS; none admits all' }),
   ),
@@ -82,7 +90,8 @@ const TargetSchema = Type.Object({
   ),
 })
 
-const grants = {
+/** The fields that give hosts access to an export. */
+export const grants = {
   hosts: Names('the hosts that may read and write'),
   read_only_hosts: Names('the hosts that may only read'),
 }
@@ -161,7 +170,7 @@ export const iscsiRoutes = {
     {
       endpoint: 'POST /v1/hosts',
       summary: 'Add an iSCSI host',
-      body: Type.Object({ name: Name, initiators: Initiators, ...hostSettings }),
+      body: Type.Object({ name: Name, initiators: OrNull(Initiators), ...hostSettings }),
       reply: ChangedHostSchema,
     },
     ({ services, body }) => services.iscsi.createHost(body.name, body),

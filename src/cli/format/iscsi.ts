@@ -29,7 +29,8 @@ export function formatHost(host: Host, credentials?: Reply<'host.create'>['crede
   ] as const
   return renderFields([
     ['name', host.name],
-    ['initiators', host.initiators.join(', ')],
+    ['initiators', host.initiators.join(', ') || 'none'],
+    ['certificates', host.certificates.join(', ') || 'none'],
     ['networks', host.networks.join(', ') || 'any'],
     ['volumes', host.volumes.join(', ') || 'none'],
     ['chap', chapText[host.chap]],

@@ -1,5 +1,6 @@
 // The flags that the `shoal host` and `shoal export` commands share for iSCSI.
 import { Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { readSecret } from '../secret.ts'
 
@@ -11,8 +12,13 @@ export function listFlag(description: string, helpValue: string) {
 
 /** The flags that give hosts access to a target. */
 export const accessFlags = {
-  host: listFlag('host that may read and write over iSCSI', 'NAME'),
-  'read-only-host': listFlag('host that may only read over iSCSI', 'NAME'),
+  host: listFlag('host that may read and write', 'NAME'),
+  'read-only-host': listFlag('host that may only read', 'NAME'),
+}
+
+/** Returns whether a volume or a snapshot is exported over NBD. */
+export async function hasNbdExport(api: ApiClient, name: string): Promise<boolean> {
+  return (await api.call('export.list')).some(one => one.volume === name && one.kind === 'nbd')
 }
 
 /** The flags of `shoal host create` and `shoal host set`. */

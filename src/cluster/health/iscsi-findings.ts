@@ -1,7 +1,9 @@
-// Health findings about iSCSI portals, targets and hosts. `clusterStatus` collects them.
+// Health findings about iSCSI portals, targets and hosts, and about NBD exports with TLS.
+// `clusterStatus` collects them.
 import { isPortalUp } from '../../data/iscsi.ts'
 import { volumeWithId } from '../../data/lookups.ts'
 import { type ClusterState, type IscsiTarget, peerName } from '../../data/state.ts'
+import { exportedName, type TlsExport, tlsExports } from '../../data/tls-exports.ts'
 import type { Finding } from './status.ts'
 
 /** Returns at most one finding per code, because one failed gateway affects all of its targets. */
@@ -10,6 +12,7 @@ export function iscsiFindings(state: ClusterState): Finding[] {
     ...portalFindings(state),
     ...state.iscsi.targets.flatMap(target => targetFinding(state, target) ?? []),
     ...secretFindings(state),
+    ...tlsExports(state).flatMap(record => tlsFinding(state, record) ?? []),
   ]
   return [...Map.groupBy(all, one => one.code).values()].map(([first, ...others]) =>
     others.length > 0
@@ -43,6 +46,20 @@ function targetFinding(state: ClusterState, target: IscsiTarget): Finding | unde
   if (up === total) return undefined
   const message = `only ${up} of ${total} gateways serve ${name}`
   return { health: 'warn', code: 'iscsi_path_down', message, next }
+}
+
+function tlsFinding(state: ClusterState, record: TlsExport): Finding | undefined {
+  const [name, peer] = [exportedName(state, record), peerName(state, record.peer)]
+  const { address, error } = record.endpoint
+  if (state.peers.some(one => one.id === record.peer && one.state === 'down')) {
+    const message = `the hosts of ${name} cannot reach it at ${address}, because ${peer} is down`
+    const next = `restore ${peer}, or on another peer: shoal export create ${name} --listen ADDRESS --host NAME`
+    return { health: 'warn', code: 'nbd_export_down', message, next }
+  }
+  if (error === null) return undefined
+  const message = `${peer} cannot serve ${name} over NBD on ${address}: ${error}`
+  const next = `remove the cause, or choose another address after: shoal export delete ${record.id}`
+  return { health: 'warn', code: 'nbd_listen_failed', message, next }
 }
 
 /** A gateway gets its copy of the secrets from any running peer that has one. */

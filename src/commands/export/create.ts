@@ -1,4 +1,5 @@
 import { Args, Flags } from '@oclif/core'
+import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
@@ -14,12 +15,15 @@ export default class ExportCreate extends ShoalCommand {
     'volume over. A snapshot is exported read-only, on any number of peers at once.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
     'set reconnect-delay on the drive, for example to 600 seconds.\n\n' +
+    'With --listen, NBD is served over TCP with TLS, to the named hosts only; see shoal host ' +
+    'create --tls-dir. Never combine the NBD exports of a shared volume with multipath.\n\n' +
     'With --iscsi, several peers serve the volume at once as its gateways, and the command prints ' +
     'the URI of each path. Only the named hosts may log in; see shoal host create. The gateways ' +
     'need portals; see shoal peer set. The volume cannot be attached while it has this export.'
   static override examples = [
     '<%= config.bin %> export create db0 --nbd --json',
     '<%= config.bin %> export create db0@monday --nbd',
+    '<%= config.bin %> export create img --nbd --listen 10.0.0.1 --host kvm1',
     '<%= config.bin %> export create vm0 --iscsi --host esx1,esx2',
   ]
   static override args = {
@@ -31,6 +35,11 @@ export default class ExportCreate extends ShoalCommand {
     }),
     ...attachmentFlags,
     'own-socket': Flags.boolean({ description: 'use a socket that serves only this export' }),
+    listen: Flags.string({
+      description: 'serve NBD with TLS at this IP address of the peer (default port: 10809)',
+      helpValue: 'ADDRESS',
+      exclusive: ['iscsi', 'own-socket', 'handover-from', 'transient'],
+    }),
     nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
     iscsi: Flags.boolean({
       description: 'export over iSCSI',
@@ -61,9 +70,15 @@ export default class ExportCreate extends ShoalCommand {
       if (target.paths.length === 1) this.note('the export has one gateway, and fails with it')
       return
     }
+    if (flags.listen !== undefined && peers.length <= 1) {
+      const access = { hosts, read_only_hosts: readers, takeover: flags.takeover === true }
+      const body = { volume: args.volume, listen: flags.listen, ...access }
+      const api = this.client({ ...server, peer: peers[0] })
+      return this.#printTls(flags.json, await api.call('nbd.create', { body }), body)
+    }
     if (peers.length > 1 || hosts.length + readers.length > 0)
-      throw new ShoalError('usage', 'only an iSCSI export has hosts or several peers', {
-        next: 'add --iscsi',
+      throw new ShoalError('usage', 'an export on a unix socket has no hosts, and one peer', {
+        next: 'add --iscsi, or --listen ADDRESS for NBD on one peer',
       })
     const created = await this.client({ ...server, peer: peers[0] }).call('export.create', {
       body: {
@@ -76,5 +91,17 @@ export default class ExportCreate extends ShoalCommand {
       },
     })
     this.print(flags.json, created, () => created.uri)
+  }
+
+  #printTls(
+    json: boolean,
+    created: Reply<'nbd.create'>,
+    access: { hosts: string[]; read_only_hosts: string[] },
+  ): void {
+    this.print(json, created, () => created.uri)
+    if (access.hosts.length + access.read_only_hosts.length === 0)
+      this.note(`no host was named; next: shoal export set ${created.volume} --host NAME`)
+    if (created.peer_count > 1)
+      this.note('never combine the exports of several peers with multipath, which corrupts data')
   }
 }

@@ -1,17 +1,19 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatTarget } from '../../cli/format/iscsi.ts'
-import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
+import { formatNbdPaths } from '../../cli/format/nbd.ts'
+import { accessFlags, hasNbdExport, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportSet extends ShoalCommand {
-  static override summary = 'Change the hosts or gateways of an iSCSI export'
+  static override summary = 'Change the hosts or gateways of an export'
   static override description =
     'Hosts and gateways that are not named keep their settings. A host that loses its access ' +
     'cannot write any more when the command returns. Hosts find a new gateway at their next ' +
     'discovery.\n\n' +
     'A disabled export keeps its settings and reservations, and detaches the volume, for example ' +
-    'for a rollback. A cluster recovery disables all iSCSI exports.'
+    'for a rollback. A cluster recovery disables all iSCSI exports. Of an NBD export with ' +
+    'TLS, only the hosts can be changed.'
   static override examples = [
     '<%= config.bin %> export set vm0 --host esx2 --remove-host esx1',
     '<%= config.bin %> export set vm0 --add-peer p4 --remove-peer p1',
@@ -39,6 +41,12 @@ export default class ExportSet extends ShoalCommand {
     const enabled = flags.enable || flags.disable ? flags.enable === true : null
     if (enabled === null && Object.values(lists).flat().length === 0)
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal export set --help' })
+    const { add_peers, remove_peers, ...hosts } = lists
+    const isHostsOnly = enabled === null && add_peers.length + remove_peers.length === 0
+    if (isHostsOnly && (await hasNbdExport(this.client(flags), args.name))) {
+      const shown = await this.client(flags).call('nbd.set', { params: args, body: hosts })
+      return this.print(flags.json, shown, () => formatNbdPaths(shown))
+    }
     const body = { ...lists, enabled, force: flags.force === true }
     const target = await this.client(flags).call('iscsi.set', { params: args, body })
     this.print(flags.json, target, () => formatTarget(target))

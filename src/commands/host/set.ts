@@ -1,27 +1,34 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatHost } from '../../cli/format/iscsi.ts'
+import { certificateFlags, withCertificates } from '../../cli/host-certificates.ts'
 import { hostFlags, hostSettings } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class HostSet extends ShoalCommand {
-  static override summary = 'Change the initiators, networks or CHAP secrets of a host'
+  static override summary =
+    'Change the initiators, networks, certificates or CHAP secrets of a host'
   static override description =
-    '--initiator and --network replace the whole list. Sessions that the new settings do not ' +
+    '--initiator and --network replace the whole list, and so do --tls-dir and --certificate ' +
+    'together. Sessions that the new settings do not ' +
     'admit are closed. New secrets therefore interrupt the I/O of the host until it has them.'
   static override examples = [
     '<%= config.bin %> host set esx1 --chap',
     '<%= config.bin %> host set db1 --network any --no-chap',
   ]
   static override args = { name: Args.string({ required: true, description: 'host name' }) }
-  static override flags = hostFlags
+  static override flags = { ...hostFlags, ...certificateFlags }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(HostSet)
     const body = { initiators: flags.initiator ?? null, ...(await hostSettings(flags)) }
-    if (Object.values(body).every(value => value === null))
+    const hasCertificates = flags['tls-dir'] !== undefined || flags.certificate !== undefined
+    if (Object.values(body).every(value => value === null) && !hasCertificates)
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal host set --help' })
-    const host = await this.client(flags).call('host.set', { params: args, body })
+    const api = this.client(flags)
+    const host = await withCertificates(api, args.name, flags, fields =>
+      api.call('host.set', { params: args, body: { ...body, ...fields } }),
+    )
     this.print(flags.json, host, () => formatHost(host, host.credentials))
     if (host.credentials && !flags.json) this.note('the secrets are not shown again')
   }

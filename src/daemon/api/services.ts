@@ -65,6 +65,7 @@ import { Conversions } from '../../volume/conversions.ts'
 import { Exports } from '../../volume/exports.ts'
 import { Flattens } from '../../volume/flatten.ts'
 import { iscsiService } from '../../volume/iscsi/service.ts'
+import { NbdExports } from '../../volume/nbd-exports.ts'
 import { RecycleBin } from '../../volume/recycle-bin.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { VolumeSearch } from '../../volume/search.ts'
@@ -188,7 +189,8 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
   const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }
   const exports = new Exports(cluster, { ...sockets, selfId })
   const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
-  return { devices, exports, releases, iscsi: iscsiService(cluster) }
+  const nbd = new NbdExports(cluster, exports, selfId)
+  return { devices, exports, nbd, releases, iscsi: iscsiService(cluster) }
 }
 
 /** Creates the services that measure the cluster and report on it. */

@@ -1,5 +1,5 @@
 // Implements the `shoal host` operations. A host is a machine that may be given access to iSCSI
-// targets (docs/internals/iscsi.md, rules G15 and G16).
+// targets (docs/internals/iscsi.md, rules G15 and G16), and to NBD exports with TLS.
 import { randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
 import { sleep } from '../../common/clock.ts'
@@ -8,6 +8,7 @@ import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { volumeWithId } from '../../data/lookups.ts'
 import type { ClusterState, HostChap, HostRecord } from '../../data/state.ts'
+import { exportedName, isFingerprint, tlsExports } from '../../data/tls-exports.ts'
 
 /** After this time, no write that a gateway had accepted before a revocation is still on its way. */
 export const revocationMs = 4_000
@@ -20,6 +21,8 @@ export type ChapMode = 'none' | 'one_way' | 'mutual'
 /** The settings of a host. Null leaves one unchanged. */
 export interface HostSettings {
   initiators: string[] | null
+  /** The fingerprints of its certificates, as `sha256:HEX`. */
+  certificates?: string[] | undefined
   networks: string[] | null
   /** A mode other than `none` replaces the secrets. */
   chap: ChapMode | null
@@ -31,6 +34,7 @@ export interface HostSettings {
 export interface HostView {
   name: string
   initiators: string[]
+  certificates: string[]
   networks: string[]
   chap: ChapMode
   volumes: string[]
@@ -46,11 +50,15 @@ export interface Credentials {
 
 /** Builds the API's representation of a host. */
 export function hostView(state: ClusterState, host: HostRecord): HostView {
-  const { name, initiators, networks, chap } = host
+  const { name, networks, chap } = host
+  const initiators = host.initiators.filter(one => !isFingerprint(one))
+  const certificates = host.initiators.filter(isFingerprint)
   const targets = state.iscsi.targets.filter(one => one.access.some(({ host }) => host === name))
   const volumes = targets.map(one => volumeWithId(state, one.volume)!.name)
+  const exports = tlsExports(state).filter(one => one.endpoint.access.some(a => a.host === name))
+  volumes.push(...new Set(exports.map(one => exportedName(state, one))))
   const mode = chap?.is_mutual ? 'mutual' : 'one_way'
-  return { name, initiators, networks, chap: chap ? mode : 'none', volumes }
+  return { name, initiators, certificates, networks, chap: chap ? mode : 'none', volumes }
 }
 
 /** @throws ShoalError `not_found` if there is no host of this name. */
@@ -73,7 +81,7 @@ export async function createHost(cluster: ClusterPort, name: string, settings: H
       next: `change it with: shoal host set ${name}`,
     })
   }
-  const initiators = checkInitiators(state, name, settings.initiators ?? [])
+  const initiators = checkInitiators(state, name, identitiesOf(settings, []))
   const networks = (settings.networks ?? []).map(withPrefixLength)
   const { chap, credentials } = await newSecrets(cluster, name, settings)
   const host = { name, initiators, networks, chap }
@@ -88,7 +96,9 @@ export async function createHost(cluster: ClusterPort, name: string, settings: H
 export async function setHost(cluster: ClusterPort, name: string, settings: HostSettings) {
   const before = await cluster.state()
   const isInUse = hostView(before, findHost(before, name)).volumes.length > 0
-  const initiators = settings.initiators && checkInitiators(before, name, settings.initiators)
+  const identities = identitiesOf(settings, findHost(before, name).initiators)
+  const isChanged = settings.initiators !== null || settings.certificates !== undefined
+  const initiators = isChanged ? checkInitiators(before, name, identities) : null
   const networks = settings.networks?.map(withPrefixLength) ?? null
   const { chap, credentials } = await newSecrets(cluster, name, settings)
   const remove_chap = settings.chap === 'none'
@@ -108,6 +118,18 @@ export async function deleteHost(cluster: ClusterPort, name: string): Promise<vo
     })
   }
   await cluster.propose({ type: 'delete_host', name })
+}
+
+/** The cluster state keeps a host's names and certificates in one list. Each part is replaced alone. */
+function identitiesOf({ initiators, certificates }: HostSettings, old: string[]): string[] {
+  const all = [
+    ...(initiators ?? old.filter(one => !isFingerprint(one))),
+    ...(certificates ?? old.filter(isFingerprint)),
+  ]
+  if (all.length > 0) return all
+  throw new ShoalError('usage', 'a host needs an initiator name or a certificate', {
+    next: 'add --initiator IQN (on Linux, see /etc/iscsi/initiatorname.iscsi), or --tls-dir DIR for NBD',
+  })
 }
 
 /** iSCSI names are compared in lower case (RFC 3722). */

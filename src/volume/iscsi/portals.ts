@@ -35,13 +35,17 @@ export function portalView(state: ClusterState, portal: PortalRecord): PortalVie
  * @throws ShoalError `usage` for anything else, including a wildcard.
  */
 export function parsePortal(text: string): string {
-  const { host, port } =
-    (isIP(text) ? { host: text, port: defaultPort } : parseHostPort(text)) ?? {}
+  return parseListenAddress(text, defaultPort)
+}
+
+/** Like `parsePortal`, for a protocol whose default port is `usual`. */
+export function parseListenAddress(text: string, usual: number): string {
+  const { host, port } = (isIP(text) ? { host: text, port: usual } : parseHostPort(text)) ?? {}
   if (host && port && isIP(host) && !/^[0.:]+$/.test(host))
     return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`
-  throw new ShoalError('usage', `invalid portal address "${text}"`, {
-    why: 'discovery sends initiators to this address, so it must be one IP address of the peer',
-    next: 'use for example 10.0.0.1:3260 or [fd00::1]:3260',
+  throw new ShoalError('usage', `invalid address "${text}"`, {
+    why: 'hosts are sent to this address, so it must be one IP address of the peer',
+    next: `use for example 10.0.0.1:${usual} or [fd00::1]:${usual}`,
   })
 }
 

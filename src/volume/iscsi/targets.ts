@@ -15,6 +15,8 @@ import { type TargetView, targetView } from './target-view.ts'
 const defaultGatewayCount = 3
 const namePrefix = 'iqn.2026-12.dev.shoal'
 const serveTimeoutMs = 30_000
+const clearTimeoutMs = 20_000
+const clearRepeatMs = 1_000
 const pollMs = 50
 
 /** The names of the types of persistent reservations, by their codes (SPC-4, 6.15.3.4). */
@@ -99,7 +101,14 @@ function requireSame(
   })
 }
 
-function accessOf(state: ClusterState, request: Pick<NewTarget, 'hosts' | 'read_only_hosts'>) {
+/**
+ * Returns the permissions of the named hosts.
+ * @throws ShoalError `not_found`; `usage` if a host is in both lists.
+ */
+export function accessOf(
+  state: ClusterState,
+  request: Pick<NewTarget, 'hosts' | 'read_only_hosts'>,
+) {
   const grant = (read_only: boolean) => (name: string) => ({
     host: findHost(state, name).name,
     read_only,
@@ -262,11 +271,33 @@ export async function showReservations(cluster: ClusterPort, name: string) {
 }
 
 /**
- * Removes all SCSI reservations and registrations of a volume.
- * @throws ShoalError `not_found`.
+ * Removes all SCSI reservations and registrations of a volume. A gateway does so under the volume's
+ * lock, unless the export is disabled.
+ * @throws ShoalError `not_found`; `conflict` if a host has registered meanwhile; `timeout`.
  */
 export async function clearReservations(cluster: ClusterPort, name: string): Promise<void> {
+  const { generation } = await showReservations(cluster, name)
   const { volume } = findTarget(await cluster.state(), name)
-  await cluster.data.request('iscsi.clear', { volume })
-  cluster.invalidate()
+  const changed = async () => {
+    const found = await cluster.data.request('iscsi.reservations', { volume })
+    return found.generation === generation ? undefined : found
+  }
+  const after = await poll(clearTimeoutMs, pollMs, async () => {
+    if (!(await changed())) await cluster.data.request('iscsi.clear', { volume })
+    return poll(clearRepeatMs, pollMs, changed)
+  })
+  if (!after) {
+    throw new ShoalError('timeout', `no gateway has cleared the reservations of ${name} yet`, {
+      why: 'that needs a running gateway and a quorum, and may still happen when they return',
+      next: `if the gateways stay down, repeat this after: shoal export set ${name} --disable --force`,
+    })
+  }
+  if (after.registrations.length > 0) {
+    throw new ShoalError('conflict', `a host has changed the keys of ${name} meanwhile`, {
+      next: `check them, and stop that host first: shoal volume reservation show ${name}`,
+    })
+  }
+  const event = { code: 'reservations_cleared', subject: `volume ${volume}` }
+  const message = `the SCSI reservations of ${name} were cleared`
+  await cluster.propose({ type: 'record_event', severity: 'warn', message, ...event })
 }

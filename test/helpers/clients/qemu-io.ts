@@ -13,9 +13,18 @@ export interface OpenClient {
   close: () => void
 }
 
+/** Returns QEMU's arguments for a raw image or a URI. QEMU itself does not understand `nbds://`. */
+export function imageArguments(target: string): string[] {
+  if (!target.startsWith('nbds://')) return ['-f', 'raw', target]
+  const { hostname, port, pathname, searchParams } = new URL(target)
+  const credentials = `tls-creds-x509,id=tls,endpoint=client,dir=${searchParams.get('tls-certificates')}`
+  const image = `driver=nbd,host=${hostname},port=${port},export=${pathname.slice(1)},tls-creds=tls`
+  return ['--object', credentials, '--image-opts', image]
+}
+
 /** Connects to `uri`. Throws if qemu-io prints an error. */
 export async function openClient(uri: string): Promise<OpenClient> {
-  const child = spawn('qemu-io', ['-f', 'raw', uri], { stdio: ['pipe', 'pipe', 'pipe'] })
+  const child = spawn('qemu-io', imageArguments(uri), { stdio: ['pipe', 'pipe', 'pipe'] })
   let output = ''
   let notify: () => void = () => undefined
   const take = (chunk: Buffer) => {
@@ -56,7 +65,7 @@ export async function openClient(uri: string): Promise<OpenClient> {
 export async function qemuIo(target: string, ...commands: string[]): Promise<void> {
   const isReadOnly = commands.every(command => command.startsWith('read '))
   const mode = isReadOnly ? ['-r'] : ['-d', 'unmap']
-  const args = ['-f', 'raw', ...mode, ...commands.flatMap(command => ['-c', command]), target]
+  const args = [...mode, ...commands.flatMap(command => ['-c', command]), ...imageArguments(target)]
   const output = await tool('qemu-io', ...args)
   if (output.includes('failed')) throw new Error(`qemu-io ${args.join(' ')}: ${output}`)
 }

@@ -41,7 +41,7 @@ test('a portal is one IP address, with port 3260 by default', () => {
   const parsed = ['10.0.0.1', '10.0.0.1:860', 'fd00::1', '[fd00::1]:860'].map(parsePortal)
   assert.equal(parsed, ['10.0.0.1:3260', '10.0.0.1:860', '[fd00::1]:3260', '[fd00::1]:860'])
   for (const text of ['0.0.0.0:3260', '::', 'name:3260', '10.0.0.1:0', ''])
-    assert.throws(() => parsePortal(text), /invalid portal/, text)
+    assert.throws(() => parsePortal(text), /invalid address/, text)
 })
 
 test('health follows the paths of a target and the copies of a secret', () => {

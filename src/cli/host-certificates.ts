@@ -1,0 +1,81 @@
+// Handles the flags of `shoal host` for TLS. A host's key is created on the machine of the CLI, and
+// the cluster receives only the fingerprint of its certificate.
+import { X509Certificate } from 'node:crypto'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { Flags } from '@oclif/core'
+import type { ApiClient } from '../api/client.ts'
+import { ShoalError } from '../common/errors.ts'
+import { listFlag } from './parse/iscsi-flags.ts'
+
+/** The flags of `shoal host create` and `shoal host set` that concern NBD with TLS. */
+export const certificateFlags = {
+  'tls-dir': Flags.string({
+    description: 'create a key and a certificate for NBD, and write them to this directory',
+    helpValue: 'DIR',
+  }),
+  certificate: listFlag('existing certificate in PEM that the host may present for NBD', 'FILE'),
+}
+
+/**
+ * Calls `save` with the fingerprints that the flags yield, if any. New files are written before the
+ * cluster learns of them, and removed if it refuses the host.
+ * @throws ShoalError `exists` if the directory has such files; `io` if a file is unusable.
+ */
+export async function withCertificates<T>(
+  api: ApiClient,
+  host: string,
+  flags: { 'tls-dir'?: string | undefined; certificate?: string[] | undefined },
+  save: (fields: { certificates?: string[] }) => Promise<T>,
+): Promise<T> {
+  const { 'tls-dir': dir, certificate: paths } = flags
+  const given = paths?.map(path => attempt(`read ${path}`, () => fingerprint(readFileSync(path))))
+  if (dir === undefined) return save(given ? { certificates: given } : {})
+  const files = await newFiles(api, host)
+  const taken = Object.keys(files).find(name => existsSync(join(dir, name)))
+  if (taken)
+    throw new ShoalError('exists', `${join(dir, taken)} exists`, { next: 'use a new directory' })
+  attempt(`write to ${dir}`, () => {
+    mkdirSync(dir, { recursive: true })
+    for (const [name, text] of Object.entries(files))
+      writeFileSync(join(dir, name), text, { flag: 'wx', mode: /key/.test(name) ? 0o600 : 0o644 })
+  })
+  try {
+    return await save({ certificates: [...(given ?? []), fingerprint(files['client-cert.pem'])] })
+  } catch (thrown) {
+    // After any other error, the cluster may have the certificate.
+    const isRefused =
+      thrown instanceof ShoalError && ['exists', 'not_found', 'usage'].includes(thrown.code)
+    if (isRefused) for (const name of Object.keys(files)) rmSync(join(dir, name))
+    throw thrown
+  }
+}
+
+/** Returns the files under the names that QEMU and libnbd expect. */
+async function newFiles(api: ApiClient, host: string) {
+  const { ca } = await api.call('remote.show')
+  if (ca === null) {
+    throw new ShoalError('not_found', 'the cluster has no CA certificate yet', {
+      why: 'the leader creates it once a peer has api.remote enabled',
+      next: 'wait for it: shoal cluster ca',
+    })
+  }
+  const { createHostCredentials } = await import('../remote/x509.ts')
+  const { key, certificate, issuer } = createHostCredentials(host)
+  return { 'ca-cert.pem': ca + issuer, 'client-cert.pem': certificate, 'client-key.pem': key }
+}
+
+function fingerprint(pem: string | Buffer): string {
+  return `sha256:${new X509Certificate(pem).fingerprint256.replaceAll(':', '').toLowerCase()}`
+}
+
+function attempt<T>(what: string, act: () => T): T {
+  try {
+    return act()
+  } catch (thrown) {
+    throw new ShoalError('io', `cannot ${what}`, {
+      why: (thrown as Error).message,
+      next: 'check the path and its permissions; a certificate must be in PEM format',
+    })
+  }
+}
