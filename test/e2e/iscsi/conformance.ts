@@ -10,9 +10,24 @@ const allowedSkips: [RegExp, string][] = [
   [/^READDEFECTDATA1[02] is not implemented/, 'a volume has no defect list'],
   [/^(ORWRITE|WRITEATOMIC16) is not implemented/, 'these optional commands are not supported'],
   [/^(Logical unit|Media) is not removable/, 'a volume is a fixed disk'],
-  [/^Logical unit is not write-protected/, 'the test needs a read-only host'],
   [/^WRITESAME1[06] does not support 0-blocks/, 'the block limits demand a length (WSNZ)'],
 ]
+
+/** The tests that cannot run with the others, each with the reason. */
+const specialTests: Record<string, string> = {
+  'ReadOnly.ReadOnlySBC': 'it needs a read-only host, and runs separately',
+  'iSCSITMF.LUNResetSimpleAsync':
+    'it fails on every target (findings/libiscsi-lun-reset-test.sh); four other tests reset the LUN',
+  'GetLBAStatus.UnmapSingle':
+    'it assumes equal logical and physical blocks, and with those of 4096 bytes it exceeds the ' +
+    'maximum transfer length; volume-kinds.long.test.ts checks the map with QEMU instead',
+}
+
+/** Returns the names of all other tests, such as `Read16.Simple`. */
+export async function ordinaryTests(): Promise<string[]> {
+  const all = (await tool('iscsi-test-cu', '--list')).match(/(?<=^ALL\.)\w+\.\S+$/gm)!
+  return all.filter(name => !(name in specialTests))
+}
 
 /** Runs suites or single tests, such as `Read16` or `Read16.Simple`, on two paths of one volume. */
 export async function runSuites(uris: [string, string], names: string[]): Promise<void> {

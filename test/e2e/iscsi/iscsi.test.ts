@@ -1,5 +1,6 @@
 // Exports a volume over iSCSI on three gateways, and uses it with libiscsi's conformance suite, with
-// QEMU, and with an initiator that abandons a paused gateway. iscsi.long.test.ts runs the whole suite.
+// QEMU, and with an initiator that abandons a paused gateway. conformance.long.test.ts runs the whole
+// suite.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -14,42 +15,32 @@ import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { IscsiCluster, initiators } from '../../helpers/cluster/iscsi-cluster.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
-import { runSuites } from './conformance.ts'
+import { ordinaryTests, runSuites } from './conformance.ts'
 
 const test = suite('iSCSI')
 const cluster = new IscsiCluster()
 /** How long Linux waits after abandoning a path before it repeats a write on another one. */
 const recoveryTimeoutMs = 5_000
+/** These suites sleep, or repeat a command hundreds of times. */
+const slowSuites =
+  /^(CompareAndWrite|Read1[26]|Prefetch16|Reserve6|Unmap|Verify\d+|Write(Same|Verify)?\d+|iSCSIcmdsn|MultipathIO)\./
+const fromSlowSuites = [
+  'Read16.ZeroBlocks',
+  'WriteSame16.InvalidDataOutSize',
+  'Unmap.VPD',
+  'CompareAndWrite.DpoFua',
+  'Reserve6.Simple',
+  'Reserve6.2Initiators',
+  'MultipathIO.Reset',
+]
 
 before(test, () => cluster.start())
 test.after(() => cluster.down())
 
 test("libiscsi's tests of reservations, multipath and block commands pass across two gateways", async () => {
   const { other, head } = await cluster.paths()
-  await runSuites(
-    [other.uri, head.uri],
-    [
-      'Inquiry.Standard',
-      'Inquiry.BlockLimits',
-      'Mandatory',
-      'ModeSense6.AllPages',
-      'ReadCapacity16',
-      'ReportSupportedOpcodes',
-      'Read16.ZeroBlocks',
-      'WriteSame16.InvalidDataOutSize',
-      'Unmap.VPD',
-      'CompareAndWrite.DpoFua',
-      'iSCSIResiduals.Write16Residuals',
-      'PrinReadKeys',
-      'ProutRegister',
-      'ProutReserve',
-      'ProutClear',
-      'ProutPreempt',
-      'Reserve6.Simple',
-      'Reserve6.2Initiators',
-      'MultipathIO.Reset',
-    ],
-  )
+  const quick = (await ordinaryTests()).filter(name => !slowSuites.test(name))
+  await runSuites([other.uri, head.uri], [...quick, ...fromSlowSuites])
 })
 
 test('QEMU writes with CHAP through one gateway, and reads through another', async () => {
