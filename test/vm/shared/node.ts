@@ -20,6 +20,8 @@ export interface NodeOptions {
   dir: string
   /** The variables that scripts/cluster-node.sh describes. */
   env: Record<string, string>
+  /** Replaces that script, for a machine that runs no peer. */
+  script?: string
 }
 
 /** One machine, which can be booted repeatedly. All its output is printed with its name. */
@@ -47,7 +49,7 @@ export class GuestNode {
 
   /** Boots the machine, and waits until its daemon answers. */
   async boot(): Promise<void> {
-    const { number, tap, dir, env } = this.#options
+    const { number, tap, dir, env, script } = this.#options
     const socket = join(dir, `${this.name}.sock`)
     const devices = [
       `-netdev tap,id=net,ifname=${tap},script=no,downscript=no`,
@@ -57,7 +59,7 @@ export class GuestNode {
     ]
     const sizes = { limitSeconds: 5_400, memoryMib: 1536, cpus: 1 }
     const options = { ...sizes, devices, keptImage: this.#image, args: [`${number}`] }
-    const guest = spawn(runPath, runArguments('cluster-node', env, options), {
+    const guest = spawn(runPath, runArguments(script ?? 'cluster-node', env, options), {
       env: { ...process.env, SHOAL_VM_FLAVOR: 'amd64' },
       stdio: ['ignore', 'pipe', 'inherit'],
     })
@@ -69,7 +71,8 @@ export class GuestNode {
     })
     const first = this.lines.length
     await this.#done('the boot')
-    const isReady = () => this.lines.slice(first).some(line => line.includes('"msg":"ready"'))
+    const isReady = () =>
+      script !== undefined || this.lines.slice(first).some(line => line.includes('"msg":"ready"'))
     await poll(bootLimitMs, 200, () => isReady() || !this.isRunning || undefined)
     if (!isReady()) throw new Error(`the daemon of ${this.name} did not start`)
     this.#port = connect(socket).on('error', () => {})
