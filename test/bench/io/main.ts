@@ -1,6 +1,6 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
 // also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`,
-// `shared`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
+// `shared`, `iscsi`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
 // measures a store of `--gib`.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,6 +15,7 @@ import { dataMemoryPeak, readCosts } from './costs.ts'
 import { driversHeading, measureDrivers, withDriversSection } from './drivers.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
+import { iscsiHeading, measureIscsi, withIscsiSection } from './iscsi.ts'
 import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
 import { measureSecondSite, siteHeading, withSiteSection } from './second-site.ts'
 import { measureShared, sharedHeading, withSharedSection } from './shared.ts'
@@ -192,13 +193,14 @@ const io = wants('io') ? await bench(seconds) : undefined
 const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefined
 const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
 const shared = wants('shared') ? await measureShared(seconds) : undefined
+const iscsi = wants('iscsi') ? await measureIscsi(seconds) : undefined
 const second_site = wants('second-site')
   ? await measureSecondSite(seconds, Number(values.mib))
   : undefined
 const drivers = wants('drivers') ? await measureDrivers() : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
 const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
-const report = { ...io, snapshots, erasure, shared, second_site, drivers, ublk, large_disk }
+const report = { ...io, snapshots, erasure, shared, iscsi, second_site, drivers, ublk, large_disk }
 process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
@@ -206,6 +208,7 @@ if (values.doc) {
     snapshotHeading,
     erasureHeading,
     sharedHeading,
+    iscsiHeading,
     siteHeading,
     driversHeading,
     ublkHeading,
@@ -217,6 +220,7 @@ if (values.doc) {
   if (snapshots) page = withSnapshotSection(page, snapshots)
   if (erasure) page = withErasureSection(page, erasure)
   if (shared) page = withSharedSection(page, shared)
+  if (iscsi) page = withIscsiSection(page, iscsi)
   if (second_site) page = withSiteSection(page, second_site)
   if (drivers) page = withDriversSection(page, drivers)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
