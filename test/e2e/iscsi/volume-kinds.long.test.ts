@@ -96,9 +96,9 @@ test('a session sees no error while its volume is changed', async () => {
   for (const command of [
     'snapshot create busy@one',
     'volume resize busy 32MiB',
-    'snapshot delete busy@one --yes',
-    'volume set busy --encrypt --yes --wait',
-    'volume set busy --policy coded --yes --wait',
+    'snapshot delete busy@one --confirm busy@one',
+    'volume set busy --encrypt --wait',
+    'volume set busy --policy coded --confirm busy --wait',
     'volume set busy --iops-max 100',
     'volume reservation clear busy --confirm busy',
     'volume rename busy renamed',
