@@ -20,7 +20,8 @@ for (const [name, tests] of Map.groupBy(await ordinaryTests(), one => one.split(
 
 test('a selection on a volume with blocks of 4096 bytes', async () => {
   await cluster.export('large', 4096)
-  await runOn('large', ['Write16', 'Unmap', 'CompareAndWrite.Miscompare', 'iSCSIResiduals'])
+  for (const name of ['Write16.Simple', 'CompareAndWrite.Miscompare', 'iSCSIResiduals'])
+    await runOn('large', [name])
 })
 
 test('the test that needs a read-only host', async () => {

@@ -23,7 +23,7 @@ const cluster = new IscsiCluster()
 const recoveryTimeoutMs = 5_000
 /** These suites sleep, or repeat a command hundreds of times. */
 const slowSuites =
-  /^(CompareAndWrite|Read1[26]|Prefetch16|Reserve6|Unmap|Verify\d+|Write(Same|Verify)?\d+|iSCSIcmdsn|MultipathIO)\./
+  /^(Compare|Read1[26]|Prefetch16|Reserve6|Unmap|Verify|Write(1|Same|Verify)|iSCSIcmdsn|Multipath)/
 const fromSlowSuites = [
   'Read16.ZeroBlocks',
   'WriteSame16.InvalidDataOutSize',
