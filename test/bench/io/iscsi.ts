@@ -1,13 +1,9 @@
-// Compares iSCSI, and NBD with TLS, with NBD on a unix socket of the same peer. QEMU is the client of all
-// three, because Debian's fio has no iSCSI engine. It renders that section of
-// docs/internals/performance.md.
-import { join } from 'node:path'
+// Compares iSCSI with NBD on the same peer. QEMU is the client of both, because Debian's fio has no
+// iSCSI engine. It renders that section of docs/internals/performance.md.
 import type { Reply } from '../../../src/api/contract.ts'
-import { imageArguments } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { initiators } from '../../helpers/cluster/iscsi-cluster.ts'
-import { freeAddress } from '../../helpers/free-address.ts'
 import { until } from '../../helpers/until.ts'
 import { type Shape, shapes } from './fio-result.ts'
 import { withSection } from './page.ts'
@@ -17,12 +13,11 @@ export interface ProtocolRow {
   shape: string
   nbd: number
   iscsi: number
-  nbd_tls: number
 }
 
 type Images = Record<Exclude<keyof ProtocolRow, 'shape'>, string>
 
-export const iscsiHeading = '## iSCSI and NBD with TLS'
+export const iscsiHeading = '## iSCSI'
 
 const blockBytes = 4096
 const volumeBytes = 256 * 2 ** 20
@@ -36,17 +31,15 @@ async function run(image: string, shape: Shape, count: number, step = stepBytes)
   const numbers = { '-c': count, '-d': shape.depth, '-s': shape.blockBytes, '-S': step }
   const options = Object.entries(numbers).flat().map(String)
   if (shape.rw.endsWith('write')) options.push('-w', '--pattern=7')
-  const output = await tool('qemu-img', 'bench', ...imageArguments(image), ...options)
+  const output = await tool('qemu-img', 'bench', '-f', 'raw', ...options, image)
   return count / Number(/completed in ([\d.]+) seconds/.exec(output)![1])
 }
 
-/** Exports three volumes, all with their heads on the same peer. */
+/** Exports two volumes, with their heads on the same peer. */
 async function exportVolumes(demo: DemoCluster): Promise<Images> {
   const api = apiOf(demo.peer('p1').server)
-  const dir = join(demo.dir, 'tls')
-  await demo.json('p1', 'cluster', 'ca')
-  await demo.json('p1', 'host', 'create', 'h', '--initiator', initiators.unnamed, '--tls-dir', dir)
-  for (const name of ['iscsi', 'nbd', 'tls']) await createVolume(api, name, volumeBytes)
+  await demo.json('p1', 'host', 'create', 'h', '--initiator', initiators.unnamed)
+  for (const name of ['iscsi', 'nbd']) await createVolume(api, name, volumeBytes)
   await demo.json('p1', 'export', 'create', 'iscsi', '--iscsi', '--host', 'h')
   let head: Reply<'iscsi.show'>['paths'][number] | undefined
   await until('the optimized path', async () => {
@@ -54,14 +47,12 @@ async function exportVolumes(demo: DemoCluster): Promise<Images> {
     head = paths.find(one => one.state === 'optimized')
     return head !== undefined
   })
-  const create = async (...args: string[]) =>
-    (await demo.json<{ uri: string }>(head!.peer, 'export', 'create', ...args)).uri
-  const tls = await create('tls', '--listen', await freeAddress(), '--host', 'h')
-  return { nbd: await create('nbd'), iscsi: head!.uri, nbd_tls: `${tls}?tls-certificates=${dir}` }
+  const { uri } = await demo.json<{ uri: string }>(head!.peer, 'export', 'create', 'nbd')
+  return { nbd: uri, iscsi: head!.uri }
 }
 
 async function measureShape(images: Images, shape: Shape, seconds: number): Promise<ProtocolRow> {
-  const rates = { nbd: [] as number[], iscsi: [] as number[], nbd_tls: [] as number[] }
+  const rates = { nbd: [] as number[], iscsi: [] as number[] }
   for (let round = 0; round < rounds; round++) {
     for (const [protocol, found] of Object.entries(rates)) {
       const image = images[protocol as keyof Images]
@@ -70,15 +61,14 @@ async function measureShape(images: Images, shape: Shape, seconds: number): Prom
     }
   }
   const median = (all: number[]) => Math.round(all.sort((a, b) => a - b)[all.length >> 1]!)
-  const { nbd, iscsi, nbd_tls } = rates
-  return { shape: shape.name, nbd: median(nbd), iscsi: median(iscsi), nbd_tls: median(nbd_tls) }
+  return { shape: shape.name, nbd: median(rates.nbd), iscsi: median(rates.iscsi) }
 }
 
 /** Measures four workloads, for `seconds` per workload and protocol. */
 export async function measureIscsi(seconds: number): Promise<ProtocolRow[]> {
   const demo = new DemoCluster()
   try {
-    await demo.up('--disk-size', '2GiB', '--fill-disks', '--no-volume')
+    await demo.up('--disk-size', '1GiB', '--fill-disks', '--no-volume')
     const images = await exportVolumes(demo)
     const fill = { name: 'fill', rw: 'write', blockBytes: 2 ** 20, depth: 4 } as const
     for (const image of Object.values(images))
@@ -95,9 +85,8 @@ export async function measureIscsi(seconds: number): Promise<ProtocolRow[]> {
   }
 }
 
-function tableRow({ shape, nbd, iscsi, nbd_tls }: ProtocolRow): string {
-  const compared = [iscsi, nbd_tls].map(iops => `${iops} | ${(iops / nbd).toFixed(2)}`)
-  return `| ${shape} | ${nbd} | ${compared.join(' | ')} |`
+function tableRow({ shape, nbd, iscsi }: ProtocolRow): string {
+  return `| ${shape} | ${nbd} | ${iscsi} | ${(iscsi / nbd).toFixed(2)} |`
 }
 
 /** Returns the page with its section on iSCSI replaced, or appended if there is none. */
@@ -108,8 +97,8 @@ Three peers on one machine store three replicas. \`qemu-img bench\` visits the b
 256 MiB in a scattered order, through the peer that runs the head. Each figure is the median IOPS of
 ${rounds} rounds. The aim for iSCSI is 0.8 of NBD, which uses a unix socket and an exclusive volume.
 
-| workload | NBD | iSCSI | ratio | NBD with TLS | ratio |
-|---|--:|--:|--:|--:|--:|
+| workload | NBD | iSCSI | ratio |
+|---|--:|--:|--:|
 ${rows.map(tableRow).join('\n')}
 `
   return withSection(page, iscsiHeading, section)

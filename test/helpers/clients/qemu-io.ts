@@ -14,7 +14,7 @@ export interface OpenClient {
 }
 
 /** Returns QEMU's arguments for a raw image or a URI. QEMU itself does not understand `nbds://`. */
-export function imageArguments(target: string): string[] {
+function imageArguments(target: string): string[] {
   if (!target.startsWith('nbds://')) return ['-f', 'raw', target]
   const { hostname, port, pathname, searchParams } = new URL(target)
   const credentials = `tls-creds-x509,id=tls,endpoint=client,dir=${searchParams.get('tls-certificates')}`
