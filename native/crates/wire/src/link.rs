@@ -241,10 +241,23 @@ impl Link {
     /// # Errors
     /// [`LinkError::Stream`] if the link is not open or encryption fails.
     pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), LinkError> {
+        self.seal_range(frames, 0..frames.len(), out)
+    }
+
+    /// Like [`Self::seal`], for some `bytes` of the frames; see [`TlsStream::seal_range`].
+    ///
+    /// # Errors
+    /// As for [`Self::seal`].
+    pub fn seal_range(
+        &mut self,
+        frames: &Outgoing,
+        bytes: std::ops::Range<usize>,
+        out: &mut SendBuf,
+    ) -> Result<(), LinkError> {
         if self.receiver.greeting.is_none() {
             return Err(LinkError::Stream(StreamError::NotOpen));
         }
-        self.stream.seal(frames, out).map_err(LinkError::Stream)
+        self.stream.seal_range(frames, bytes, out).map_err(LinkError::Stream)
     }
 
     /// Closes the connection. If it is open, a goaway frame with `reason` is sent first.

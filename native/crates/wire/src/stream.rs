@@ -6,27 +6,27 @@
 
 mod endpoint;
 mod incoming;
+mod records;
 mod send_buf;
 #[cfg(test)]
 mod tests;
 mod tls;
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 
 pub use endpoint::{Endpoint, StreamLimits};
 use incoming::Incoming;
+use records::{Received, Records};
 pub use send_buf::SendBuf;
-use tls::{Tls, Writer};
+use tls::Tls;
 
 use crate::frame::Outgoing;
 use crate::identity::{PublicKey, certificate};
 use crate::trust::{ALPN_JOIN, ALPN_PEER, Dial, MemberKeys, PeerClass};
-
-/// The maximum amount of plaintext in one TLS record, in bytes.
-const RECORD_BYTES_MAX: usize = 16 << 10;
 
 /// The phase of a TLS stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub struct Refused;
 
 /// One side of a TLS connection. An [`Endpoint`] creates it.
 pub struct TlsStream {
-    tls: Tls,
+    phase: Phase,
     keys: Arc<MemberKeys>,
     /// The dial target; `None` on the accepting side.
     dial: Option<Dial>,
@@ -111,8 +111,15 @@ pub struct TlsStream {
     handshake_bytes: usize,
     status: Status,
     peer: Option<Peer>,
-    /// Coalesces small slices, so that they share a TLS record.
-    staging: Vec<u8>,
+}
+
+/// The component that processes the records.
+enum Phase {
+    /// rustls does, until the call of `advance` that completes the handshake returns.
+    Handshake(Box<Tls>),
+    Traffic(Box<Records>),
+    /// The stream is closed, and its keys are erased.
+    Ended,
 }
 
 /// The outcome of one call into rustls.
@@ -197,167 +204,176 @@ impl TlsStream {
         if self.status == Status::Closed {
             return Ok(Status::Closed);
         }
-        match self.run(out, &mut sink) {
-            Ok(()) => Ok(self.status),
-            Err(error) => {
-                match error {
-                    StreamError::Tls(_) => self.tls.flush(out),
-                    _ => self.tls.close(&mut self.incoming, out),
-                }
-                self.status = Status::Closed;
-                Err(error)
-            }
+        let advanced = self.run_handshake(out, &mut sink).and_then(|()| self.open_records(sink));
+        if let Err(error) = &advanced {
+            self.end(Some(error), out);
         }
+        advanced.map(|()| self.status)
     }
 
-    /// Encrypts frames into `out`. Small slices share records, and block data that fills whole
-    /// records is read without an intermediate copy.
+    /// Encrypts frames into `out`. Small slices share records, and block data is read without an
+    /// intermediate copy.
     ///
     /// # Errors
     /// [`StreamError::NotOpen`] before the handshake or after the close; [`StreamError::Tls`] if
     /// encryption fails.
     pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), StreamError> {
-        if !matches!(self.status, Status::Open | Status::PeerClosed) {
-            return Err(StreamError::NotOpen);
-        }
-        let mut staging = std::mem::take(&mut self.staging);
-        let result = self.tls.write(&mut self.incoming, out, &mut |writer, out| {
-            for part in frames.parts() {
-                seal_part(part, &mut staging, writer, out)?;
-            }
-            flush(&mut staging, writer, out)
-        });
-        self.staging = staging;
-        result.map_err(StreamError::Tls)
+        self.seal_range(frames, 0..frames.len(), out)
     }
 
-    /// Starts a TLS key update for both directions without interrupting traffic. This is optional,
-    /// because rustls updates the keys itself before the AES-GCM usage limit.
+    /// Like [`Self::seal`], for some `bytes` of the frames. The caller must seal the rest of a frame
+    /// before anything else.
     ///
     /// # Errors
-    /// [`StreamError::NotOpen`] unless the stream is open; [`StreamError::Tls`] if rustls fails.
+    /// As for [`Self::seal`].
+    pub fn seal_range(
+        &mut self,
+        frames: &Outgoing,
+        bytes: Range<usize>,
+        out: &mut SendBuf,
+    ) -> Result<(), StreamError> {
+        self.records()?.seal(frames.parts_in(bytes), out).map_err(StreamError::Tls)
+    }
+
+    /// Replaces the sending key without interrupting traffic. This is optional, because the stream
+    /// does so itself before the usage limit of AES-GCM.
+    ///
+    /// # Errors
+    /// As for [`Self::seal`].
     pub fn refresh_keys(&mut self, out: &mut SendBuf) -> Result<(), StreamError> {
-        if self.status != Status::Open {
-            return Err(StreamError::NotOpen);
-        }
-        self.tls.refresh_keys(&mut self.incoming, out).map_err(StreamError::Tls)
+        self.records()?.update_send_key(out).map_err(StreamError::Tls)
     }
 
     /// Closes the stream, with a `close_notify` if it was open. The caller sends `out` and then
     /// closes the socket.
     pub fn close(&mut self, out: &mut SendBuf) {
-        if matches!(self.status, Status::Open | Status::PeerClosed) {
-            self.tls.close(&mut self.incoming, out);
+        if self.status == Status::Handshaking {
+            self.phase = Phase::Ended;
+        }
+        self.end(None, out);
+    }
+
+    fn records(&mut self) -> Result<&mut Records, StreamError> {
+        match &mut self.phase {
+            Phase::Traffic(records) => Ok(records),
+            _ => Err(StreamError::NotOpen),
+        }
+    }
+
+    /// Outputs the alert for a TLS error, and otherwise `close_notify`.
+    fn end(&mut self, error: Option<&StreamError>, out: &mut SendBuf) {
+        let error = if let Some(StreamError::Tls(error)) = error { Some(error) } else { None };
+        match std::mem::replace(&mut self.phase, Phase::Ended) {
+            Phase::Handshake(mut tls) if error.is_some() => tls.flush(out),
+            Phase::Handshake(mut tls) => tls.close(&mut self.incoming, out),
+            Phase::Traffic(mut records) => records.close(error, out),
+            Phase::Ended => {}
         }
         self.status = Status::Closed;
     }
 
-    fn run(
+    /// Lets rustls process the received records, and takes its keys once the handshake is complete.
+    fn run_handshake(
         &mut self,
         out: &mut SendBuf,
         sink: &mut impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
     ) -> Result<(), StreamError> {
-        loop {
+        while let Phase::Handshake(tls) = &mut self.phase {
             if self.status == Status::Handshaking {
                 if self.handshake_bytes > self.limits.handshake_bytes_max {
                     let max = self.limits.handshake_bytes_max;
                     return Err(StreamError::HandshakeTooLong { max });
                 }
-                if !self.tls.is_handshaking() {
-                    self.finish_handshake()?;
+                if !tls.is_handshaking() {
+                    self.peer = Some(authorize(tls, self.dial, &self.keys)?);
+                    self.status = Status::Open;
                 }
             }
-            // Only `finish_handshake` sets the peer.
-            let peer = self.peer.as_ref();
-            let bytes = self.incoming.filled_mut();
-            let (discard, step) = match &mut self.tls {
+            let (peer, bytes) = (self.peer.as_ref(), self.incoming.filled_mut());
+            let (discard, step) = match &mut **tls {
                 Tls::Client(tls) => handle(tls.process_tls_records(bytes), peer, out, sink),
                 Tls::Server(tls) => handle(tls.process_tls_records(bytes), peer, out, sink),
             };
             self.incoming.discard(discard);
             match step? {
                 Step::Again => {}
-                Step::CheckPeer => debug_assert!(!self.tls.is_handshaking()),
-                Step::Blocked
-                    if self.status == Status::Handshaking && !self.tls.is_handshaking() => {}
-                Step::Blocked => return Ok(()),
-                Step::PeerClosed => self.status = Status::PeerClosed,
-                Step::Closed => {
+                Step::CheckPeer => debug_assert!(!tls.is_handshaking()),
+                Step::Blocked if tls.is_handshaking() => break,
+                // The next iteration authorizes the remote side.
+                Step::Blocked if self.peer.is_none() => {}
+                Step::Blocked => self.take_keys().map_err(StreamError::Tls)?,
+                Step::PeerClosed if self.peer.is_some() => self.status = Status::PeerClosed,
+                Step::PeerClosed | Step::Closed => {
+                    self.phase = Phase::Ended;
                     self.status = Status::Closed;
-                    return Ok(());
                 }
             }
         }
+        Ok(())
     }
 
-    /// Authorizes the remote side before any plaintext is delivered. The key is looked up again,
-    /// because the membership may have changed during the handshake.
-    fn finish_handshake(&mut self) -> Result<(), StreamError> {
-        let key = self.tls.peer_certificate().and_then(certificate::public_key);
-        let key = key.ok_or(StreamError::Protocol)?;
-        let joins = match self.tls.alpn() {
-            Some(alpn) if alpn == ALPN_PEER => false,
-            Some(alpn) if alpn == ALPN_JOIN => true,
-            _ => return Err(StreamError::Protocol),
+    fn take_keys(&mut self) -> Result<(), rustls::Error> {
+        let Phase::Handshake(tls) = std::mem::replace(&mut self.phase, Phase::Ended) else {
+            unreachable!("the caller has just run the handshake")
         };
-        let class = match (self.dial, joins) {
-            // A joining peer knows no members. It checks the remote side's credential later.
-            (Some(Dial::Join), true) => PeerClass::NonMember(key),
-            (Some(Dial::Member(expected)), false) if expected == key => self.keys.class_of(key),
-            (Some(_), _) => return Err(StreamError::Protocol),
-            (None, _) => match self.keys.class_of(key) {
-                // A removed peer may join with a token, like any other non-member.
-                PeerClass::Removed(_) if joins => PeerClass::NonMember(key),
-                class => class,
-            },
-        };
-        let is_authorized = match class {
-            // A member may also ask to join, because its welcome may have been lost.
-            PeerClass::Member(_) => true,
-            PeerClass::Removed(_) => self.dial.is_none(),
-            PeerClass::NonMember(_) => joins && (self.dial.is_some() || self.keys.joins_open()),
-        };
-        if !is_authorized {
-            return Err(StreamError::NonMember(key));
+        self.phase = Phase::Traffic(Box::new(tls.into_records()?));
+        Ok(())
+    }
+
+    /// Passes the plaintext of the complete records to `sink`, unless the handshake is still running.
+    fn open_records(
+        &mut self,
+        mut sink: impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
+    ) -> Result<(), StreamError> {
+        let Phase::Traffic(records) = &mut self.phase else { return Ok(()) };
+        let peer = self.peer.as_ref().expect("the keys are taken after the authorization");
+        while self.status == Status::Open {
+            let opened = records.open(self.incoming.filled_mut()).map_err(StreamError::Tls)?;
+            let Some((count, received)) = opened else { return Ok(()) };
+            match received {
+                Received::Data(plain) => sink(peer, plain).map_err(|_| StreamError::Refused)?,
+                Received::CloseNotify => self.status = Status::PeerClosed,
+            }
+            self.incoming.discard(count);
         }
-        self.peer = Some(Peer { key, class });
-        self.status = Status::Open;
+        // Whatever follows a `close_notify` is ignored (RFC 8446, section 6.1).
+        let count = self.incoming.filled_mut().len();
+        self.incoming.discard(count);
         Ok(())
     }
 }
 
-/// Encrypts the whole records of a large slice directly, and coalesces the rest in `staging`.
-fn seal_part(
-    mut part: &[u8],
-    staging: &mut Vec<u8>,
-    writer: &mut dyn Writer,
-    out: &mut SendBuf,
-) -> Result<(), rustls::Error> {
-    if part.len() >= RECORD_BYTES_MAX {
-        flush(staging, writer, out)?;
-        let whole = part.len() - part.len() % RECORD_BYTES_MAX;
-        out.encrypt(writer, &part[..whole])?;
-        part = &part[whole..];
+/// Authorizes the remote side before any plaintext is delivered. The key is looked up again,
+/// because the membership may have changed during the handshake.
+fn authorize(tls: &Tls, dial: Option<Dial>, keys: &MemberKeys) -> Result<Peer, StreamError> {
+    let key = tls.peer_certificate().and_then(certificate::public_key);
+    let key = key.ok_or(StreamError::Protocol)?;
+    let joins = match tls.alpn() {
+        Some(alpn) if alpn == ALPN_PEER => false,
+        Some(alpn) if alpn == ALPN_JOIN => true,
+        _ => return Err(StreamError::Protocol),
+    };
+    let class = match (dial, joins) {
+        // A joining peer knows no members. It checks the remote side's credential later.
+        (Some(Dial::Join), true) => PeerClass::NonMember(key),
+        (Some(Dial::Member(expected)), false) if expected == key => keys.class_of(key),
+        (Some(_), _) => return Err(StreamError::Protocol),
+        (None, _) => match keys.class_of(key) {
+            // A removed peer may join with a token, like any other non-member.
+            PeerClass::Removed(_) if joins => PeerClass::NonMember(key),
+            class => class,
+        },
+    };
+    let is_authorized = match class {
+        // A member may also ask to join, because its welcome may have been lost.
+        PeerClass::Member(_) => true,
+        PeerClass::Removed(_) => dial.is_none(),
+        PeerClass::NonMember(_) => joins && (dial.is_some() || keys.joins_open()),
+    };
+    if !is_authorized {
+        return Err(StreamError::NonMember(key));
     }
-    while !part.is_empty() {
-        let (head, rest) = part.split_at(part.len().min(RECORD_BYTES_MAX - staging.len()));
-        staging.extend_from_slice(head);
-        part = rest;
-        if staging.len() == RECORD_BYTES_MAX {
-            flush(staging, writer, out)?;
-        }
-    }
-    Ok(())
-}
-
-fn flush(
-    staging: &mut Vec<u8>,
-    writer: &mut dyn Writer,
-    out: &mut SendBuf,
-) -> Result<(), rustls::Error> {
-    let result = out.encrypt(writer, staging);
-    staging.clear();
-    result
+    Ok(Peer { key, class })
 }
 
 /// Handles one rustls state. Returns the number of received bytes to discard, and the next step.

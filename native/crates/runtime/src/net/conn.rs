@@ -10,7 +10,7 @@ use shoal_types::{DiskId, Reply, Request};
 use shoal_wire::codec::{self, CodecError, Malformed};
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
 use shoal_wire::hello::{Greeting, HelloRefusal};
-use shoal_wire::link::{Link, LinkHandler, LinkStatus};
+use shoal_wire::link::{Link, LinkError, LinkHandler, LinkStatus};
 use shoal_wire::stream::SendBuf;
 use shoal_wire::{forward, service};
 use slab::Slab;
@@ -20,8 +20,9 @@ use super::established::{EarlyFrame, Established};
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
 
-/// The send buffer capacity that a connection retains after a burst.
-const SEND_RETAINED_BYTES_MAX: usize = 1 << 20;
+/// At most this much is encrypted ahead of the send in flight. The ciphertext then stays in the
+/// processor's cache, and a burst of large writes does not delay the thread's other work.
+const SEAL_AHEAD_BYTES: usize = 128 << 10;
 
 /// An outstanding request: its originator, and the originator's ID for it.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +38,9 @@ pub struct PeerConn {
     link: Link,
     pub greeting: Greeting,
     outgoing: Outgoing,
+    /// Earlier frames, of which the first `sealed_bytes` have been encrypted.
+    sealing: Outgoing,
+    sealed_bytes: usize,
     /// Encrypted bytes that wait for the send in flight to complete.
     filling: SendBuf,
     in_flight: SendBuf,
@@ -55,6 +59,8 @@ impl PeerConn {
             link: established.link,
             greeting: established.greeting,
             outgoing: Outgoing::new(),
+            sealing: Outgoing::new(),
+            sealed_bytes: 0,
             filling: established.unsent,
             in_flight: SendBuf::new(),
             outstanding: Slab::new(),
@@ -110,15 +116,31 @@ impl PeerConn {
         if self.dead {
             return;
         }
-        if !self.outgoing.is_empty() {
-            let sealed = self.link.seal(&self.outgoing, &mut self.filling);
-            self.outgoing.clear();
-            if let Err(error) = sealed {
-                return self.close(error);
-            }
+        if let Err(error) = self.seal_ahead() {
+            return self.close(error);
         }
         self.start_send(key, reactor);
         self.start_recv(key, reactor);
+    }
+
+    fn has_unsealed(&self) -> bool {
+        !self.sealing.is_empty() || !self.outgoing.is_empty()
+    }
+
+    fn seal_ahead(&mut self) -> Result<(), LinkError> {
+        while self.has_unsealed() && self.filling.filled().len() < SEAL_AHEAD_BYTES {
+            if self.sealing.is_empty() {
+                std::mem::swap(&mut self.sealing, &mut self.outgoing);
+            }
+            let start = self.sealed_bytes;
+            self.sealed_bytes = self.sealing.len().min(start + SEAL_AHEAD_BYTES);
+            self.link.seal_range(&self.sealing, start..self.sealed_bytes, &mut self.filling)?;
+            if self.sealed_bytes == self.sealing.len() {
+                self.sealing.clear();
+                self.sealed_bytes = 0;
+            }
+        }
+        Ok(())
     }
 
     fn start_send(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
@@ -129,7 +151,6 @@ impl PeerConn {
             return;
         }
         if self.in_flight.is_empty() {
-            self.in_flight.shrink(SEND_RETAINED_BYTES_MAX);
             std::mem::swap(&mut self.in_flight, &mut self.filling);
         }
         let bytes = self.in_flight.filled();
@@ -139,7 +160,8 @@ impl PeerConn {
         let fd = types::Fd(self.socket.as_raw_fd());
         let length = bytes.len().min(1 << 30);
         // A receive is always in flight, and it wakes the thread if the connection closes.
-        let flags = self.sends.prepare(length, false);
+        let has_more = self.has_unsealed() || !self.filling.is_empty();
+        let flags = self.sends.prepare(length, has_more);
         let entry = opcode::Send::new(fd, bytes.as_ptr(), length as u32).flags(flags).build();
         // SAFETY: `in_flight` is not modified, and the connection is not dropped, until the
         // completion.

@@ -114,6 +114,17 @@ impl Outgoing {
         })
     }
 
+    /// Returns the slices that make up some `bytes` of the frames.
+    pub fn parts_in(&self, bytes: std::ops::Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let mut end = 0;
+        self.parts().map_while(move |part| {
+            let start = end;
+            end += part.len();
+            let clip = |at: usize| at.clamp(start, end) - start;
+            (start < bytes.end).then(|| &part[clip(bytes.start)..clip(bytes.end)])
+        })
+    }
+
     /// Wraps arbitrary bytes, to simulate a faulty peer.
     #[cfg(test)]
     pub(crate) fn raw(bytes: &[u8]) -> Self {

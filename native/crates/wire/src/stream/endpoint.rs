@@ -10,7 +10,7 @@ use rustls::server::UnbufferedServerConnection;
 
 use super::incoming::Incoming;
 use super::tls::Tls;
-use super::{RECORD_BYTES_MAX, Status, TlsStream};
+use super::{Phase, Status, TlsStream};
 use crate::identity::SecretKey;
 use crate::trust::{Dial, MemberKeys, TlsIdentity, client_config, server_config};
 
@@ -74,7 +74,7 @@ impl Endpoint {
 
     fn stream(&self, tls: Tls, dial: Option<Dial>, now_ns: u64) -> TlsStream {
         TlsStream {
-            tls,
+            phase: Phase::Handshake(Box::new(tls)),
             keys: self.keys.clone(),
             dial,
             limits: self.limits,
@@ -83,7 +83,6 @@ impl Endpoint {
             handshake_bytes: 0,
             status: Status::Handshaking,
             peer: None,
-            staging: Vec::with_capacity(RECORD_BYTES_MAX),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The fixed-size receive buffer of a TLS stream. It holds the ciphertext that rustls has not yet
-//! consumed.
+//! The fixed-size receive buffer of a TLS stream. It holds the ciphertext that has not been
+//! decrypted yet.
 
 /// The minimum size: two TLS records of the maximum size, so that a whole record always fits.
 const BYTES_MIN: usize = 40 << 10;

@@ -1,14 +1,10 @@
 //! The buffer of outgoing ciphertext. A TLS stream appends to it, and the socket's owner drains it.
 
 use rustls::Error;
-use rustls::unbuffered::{EncodeError, EncodeTlsData, EncryptError};
+use rustls::unbuffered::{EncodeError, EncodeTlsData, EncryptError, WriteTraffic};
 
-use super::tls::Writer;
-
-/// The maximum overhead of a TLS record: header, content type and authentication tag.
-const RECORD_OVERHEAD_BYTES: usize = 22;
-/// Extra space for messages that rustls may insert before the data, such as a key update.
-const SLACK_BYTES: usize = 128;
+/// Room for an alert, and for a message that rustls may have queued before it.
+const ALERT_BYTES_MAX: usize = 128;
 
 /// Ciphertext that waits to be sent. Its memory is reused without reallocating or zeroing.
 ///
@@ -51,36 +47,22 @@ impl SendBuf {
         }
     }
 
-    /// Frees the memory if the buffer is empty and larger than `bytes`, as after a burst of large
-    /// payloads.
-    pub fn shrink(&mut self, bytes: usize) {
-        if self.is_empty() && self.memory.len() > bytes {
-            self.memory = Vec::new();
-        }
+    /// Appends the `bytes` that `fill` writes, unless it fails.
+    pub(super) fn append(
+        &mut self,
+        bytes: usize,
+        fill: impl FnOnce(&mut [u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.reserve(bytes);
+        fill(&mut self.memory[self.end..][..bytes])?;
+        self.end += bytes;
+        Ok(())
     }
 
-    pub(super) fn encrypt(&mut self, writer: &mut dyn Writer, data: &[u8]) -> Result<(), Error> {
-        if data.is_empty() {
-            return Ok(());
-        }
-        let records = data.len().div_ceil(super::RECORD_BYTES_MAX);
-        self.reserve(data.len() + records * RECORD_OVERHEAD_BYTES + SLACK_BYTES);
+    pub(super) fn close<D>(&mut self, writer: &mut WriteTraffic<'_, D>) -> Result<(), Error> {
+        self.reserve(ALERT_BYTES_MAX);
         loop {
-            match writer.encrypt(data, &mut self.memory[self.end..]) {
-                Ok(count) => {
-                    self.end += count;
-                    return Ok(());
-                }
-                Err(EncryptError::InsufficientSize(error)) => self.reserve(error.required_size),
-                Err(EncryptError::EncryptExhausted) => return Err(Error::EncryptError),
-            }
-        }
-    }
-
-    pub(super) fn close(&mut self, writer: &mut dyn Writer) -> Result<(), Error> {
-        self.reserve(SLACK_BYTES);
-        loop {
-            match writer.close_notify(&mut self.memory[self.end..]) {
+            match writer.queue_close_notify(&mut self.memory[self.end..]) {
                 Ok(count) => {
                     self.end += count;
                     return Ok(());

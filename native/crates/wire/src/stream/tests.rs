@@ -5,12 +5,14 @@ use bytes::Bytes;
 use shoal_types::PeerId;
 use shoal_types::buffer::BufferPool;
 
+use super::records::RECORD_BYTES_MAX;
 use super::*;
 use crate::frame::{FrameDecoder, Gate, Header, Kind, Outgoing};
 use crate::identity::SecretKey;
 use crate::testing::{Fuzz, SeededRng};
 
 mod hostile;
+mod interop;
 mod traffic;
 
 /// One end of a connection, with all the plaintext that it has delivered.

@@ -1,38 +1,19 @@
-//! Wraps the unbuffered client and server connections of rustls in one type for `TlsStream`.
-//!
-//! A custom record layer would be inserted here: after the handshake, records are encrypted only
-//! through `Writer` and decrypted only by `process_tls_records`.
+//! Wraps the unbuffered client and server connections of rustls in one type, for the handshake of a
+//! `TlsStream`. [`Records`] takes over when that is complete.
 
 use rustls::Error;
 use rustls::client::UnbufferedClientConnection;
 use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{ConnectionState, EncryptError, UnbufferedStatus, WriteTraffic};
+use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 
 use super::SendBuf;
 use super::incoming::Incoming;
+use super::records::{KeySchedule, Records};
 
 pub enum Tls {
     Client(UnbufferedClientConnection),
     Server(UnbufferedServerConnection),
 }
-
-/// Encrypts TLS records.
-pub trait Writer {
-    fn encrypt(&mut self, data: &[u8], out: &mut [u8]) -> Result<usize, EncryptError>;
-    fn close_notify(&mut self, out: &mut [u8]) -> Result<usize, EncryptError>;
-}
-
-impl<D> Writer for WriteTraffic<'_, D> {
-    fn encrypt(&mut self, data: &[u8], out: &mut [u8]) -> Result<usize, EncryptError> {
-        WriteTraffic::encrypt(self, data, out)
-    }
-
-    fn close_notify(&mut self, out: &mut [u8]) -> Result<usize, EncryptError> {
-        self.queue_close_notify(out)
-    }
-}
-
-type Write<'a> = dyn FnMut(&mut dyn Writer, &mut SendBuf) -> Result<(), Error> + 'a;
 
 impl Tls {
     pub fn is_handshaking(&self) -> bool {
@@ -58,46 +39,37 @@ impl Tls {
         }
     }
 
-    /// Drives rustls until it can encrypt, then calls `write`. Pending messages of rustls itself,
-    /// such as the reply to a key update, are output first.
-    ///
-    /// rustls must be given the same received bytes as in the previous call. It keeps offsets into
-    /// an incomplete handshake message, and panics if the bytes are missing.
-    pub fn write(
-        &mut self,
-        seen: &mut Incoming,
-        out: &mut SendBuf,
-        write: &mut Write<'_>,
-    ) -> Result<(), Error> {
-        loop {
-            let bytes = seen.seen_mut();
-            let (discard, written) = match self {
-                Self::Client(tls) => step(tls.process_tls_records(bytes), out, write),
-                Self::Server(tls) => step(tls.process_tls_records(bytes), out, write),
-            };
-            seen.discard(discard);
-            if written? {
-                return Ok(());
+    /// Hands the keys over. rustls must have consumed every complete record, and have no output left.
+    pub fn into_records(self) -> Result<Records, Error> {
+        match self {
+            Self::Client(tls) => {
+                let (secrets, schedule) = tls.dangerous_into_kernel_connection()?;
+                Records::new(secrets, KeySchedule::Client(schedule))
+            }
+            Self::Server(tls) => {
+                let (secrets, schedule) = tls.dangerous_into_kernel_connection()?;
+                Records::new(secrets, KeySchedule::Server(schedule))
             }
         }
     }
 
-    /// Requests a key update. The local key changes with the next record, and the remote key when
-    /// the remote side replies.
-    pub fn refresh_keys(&mut self, seen: &mut Incoming, out: &mut SendBuf) -> Result<(), Error> {
-        self.write(seen, out, &mut |_, _| Ok(()))?;
-        match self {
-            Self::Client(tls) => refresh(tls.process_tls_records(seen.seen_mut()))?,
-            Self::Server(tls) => refresh(tls.process_tls_records(seen.seen_mut()))?,
-        }
-        self.flush(out);
-        Ok(())
-    }
-
     /// Outputs `close_notify` on a stream that has no TLS error. Undelivered plaintext is dropped.
+    ///
+    /// rustls must be given the same received bytes as in the previous call. It keeps offsets into
+    /// an incomplete handshake message, and panics if the bytes are missing.
     pub fn close(&mut self, seen: &mut Incoming, out: &mut SendBuf) {
-        if self.write(seen, out, &mut |writer, out| out.close(writer)).is_err() {
-            self.flush(out);
+        loop {
+            let bytes = seen.seen_mut();
+            let (discard, is_closed) = match self {
+                Self::Client(tls) => step(tls.process_tls_records(bytes), out, true),
+                Self::Server(tls) => step(tls.process_tls_records(bytes), out, true),
+            };
+            seen.discard(discard);
+            match is_closed {
+                Ok(false) => {}
+                Ok(true) => return,
+                Err(_) => return self.flush(out),
+            }
         }
     }
 
@@ -106,11 +78,10 @@ impl Tls {
     /// rustls must not see the received bytes again. It would fail on them a second time and hit an
     /// assertion.
     pub fn flush(&mut self, out: &mut SendBuf) {
-        let mut nothing = |_: &mut dyn Writer, _: &mut SendBuf| Ok(());
         while self.wants_write() {
             let (_, sent) = match self {
-                Self::Client(tls) => step(tls.process_tls_records(&mut []), out, &mut nothing),
-                Self::Server(tls) => step(tls.process_tls_records(&mut []), out, &mut nothing),
+                Self::Client(tls) => step(tls.process_tls_records(&mut []), out, false),
+                Self::Server(tls) => step(tls.process_tls_records(&mut []), out, false),
             };
             if sent.is_err() {
                 return;
@@ -126,21 +97,12 @@ impl Tls {
     }
 }
 
-/// Starts a key update. The preceding `Tls::write` has left rustls in the `WriteTraffic` state.
-fn refresh<D>(status: UnbufferedStatus<'_, '_, D>) -> Result<(), Error> {
-    debug_assert_eq!(status.discard, 0);
-    match status.state? {
-        ConnectionState::WriteTraffic(writer) => writer.refresh_traffic_keys(),
-        _ => Err(Error::HandshakeNotComplete),
-    }
-}
-
-/// Handles one rustls state. Returns the number of received bytes to discard and whether `write`
-/// was called, or an error if the stream cannot be written.
+/// Handles one rustls state, and outputs `close_notify` if `may_close` is set and the state allows it.
+/// Returns the number of received bytes to discard and whether it has, or an error if it never can.
 fn step<D>(
     status: UnbufferedStatus<'_, '_, D>,
     out: &mut SendBuf,
-    write: &mut Write<'_>,
+    may_close: bool,
 ) -> (usize, Result<bool, Error>) {
     let mut discard = status.discard;
     let written = match status.state {
@@ -150,7 +112,9 @@ fn step<D>(
             data.done();
             Ok(false)
         }
-        Ok(ConnectionState::WriteTraffic(mut writer)) => write(&mut writer, out).map(|()| true),
+        Ok(ConnectionState::WriteTraffic(mut writer)) if may_close => {
+            out.close(&mut writer).map(|()| true)
+        }
         Ok(ConnectionState::PeerClosed) => Ok(false),
         // This happens only while closing, because `advance` consumes all plaintext.
         Ok(ConnectionState::ReadTraffic(mut traffic)) => {

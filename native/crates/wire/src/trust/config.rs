@@ -56,6 +56,7 @@ pub fn server_config(identity: &TlsIdentity, keys: Arc<MemberKeys>) -> Arc<Serve
         .with_client_cert_verifier(Arc::new(ClientVerifier { keys, algorithms }))
         .with_cert_resolver(Arc::new(FixedCertificate(identity.certified.clone())));
     config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec()];
+    config.enable_secret_extraction = true;
     // Resumption is disabled so that every handshake checks the current membership.
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -77,6 +78,7 @@ pub fn client_config(identity: &TlsIdentity, dial: Dial) -> Arc<ClientConfig> {
         .with_client_cert_resolver(Arc::new(FixedCertificate(identity.certified.clone())));
     config.alpn_protocols = vec![alpn.to_vec()];
     config.enable_sni = false;
+    config.enable_secret_extraction = true;
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }

@@ -68,19 +68,21 @@ fn deliver_flipped(at: usize, bit: u64) -> Vec<u8> {
 #[test]
 fn a_flipped_bit_in_a_record_is_detected() {
     let mut rng = SeededRng::new(3);
-    for _ in 0..100 {
-        let at = rng.range(3, 240 + 22) as usize;
+    for at in 0..240 + 22 {
         assert!(deliver_flipped(at, rng.below(8)).is_empty(), "bit at {at}");
     }
 }
 
-/// The first three bytes of a record are the outer type and version, which TLS 1.3 keeps only for
-/// compatibility (RFC 8446, section 5.2). rustls does not authenticate them.
 #[test]
-fn a_flipped_bit_in_the_legacy_header_never_alters_the_plaintext() {
-    for (at, bit) in (0..3).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
-        let plain = deliver_flipped(at, bit);
-        assert!(plain.is_empty() || plain == [9; 240], "bit {bit} at {at}");
+fn a_record_that_is_too_short_or_too_long_ends_the_stream() {
+    for length in [0u16, 15, 16, (16 << 10) + 18] {
+        let (mut dialer, mut acceptor) = open_pair();
+        let record = [&[23, 3, 3][..], &length.to_be_bytes(), &vec![0; length.into()]].concat();
+        acceptor.receive(&record, || usize::MAX);
+        assert_eq!(acceptor.stream.status(), Status::Closed);
+        assert_eq!(acceptor.send(b"more"), Err(StreamError::NotOpen));
+        dialer.receive(&acceptor.take(), || usize::MAX);
+        assert!(matches!(dialer.error, Some(StreamError::Tls(rustls::Error::AlertReceived(_)))));
     }
 }
 

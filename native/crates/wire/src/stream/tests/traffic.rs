@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns `count` frames with payloads from 0 bytes to 1 MiB.
-fn frames(rng: &mut SeededRng, count: u64) -> Outgoing {
+pub(super) fn frames(rng: &mut SeededRng, count: u64) -> Outgoing {
     let mut out = Outgoing::new();
     for id in 0..count {
         let meta_bytes = 1 + rng.below(300) as usize;
@@ -182,4 +182,34 @@ fn frames_are_sealed_while_a_record_is_half_received() {
         assert!(std::mem::take(&mut acceptor.plain).ends_with(&[1; 500]));
         assert!(std::mem::take(&mut dialer.plain).ends_with(&[2; 100]));
     }
+}
+
+#[test]
+fn frames_may_be_sealed_in_ranges_of_any_size() {
+    let mut rng = SeededRng::new(6);
+    let (mut dialer, mut acceptor) = open_pair();
+    let sent = frames(&mut rng, 20);
+    let mut at = 0;
+    while at < sent.len() {
+        let end = sent.len().min(at + rng.below(40_000) as usize);
+        dialer.stream.seal_range(&sent, at..end, &mut dialer.out).expect("open");
+        at = end;
+    }
+    acceptor.receive(&dialer.take(), || usize::MAX);
+    assert!(acceptor.plain == sent.to_vec());
+}
+
+#[test]
+fn a_key_is_replaced_before_its_usage_limit() {
+    let (mut dialer, mut acceptor) = open_pair();
+    dialer.stream.records().expect("open").skip_to_limit();
+    acceptor.stream.records().expect("open").skip_to_limit();
+    let lengths = [0; 3].map(|_| {
+        dialer.stream.seal(&Outgoing::raw(b"x"), &mut dialer.out).expect("open");
+        let bytes = dialer.take();
+        acceptor.receive(&bytes, || usize::MAX);
+        bytes.len()
+    });
+    assert_eq!(lengths, [23, 27 + 23, 23], "the second one follows a key update");
+    assert_eq!(acceptor.plain, b"xxx");
 }
