@@ -16,9 +16,10 @@ const allRows = Object.keys(workloads) as Workload[]
 const usage = `usage: npm run bench -- --against REV [OPTION...]
   --build-dir DIR  build REV in DIR and keep it, or reuse the build there (default: a temporary folder)
   --rows A,B       measure only some of: ${allRows.join(', ')}
+  --medium M       disk, or tmpfs to put the disks in /dev/shm, where the processor is the limit (default: disk)
   --rounds N       the number of ratios whose median is taken (default: 3)
-  --size SIZE      the size of the filled volume (default: 2GiB)
-  --seconds N      the duration of each fio run, at most 150 (default: 60 for write-32, otherwise 10)
+  --size SIZE      the size of the filled volume (default: 2GiB, on tmpfs 512MiB)
+  --seconds N      the duration of each fio run, at most 150 (default: 60 for writes at depth 32, otherwise 10)
   --volumes N      the number of volumes beside which creation is measured (default: 2000)
   --json           print every round as JSON instead of the table
   --doc            also write the table to docs/internals/performance.md`
@@ -31,6 +32,7 @@ function readOptions() {
       against: text,
       'build-dir': text,
       rows: text,
+      medium: { type: 'string', default: 'disk' },
       ...sizeOptions,
       json: flag,
       doc: flag,
@@ -44,8 +46,10 @@ function readOptions() {
   const wanted = values.rows?.split(',') ?? allRows
   const unknown = wanted.find(name => !(name in workloads))
   if (unknown !== undefined) throw new Error(`there is no row "${unknown}"`)
+  if (!['disk', 'tmpfs'].includes(values.medium))
+    throw new Error(`${values.medium} is not valid for --medium`)
   const sizes: Sizes = {
-    volumeBytes: parseSize(values.size ?? '2GiB'),
+    volumeBytes: parseSize(values.size ?? (values.medium === 'tmpfs' ? '512MiB' : '2GiB')),
     sustainedSeconds: count('seconds', 60, 150),
     seconds: count('seconds', 10),
     volumes: count('volumes', 2_000),
@@ -76,11 +80,11 @@ async function runRounds(baseline: string, { rounds, rows, sizes }: Options): Pr
   return results
 }
 
-function writeSection(table: string, { commit, rounds, sizes }: Options): void {
+function writeSection(table: string, { commit, rounds, sizes, medium }: Options): void {
   const path = join(packageRoot, 'docs/internals/performance.md')
   const section = `${comparisonHeading}
 
-\`npm run bench -- --against ${commit.slice(0, 8)} --doc\` generates this section.
+\`npm run bench -- --against ${commit.slice(0, 8)} --medium ${medium} --doc\` generates this section.
 Both builds ran in turns on one machine with ${cpus().length} cores (${cpus()[0]?.model}, Linux ${release()}):
 three peers, three replicas, and fio through NBD on a filled volume of ${formatSize(sizes.volumeBytes)}.
 The writes at QD 32 ran for ${sizes.sustainedSeconds} s and the other fio workloads for ${sizes.seconds} s.
@@ -100,6 +104,7 @@ async function main(options: Options): Promise<void> {
     : mkdtempSync(join(tmpdir(), 'shoal-'))
   try {
     buildRevision(options.commit, dir)
+    if (options.medium === 'tmpfs') process.env.TMPDIR = '/dev/shm'
     const rounds = await runRounds(dir, options)
     const comparisons = compare(rounds)
     const table = renderComparison(options.commit.slice(0, 8), comparisons)

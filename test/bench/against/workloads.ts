@@ -1,6 +1,7 @@
 // Runs the workloads of the comparison on a new cluster of each build. It uses only the commands and
 // API routes that every revision since 7fc13e11 has.
 import { execFileSync } from 'node:child_process'
+import { randomInt } from 'node:crypto'
 import { readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../../../src/common/clock.ts'
@@ -33,6 +34,8 @@ interface Setup {
   uri: string
   /** That of a second one, once a workload has created it. */
   lightUri?: string
+  /** That of an erasure-coded one, likewise. */
+  codedUri?: string
   sizes: Sizes
 }
 
@@ -42,6 +45,7 @@ const limitMs = 3_600_000
 const pollMs = 100
 const creationsMax = 200
 const versionRuns = 15
+const snapshotCount = 100
 
 /** The workloads in the order in which they run. */
 export const workloads = {
@@ -50,7 +54,13 @@ export const workloads = {
   'read-32': (setup: Setup) => measureIo(setup, 'randread', 32),
   scrub: measureScrub,
   'write-1': (setup: Setup) => measureIo(setup, 'randwrite', 1),
+  'write-4': (setup: Setup) => measureIo(setup, 'randwrite', 4),
+  'write-16': (setup: Setup) => measureIo(setup, 'randwrite', 16),
   'write-32': (setup: Setup) => measureIo(setup, 'randwrite', 32),
+  'write-1m': (setup: Setup) => measureIo(setup, 'write', 8, 2 ** 20),
+  'coded-read-32': (setup: Setup) => measureCoded(setup, 'randread'),
+  'coded-write-32': (setup: Setup) => measureCoded(setup, 'randwrite'),
+  snapshots: measureSnapshots,
   'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
   'neighbour-1m': (setup: Setup) => measureNeighbour(setup, 2 ** 20, 32),
   rebuild: measureRebuild,
@@ -69,7 +79,7 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
     return { demo, root, sizes, uri: '', sample: {} as Sample }
   })
   const needsData = names.some(name => name !== 'version' && name !== 'create')
-  const diskBytes = Math.max(2 ** 29, 2 * sizes.volumeBytes)
+  const diskBytes = Math.max(2 ** 29, 2.5 * sizes.volumeBytes)
   const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
   try {
     for (const { demo } of sides) await demo.up(...disks)
@@ -91,22 +101,60 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   }
 }
 
-async function createFilled(demo: DemoCluster, bytes: number, name = volumeName): Promise<string> {
+/** Returns the URI of the new volume's export. */
+async function createFilled(demo: DemoCluster, bytes: number, name = volumeName, policy?: string) {
   const api = apiOf(demo.peer('p1').server)
-  await createVolume(api, name, bytes)
+  await createVolume(api, name, bytes, policy)
   const { uri } = await exportAt(api, name, { limitMs: hangGuardMs })
   const job = ['--name=fill', '--rw=write', '--bs=1M', '--iodepth=4', `--size=${bytes}`]
   await tool('fio', ...job, '--ioengine=nbd', `--uri=${uri}`)
   return uri
 }
 
-async function measureIo({ demo, uri, sizes }: Setup, rw: Shape['rw'], depth: number) {
-  const seconds = rw === 'randwrite' && depth > 1 ? sizes.sustainedSeconds : sizes.seconds
-  const shape = { name: rw, rw, blockBytes: 4096, depth }
+async function measureIo(setup: Setup, rw: Shape['rw'], depth: number, blockBytes = 4096) {
+  const { demo, uri, sizes } = setup
+  const seconds = rw === 'randwrite' && depth === 32 ? sizes.sustainedSeconds : sizes.seconds
+  const shape = { name: rw, rw, blockBytes, depth }
   const before = clusterCpuSeconds(demo.peers)
   const target = ['--ioengine=nbd', `--uri=${uri}`]
   const { iops, p99_us, ops } = await measure(shape, target, seconds, sizes.volumeBytes)
   return { iops, p99_us, cpu_us: ((clusterCpuSeconds(demo.peers) - before) * 1e6) / ops }
+}
+
+/** Returns the setup for a second volume of a quarter of the size. */
+function quarter(setup: Setup, uri: string): Setup {
+  return { ...setup, uri, sizes: { ...setup.sizes, volumeBytes: setup.sizes.volumeBytes / 4 } }
+}
+
+async function measureCoded(setup: Setup, rw: Shape['rw']) {
+  const { demo, sizes } = setup
+  if (setup.codedUri === undefined) {
+    await demo.json('p1', 'policy', 'create', 'coded', '--ec', '2+1')
+    setup.codedUri = await createFilled(demo, sizes.volumeBytes / 4, 'coded', 'coded')
+    await demo.waitForFold()
+  }
+  return measureIo(quarter(setup, setup.codedUri), rw, 32)
+}
+
+/** Each snapshot is followed by random writes to a three-hundredth of the volume. */
+async function measureSnapshots(setup: Setup) {
+  const [{ demo }, bytes] = [setup, setup.sizes.volumeBytes / 4]
+  const uri = await createFilled(demo, bytes, 'deep')
+  const read = async () => {
+    await demo.waitForFold()
+    return (await measureIo(quarter(setup, uri), 'randread', 32)).iops
+  }
+  const flat = await read()
+  const api = apiOf(demo.peer('p1').server)
+  const blocks = Math.ceil(bytes / 4096 / 300)
+  for (let index = 0; index < snapshotCount; index++) {
+    const body = { snapshots: [`deep@s${index}`], keep_ms: null, lock_ms: null, freeze: false }
+    await api.call('snapshot.create', { body })
+    const offset = () => randomInt(bytes / 4096) * 4096
+    const writes = Array.from({ length: blocks }, () => `--cmd=aio_write -q ${offset()} 4096`)
+    await tool('qemu-io', '--format=raw', ...writes, '--cmd=aio_flush', uri)
+  }
+  return { share: (await read()) / flat }
 }
 
 /** Runs a volume at depth 1 beside one that writes `blockBytes` at `depth`. */
