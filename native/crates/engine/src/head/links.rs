@@ -22,6 +22,9 @@ const OVERDUE_FACTOR: u64 = 20;
 
 /// The latency of a disk counts for this long after its last read. It is then tried again.
 const LATENCY_VALID_US: u64 = 1_000_000;
+/// A disk counts as loaded once its reads have been slow for this long. After a single stall, reading
+/// from a remote replica would cost more than it saves.
+const LOADED_AFTER_US: u64 = 100_000;
 /// The latency of a larger read is divided by its multiple of this many blocks.
 const LATENCY_BLOCKS: u32 = 16;
 
@@ -55,6 +58,8 @@ struct Link {
     /// The moving average of the read latency, and until when it counts.
     latency_us: u64,
     latency_until_us: u64,
+    /// When the first and the last of the slow replies arrived since the average was low.
+    slow_span_us: Option<(u64, u64)>,
 }
 
 /// An outstanding request to a member.
@@ -218,18 +223,26 @@ impl Links {
     pub(super) fn record_read(&mut self, sent: &Sent, blocks: u32, env: &Env) {
         let sample_us = (env.now_us - sent.sent_us) / u64::from(blocks / LATENCY_BLOCKS).max(1);
         let link = self.link(sent.disk);
-        if link.latency_us > 0 || sample_us >= env.timing.loaded_us {
-            link.latency_us = (link.latency_us * 7 + sample_us) / 8;
-            link.latency_until_us = env.now_us + LATENCY_VALID_US;
+        let (now_us, is_slow) = (env.now_us, sample_us >= env.timing.loaded_us);
+        if !is_slow && link.latency_us == 0 {
+            return;
+        }
+        let has_recovered = !is_slow && now_us >= link.latency_until_us;
+        link.latency_us = if has_recovered { 0 } else { (link.latency_us * 7 + sample_us) / 8 };
+        link.latency_until_us = now_us + LATENCY_VALID_US;
+        if link.latency_us < env.timing.loaded_us {
+            link.slow_span_us = None;
+        } else if is_slow {
+            link.slow_span_us.get_or_insert((now_us, now_us)).1 = now_us;
         }
     }
 
-    /// Returns how loaded a disk is, for comparison. It is 0 below `loaded_us`, where other criteria
-    /// decide. Above that, it estimates how long a read would wait.
+    /// Returns how loaded a disk is, for comparison. It is 0 unless its latency stays above
+    /// `loaded_us`, and other criteria then decide. Otherwise it estimates how long a read would wait.
     pub(super) fn load(&self, disk: DiskId, env: &Env) -> u64 {
         match self.links.get(&disk) {
             Some(link)
-                if link.latency_us >= env.timing.loaded_us
+                if link.slow_span_us.is_some_and(|(from, to)| to - from >= LOADED_AFTER_US)
                     && env.now_us < link.latency_until_us =>
             {
                 link.latency_us * (u64::from(link.outstanding) + 1)

@@ -21,7 +21,18 @@ fn reads_leave_a_loaded_replica_and_return_when_it_has_recovered() {
     let preferred = read(&mut harness, None);
     let mut count = |loaded| (0..100).filter(|_| read(&mut harness, loaded) == preferred).count();
     assert_eq!(count(None), 100);
-    assert!(count(Some(preferred)) <= 2);
+    assert!(count(Some(preferred)) <= 7);
     (0..300).for_each(|_| _ = count(None));
     assert_eq!(count(None), 100);
+}
+
+#[test]
+fn reads_stay_on_a_replica_that_has_stalled_once() {
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.event(HeadEvent::Lease { valid_until_us: u64::MAX });
+    let preferred = read(&mut harness, None);
+    for _ in 0..20 {
+        assert_eq!(read(&mut harness, Some(preferred)), preferred);
+        assert!((0..50).all(|_| read(&mut harness, None) == preferred));
+    }
 }
