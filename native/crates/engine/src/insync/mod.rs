@@ -13,7 +13,9 @@ pub use compare::{CompareOutcome, ReplicaState};
 pub use eviction::{
     Evidence, Probe, RemovalReason, Report, Verdict, decide_removal, isolated_reporter,
 };
-pub use record::{InsyncError, JoiningRecord, MemberRecord, PgRecord, RECOVERY_JUMP};
+pub use record::{
+    InsyncError, JoiningRecord, MemberRecord, PgRecord, RECOVERY_JUMP, predates_recovery,
+};
 
 #[cfg(test)]
 mod tests;

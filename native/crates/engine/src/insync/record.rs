@@ -4,11 +4,20 @@
 //! that is derived from it. Rule numbers refer to `docs/internals/protocol.md`.
 
 use shoal_types::pg::{Joining, ShardMap};
-use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, mutant};
+use shoal_types::{DiskId, HeadEpoch, Layout, PgEpoch, PgId, PgView, Version, mutant};
 
 /// The number of PG epochs and head epochs that a cluster recovery skips. The lost voters may have
 /// issued that many without the surviving voter's knowledge (rule 1).
 pub const RECOVERY_JUMP: u32 = 1 << 16;
+
+/// Returns whether the cluster was recovered between the write of `version` and the grant of
+/// `head_epoch`.
+///
+/// The lost voters may have granted head epochs that the surviving voter never saw, so the gap can
+/// be smaller than the full [`RECOVERY_JUMP`].
+pub fn predates_recovery(version: Version, head_epoch: HeadEpoch) -> bool {
+    head_epoch.0.saturating_sub(version.head_epoch.0) >= RECOVERY_JUMP / 2
+}
 
 /// The membership of a PG in the cluster state (rule 1).
 ///

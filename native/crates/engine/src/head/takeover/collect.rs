@@ -14,7 +14,7 @@ use crate::head::api::ReportReason;
 use crate::head::context::{Context, Deposed, RefusalAction};
 use crate::head::links::Purpose;
 use crate::head::pg::{Pg, PgRef};
-use crate::insync::RECOVERY_JUMP;
+use crate::insync::predates_recovery;
 
 /// The members that listed a block or a row as unsettled, each with its entry.
 pub(super) type Holders = Vec<(DiskId, EntryInfo)>;
@@ -150,7 +150,7 @@ impl Collect {
         let watermark = |target: &Target| Some((target.disk, target.versions?.watermark));
         let watermarks = self.targets.iter().map(watermark).collect::<Option<_>>()?;
         let stale = self.find_rolled_back_member();
-        mutant!(StaleReplicaTrusted => let stale = stale.filter(|m| !predates_recovery(m.1, cx)));
+        mutant!(StaleReplicaTrusted => let stale = stale.filter(|m| !predates_recovery(m.1, cx.grant.head_epoch)));
         if let Some((index, settled)) = stale {
             self.reject_member(index, settled, cx);
             return None;
@@ -179,7 +179,7 @@ impl Collect {
         target.versions = None;
         target.after = None;
         target.retry_at_us = Some(cx.env.now_us + cx.env.timing.report_after_us);
-        let reason = if predates_recovery(settled, cx) {
+        let reason = if predates_recovery(settled, cx.grant.head_epoch) {
             cover!("stale replica found by a takeover");
             ReportReason::Behind { pg: cx.pgs[self.pg].id }
         } else {
@@ -215,12 +215,4 @@ pub(in crate::head) fn install(
         role: pg.role(disk),
         after,
     }
-}
-
-/// Returns whether the cluster was recovered after `version` was written.
-///
-/// The lost voters may have granted head epochs that the surviving voter never saw, so the gap can
-/// be smaller than the full `RECOVERY_JUMP`.
-fn predates_recovery(version: Version, cx: &Context) -> bool {
-    cx.grant.head_epoch.0 - version.head_epoch.0 >= RECOVERY_JUMP / 2
 }

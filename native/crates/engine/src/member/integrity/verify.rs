@@ -13,6 +13,7 @@ use shoal_types::{
 
 use crate::common::Key;
 use crate::cover::cover;
+use crate::insync::predates_recovery;
 use crate::member::job::{CallPurpose, Job};
 use crate::member::outbox::{Outbox, RAISE_ITEMS};
 use crate::member::resync::source::VolumePage;
@@ -273,7 +274,17 @@ fn must_leave(
     };
     let lacks_any = theirs.iter().any(|(volume, marks)| own(*volume) < marks.latest());
     let is_older = lacks_any && !volumes.layers().any(|(volume, _)| is_newer(volume));
-    if theirs.iter().any(|(volume, marks)| own(*volume) < marks.watermark) {
+    // A replica that returned after a cluster recovery keeps its watermarks, which the members that
+    // the recovery chose may never have reached (rule 22). Those are stale, but have lost nothing.
+    let is_replicated = replica.current_view().shards.is_none();
+    let (stale, lost): (Vec<_>, Vec<_>) = theirs
+        .iter()
+        .filter(|(volume, marks)| own(**volume) < marks.watermark)
+        .partition(|(volume, marks)| {
+            is_replicated && predates_recovery(marks.watermark, volumes.head_epoch(**volume))
+        });
+    let is_older = is_older || !stale.is_empty();
+    if !lost.is_empty() {
         cover!("rolled-back replica found at its start");
         replica.set_trust(Trust::RolledBack);
     }
