@@ -3,7 +3,10 @@
 
 use shoal_types::{VolumeId, mutant};
 
-use crate::state::{Applied, ClusterState, Outcome, Rejection, ReservationPlan, SpaceNeed, Volume};
+use crate::state::{
+    Applied, ClusterState, Conversion, Fault, Kind, Outcome, Rejection, ReservationPlan, SpaceNeed,
+    Volume,
+};
 
 /// How long a plan lasts.
 const PLAN_MS: u64 = 60_000;
@@ -17,6 +20,10 @@ impl ClusterState {
     pub(in crate::state) fn set_thick(&mut self, id: VolumeId, is_thick: bool) -> Outcome {
         let volume = self.changeable(id)?;
         if is_thick && !volume.is_thick {
+            // The plan covers one need, and the volume is about to have another.
+            if matches!(volume.conversion, Some(Conversion::Draining { .. })) {
+                return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Converting });
+            }
             self.check_planned(volume, volume.need())?;
         }
         let volume = self.volume_mut(id);

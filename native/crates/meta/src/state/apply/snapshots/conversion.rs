@@ -90,6 +90,7 @@ impl ClusterState {
         volume.policy = policy;
         volume.lineage = lineage;
         volume.conversion = Some(old);
+        volume.plan = None;
         let tree = &mut volume.tree;
         tree.layers = vec![Layer { id: root, base: None }];
         tree.top = root;
