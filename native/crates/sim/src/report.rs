@@ -34,6 +34,8 @@ pub struct Report {
     /// Number of seeds in which a store packed data.
     pub packing_seeds: u64,
     packed_bytes: u64,
+    /// Writes of thick volumes whose reservation was checked.
+    pub reserved_writes: u64,
     cover: BTreeMap<&'static str, u64>,
 }
 
@@ -61,6 +63,7 @@ impl Report {
         self.blamed += counts.blamed;
         self.packing_seeds += u64::from(counts.packed_bytes > 0);
         self.packed_bytes += counts.packed_bytes;
+        self.reserved_writes += counts.reserved_writes;
         self.ops_in_meta_outage += counts.ops_in_meta_outage;
     }
 
@@ -113,6 +116,9 @@ impl fmt::Display for Report {
             "{} disks restored with their peer, {} clones refused, {} erased chunks repaired",
             self.restored_disks, self.refused_clones, self.repaired_chunks
         )?;
+        if self.reserved_writes > 0 {
+            writeln!(f, "{} writes had a reservation", self.reserved_writes)?;
+        }
         if self.packing_seeds > 0 {
             writeln!(f, "{} seeds packed {} cells", self.packing_seeds, self.packed_bytes / 4096)?;
         }

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_PACKING_SEED,
-    FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run,
-    run_with_block_status,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_OPTIONS_SEED,
+    FIRST_PACKING_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
+    FIRST_SPLIT_SEED, run, run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
@@ -188,6 +188,8 @@ const REGRESSION_SEEDS: [u64; 88] = [
     8_000_100_695,
     // A layer that was adopted under a pending snapshot hid the writes before its cut.
     8_000_202_307,
+    // A watermark from before a recovery made a whole store unfit.
+    8_000_202_455,
     // A conversion switched the volume between the creation of a head and its grant.
     FIRST_KEY_SEED + 30,
 ];
@@ -292,6 +294,13 @@ fn seeds_with_keys_pass() {
     let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 4) };
     let report = run_seeds((first..first + count).map(|seed| FIRST_KEY_SEED + seed));
     assert!(report.to_string().contains("key rotation"), "{report}");
+}
+
+#[test]
+fn seeds_with_all_options_pass() {
+    let (first, count) = if is_long() { (fresh_seed() % 400_000_000, 200) } else { (1, 3) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_OPTIONS_SEED + seed));
+    assert!(report.reserved_writes > 0, "{report}");
 }
 
 #[test]

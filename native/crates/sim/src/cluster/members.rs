@@ -228,6 +228,7 @@ impl SimCluster {
                     }
                     _ => {}
                 }
+                self.check_reserved(id, &op);
                 self.disk(id).store.submit(token, op);
                 self.schedule_commit(id);
             }

@@ -115,6 +115,8 @@ pub struct Counts {
     pub no_space: u64,
     /// Data that the stores' pack jobs wrote.
     pub packed_bytes: u64,
+    /// Writes of thick volumes whose reservation was checked.
+    pub reserved_writes: u64,
     /// Commands that the metadata services committed.
     pub commands: u64,
     /// Messages sent between metadata services.

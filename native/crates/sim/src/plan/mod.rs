@@ -15,7 +15,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
 pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
-pub use keys::FIRST_KEY_SEED;
+pub use keys::{FIRST_KEY_SEED, FIRST_OPTIONS_SEED};
 pub use packing::FIRST_PACKING_SEED;
 pub use recovery::FIRST_RECOVERY_SEED;
 use scenario::Scenario;
@@ -93,6 +93,8 @@ pub struct Plan {
     pub split_weight: u64,
     /// Whether most volumes are encrypted, and reads avoid loaded replicas.
     pub has_keys: bool,
+    /// Whether the operator makes volumes thick.
+    pub has_thick_volumes: bool,
     /// How often a store is asked to pack its volumes at once, in percent of its rounds of I/O. At 0,
     /// no volume is compressed.
     pub pack_percent: u64,
@@ -277,6 +279,7 @@ impl Plan {
             reviews_recoveries: false,
             split_weight: 0,
             has_keys: false,
+            has_thick_volumes: false,
             pack_percent: 0,
             layout: None,
             second_policy: None,

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use shoal_engine::member::Recovered;
 use shoal_types::rng::SeededRng;
 use shoal_types::{
-    BlockState, DiskId, LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, VolumeId,
+    BlockState, DiskId, LayerId, PgEpoch, PgId, Reservation, StoreError, StoreOp, StoreReply,
+    VolumeId,
 };
 
 use crate::plan::Plan;
@@ -101,6 +102,13 @@ impl SimStore {
         match self {
             Self::Model(_) => 0,
             Self::Production(disk) => disk.packed_bytes(),
+        }
+    }
+
+    /// Sets the reservations of a running store. The model has none.
+    pub fn set_reservations(&mut self, rows: &[Reservation]) {
+        if let Self::Production(disk) = self {
+            disk.set_reservations(rows);
         }
     }
 

@@ -12,8 +12,8 @@ use shoal_store::{
 };
 use shoal_types::rng::SeededRng;
 use shoal_types::{
-    BlockState, Body, CopyItem, DiskId, LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply,
-    Version, VolumeId,
+    BlockState, Body, CopyItem, DiskId, LayerId, PgEpoch, PgId, Reservation, StoreError, StoreOp,
+    StoreReply, Version, VolumeId,
 };
 
 use super::image::BlockKey;
@@ -193,6 +193,10 @@ impl ProductionStore {
         if rng.percent(self.pack_percent) {
             volumes.into_iter().for_each(|volume| self.open_store().pack_now(volume));
         }
+    }
+
+    pub fn set_reservations(&mut self, rows: &[Reservation]) {
+        self.open_store().set_reservations(rows);
     }
 
     pub fn close(&mut self) {

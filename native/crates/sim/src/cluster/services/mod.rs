@@ -20,6 +20,7 @@ mod shared;
 mod sim_peer;
 mod snapshots;
 mod splits;
+mod thick;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +89,7 @@ pub struct Services {
     time_origin: time::TimeOrigin,
     liveness: liveness::Liveness,
     keys: keys::Keys,
+    thick: thick::ThickVolumes,
 }
 
 /// The ID of every simulated cluster.
@@ -140,6 +142,7 @@ impl Services {
             time_origin: time::TimeOrigin::default(),
             liveness: Default::default(),
             keys: Default::default(),
+            thick: Default::default(),
         }
     }
 

@@ -259,6 +259,7 @@ impl SimCluster {
                     self.process(peer).proposals.remove(&id).unwrap_or(Continuation::Nothing);
                 let result = result.map(|(_, outcome)| outcome);
                 self.note(|| format!("peer {peer}: {continuation:?} {result:?}"));
+                self.reserve_if_rejected(id, result.as_ref().ok());
                 self.notify(peer, Notification::ProposalDone { continuation, result });
             }
             Output::Barrier { token, result } => {
@@ -323,6 +324,7 @@ impl SimCluster {
             return;
         }
         self.process(peer).proposals.insert(id, continuation);
+        self.remember_proposal(id, &command);
         self.drive(peer, |service, now| service.propose(id, command, now));
     }
 

@@ -32,6 +32,7 @@ impl SimCluster {
         self.admit_next_peer();
         self.operate_snapshots();
         self.operate_keys();
+        self.operate_thick_volumes();
         for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
             let Some(status) = self.observe_volume(volume) else { continue };
             if self.services().to_delete.contains(&volume) {
