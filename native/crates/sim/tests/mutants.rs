@@ -5,7 +5,7 @@
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
     Outcome, run, run_without_verification,
 };
 
@@ -112,6 +112,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     // These need encrypted volumes.
     (Mutant::PatchOnCiphertext, FIRST_KEY_SEED),
     (Mutant::AncestorKeyIgnored, FIRST_KEY_SEED + 3),
+    (Mutant::SnapshotWithoutReservation, FIRST_OPTIONS_SEED + 6),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -186,7 +187,6 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::BlockGivenUpAtOnce,
     Mutant::BlockGivenUpWhileDegraded,
     Mutant::SplitNotAdopted,
-    Mutant::SnapshotWithoutReservation,
     Mutant::ZeroBlockDecrypted,
     Mutant::OldKeyDroppedEarly,
 ];

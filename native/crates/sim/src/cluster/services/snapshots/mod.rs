@@ -10,7 +10,7 @@ mod reads;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{ClusterState, MemberState, SnapshotState, Volume};
+use shoal_meta::state::{ClusterState, Conversion, MemberState, SnapshotState, Volume};
 use shoal_types::{LayerId, SnapshotId, VolumeId};
 
 use crate::check::Action;
@@ -218,11 +218,12 @@ impl SimCluster {
 fn is_idle(state: &ClusterState, may_lack_space: bool) -> bool {
     state.snapshot_groups().is_empty()
         && state.volumes().values().all(|volume| {
-            // Only a flatten needs more space than it frees (rule S18).
+            // Only a flatten or a conversion needs more space than it frees (rule S18).
+            let is_copying = volume.conversion.and_then(Conversion::old_layer).is_some();
             let is_swept = volume.tree.next_merge().is_none()
                 && (may_lack_space || !volume.parent.is_some_and(|parent| parent.is_flattening));
             is_swept
-                && volume.conversion.is_none()
+                && (volume.conversion.is_none() || (may_lack_space && is_copying))
                 && !is_open_reader(state, volume)
                 && !volume.is_tombstone()
                 && volume.tree.dropped.is_empty()
