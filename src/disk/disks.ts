@@ -505,11 +505,14 @@ function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {
   const path = shellQuote(wanted.path)
   const flags =
     (wanted.size === null ? '' : ` --size ${wanted.size}`) +
-    (wanted.class === null ? '' : ` --class ${wanted.class}`)
+    (wanted.class === null ? '' : ` --class ${wanted.class}`) +
+    (wanted.log === undefined ? '' : ` --log ${shellQuote(wanted.log)}`) +
+    (wanted.encrypt ? ' --encrypt' : '')
+  const contents = wanted.log === undefined ? 'its contents' : 'the contents of both devices'
   throw new ShoalError('refused', `${wanted.path} was not added`, {
     why: probe.refusal,
     next: isWipeable
-      ? `to destroy its contents: shoal disk add ${path}${flags} --wipe --confirm ${path}`
+      ? `to destroy ${contents}: shoal disk add ${path}${flags} --wipe --confirm ${path}`
       : `choose another disk (this one has ${formatSize(probe.size)}): shoal disk scan`,
     data: { found: probe.found },
   })

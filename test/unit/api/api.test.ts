@@ -275,6 +275,10 @@ api('a non-empty disk is refused with a hint to wipe it', async ({ fixture }) =>
   assert.is(error.why, 'it holds an ext4 file system')
   const next = `to destroy its contents: shoal disk add ${path} --wipe --confirm ${path}`
   assert.is(error.next, next)
+  const log = `${path}-log`
+  writeFileSync(log, '')
+  const full = fixture.api.call('disk.add', { body: { ...body, log, encrypt: true } })
+  assert.match((await failure(full, 'refused')).next ?? '', `--log ${log} --encrypt --wipe`)
   const added = await fixture.api.call('disk.add', { body: { ...body, wipe: true } })
   assert.is(added.peer, 'p1')
   await failure(fixture.api.call('disk.add', { body: { ...body, path: 'rel' } }), 'bad_request')
