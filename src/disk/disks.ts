@@ -27,7 +27,7 @@ import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { takenBytes } from '../data/reservations.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { checkBacking } from './backing.ts'
-import { type BlockDevice, listBlockDevices } from './lsblk.ts'
+import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 
 /** States of a local store that is not serving. Its disk may have reappeared under another path. */
@@ -541,8 +541,9 @@ function noSuchDisk(path: string): ShoalError {
 }
 
 async function classOfPath(path: string): Promise<DiskClass> {
-  const found = await listBlockDevices().catch(() => [])
-  return found.find(one => one.path === path)?.class ?? 'ssd'
+  const stats = await stat(path).catch(() => undefined)
+  if (!stats?.isBlockDevice()) return 'ssd'
+  return classOfLayers(await layersOf(path), await listBlockDevices().catch(() => []))
 }
 
 /** Returns null if the store is not open. */

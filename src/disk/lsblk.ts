@@ -3,6 +3,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
+import type { Layer } from '../common/os/device-stack.ts'
 import type { DiskClass } from '../data/state.ts'
 
 const run = promisify(execFile)
@@ -51,6 +52,17 @@ export async function listBlockDevices(): Promise<BlockDevice[]> {
       next: 'install lsblk (Debian: util-linux), or give the path: shoal disk add PATH',
     })
   }
+}
+
+/**
+ * Returns the slowest class among the `devices` beneath a path, such as a link in `/dev/disk` or a
+ * logical volume. A file, and a device that is backed by one, counts as `ssd`.
+ */
+export function classOfLayers(layers: readonly Layer[], devices: BlockDevice[]): DiskClass {
+  if (layers.some(layer => layer.id.startsWith('file '))) return 'ssd'
+  const beneath = devices.filter(one => layers.some(layer => layer.path === one.path))
+  const slowestFirst = ['hdd', 'ssd', 'nvme'] as const
+  return slowestFirst.find(kind => beneath.some(one => one.class === kind)) ?? 'ssd'
 }
 
 /** Parses `lsblk --json` output. Only disks and partitions of nonzero size are returned. */

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert'
 import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import { availableDisks, noObservations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { parseLsblk } from '../../../src/disk/lsblk.ts'
+import { classOfLayers, parseLsblk } from '../../../src/disk/lsblk.ts'
 import { assessRemoval, safeToRemove } from '../../../src/disk/removal.ts'
 import {
   addDisk,
@@ -49,6 +49,17 @@ const sample = {
     { path: '/dev/sr0', size: 0, type: 'disk', mountpoints: [] },
   ],
 }
+
+disks('a device has the class of the slowest drive beneath it', () => {
+  const range = { start: 0, end: 1, isShared: false, holeBytes: 0 }
+  const classOf = (...ids: string[]) => {
+    const layers = ids.map(id => ({ ...range, id, path: id }))
+    return classOfLayers(layers, parseLsblk(JSON.stringify(sample)))
+  }
+  assert.is(classOf('/dev/dm-0', '/dev/nvme0n1'), 'nvme')
+  assert.is(classOf('/dev/dm-0', '/dev/nvme0n1', '/dev/sda1', '/dev/sda'), 'hdd')
+  assert.is(classOf('/dev/loop0', 'file 1:2', '/dev/sda1', '/dev/sda'), 'ssd')
+})
 
 disks('lists block devices with their class and the reason why they cannot be added', () => {
   const found = parseLsblk(JSON.stringify(sample))
