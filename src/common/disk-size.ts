@@ -1,15 +1,22 @@
-// The minimum size of a disk. `disk add` and the demo check it before they create anything.
+// The size limits of a disk. `disk add` and the demo check them before they create anything.
 import { ShoalError } from './errors.ts'
 import { formatSize } from './units.ts'
 
 /** A smaller disk cannot hold a store (docs/internals/formats/store.md). */
 const diskBytesMin = 8 * 2 ** 20
+const diskBytesMax = 256 * 2 ** 40
 
 /**
  * Checks that a disk of `size` bytes can hold a store.
- * @throws ShoalError `bad_request` if it is too small.
+ * @throws ShoalError `bad_request` if it is too small or too large.
  */
 export function checkDiskSize(size: number): void {
+  if (size > diskBytesMax) {
+    throw new ShoalError('bad_request', `a disk of ${formatSize(size)} is too large`, {
+      why: `a disk must be at most ${formatSize(diskBytesMax)}`,
+      next: 'divide it into partitions, and add each of them',
+    })
+  }
   if (size >= diskBytesMin) return
   throw new ShoalError('bad_request', `a disk of ${size} bytes is too small`, {
     why: `a disk must be at least ${formatSize(diskBytesMin)}`,

@@ -194,7 +194,7 @@ export class Disks {
     const exists = stats !== undefined
     const isExisting = wanted.existing === true
     if (exists && isExisting) return this.#adopt(wanted.path)
-    if (exists) await this.#refuseExistingData(wanted)
+    if (exists) await this.#refuseExistingData(wanted, stats.isBlockDevice())
     else if (wanted.size === null || isExisting) throw noSuchDisk(wanted.path)
     // An existing file may be extended, but is never truncated.
     if (!stats || stats.isFile()) checkDiskSize(Math.max(wanted.size ?? 0, stats?.size ?? 0))
@@ -257,8 +257,9 @@ export class Disks {
     await this.#checkBacking(log)
   }
 
-  async #refuseExistingData(wanted: NewDisk): Promise<void> {
+  async #refuseExistingData(wanted: NewDisk, isDevice: boolean): Promise<void> {
     const probe = await this.#probe(wanted.path)
+    if (isDevice) checkDiskSize(probe.size)
     const state = await this.#cluster.state()
     const known = probe.found && diskOfStore(state, probe.found)
     const here = (await this.#local()).find(one => one.disk_id === known?.id)
