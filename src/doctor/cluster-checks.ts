@@ -4,7 +4,7 @@ import { defaultMinInSync } from '../common/defaults.ts'
 import { type ErasureCode, formatErasureCode } from '../common/erasure-code.ts'
 import { isLoopback } from '../common/host-port.ts'
 import type { Layer } from '../common/os/device-stack.ts'
-import { formatSize } from '../common/units.ts'
+import { formatExactSize, formatSize } from '../common/units.ts'
 import type { NarrowPath } from '../data/protocol.ts'
 import { type ClusterState, type PolicyRecord, peerName, width } from '../data/state.ts'
 import type { FailedLink } from './attempts.ts'
@@ -116,12 +116,13 @@ function checkAllocation({ layers }: ClusterFacts): Check {
 
 function checkMemory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {
   if (wanted <= memoryBytes) return ok('memory', `${formatSize(memoryBytes)} for disks`)
+  const setting = formatExactSize(Math.ceil(wanted / 2 ** 20) * 2 ** 20)
   return finding(
     'warn',
     'memory',
     `the budget is ${formatSize(memoryBytes)}, but full disks need ${formatSize(wanted)}: ` +
       'as they fill, reads get slower and the budget may be exceeded',
-    `set data.memory to ${formatSize(wanted)}, or add memory to the machine`,
+    `set data.memory to ${setting}, or add memory to the machine`,
   )
 }
 

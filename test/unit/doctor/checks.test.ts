@@ -105,6 +105,8 @@ doctor('reports unsuitable policies, memory budgets, disks and addresses', () =>
   const [small] = clusterFindings(noChange, { memoryWantedBytes: 3 * 2 ** 30 })
   assert.match(small!.message, /512MiB, but full disks need 3GiB: .* reads get slower/)
   assert.match(small!.next!, '3GiB')
+  const [uneven] = clusterFindings(noChange, { memoryWantedBytes: 30e12 / 8192 })
+  assert.match(uneven!.next!, 'to 3493MiB', 'the configuration refuses 3.41GiB')
   const files = new Map([
     [1, 7],
     [4, 7],
