@@ -458,13 +458,21 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
     reserve: disk.reserve_bytes,
     fill_factor: disk.fill_factor / 1024,
     state: stateOf(disk, here),
-    reason: here ? (here.reason ?? null) : unlisted(known.whyUnlisted(disk.peer)),
+    reason: here ? localReason(here) : unlisted(known.whyUnlisted(disk.peer)),
     write_us: (here ? here.stats.write_us : writes.get(disk.id)) || null,
     groups,
     only_copies: soleReplicas,
     stats: here?.stats ?? null,
     health: known.healthOf(disk.id),
   }
+}
+
+function localReason({ state, reason }: LocalDisk): string | null {
+  if (state !== 'fenced') return reason ?? null
+  return (
+    'a write to the disk or its log device failed, or its store was overwritten (see shoal event ' +
+    'list); once the cause is repaired, restart the daemon, or else replace the disk'
+  )
 }
 
 function unlisted(why: string | null): string | null {
