@@ -245,7 +245,7 @@ export class Disks {
     checkBacking(path, await layersOf(path), await Promise.all(disks))
   }
 
-  /** The data process checks the log device's size and contents. */
+  /** The data process checks the log device's size, and any contents that are not of this cluster. */
   async #checkLog(log: string, disk: string): Promise<void> {
     requireAbsolute(log)
     const stats = await stat(log).catch(() => undefined)
@@ -255,18 +255,26 @@ export class Disks {
     if (findOverlap(await layersOf(log), await layersOf(disk)))
       throw new ShoalError('bad_request', `the log device ${log} overlaps ${disk}`, { next })
     await this.#checkBacking(log)
+    await this.#refuseClusterData(log, await this.#probe(log))
   }
 
   async #refuseExistingData(wanted: NewDisk, isDevice: boolean): Promise<void> {
     const probe = await this.#probe(wanted.path)
     if (isDevice) checkDiskSize(probe.size)
+    await this.#refuseClusterData(wanted.path, probe)
+    refuseProbe(wanted, probe)
+  }
+
+  /** Refuses a device that a disk of this cluster needs. `--wipe` does not override this. */
+  async #refuseClusterData(path: string, { found }: DiskProbe): Promise<void> {
     const state = await this.#cluster.state()
-    const known = probe.found && diskOfStore(state, probe.found)
-    const here = (await this.#local()).find(one => one.disk_id === known?.id)
+    const known = found && diskOfStore(state, found)
+    if (!known) return
+    const here = (await this.#local()).find(one => one.disk_id === known.id)
     // The probe has failed unless this is a different medium than the one that serves.
     const isDuplicate = here && !notServingStates.includes(here.state)
-    if (!known || isDuplicate) return refuseProbe(wanted, probe)
-    throw clusterDiskError(wanted.path, state, known, known.peer === this.#init.selfId())
+    if (isDuplicate) return
+    throw clusterDiskError(path, state, known, known.peer === this.#init.selfId())
   }
 
   /** Adopts an existing store, after a restore from disks or after a local disk's path changed. */

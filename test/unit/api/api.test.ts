@@ -306,6 +306,11 @@ api('a disk of this cluster is identified, and wiping it is not suggested', asyn
     const others = await refused(wipe, { disk_id: 2, store_uuid: disks[1]!.store })
     assert.match(others.next ?? '', /^put it back into p2; .* first run: shoal disk remove 2$/)
   }
+  const probe = { size: 2 ** 30, kind: 'raw', found, refusal: 'held' }
+  fixture.data.overrides.set('disk.probe', () => probe)
+  const asLog = { path: `${path}-new`, size: 2 ** 30, class: null, log: path, wipe: true }
+  const overwriting = await failure(fixture.api.call('disk.add', { body: asLog }), 'refused')
+  assert.is(overwriting.message, `${path} is disk 1 of this cluster`)
   // These disks were removed from the cluster or belong to another one.
   for (const change of [{ store_uuid: '00' }, { disk_id: 99 }, { cluster_id: '00' }])
     assert.match((await refused(false, change)).next ?? '', '--wipe')
