@@ -271,6 +271,12 @@ export class Disks {
     const known = found && diskOfStore(state, found)
     if (!known) return
     const here = (await this.#local()).find(one => one.disk_id === known.id)
+    if (found.is_log) {
+      const isLeftover = here?.stats.log_device_bytes === 0
+      const isRemoved = known.state === 'out' && countReplicas(state)(known.id).soleReplicas === 0
+      if (isLeftover || isRemoved) return
+      throw clusterLogError(path, state, known)
+    }
     // The probe has failed unless this is a different medium than the one that serves.
     const isDuplicate = here && !notServingStates.includes(here.state)
     if (isDuplicate) return
@@ -513,6 +519,13 @@ function clusterDiskError(
     next: isAwaited
       ? `add it with its data: shoal disk add ${shellQuote(path)} --existing`
       : `put it back into ${peer}; or, to reuse it as a new disk, first run: shoal disk remove ${disk.id}`,
+  })
+}
+
+function clusterLogError(path: string, state: ClusterState, disk: DiskRecord): ShoalError {
+  return new ShoalError('refused', `${path} is the log device of disk ${disk.id} of this cluster`, {
+    why: `disk ${disk.id} (${disk.path} on ${peerName(state, disk.peer)}) is lost without it`,
+    next: `choose another device; or, to reuse this one, first run: shoal disk remove ${disk.id} --force`,
   })
 }
 

@@ -437,7 +437,7 @@ export type DiskCompression = {
   finished_requests: number
 }
 
-/** The content that a probe recognized. The IDs are present only for a Shoal store. */
+/** The content that a probe recognized. The IDs are present only for a Shoal store or its log. */
 export type DiskContent = {
   /** What the disk holds, such as the name of a file system. */
   type: string
@@ -447,6 +447,8 @@ export type DiskContent = {
   disk_id?: DiskId
   /** The UUID in the superblock. */
   store_uuid?: string
+  /** Set if this is the log device of that store. */
+  is_log?: boolean
 }
 
 /** The work of one store. */

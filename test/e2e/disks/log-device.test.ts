@@ -77,6 +77,11 @@ test('the store stays closed while its log device is missing', async () => {
     /log device .* is missing/.test((await show()).reason ?? ''),
   )
   await verify()
+  const wipe = { size: 128 * MiB, class: null, wipe: true }
+  for (const paths of [{ path: pathOf('away') }, { path: pathOf('new'), log: pathOf('away') }]) {
+    const adding = api().call('disk.add', { body: { ...wipe, ...paths } })
+    assert.match(await adding.then(String, String), `is the log device of disk ${added.id}`)
+  }
   renameSync(pathOf('away'), pathOf('ssd'))
   await until('the store', async () => (await show()).stats?.used_bytes === 2 * MiB)
 })

@@ -311,6 +311,8 @@ api('a disk of this cluster is identified, and wiping it is not suggested', asyn
   const asLog = { path: `${path}-new`, size: 2 ** 30, class: null, log: path, wipe: true }
   const overwriting = await failure(fixture.api.call('disk.add', { body: asLog }), 'refused')
   assert.is(overwriting.message, `${path} is disk 1 of this cluster`)
+  const asDisk = await refused(true, { is_log: true })
+  assert.is(asDisk.message, `${path} is the log device of disk 1 of this cluster`)
   // These disks were removed from the cluster or belong to another one.
   for (const change of [{ store_uuid: '00' }, { disk_id: 99 }, { cluster_id: '00' }])
     assert.match((await refused(false, change)).next ?? '', '--wipe')

@@ -31,7 +31,7 @@ pub enum DiskKind {
     File,
 }
 
-/// The content that a probe recognized. The IDs are present only for a Shoal store.
+/// The content that a probe recognized. The IDs are present only for a Shoal store or its log.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct DiskContent {
     /// What the disk holds, such as the name of a file system.
@@ -49,6 +49,10 @@ pub struct DiskContent {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub store_uuid: Option<StoreUuid>,
+    /// Set if this is the log device of that store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub is_log: Option<bool>,
 }
 
 /// A disk that was registered and opened.

@@ -46,6 +46,7 @@ impl Inspection {
         };
         let identity = match &self.probe {
             Probe::Shoal(store) => Some(&store.identity),
+            Probe::Log(owner) => Some(owner),
             _ => None,
         };
         let found = (!matches!(self.probe, Probe::Empty)).then(|| reply::DiskContent {
@@ -53,6 +54,7 @@ impl Inspection {
             cluster_id: identity.map(|identity| Hex(identity.cluster_id)),
             disk_id: identity.map(|identity| identity.disk),
             store_uuid: identity.map(|identity| Hex(identity.store_uuid)),
+            is_log: matches!(self.probe, Probe::Log(_)).then_some(true),
         });
         reply::DiskProbe { size: self.size, kind, found, refusal: refusal(&self.probe) }
     }
