@@ -81,8 +81,7 @@ impl HealthMonitor {
             reason: Some(reason.to_string()),
         };
         self.context.broadcast(&ControlEvent::StoreChanged(change));
-        let message =
-            format!("{disk} is out: {reason}; replace the disk, other replicas have its data");
+        let message = format!("{disk} is out: {reason}; check the disk and any log device it has");
         self.context.record_disk_event(disk, Severity::Error, "store_fenced", message);
         self.context.meta.report(disk, ReportReason::StoreFenced);
         self.set_down(disk, true);
