@@ -27,7 +27,7 @@ import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { takenBytes } from '../data/reservations.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { checkBacking } from './backing.ts'
-import { type BlockDevice, listBlockDevices } from './lsblk.ts'
+import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 
 /** States of a local store that is not serving. Its disk may have reappeared under another path. */
@@ -194,7 +194,7 @@ export class Disks {
     const exists = stats !== undefined
     const isExisting = wanted.existing === true
     if (exists && isExisting) return this.#adopt(wanted.path)
-    if (exists) await this.#refuseExistingData(wanted)
+    if (exists) await this.#refuseExistingData(wanted, stats.isBlockDevice())
     else if (wanted.size === null || isExisting) throw noSuchDisk(wanted.path)
     // An existing file may be extended, but is never truncated.
     if (!stats || stats.isFile()) checkDiskSize(Math.max(wanted.size ?? 0, stats?.size ?? 0))
@@ -245,7 +245,7 @@ export class Disks {
     checkBacking(path, await layersOf(path), await Promise.all(disks))
   }
 
-  /** The data process checks the log device's size and contents. */
+  /** The data process checks the log device's size, and any contents that are not of this cluster. */
   async #checkLog(log: string, disk: string): Promise<void> {
     requireAbsolute(log)
     const stats = await stat(log).catch(() => undefined)
@@ -255,17 +255,32 @@ export class Disks {
     if (findOverlap(await layersOf(log), await layersOf(disk)))
       throw new ShoalError('bad_request', `the log device ${log} overlaps ${disk}`, { next })
     await this.#checkBacking(log)
+    await this.#refuseClusterData(log, await this.#probe(log))
   }
 
-  async #refuseExistingData(wanted: NewDisk): Promise<void> {
+  async #refuseExistingData(wanted: NewDisk, isDevice: boolean): Promise<void> {
     const probe = await this.#probe(wanted.path)
+    if (isDevice) checkDiskSize(probe.size)
+    await this.#refuseClusterData(wanted.path, probe)
+    refuseProbe(wanted, probe)
+  }
+
+  /** Refuses a device that a disk of this cluster needs. `--wipe` does not override this. */
+  async #refuseClusterData(path: string, { found }: DiskProbe): Promise<void> {
     const state = await this.#cluster.state()
-    const known = probe.found && diskOfStore(state, probe.found)
-    const here = (await this.#local()).find(one => one.disk_id === known?.id)
+    const known = found && diskOfStore(state, found)
+    if (!known) return
+    const here = (await this.#local()).find(one => one.disk_id === known.id)
+    if (found.is_log) {
+      const isLeftover = here?.stats.log_device_bytes === 0
+      const isRemoved = known.state === 'out' && countReplicas(state)(known.id).soleReplicas === 0
+      if (isLeftover || isRemoved) return
+      throw clusterLogError(path, state, known)
+    }
     // The probe has failed unless this is a different medium than the one that serves.
     const isDuplicate = here && !notServingStates.includes(here.state)
-    if (!known || isDuplicate) return refuseProbe(wanted, probe)
-    throw clusterDiskError(wanted.path, state, known, known.peer === this.#init.selfId())
+    if (isDuplicate) return
+    throw clusterDiskError(path, state, known, known.peer === this.#init.selfId())
   }
 
   /** Adopts an existing store, after a restore from disks or after a local disk's path changed. */
@@ -457,13 +472,21 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
     reserve: disk.reserve_bytes,
     fill_factor: disk.fill_factor / 1024,
     state: stateOf(disk, here),
-    reason: here ? (here.reason ?? null) : unlisted(known.whyUnlisted(disk.peer)),
+    reason: here ? localReason(here) : unlisted(known.whyUnlisted(disk.peer)),
     write_us: (here ? here.stats.write_us : writes.get(disk.id)) || null,
     groups,
     only_copies: soleReplicas,
     stats: here?.stats ?? null,
     health: known.healthOf(disk.id),
   }
+}
+
+function localReason({ state, reason }: LocalDisk): string | null {
+  if (state !== 'fenced') return reason ?? null
+  return (
+    'a write to the disk or its log device failed, or its store was overwritten (see shoal event ' +
+    'list); once the cause is repaired, restart the daemon, or else replace the disk'
+  )
 }
 
 function unlisted(why: string | null): string | null {
@@ -499,17 +522,27 @@ function clusterDiskError(
   })
 }
 
+function clusterLogError(path: string, state: ClusterState, disk: DiskRecord): ShoalError {
+  return new ShoalError('refused', `${path} is the log device of disk ${disk.id} of this cluster`, {
+    why: `disk ${disk.id} (${disk.path} on ${peerName(state, disk.peer)}) is lost without it`,
+    next: `choose another device; or, to reuse this one, first run: shoal disk remove ${disk.id} --force`,
+  })
+}
+
 function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {
   if (probe.refusal === null || (wanted.wipe && probe.found !== null)) return
   const isWipeable = probe.found !== null
   const path = shellQuote(wanted.path)
   const flags =
     (wanted.size === null ? '' : ` --size ${wanted.size}`) +
-    (wanted.class === null ? '' : ` --class ${wanted.class}`)
+    (wanted.class === null ? '' : ` --class ${wanted.class}`) +
+    (wanted.log === undefined ? '' : ` --log ${shellQuote(wanted.log)}`) +
+    (wanted.encrypt ? ' --encrypt' : '')
+  const contents = wanted.log === undefined ? 'its contents' : 'the contents of both devices'
   throw new ShoalError('refused', `${wanted.path} was not added`, {
     why: probe.refusal,
     next: isWipeable
-      ? `to destroy its contents: shoal disk add ${path}${flags} --wipe --confirm ${path}`
+      ? `to destroy ${contents}: shoal disk add ${path}${flags} --wipe --confirm ${path}`
       : `choose another disk (this one has ${formatSize(probe.size)}): shoal disk scan`,
     data: { found: probe.found },
   })
@@ -538,8 +571,9 @@ function noSuchDisk(path: string): ShoalError {
 }
 
 async function classOfPath(path: string): Promise<DiskClass> {
-  const found = await listBlockDevices().catch(() => [])
-  return found.find(one => one.path === path)?.class ?? 'ssd'
+  const stats = await stat(path).catch(() => undefined)
+  if (!stats?.isBlockDevice()) return 'ssd'
+  return classOfLayers(await layersOf(path), await listBlockDevices().catch(() => []))
 }
 
 /** Returns null if the store is not open. */
