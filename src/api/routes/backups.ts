@@ -4,7 +4,7 @@ import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import { Decrypt, Encrypt, Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { Decrypt, Flag, Name, Nullable, OrNull } from './schemas.ts'
 
 const monthMs = 30 * 86_400_000
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'suspended', 'idle']
@@ -253,7 +253,9 @@ export const backupRoutes = {
         ...selector,
         name: Name,
         policy: OrNull(Name),
-        encrypt: Encrypt,
+        encrypt: Type.Optional(
+          Type.Boolean({ description: 'encrypt the new volume; by default, if the original was' }),
+        ),
         skip_damaged: Flag('restore what is left of a damaged backup'),
       }),
       reply: RestoreSchema,

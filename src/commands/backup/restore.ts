@@ -2,7 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followJob } from '../../cli/follow-job.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
-import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
+import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { parseBackupName } from '../../cli/parse/site-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -24,7 +24,11 @@ export default class BackupRestore extends ShoalCommand {
     name: Args.string({ required: true, description: 'name of the new volume' }),
   }
   static override flags = {
-    encrypt: encryptFlag,
+    encrypt: Flags.boolean({
+      description: 'encrypt the new volume (default: if the original was encrypted)',
+      exclusive: ['decrypt'],
+    }),
+    decrypt: decryptFlag,
     policy: Flags.string({
       description: 'policy of the new volume (default: the policy named default)',
       helpValue: 'NAME',
@@ -48,7 +52,7 @@ export default class BackupRestore extends ShoalCommand {
       ...parseBackupName(args.backup),
       name,
       policy: flags.policy ?? null,
-      encrypt: flags.encrypt,
+      encrypt: flags.decrypt ? false : flags.encrypt,
       skip_damaged: flags['skip-damaged'],
     }
     const begun = await api.call('backup.restore', { body })

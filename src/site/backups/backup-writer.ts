@@ -11,6 +11,7 @@ import {
   type ClusterState,
   expiryTimeMs,
   isActive,
+  isEncrypted,
   type SnapshotRecord,
 } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
@@ -131,6 +132,7 @@ export class BackupWriter {
         taken_at: new Date(to.created_ms).toISOString(),
         cluster: state.name,
         stored_bytes,
+        ...(isEncrypted(volume) && { volume_encrypted: true }),
       })
     }
     await this.#expire(job, archive, id)

@@ -88,6 +88,7 @@ export interface NewRestore extends BackupSelector {
   name: string
   policy: string | null
   skip_damaged: boolean
+  /** By default, the new volume is encrypted if the original was. */
   encrypt?: boolean | undefined
 }
 
@@ -248,7 +249,8 @@ export class Backups {
   /**
    * Creates a volume, which cannot be used until the backup has been restored into it.
    * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped;
-   *   `conflict` if no backup is named, and the newest may be that of an unrelated volume.
+   *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
+   *   `refused` if the volume is to be encrypted, and the cluster has no key.
    */
   async restore({
     name,
@@ -273,12 +275,18 @@ export class Backups {
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
       throw damagedError(fullName(selector.target, id), describeDamage(chain))
     const block_size = chain.links.findLast(link => link.manifest)?.manifest?.block_size ?? 512
+    const wasEncrypted = chain.links.some(link => link.manifest?.volume_encrypted)
+    if (wasEncrypted && encrypt === undefined && state.keys.current === null) {
+      throw new ShoalError('refused', `${id.volume} was encrypted, but this cluster has no key`, {
+        next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
+      })
+    }
     const volume = {
       name,
       size_bytes: chain.size,
       block_size,
       policy: choosePolicy(state, policy).id,
-      ...(await newKey(cluster, encrypt)),
+      ...(await newKey(cluster, encrypt ?? wasEncrypted)),
     }
     const source = { target: selector.target, ...id, skips_damage: skip_damaged }
     await cluster.propose({ type: 'start_restore', volume, source })

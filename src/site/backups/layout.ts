@@ -21,6 +21,8 @@ export interface Manifest extends BackupId {
   taken_at: string
   cluster: string
   stored_bytes: number
+  /** Present if the volume was encrypted. A restore then encrypts the new volume by default. */
+  volume_encrypted?: true
 }
 
 /** An object with the changes in the bytes `start` to `end` of the volume. */

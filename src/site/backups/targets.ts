@@ -2,7 +2,13 @@
 import { normalize } from 'node:path'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
-import type { BackupPlace, BackupTargetRecord, ClusterState } from '../../data/state.ts'
+import { volumeById } from '../../data/sites.ts'
+import {
+  type BackupPlace,
+  type BackupTargetRecord,
+  type ClusterState,
+  isEncrypted,
+} from '../../data/state.ts'
 import type { SiteContext } from '../job.ts'
 import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
@@ -53,7 +59,8 @@ export class Targets {
     const { cluster, secrets } = this.#context
     const name = checkName('target', wanted.name)
     const place = parsePlace(wanted)
-    const { targets } = (await cluster.state()).sites
+    const state = await cluster.state()
+    const { targets } = state.sites
     if (!wanted.replace && targets.some(one => one.name === name)) {
       throw new ShoalError('exists', `backup target ${name} already exists`, {
         next: 'to change its address or its credentials, repeat the command with --replace',
@@ -69,6 +76,7 @@ export class Targets {
       throw new ShoalError('exists', `${wanted.url} is backup target ${twin.name}`, {
         next: 'use that one, or choose another prefix',
       })
+    if (wanted.key === null) refuseDroppingKey(state, name)
     const own = {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
@@ -101,6 +109,22 @@ export class Targets {
     await archive.checkMarker(false)
     return archive
   }
+}
+
+/** The jobs of encrypted volumes were accepted without `--decrypt` because the target has a key. */
+function refuseDroppingKey(state: ClusterState, name: string): void {
+  const { targets, backups } = state.sites
+  if (!targets.some(one => one.name === name && one.is_encrypted)) return
+  const exposed = backups
+    .filter(job => job.target === name && (job.schedule || job.request || job.current))
+    .map(job => volumeById(state, job.volume))
+    .find(isEncrypted)
+  if (!exposed) return
+  const message = `${exposed.name} is encrypted, but its next backups in ${name} would not be`
+  throw new ShoalError('refused', message, {
+    why: 'the target has a key, and its replacement has none',
+    next: `add --key-file, or first end those backups: shoal backup schedule remove ${exposed.name} --to ${name}`,
+  })
 }
 
 /** @throws ShoalError `not_found`. */
