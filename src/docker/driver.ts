@@ -5,7 +5,7 @@ import type { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
 import { checkCompressible } from '../common/compressible.ts'
 import { ShoalError } from '../common/errors.ts'
-import { parseLimits } from '../common/io-limits.ts'
+import { type LimitChanges, parseLimits } from '../common/io-limits.ts'
 import type { Log } from '../common/log.ts'
 import { formatSize } from '../common/units.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
@@ -105,8 +105,23 @@ export class VolumeDriver {
     const compressed = parseCompress(given)
     const options = parseOptions(given)
     checkCompressible({ ...options, compress: compressed })
-    await this.#createIfAbsent(name, options)
-    const [{ api }, { encrypt, thick, weight }] = [this.#init, options]
+    const isNew = await this.#createIfAbsent(name, options)
+    try {
+      await this.#configure(name, options, limits, compressed)
+    } catch (thrown) {
+      // The engine would find the volume later, and use it without the options that it was given.
+      if (isNew) await this.remove(name).catch(() => undefined)
+      throw thrown
+    }
+  }
+
+  async #configure(
+    name: string,
+    { encrypt, thick, weight }: VolumeOptions,
+    limits: LimitChanges | null,
+    compressed: boolean | null,
+  ): Promise<void> {
+    const { api } = this.#init
     const params = { name: this.#cached(name)?.volume ?? name }
     if (encrypt && !(await api.call('volume.show', { params })).encrypted) {
       throw new ShoalError('exists', `volume ${name} already exists, and is not encrypted`, {
@@ -120,14 +135,15 @@ export class VolumeDriver {
       await api.call('volume.set_compression', { params, body: { compressed } })
   }
 
-  async #createIfAbsent(name: string, options: VolumeOptions): Promise<void> {
+  /** Returns whether this call has created the volume. */
+  async #createIfAbsent(name: string, options: VolumeOptions): Promise<boolean> {
     const state = await this.#refreshFromLeader()
     if (!this.#cached(name)) {
       try {
         if (options.from === null) await this.#createEmpty(state, name, options)
         else await this.#clone(state, name, options.from, options)
         await this.list()
-        return
+        return true
       } catch (thrown) {
         // Another peer may have created it at the same time.
         if (!(await this.list()).some(one => one.name === name)) throw thrown
@@ -136,6 +152,7 @@ export class VolumeDriver {
     const existing = this.#cached(name)!
     refuseMismatch(existing, options)
     if (options.from !== null) refuseOtherSource(await this.refresh(), existing, options.from)
+    return false
   }
 
   /**

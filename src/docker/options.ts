@@ -116,9 +116,7 @@ function parseWeight(text: string): number {
  * @throws ShoalError `usage` unless it is `true` or `false`.
  */
 export function parseCompress({ compress }: Readonly<Record<string, string>>): boolean | null {
-  if (compress === undefined) return null
-  if (compress === 'true' || compress === 'false') return compress === 'true'
-  throw new ShoalError('usage', `invalid compress "${compress}"`, { next: 'use true or false' })
+  return compress === undefined ? null : parseSwitch('compress', compress)
 }
 
 /**

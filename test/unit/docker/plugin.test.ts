@@ -278,9 +278,28 @@ plugin('the option from creates a clone, once', async () => {
 })
 
 plugin('the option compress switches compression on', async () => {
-  await ok('Create', { Name: 'db', Opts: { compress: 'true' } })
+  await ok('Create', { Name: 'db', Opts: { compress: '' } })
   assert.is(volumes.fixture.data.state!.volumes[0]!.is_compressed, true)
 })
+
+plugin(
+  'a new volume is removed if one of its options fails, and an existing one stays',
+  async () => {
+    await create('old')
+    const body = { snapshots: ['old@s'], keep_ms: null, lock_ms: null, freeze: false }
+    await volumes.fixture.api.call('snapshot.create', { body })
+    const { api } = volumes.fixture
+    const call = api.call.bind(api)
+    const full = new ShoalError('no_space', 'the space cannot be reserved')
+    api.call = ((name: 'volume.set_thick', input: never) =>
+      name === 'volume.set_thick' ? Promise.reject(full) : call(name, input)) as typeof api.call
+    const Opts = { from: 'old@s', thick: 'true' }
+    assert.match(await refused('Create', { Name: 'db', Opts }), 'cannot be reserved')
+    assert.match(await refused('Get', { Name: 'db' }), 'no such volume')
+    await refused('Create', { Name: 'old', Opts: { thick: 'true' } })
+    await ok('Get', { Name: 'old' })
+  },
+)
 
 plugin('bad options get a clear message and create nothing', async () => {
   const cases: [object, string][] = [
@@ -290,6 +309,8 @@ plugin('bad options get a clear message and create nothing', async () => {
     [{ size: 5 }, 'does not follow the volume plugin protocol'],
     [{ fs: 'ntfs' }, 'choose from ext4, xfs'],
     [{ compress: 'yes' }, 'use true or false'],
+    [{ compress: 'true', thick: 'true' }, 'a thick volume cannot be compressed'],
+    [{ compress: 'true', encrypt: 'true' }, 'an encrypted volume cannot be compressed'],
     [{ policy: 'gold' }, 'policy gold does not exist'],
     [{ from: 'a@b' }, 'volume a does not exist'],
     [{ from: 'a' }, 'VOLUME@NAME'],
