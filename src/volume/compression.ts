@@ -53,10 +53,11 @@ export class Compression {
 
   /**
    * Has the stores compress the volume's data without waiting for it to be cold.
-   * @throws ShoalError `conflict` unless the volume is compressed.
+   * @throws ShoalError `usage` for a thick or encrypted volume; `conflict` if compression is off.
    */
   async start(name: string): Promise<CompressionView> {
     const volume = findVolume(await this.#cluster.state(), name)
+    checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
     if (!isCompressed(volume)) throw notCompressed(name)
     await this.#cluster.propose({ type: 'pack_volume', volume: volume.id })
     return this.show(name)

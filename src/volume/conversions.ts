@@ -201,7 +201,7 @@ function refuseLayered(state: ClusterState, volume: VolumeRecord, what: 'policy'
   if (snapshotsOf(volume).length > 0) {
     throw refusal(
       'it has snapshots',
-      `delete them first, or clone one: shoal volume clone ${name}@SNAPSHOT NEW ${option}`,
+      `delete them first, or clone one: shoal volume clone ${name}@SNAPSHOT NEW ${option}, and flatten the clone`,
     )
   }
   if (tree.snapshots.length > 0) {

@@ -93,6 +93,8 @@ export interface VolumeView {
     flattening: boolean
     /** A policy that holds inherited data and survives fewer failures than the clone's own. */
     weaker_policy: string | null
+    /** Whether the clone is encrypted, but inherits data that is not. */
+    unencrypted: boolean
   } | null
   /** The names of the volume's snapshots without the volume's, oldest first. */
   snapshots: string[]
@@ -214,6 +216,7 @@ function viewOf(
       deleted: parent.snapshot.state === 'deleted',
       flattening: volume.parent!.is_flattening,
       weaker_policy: weakerPolicy(state, volume),
+      unencrypted: isEncrypted(volume) && inheritsPlaintext(state, volume),
     },
     snapshots: snapshotsOf(volume).map(one => one.name),
     schedules: scheduleViews(volume),
@@ -236,6 +239,11 @@ function weakerPolicy(state: ClusterState, volume: VolumeRecord): string | null 
   return weakest && tolerated(weakest) < tolerated(policyById(state, volume.policy))
     ? weakest.name
     : null
+}
+
+function inheritsPlaintext(state: ClusterState, volume: VolumeRecord): boolean {
+  const parent = parentOf(state, volume)?.volume
+  return parent !== undefined && (!isEncrypted(parent) || inheritsPlaintext(state, parent))
 }
 
 function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['conversion'] {

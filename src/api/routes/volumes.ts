@@ -115,6 +115,9 @@ export const VolumeSchema = Type.Object({
           description: "a policy of inherited data that survives fewer failures than the clone's",
         }),
       ),
+      unencrypted: Type.Boolean({
+        description: 'the clone is encrypted, but inherits data that is not',
+      }),
     }),
   ),
   snapshots: Type.Array(Type.String(), { description: 'their names after the @, oldest first' }),

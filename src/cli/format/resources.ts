@@ -117,6 +117,7 @@ function snapshotFields({ parent, snapshots, schedules }: Volume): [string, stri
     fields.push(['parent', `${parent.snapshot}${notes.join('')}`])
     if (parent.weaker_policy)
       fields.push(['warning', `the inherited data has the weaker policy ${parent.weaker_policy}`])
+    if (parent.unencrypted) fields.push(['warning', 'the inherited data is not encrypted'])
   }
   if (snapshots.length > 0) fields.push(['snapshots', abbreviate(snapshots.toReversed())])
   for (const schedule of schedules) fields.push(['schedule', formatSchedule(schedule)])

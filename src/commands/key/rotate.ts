@@ -11,7 +11,8 @@ export default class KeyRotate extends ShoalCommand {
   static override description =
     'Once every running peer has the new key, the keys of all volumes and disks are wrapped ' +
     'with it, and the peers delete the old one. No data is rewritten, and I/O continues. Keep the ' +
-    'old recovery file until shoal key list shows its key as retired. To give a volume itself a new ' +
+    'old recovery file until shoal key list shows its key as retired, and no peer lacks the new one. ' +
+    'To give a volume itself a new ' +
     'key, use shoal volume set --rekey.'
   static override examples = [
     '<%= config.bin %> key rotate --recovery-file /root/shoal-2.key --wait',
@@ -37,6 +38,12 @@ export default class KeyRotate extends ShoalCommand {
       keys = await api.call('key.list')
     }
     const [key] = keys
+    if (flags.wait && key!.missing_on.length > 0) {
+      this.note(
+        `warning: the new key has not reached ${key!.missing_on.join(', ')}, whose disks still ` +
+          'depend on the old one; keep the old recovery file until shoal key list names no such peer',
+      )
+    }
     this.print(flags.json, key, () => `the cluster key is now ${key!.id}, and is saved in ${path}`)
   }
 }

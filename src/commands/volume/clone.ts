@@ -64,6 +64,12 @@ export default class VolumeClone extends ShoalCommand {
       clones.map(one => `created ${one.name} from ${args.snapshot}`).join('\n'),
     )
     const [first] = clones
+    if (first?.parent?.unencrypted) {
+      this.note(
+        'warning: only new data is encrypted; to encrypt a copy of the inherited data: ' +
+          `shoal volume flatten ${first.name}`,
+      )
+    }
     if (!first?.parent?.weaker_policy) return
     this.note(
       `warning: the inherited data stays in policy ${first.parent.weaker_policy}, which survives ` +

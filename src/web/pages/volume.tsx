@@ -130,6 +130,7 @@ function Properties({ volume }: { volume: Volume }) {
     Shared: volume.shared ? 'Yes' : 'No',
     Compressed: volume.compressed ? 'Yes' : 'No',
     Encrypted: volume.encrypted ? 'Yes' : 'No',
+    'Inherited data': parent?.unencrypted ? 'Not encrypted' : false,
     Provisioning: volume.thick ? 'Thick' : 'Thin',
     Weight: String(volume.weight),
     Limits: formatLimits(volume.limits) || 'None',

@@ -140,6 +140,7 @@ test('a clone is never blank, and retains its deleted parent', async () => {
     deleted: true,
     flattening: false,
     weaker_policy: null,
+    unencrypted: false,
   })
   assert.equal(await listed(), [])
   assert.equal((await call('snapshot.list', { query: { all: true } }))[0]!.clones, ['c'])
