@@ -1,6 +1,6 @@
 // Encrypted volumes on three peers: erasure coding, sharing, clones, streams, a rebuild, a rotation, the
 // loss of keys, and a recovery from the disks.
-import { readdirSync, rmSync, statSync, truncateSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -10,6 +10,7 @@ import { apiOf, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { filesWith, formsOfKey, patternOf } from '../../helpers/cluster/plaintext.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import { goldenKey } from '../../helpers/fixtures/golden-backups.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
@@ -78,6 +79,45 @@ test('clones share the key or have their own, and streams need --decrypt', async
   await tool('sh', '-c', `${shoal('send copies@s --decrypt')} | ${shoal('receive copy --encrypt')}`)
   volumes.push('same', 'own', 'copy')
   await verify()
+})
+
+test('a backup is restored encrypted, and its target keeps its key', async () => {
+  for (const name of ['keyed', 'bare']) mkdirSync(outside(name))
+  writeFileSync(outside('age'), goldenKey, { mode: 0o600 })
+  const add = (dir: string) => ['backup', 'target', 'add', 'far', `file://${outside(dir)}`]
+  await run(...add('keyed'), '--key-file', outside('age'))
+  await run('backup', 'create', 'copies', '--to', 'far', '--wait')
+  await run('backup', 'restore', 'far/copies', 'restored', '--wait')
+  volumes.push('restored')
+  await verify(['restored'])
+  assertNoPlaintext()
+
+  await run('backup', 'schedule', 'add', 'copies', '--to', 'far', '--every', '1d', '--keep', '7d')
+  const replaced = await demo.shoal('p1', ...add('bare'), '--replace')
+  assert.match(replaced.stderr, 'copies is encrypted, but its next backups in far would not be')
+  await run('backup', 'schedule', 'remove', 'copies', '--to', 'far')
+})
+
+test('a clone reports that its inherited data is not encrypted', async () => {
+  await run('volume', 'create', 'image', '--size', '8MiB')
+  const cloned = await demo.shoal('p1', 'volume', 'clone', 'image', 'vm', '--encrypt')
+  assert.match(cloned.stderr, 'only new data is encrypted')
+  const { parent } = await api().call('volume.show', { params: { name: 'same' } })
+  assert.is(parent!.unencrypted, false)
+})
+
+test('neither an encrypted nor a thick volume can be compressed', async () => {
+  const thick = { params: { name: 'image' }, body: { thick: true } }
+  await api().call('volume.set_thick', thick)
+  for (const [name, kind] of Object.entries({ copies: 'an encrypted', image: 'a thick' })) {
+    const params = { name }
+    const replies = [
+      api().call('volume.set_compression', { params, body: { compressed: true } }),
+      api().call('volume.compress', { params }),
+    ]
+    const messages = await Promise.all(replies.map(one => one.then(String, error => error.message)))
+    assert.equal(messages, Array(2).fill(`${kind} volume cannot be compressed`))
+  }
 })
 
 test('a volume gets a new key while it is in use', async () => {

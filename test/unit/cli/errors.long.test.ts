@@ -20,6 +20,8 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
   await expectErrors(fixture, [
     [['volume', 'create', 'x'], 2, /missing flag: --size/],
     [['volume', 'create', 'x', '--size', '1GiB', '--block-size', '1024'], 2, /512/],
+    [['volume', 'create', 'x', '--size=1GiB', '--compress', '--encrypt'], 2, /disk add DEVICE --e/],
+    [['volume', 'create', 'x', '--size=1GiB', '--compress', '--thick'], 2, /thick volume cannot/],
     [['volume', 'delete', 'none'], 3, /volume none does not exist/],
     [['attach', 'none'], 3, /volume none does not exist/],
     [['bench', 'db'], 5, /no peer serves db\nwhy: .*\nnext: {2}shoal export create db/],
@@ -32,7 +34,7 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
     [
       ['disk', 'remove', '3', '--allow-degraded'],
       2,
-      /replicas of 4 placement groups, all of which have another in-sync[\s\S]*--yes --confirm 3/,
+      /of 4 placement groups, all of which have enough others in sync[\s\S]*--yes --confirm 3/,
     ],
     [['disk', 'drain', '9'], 3, /disk 9 does not exist/],
     [['disk', 'set', '1'], 2, /--weight/],
