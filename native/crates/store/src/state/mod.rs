@@ -218,14 +218,16 @@ impl State {
         if !self.reservations.is_empty()
             && let Some(row) = self.tables.layer(layer)
         {
-            let held = self.cells_of(row.layer);
+            let held = self.cells_held(row.layer);
             self.reservations.set_held(row.volume, row.layer, held);
         }
     }
 
-    /// Returns the number of data cells that the index has for a layer; 0 unless it is live.
-    pub fn cells_of(&self, layer: LayerId) -> u64 {
+    /// Returns the number of a live layer's cells that count towards its reservation. None does while it
+    /// has packed data, because a piece keeps all of its cells until its last block is overwritten.
+    pub fn cells_held(&self, layer: LayerId) -> u64 {
         let number = self.tables.live_layer(layer);
+        let number = number.filter(|number| !self.layer_savings.contains_key(number));
         number.and_then(|number| self.layer_blocks.get(&number)).copied().unwrap_or(0)
     }
 

@@ -70,7 +70,7 @@ impl Store {
 
     /// Replaces the reservations of thick volumes. The driver must call this before the first write.
     pub fn set_reservations(&mut self, all: &[Reservation]) {
-        self.state.reservations = Reservations::new(all, |layer| self.state.cells_of(layer));
+        self.state.reservations = Reservations::new(all, |layer| self.state.cells_held(layer));
     }
 
     /// Returns the number of blocks by which the reservations exceed the free space.

@@ -119,6 +119,23 @@ fn a_thick_volume_is_never_refused() {
 }
 
 #[test]
+fn a_thick_volume_can_overwrite_parts_of_its_packed_data() {
+    let (mut volumes, _) = Volumes::new(1);
+    volumes.rig.store.set_reservations(&[]);
+    let units = volumes.rig.store.free_blocks_soft() * 6 / 10 / 16;
+    assert!((0..=units).all(|unit| volumes.write(THICK, unit * 16, 16)));
+    volumes.rig.store.set_compressed([VolumeId(THICK)].into(), 20);
+    volumes.rig.store.pack_now(VolumeId(THICK));
+    volumes.rig.settle(&mut volumes.rng);
+    assert!(volumes.rig.store.layer_savings(LayerId(THICK)) > 8 * units as i64);
+    volumes.rig.store.set_compressed([].into(), 20);
+    volumes.reserve(Some(LayerId(THICK)), (units + 1) * 16);
+    volumes.kind = 0;
+    assert!((0..).take_while(|block| volumes.write(THIN, *block, 1)).count() > 0);
+    assert!((0..units).all(|unit| volumes.write(THICK, unit * 16, 15)));
+}
+
+#[test]
 fn only_what_does_not_fit_is_reported_as_overcommitted() {
     let (mut volumes, blocks) = Volumes::new(1);
     let free = volumes.rig.store.free_blocks_soft();
