@@ -235,6 +235,8 @@ pub enum Mutant {
     OldKeyDroppedEarly,
     /// A thick volume gets a new top layer without a confirmed reservation.
     SnapshotWithoutReservation,
+    /// A restored store keeps the shards that it held at another position of the PG.
+    PositionNotCompared,
     /// A late duplicate of a write replaces its void.
     VoidWithoutTrace,
     /// A joiner skips the copy of a row for which it has committed a void.
@@ -339,7 +341,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 143] = [
+    pub const ALL: [Self; 144] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -483,6 +485,7 @@ impl Mutant {
         Self::AncestorKeyIgnored,
         Self::OldKeyDroppedEarly,
         Self::SnapshotWithoutReservation,
+        Self::PositionNotCompared,
     ];
 }
 

@@ -5,8 +5,8 @@
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
-    Outcome, run, run_without_verification,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
+    FIRST_SPLIT_SEED, Outcome, run, run_without_verification,
 };
 
 /// Each mutant with a seed that detects it.
@@ -113,6 +113,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::PatchOnCiphertext, FIRST_KEY_SEED),
     (Mutant::AncestorKeyIgnored, FIRST_KEY_SEED + 3),
     (Mutant::SnapshotWithoutReservation, FIRST_OPTIONS_SEED + 6),
+    (Mutant::PositionNotCompared, FIRST_OPTIONS_SEED + 1356),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does

@@ -192,6 +192,8 @@ const REGRESSION_SEEDS: [u64; 88] = [
     8_000_202_455,
     // A conversion switched the volume between the creation of a head and its grant.
     FIRST_KEY_SEED + 30,
+    // A restored store had the shards of the position that it held before a move.
+    FIRST_OPTIONS_SEED + 1356,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -72,6 +72,9 @@ impl Comparisons {
             return replica.set_trust(Trust::Unverified);
         }
         mutant!(ReplicaNotVerified => return self.pass(replica, outbox));
+        if replica.has_foreign_shards() {
+            replica.set_trust(Trust::RolledBack);
+        }
         let others = replica.others_in_sync().map(|disk| (disk, Answer::Missing)).collect();
         let mut comparison =
             Comparison { pg, epoch: replica.view_epoch(), others, retries: 0, is_leaving: false };

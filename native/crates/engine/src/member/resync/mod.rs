@@ -165,6 +165,7 @@ impl Resyncs {
         }
         let failures = self.failures.get(&pg).copied().unwrap_or(0);
         let mut plan = Plan::new(joining, replica.current_view(), failures, outbox)?;
+        plan.is_full |= replica.has_foreign_shards();
         if self.config.verify_replicas {
             plan.complete_until = replica.history().complete_until(joining.out_at);
             // The store may be an image from before its first resync, and then copies everything.

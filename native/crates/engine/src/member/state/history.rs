@@ -22,6 +22,8 @@ pub struct History {
     in_sync_at: PgEpoch,
     /// The epoch of the newest resync that started here. It is stored as the newest version.
     resync_started_at: PgEpoch,
+    /// In an erasure-coded PG, the position whose shards the store holds. It is stored with both epochs.
+    position: Option<u8>,
 }
 
 impl History {
@@ -38,27 +40,41 @@ impl History {
         if self.is_partial() { out_at.min(self.in_sync_at) } else { out_at }
     }
 
+    /// Returns whether the store holds the shards of another position than `position`. It is then an
+    /// image from before the disk left the PG and became a member again (rule E15).
+    pub fn has_other_position(&self, position: Option<u8>) -> bool {
+        mutant!(PositionNotCompared => return false);
+        self.position.zip(position).is_some_and(|(held, wanted)| held != wanted)
+    }
+
     /// Decodes the marks of [`HISTORY_VOLUME`].
     pub fn from_marks(watermark: Version, newest: Version) -> Self {
         let epoch = |version: Version| PgEpoch(version.head_epoch.0);
-        Self { in_sync_at: epoch(watermark), resync_started_at: epoch(newest) }
+        let position = watermark.max(newest).seq.0.checked_sub(1).map(|position| position as u8);
+        Self { in_sync_at: epoch(watermark), resync_started_at: epoch(newest), position }
     }
 
     /// Records the start of a resync, and returns the operation that makes this durable.
-    pub fn start_resync(&mut self, pg: PgId, join_at: PgEpoch) -> Raise {
+    pub fn start_resync(&mut self, pg: PgId, join_at: PgEpoch, position: Option<u8>) -> Raise {
         self.resync_started_at = join_at;
-        Raise { newest: vec![(HISTORY_VOLUME, pg, version_of(join_at))], ..Raise::default() }
+        self.position = position;
+        Raise { newest: vec![(HISTORY_VOLUME, pg, self.version_of(join_at))], ..Raise::default() }
     }
 
     /// Records that the replica is in sync. If that is new, returns the operation that makes it
     /// durable.
-    pub fn set_in_sync(&mut self, pg: PgId, epoch: PgEpoch) -> Option<Raise> {
+    pub fn set_in_sync(&mut self, pg: PgId, epoch: PgEpoch, position: Option<u8>) -> Option<Raise> {
         if epoch <= self.in_sync_at {
             return None;
         }
         self.in_sync_at = epoch;
-        let watermarks = vec![(HISTORY_VOLUME, pg, version_of(epoch))];
+        self.position = position.or(self.position);
+        let watermarks = vec![(HISTORY_VOLUME, pg, self.version_of(epoch))];
         Some(Raise { watermarks, ..Raise::default() })
+    }
+
+    fn version_of(&self, epoch: PgEpoch) -> Version {
+        Version::new(epoch.0, self.position.map_or(0, |position| u64::from(position) + 1))
     }
 }
 
@@ -81,8 +97,4 @@ impl Recovered {
         };
         histories.into_iter().map(replica).collect()
     }
-}
-
-fn version_of(epoch: PgEpoch) -> Version {
-    Version::new(epoch.0, 0)
 }

@@ -247,7 +247,6 @@ impl Replica {
         self.raise_epoch(epoch);
         let raise = Raise { pgs: vec![(self.pg, self.epoch)], ..Raise::default() };
         outbox.submit(Job::Background, StoreOp::Raise(raise));
-        self.history = History::default();
         self.clear();
         outbox.submit(job, StoreOp::DropPg { pg: self.pg });
     }
@@ -320,16 +319,26 @@ impl Replica {
         &self.history
     }
 
+    /// Returns whether the store holds shards of another position than the one that the view assigns.
+    pub fn has_foreign_shards(&self) -> bool {
+        self.history.has_other_position(self.position())
+    }
+
+    fn position(&self) -> Option<u8> {
+        self.view.as_ref()?.position(self.disk)
+    }
+
     /// Records that the resync is about to change data, and returns the operation that must be
     /// durable first. It is a separate one because the store may be full, and epochs always fit.
     pub fn record_resync_start(&mut self) -> Raise {
-        self.history.start_resync(self.pg, self.resync_epoch.expect("a resync is running"))
+        let join_at = self.resync_epoch.expect("a resync is running");
+        self.history.start_resync(self.pg, join_at, self.position())
     }
 
     /// Records that the cluster counts this replica as in sync. This must precede any write in that
     /// role, because the write may be acknowledged immediately.
     pub fn record_in_sync(&mut self, epoch: PgEpoch, outbox: &mut Outbox) {
-        if let Some(raise) = self.history.set_in_sync(self.pg, epoch) {
+        if let Some(raise) = self.history.set_in_sync(self.pg, epoch, self.position()) {
             outbox.submit(Job::Background, StoreOp::Raise(raise));
         }
     }
@@ -354,8 +363,9 @@ impl Replica {
         &mut self.marks
     }
 
-    /// Forgets the marks and the pending shards, because the store drops the PG's blocks.
+    /// Forgets the history, the marks and the pending shards, because the store drops the PG's blocks.
     pub fn clear(&mut self) {
+        self.history = History::default();
         self.marks = MarkTable::default();
         if let Some(shards) = &mut self.shards {
             shards.clear();
