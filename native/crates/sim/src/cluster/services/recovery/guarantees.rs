@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{PgRecord, RECOVERY_JUMP};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, HeadEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, PgId, PolicyId, VolumeId};
 
 use crate::check::value::SECTORS;
 use crate::cluster::SimCluster;
@@ -29,6 +29,8 @@ pub struct Guarantees {
     ever_at_risk: BTreeSet<PgId>,
     /// PGs that may have continued from a stale replica.
     possibly_stale: BTreeSet<PgId>,
+    /// Each policy that a volume has had. A conversion carries stale data into other PGs.
+    policies: BTreeSet<(VolumeId, PolicyId)>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +52,18 @@ impl Guarantees {
                 self.mark_possibly_stale(pg);
             }
         }
+    }
+
+    pub fn note_policies(&mut self, state: &ClusterState) {
+        self.policies.extend(state.volumes().values().map(|volume| (volume.id, volume.policy)));
+    }
+
+    /// Returns whether `pg`, or a PG of another policy that the volume has had, may be stale.
+    fn may_be_stale(&self, volume: VolumeId, pg: PgId) -> bool {
+        self.possibly_stale.iter().any(|stale| {
+            let is_former = stale.policy != pg.policy;
+            *stale == pg || (is_former && self.policies.contains(&(volume, stale.policy)))
+        })
     }
 
     /// Gives the half of a split the guarantees of its parent.
@@ -183,7 +197,7 @@ impl SimCluster {
             || self
                 .meta
                 .services()
-                .is_some_and(|services| services.guarantees.possibly_stale.contains(&pg))
+                .is_some_and(|services| services.guarantees.may_be_stale(volume, pg))
     }
 
     /// Returns whether the head predates the last recovery and the sector's PG has been at risk, so

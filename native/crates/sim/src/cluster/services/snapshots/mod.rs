@@ -78,6 +78,7 @@ impl SimCluster {
         }
         let services = self.meta.services_mut().expect("the run has metadata services");
         let state = services.sim_peers[peer as usize].state().expect("the peer has a state");
+        services.guarantees.note_policies(state);
         let (snapshots, clients) = (&mut services.snapshots, &mut self.clients);
         snapshots.taken.values_mut().for_each(|taken| taken.exists = false);
         self.committed.layers.clear();
