@@ -194,6 +194,8 @@ const REGRESSION_SEEDS: [u64; 88] = [
     FIRST_KEY_SEED + 30,
     // A restored store had the shards of the position that it held before a move.
     FIRST_OPTIONS_SEED + 1356,
+    // A rekey waited for space on a full pool.
+    FIRST_OPTIONS_SEED + 899,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -69,7 +69,12 @@ impl SimCluster {
     }
 
     fn find_disk_leak(&mut self, id: DiskId) -> Option<String> {
-        let live: Vec<LayerId> = self.live_layers().into_iter().map(|(_, layer)| layer).collect();
+        // A conversion that waits for space keeps its old layer.
+        let old = self.newest(|state| {
+            state.volumes().values().filter_map(|volume| volume.conversion?.old_layer()).collect()
+        });
+        let mut live: Vec<LayerId> = old.unwrap_or_default();
+        live.extend(self.live_layers().into_iter().map(|(_, layer)| layer));
         let can_run_full = self.plan.can_run_full();
         let all_gone = self.committed.deleted.all_forgotten();
         if let Some(left) = self.find_stray_block(id) {
