@@ -196,6 +196,8 @@ const REGRESSION_SEEDS: [u64; 88] = [
     FIRST_OPTIONS_SEED + 1356,
     // A rekey waited for space on a full pool.
     FIRST_OPTIONS_SEED + 899,
+    // A shard that a recovery had blocked was evicted, so no later report could unblock its PG.
+    FIRST_OPTIONS_SEED + 15_308,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

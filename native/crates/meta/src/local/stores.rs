@@ -99,6 +99,10 @@ pub fn evict_unverified(
         let Some(record) = state.pg(replica.pg).filter(|r| r.epoch == replica.epoch) else {
             continue;
         };
+        // A later report can unblock these shards only while they count as in sync (rule 32).
+        if state.inventory().blocked.get(&disk).is_some_and(|pgs| pgs.contains(&replica.pg)) {
+            continue;
+        }
         if !record.is_indispensable(disk) {
             pgs.push((replica.pg, replica.epoch));
         } else if replica.has_lost_writes && record.has_valid_data(disk) {
