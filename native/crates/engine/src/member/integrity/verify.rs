@@ -13,6 +13,7 @@ use shoal_types::{
 
 use crate::common::Key;
 use crate::cover::cover;
+use crate::insync::predates_recovery;
 use crate::member::job::{CallPurpose, Job};
 use crate::member::outbox::{Outbox, RAISE_ITEMS};
 use crate::member::resync::source::VolumePage;
@@ -71,6 +72,9 @@ impl Comparisons {
             return replica.set_trust(Trust::Unverified);
         }
         mutant!(ReplicaNotVerified => return self.pass(replica, outbox));
+        if replica.has_foreign_shards() {
+            replica.set_trust(Trust::RolledBack);
+        }
         let others = replica.others_in_sync().map(|disk| (disk, Answer::Missing)).collect();
         let mut comparison =
             Comparison { pg, epoch: replica.view_epoch(), others, retries: 0, is_leaving: false };
@@ -273,7 +277,17 @@ fn must_leave(
     };
     let lacks_any = theirs.iter().any(|(volume, marks)| own(*volume) < marks.latest());
     let is_older = lacks_any && !volumes.layers().any(|(volume, _)| is_newer(volume));
-    if theirs.iter().any(|(volume, marks)| own(*volume) < marks.watermark) {
+    // A replica that returned after a cluster recovery keeps its watermarks, which the members that
+    // the recovery chose may never have reached (rule 22). Those are stale, but have lost nothing.
+    let is_replicated = replica.current_view().shards.is_none();
+    let (stale, lost): (Vec<_>, Vec<_>) = theirs
+        .iter()
+        .filter(|(volume, marks)| own(**volume) < marks.watermark)
+        .partition(|(volume, marks)| {
+            is_replicated && predates_recovery(marks.watermark, volumes.head_epoch(**volume))
+        });
+    let is_older = is_older || !stale.is_empty();
+    if !lost.is_empty() {
         cover!("rolled-back replica found at its start");
         replica.set_trust(Trust::RolledBack);
     }
