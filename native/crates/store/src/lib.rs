@@ -10,6 +10,8 @@
 //! 3. [`Recovery`] reads the store into a [`RecoveredStore`], without writing.
 //! 4. [`Opening`] writes the first log record of this start.
 //! 5. [`Store`] serves [`StoreOp`](shoal_types::StoreOp)s, and [`Scrub`] verifies its content.
+//!
+//! A rescue stops after step 3, and reads through a [`ReadOnlyStore`].
 
 #![warn(missing_docs)]
 
@@ -26,6 +28,7 @@ mod ondisk;
 mod params;
 mod probe;
 mod read;
+mod read_only;
 mod recovery;
 mod space;
 mod state;
@@ -46,6 +49,7 @@ pub use ondisk::superblock::Superblock;
 pub use params::{Budget, FormatParams, Identity, LogDevice, Params};
 pub use probe::{PROBE_BYTES, Probe, probe};
 pub use read::{CellRead, ReadPlan};
+pub use read_only::ReadOnlyStore;
 pub use recovery::{Opening, RecoveredStore, Recovery};
 pub use state::tables::LayerState;
 pub use state_backup::{MapHeader, MapOrder, MapRefused, SlotHeader};

@@ -212,6 +212,18 @@ impl Store {
         self.out.pop_front()
     }
 
+    /// Like [`Self::poll`], but advances only reads and lists.
+    pub(crate) fn poll_reads(&mut self) -> Option<Output> {
+        if self.out.is_empty() && !self.fenced {
+            if self.pump_lists() {
+                self.out.push_back(Output::More);
+            }
+            self.start_index_reads();
+            self.state.index.evict();
+        }
+        self.out.pop_front()
+    }
+
     /// Completes a disk command that [`Self::poll`] returned. A failed write or sync fences the
     /// store.
     ///

@@ -31,6 +31,22 @@ pub use opening::{Opening, RecoveredStore};
 
 type Outcome = Result<(RecoveredStore, RecoveryStats), RecoveryError>;
 
+/// How a recovery treats a log whose chain ends before its last durable batch.
+#[derive(Clone, Copy)]
+enum CutLogs {
+    Reject,
+    Accept,
+}
+
+impl CutLogs {
+    fn check(self, damage: Option<Damage>) -> Result<Option<Damage>, RecoveryError> {
+        match (self, damage) {
+            (Self::Reject, Some(what)) => Err(RecoveryError::Damaged { what }),
+            _ => Ok(damage),
+        }
+    }
+}
+
 /// A recovery in progress. Call [`Self::poll`] and [`Self::on_io`] until [`Self::take`] returns the
 /// result.
 pub struct Recovery(DiskTask<Outcome>);
@@ -38,7 +54,13 @@ pub struct Recovery(DiskTask<Outcome>);
 impl Recovery {
     /// Starts recovering the store on a disk.
     pub fn new(params: Params) -> Self {
-        Self(DiskTask::new(|disk| async move { recover(&disk, &params).await }))
+        Self(DiskTask::new(|disk| async move { recover(&disk, &params, CutLogs::Reject).await }))
+    }
+
+    /// Like [`Self::new`], but replays a damaged log up to its damage instead of failing. Such a store
+    /// lacks writes, which [`RecoveredStore::log_damage`] reports, and can only be read.
+    pub fn salvage(params: Params) -> Self {
+        Self(DiskTask::new(|disk| async move { recover(&disk, &params, CutLogs::Accept).await }))
     }
 
     /// Returns the next disk command, or `None` until another command completes.
@@ -65,8 +87,8 @@ impl Recovery {
 
 /// Reports an I/O error rather than damage if both ends of a device have become unreadable. An
 /// unresponsive disk may return intact, whereas a damaged store is reformatted.
-async fn recover(disk: &Disk, params: &Params) -> Outcome {
-    let outcome = load_store(disk, params).await;
+async fn recover(disk: &Disk, params: &Params, cut_logs: CutLogs) -> Outcome {
+    let outcome = load_store(disk, params, cut_logs).await;
     if let Err(RecoveryError::Damaged { .. } | RecoveryError::DamagedSuperblock) = outcome {
         let log = params.log_bytes.map(|bytes| both_ends(LOG_DEVICE_OFFSET, bytes));
         for ends in [both_ends(0, params.device_bytes)].into_iter().chain(log) {
@@ -85,7 +107,7 @@ async fn sync_before_reading(disk: &Disk, device: Device) -> Result<(), IoError>
     disk.sync(device).await
 }
 
-async fn load_store(disk: &Disk, params: &Params) -> Outcome {
+async fn load_store(disk: &Disk, params: &Params, cut_logs: CutLogs) -> Outcome {
     shoal_types::checksum::self_test().map_err(|_| RecoveryError::SelfTest)?;
     sync_before_reading(disk, Device::Data).await?;
     let (superblock, superblock_image) = find_superblock(disk, params).await?;
@@ -96,10 +118,12 @@ async fn load_store(disk: &Disk, params: &Params) -> Outcome {
         load::load_root(disk, &superblock.layout, seal, params.budget, &mut stats).await?;
     let mut replay = replay::Replay::new(state, root.data);
     let meta = scan_meta(disk, &superblock, root.meta, &mut replay).await?;
+    cut_logs.check(meta.gap)?;
     replay.claim_stored()?;
     let data_tail = replay.data_tail;
     let data = scan_data(disk, &superblock, data_tail, &mut replay).await?;
-    check_other_ends(&meta, &data, root.meta_end)?;
+    let short_log = find_short_log(&meta, &data, root.meta_end);
+    let log_damage = cut_logs.check(meta.gap.or(data.gap).or(short_log))?;
     stats.meta_log_bytes = (meta.end.lsn - root.meta.lsn) * CELL_BYTES;
     stats.data_log_bytes = (data.end.lsn - data_tail.lsn) * CELL_BYTES;
     stats.replayed_batches = meta.batches + data.batches;
@@ -120,7 +144,8 @@ async fn load_store(disk: &Disk, params: &Params) -> Outcome {
         map,
         next_io: disk.next_id(),
     });
-    Ok((RecoveredStore { store: Box::new(store), ends_in_open: data.ends_in_open }, stats))
+    let ends_in_open = data.ends_in_open;
+    Ok((RecoveredStore { store: Box::new(store), ends_in_open, log_damage }, stats))
 }
 
 /// Returns the (offset, length) of the first and the last cell of a device that starts at `offset`.
@@ -225,18 +250,17 @@ async fn scan_data(
 
 /// Checks that neither log is shorter than the other one recorded, and that the metadata log reaches
 /// `meta_end`, up to which the root may reflect it.
-fn check_other_ends(
+fn find_short_log(
     meta: &scan::ScanResult,
     data: &scan::ScanResult,
     meta_end: u64,
-) -> Result<(), RecoveryError> {
+) -> Option<Damage> {
     let meta_seen = data.other_head.max(meta_end);
-    let what = if data.end.lsn < meta.other_head {
-        Damage::DataLogShort { end: data.end.lsn, seen: meta.other_head }
+    if data.end.lsn < meta.other_head {
+        Some(Damage::DataLogShort { end: data.end.lsn, seen: meta.other_head })
     } else if meta.end.lsn < meta_seen {
-        Damage::MetaLogShort { end: meta.end.lsn, seen: meta_seen }
+        Some(Damage::MetaLogShort { end: meta.end.lsn, seen: meta_seen })
     } else {
-        return Ok(());
-    };
-    Err(RecoveryError::Damaged { what })
+        None
+    }
 }

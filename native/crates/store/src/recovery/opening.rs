@@ -6,9 +6,11 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
+use crate::error::Damage;
 use crate::io::{DiskIo, IoError, IoId};
 use crate::ondisk::batch::{BatchDraft, LogKind};
 use crate::ondisk::data_record::DataRecord;
+use crate::read_only::ReadOnlyStore;
 use crate::store::Store;
 use crate::task::{Disk, DiskTask};
 use crate::write::admission::OPEN_CELLS;
@@ -20,12 +22,27 @@ use crate::write::admission::OPEN_CELLS;
 pub struct RecoveredStore {
     pub(super) store: Box<Store>,
     pub(super) ends_in_open: bool,
+    pub(super) log_damage: Option<Damage>,
 }
 
 impl RecoveredStore {
     /// Starts writing the `Open` record. Call this only if no newer state of this disk is known.
+    ///
+    /// # Panics
+    /// If the store has [`Self::log_damage`].
     pub fn begin(self) -> Opening {
+        assert!(self.log_damage.is_none(), "a salvaged store is never written");
         Opening(DiskTask::new(|disk| async move { begin(disk, self).await }))
+    }
+
+    /// Returns the damage at which [`Recovery::salvage`](crate::Recovery::salvage) has cut a log.
+    pub fn log_damage(&self) -> Option<Damage> {
+        self.log_damage
+    }
+
+    /// Returns the store for reading only.
+    pub fn read_only(self) -> ReadOnlyStore {
+        ReadOnlyStore(self.store)
     }
 }
 
@@ -60,7 +77,7 @@ impl Opening {
 /// Overwrites any torn batch at the end of the log, so that no later start can accept it. If the
 /// log is completely full, the `Open` record of an earlier start serves that purpose.
 async fn begin(disk: Disk, found: RecoveredStore) -> Result<Box<Store>, IoError> {
-    let RecoveredStore { mut store, ends_in_open } = found;
+    let RecoveredStore { mut store, ends_in_open, .. } = found;
     if store.data_log.room() > 1 || !ends_in_open {
         append_open(&disk, &mut store).await?;
     }

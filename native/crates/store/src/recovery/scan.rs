@@ -47,6 +47,8 @@ pub(super) struct ScanResult {
     pub other_head: u64,
     pub batches: u64,
     pub ends_in_open: bool,
+    /// Set if the log continued after `end`.
+    pub gap: Option<Damage>,
 }
 
 pub(super) struct Scan<'a> {
@@ -131,6 +133,7 @@ impl<'a> Scan<'a> {
     /// there proves that the gap was durable and has been corrupted.
     pub async fn finish(mut self) -> Result<ScanResult, RecoveryError> {
         let end = self.at.lsn;
+        let mut gap = None;
         let distance = SEARCH_BATCHES * batch_cells_max(self.region.cells);
         let limit = (end + distance).min(self.start + self.region.cells);
         for lsn in end + 1..limit {
@@ -142,7 +145,8 @@ impl<'a> Scan<'a> {
             }
             let Some(header) = self.cells.get(lsn, cells).await? else { continue };
             if verify_crc(&header, self.seal).is_some() {
-                return Err(RecoveryError::Damaged { what: self.gap(end, lsn) });
+                gap = Some(self.gap(end, lsn));
+                break;
             }
         }
         Ok(ScanResult {
@@ -150,6 +154,7 @@ impl<'a> Scan<'a> {
             other_head: self.other_head,
             batches: self.batches,
             ends_in_open: self.ends_in_open,
+            gap,
         })
     }
 
