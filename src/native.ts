@@ -148,7 +148,18 @@ export interface Transfer {
   close(): void
 }
 
+/** One `shoal rescue`. Requests and results are JSON; see src/cli/rescue.ts. */
+export interface Rescue {
+  list(input: string): Promise<string>
+  extract(extraction: string): Promise<string>
+  /** Returns the progress of `extract` in bytes. The total is 0 until it is known. */
+  progress(): [done: number, total: number]
+  /** Makes `extract` fail, and remove its file. */
+  cancel(): void
+}
+
 interface Addon {
+  Rescue: new () => Rescue
   /** With a limit in bytes per second, or 0 for none, the transfer yields to clients. */
   Transfer: new (
     backgroundLimit?: number,

@@ -175,7 +175,12 @@ async function runSession(
   return totals
 }
 
-async function withProgress<T>(work: Promise<T>, transfer: Transfer, label: string | null) {
+/** Shows the progress of `transfer` until `work` ends, unless `label` is null. */
+export async function withProgress<T>(
+  work: Promise<T>,
+  transfer: Pick<Transfer, 'progress'>,
+  label: string | null,
+): Promise<T> {
   if (label === null) return work
   const progress = new Progress(label, 'bytes')
   const ended = work.then(() => true)

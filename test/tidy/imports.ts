@@ -35,6 +35,7 @@ const allowedImports: Record<string, readonly string[]> = {
   docker: ['api/client', 'data', 'mount'],
   csi: ['api/client', 'api/contract', 'mount'],
   hypervisors: ['api/client', 'api/contract', 'mount'],
+  support: ['api/client', 'api/endpoints', 'doctor'],
   demo: ['api/client', 'api/contract', 'mount'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
   commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],
@@ -59,6 +60,8 @@ const allowedImports: Record<string, readonly string[]> = {
 
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
+  'src/cli/format/rescue.ts': ['data/generated'],
+  'src/cli/rescue.ts': ['native', 'data/generated'],
   'src/cli/transfer.ts': ['native'],
   'src/commands/csi.ts': ['csi'],
   'src/commands/libvirt-hook.ts': ['hypervisors'],
@@ -67,6 +70,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['doctor'],
+  'src/commands/support-bundle.ts': ['support'],
   'src/demo/down.ts': ['ublk'],
 }
 

@@ -12,14 +12,18 @@ import type { DemoCluster } from './demo-cluster.ts'
 /** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
 export const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
 
-/** Waits until these disks of every peer hold a backup of the current cluster state, or of a newer one. */
-export async function waitForStateBackups(demo: DemoCluster, disks = ['disk1']): Promise<void> {
+/** Waits until these disks of these peers hold a backup of the current cluster state, or of a newer one. */
+export async function waitForStateBackups(
+  demo: DemoCluster,
+  disks = ['disk1'],
+  peers = demo.peers.map(one => one.name),
+): Promise<void> {
   const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
   const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
   const { client } = await DataClient.connect(init)
   const state = await client.request('state.get', {}).finally(() => client.close())
   const { index } = state as ClusterState
-  for (const { name, dir } of demo.peers) {
+  for (const { name, dir } of peers.map(peer => demo.peer(peer))) {
     for (const disk of disks) {
       const isSaved = async () =>
         backupIndex(await startOf(join(dir, 'disks', disk))) >= index || undefined

@@ -1,15 +1,18 @@
 //! The Node-API addon through which TypeScript starts and runs the data plane. It exports a few
-//! plain functions and the classes [`Transfer`] and [`BackupObject`]. `src/native.ts` is its only importer.
+//! plain functions and the classes [`Transfer`], [`BackupObject`] and [`Rescue`]. `src/native.ts` is its
+//! only importer.
 
 #![warn(missing_docs)]
 
 mod backup_object;
+mod rescue;
 mod transfer;
 
 pub use backup_object::{BackupObject, HttpConnections};
 use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result, spawn_blocking};
 use napi_derive::napi;
+pub use rescue::Rescue;
 use shoal_runtime::process;
 pub use transfer::Transfer;
 

@@ -14,6 +14,7 @@ pub mod event;
 mod method;
 pub mod params;
 pub mod reply;
+pub mod rescue;
 mod responder;
 
 pub use config::{ConfigError, DataConfig};

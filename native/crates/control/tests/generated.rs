@@ -11,7 +11,7 @@ use std::path::Path;
 
 use shoal_control::reply::{LocalState, StoreStats};
 use shoal_control::{
-    ControlError, DataConfig, DryRun, DryRunResult, Event, MethodVisitor, visit_methods,
+    ControlError, DataConfig, DryRun, DryRunResult, Event, MethodVisitor, rescue, visit_methods,
 };
 use shoal_meta::state::{COMMANDS, Command, CommandInfo, OutcomeView};
 use ts_rs::{Config, TS, TypeVisitor};
@@ -173,6 +173,11 @@ fn typescript_declarations_are_current() {
         file.add::<DataConfig>();
         file.add::<DryRun>();
         file.add::<DryRunResult>();
+    });
+    generator.check_file("rescue.ts", "The requests and the reports of a rescue.", |file| {
+        file.add::<rescue::Extraction>();
+        file.add::<rescue::Listing>();
+        file.add::<rescue::Extracted>();
     });
 }
 

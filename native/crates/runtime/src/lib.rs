@@ -2,7 +2,8 @@
 //!
 //! The threads drive the sans-IO state machines of the crates `engine`, `store`, `meta` and `nbd`,
 //! which make all protocol decisions. [`run()`] starts them. The Node-API binding is the only
-//! production caller; [`disk`], [`ring`] and [`threads::store`] are public for the benchmarks.
+//! production caller; [`disk`], [`ring`] and [`threads::store`] are public for the benchmarks,
+//! and [`offline`] for crate `rescue`.
 
 #![warn(clippy::print_stderr, missing_docs)]
 
@@ -23,3 +24,4 @@ pub mod threads;
 
 pub use devices::{DeviceError, force_detach, remove_devices};
 pub use run::run;
+pub use supervisor::offline;

@@ -64,7 +64,7 @@ impl DiskFile {
         };
         let (file, direct) = or_buffered(open)?;
         if kind == DiskKind::File {
-            lock(&file)?;
+            lock(&file, libc::LOCK_EX)?;
         }
         Self::from_file(file, kind, direct)
     }
@@ -77,6 +77,22 @@ impl DiskFile {
         let kind = kind_of(path)?;
         let (file, direct) =
             or_buffered(|flags| OpenOptions::new().read(true).custom_flags(flags).open(path))?;
+        Self::from_file(file, kind, direct)
+    }
+
+    /// Opens a disk for reading, and keeps a store from being opened on it meanwhile. Several readers
+    /// can share a file, but not a block device.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub fn open_unused(path: &Path) -> io::Result<Self> {
+        let kind = kind_of(path)?;
+        let exclusive = if kind == DiskKind::Raw { libc::O_EXCL } else { 0 };
+        let open = |flags| OpenOptions::new().read(true).custom_flags(exclusive | flags).open(path);
+        let (file, direct) = or_buffered(open)?;
+        if kind == DiskKind::File {
+            lock(&file, libc::LOCK_SH)?;
+        }
         Self::from_file(file, kind, direct)
     }
 
@@ -191,9 +207,9 @@ fn kind_of(path: &Path) -> io::Result<DiskKind> {
 }
 
 /// Locks a file so that two processes never serve it. `O_EXCL` does the same for block devices.
-fn lock(file: &File) -> io::Result<()> {
+fn lock(file: &File, mode: i32) -> io::Result<()> {
     // SAFETY: flock takes no pointers.
-    let status = unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
+    let status = unsafe { libc::flock(file.as_raw_fd(), mode | libc::LOCK_NB) };
     if status == 0 {
         return Ok(());
     }

@@ -32,6 +32,7 @@ mod gateways;
 mod integrity;
 mod keys;
 mod membership;
+pub mod offline;
 mod peer_files;
 mod recovery;
 mod rpc;

@@ -45,7 +45,8 @@ impl Counters {
         LayerId(self.layer)
     }
 
-    pub(in crate::state) fn is_rekeyed(layer: LayerId) -> bool {
+    /// Returns whether this is the ID of the first layer under a volume's new key (rule K8).
+    pub fn is_rekeyed(layer: LayerId) -> bool {
         layer.0.is_multiple_of(REKEYED_LAYER_STEP)
     }
 }

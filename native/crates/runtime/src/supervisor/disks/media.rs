@@ -113,7 +113,7 @@ fn differs(candidate: &DiskFile, running: &DiskFile, layout: &Layout) -> io::Res
 }
 
 /// Describes a disk's contents for the operator, as the object of "it holds".
-pub(super) fn describe(found: &Probe) -> String {
+pub fn describe(found: &Probe) -> String {
     match found {
         Probe::Empty => "nothing".to_owned(),
         Probe::Unfinished => "a Shoal store that was never finished".to_owned(),

@@ -36,6 +36,7 @@ use tracing::{error, info};
 
 use discovery::HotplugWatch;
 use health::HealthMonitor;
+pub use media::describe;
 use medium_watch::{MediumCheck, MediumWatch};
 pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
@@ -47,6 +48,7 @@ use state_backup::StateBackup;
 pub use store_entry::StoreEntry;
 use store_entry::{Retry, StoreState};
 use store_startup::OpenedStore;
+pub use store_startup::member_state;
 pub use stores::{StoreDirectory, Stores};
 
 use super::Context;

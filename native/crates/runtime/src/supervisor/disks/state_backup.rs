@@ -156,7 +156,9 @@ pub fn version_of(state: &ClusterState) -> MapOrder {
 /// A disk that holds a store, with its backup.
 #[derive(Debug)]
 pub struct DiskBackup {
+    /// Where the disk was found.
     pub path: PathBuf,
+    /// The identity in its superblock.
     pub identity: Identity,
     /// The newest intact cluster state on the disk.
     pub state: Result<Box<ClusterState>, BackupError>,
@@ -164,6 +166,7 @@ pub struct DiskBackup {
 
 /// Why a disk provides no cluster state.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum BackupError {
     /// Another error, prefixed with the disk's path.
     #[error("{}: {error}", .path.display())]
@@ -227,7 +230,11 @@ fn read_superblock(disk: &DiskFile) -> Result<(Identity, Layout), BackupError> {
     }
 }
 
-fn read_newest(
+/// Reads the newest intact cluster state of the store with this layout and identity. Blocks.
+///
+/// # Errors
+/// If neither slot holds one, or a newer one is under a key that `keys` lacks.
+pub fn read_newest(
     disk: &DiskFile,
     layout: &Layout,
     identity: &Identity,

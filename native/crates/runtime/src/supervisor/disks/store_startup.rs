@@ -400,7 +400,7 @@ fn replica_epochs(store: &Store) -> Vec<(PgId, PgEpoch)> {
 }
 
 /// Extracts the durable state that the engine's member starts from.
-fn member_state(store: &Store, unfit_pgs: Vec<PgId>) -> Recovered {
+pub fn member_state(store: &Store, unfit_pgs: Vec<PgId>) -> Recovered {
     let (live, deleted): (Vec<_>, Vec<_>) =
         store.layers().into_iter().partition(|(.., state)| *state == LayerState::Live);
     let by_volume = |(layer, volume, _)| (volume, layer);

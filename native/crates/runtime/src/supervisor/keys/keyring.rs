@@ -33,6 +33,7 @@ impl From<MissingKey> for ControlError {
     }
 }
 
+/// The cluster keys of a peer, or of a rescue.
 pub struct Keyring {
     dir: PathBuf,
     keys: Mutex<BTreeMap<KeyId, Key>>,
@@ -52,6 +53,14 @@ impl Keyring {
         ring
     }
 
+    /// Returns a ring of `keys` that has no directory, and so must not store or delete any.
+    pub fn in_memory(keys: Vec<Key>) -> Self {
+        let ring = Self { dir: PathBuf::new(), keys: Mutex::default() };
+        keys.into_iter().for_each(|key| ring.remember(key));
+        ring
+    }
+
+    /// Returns the IDs of all keys.
     pub fn ids(&self) -> BTreeSet<KeyId> {
         self.lock().keys().copied().collect()
     }
@@ -61,6 +70,7 @@ impl Keyring {
         self.lock().values().cloned().collect()
     }
 
+    /// Returns the key with this ID.
     pub fn get(&self, id: KeyId) -> Result<Key, MissingKey> {
         self.lock().get(&id).cloned().ok_or(MissingKey(id))
     }

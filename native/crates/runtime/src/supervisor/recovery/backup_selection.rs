@@ -16,6 +16,7 @@ pub enum SelectionError {
     /// Holds the path of one disk of each cluster.
     #[error("these disks belong to different clusters: {}", .0.join("; "))]
     MixedClusters(Vec<String>),
+    /// No disk was given.
     #[error("none of these disks holds a Shoal store")]
     NoStore,
     /// Holds the reason for each disk.
@@ -23,7 +24,12 @@ pub enum SelectionError {
     NoBackup(Vec<String>),
     /// A disk was named twice, or a copy of it was named too.
     #[error("disk {} appears more than once: {}", .disk.0, .paths.join(", "))]
-    Duplicate { disk: DiskId, paths: Vec<String> },
+    Duplicate {
+        /// Its ID.
+        disk: DiskId,
+        /// Where it was found.
+        paths: Vec<String>,
+    },
     /// Holds the path of one disk of each history.
     #[error(
         "this cluster was recovered twice, independently; name only the disks of one recovery: {}",

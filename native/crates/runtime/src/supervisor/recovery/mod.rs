@@ -3,7 +3,7 @@
 //! permanently lost. [`from_disks`] continues from the backups on the disks after the directories
 //! of all peers are lost. Neither keeps state between events.
 
-mod backup_selection;
+pub mod backup_selection;
 pub mod from_disks;
 pub mod quorum_loss;
 

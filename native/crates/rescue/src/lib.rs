@@ -1,0 +1,23 @@
+//! Reads volumes and snapshots from the disks of a cluster that does not run
+//! (`docs/internals/rescue.md`). The addon calls [`list`] and [`extract`], which block.
+//!
+//! This crate knows no format. Crate `store` replays each disk's logs in memory, crate `meta` decodes the
+//! cluster state, and crate `engine` compares the replicas. Disks are opened only for reading.
+
+#![warn(missing_docs)]
+
+mod block;
+mod disk_set;
+mod extract;
+mod group;
+mod image;
+mod listing;
+mod medium;
+mod replicas;
+mod shards;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use extract::{Progress, extract};
+pub use listing::list;

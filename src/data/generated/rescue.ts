@@ -1,0 +1,132 @@
+// The requests and the reports of a rescue.
+// Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
+import type { KeyText } from './protocol.ts'
+import type { DiskId } from './state.ts'
+
+/** Why a range is missing or uncertain. */
+export type RescueCause =
+  | 'no_replica'
+  | 'corrupt'
+  | 'abandoned'
+  | 'stale'
+  | 'lost_writes'
+  | 'inconsistent'
+
+/** The request to copy a volume or a snapshot. */
+export type RescueExtraction = {
+  /** The disks to read. */
+  input: RescueInput
+  /** `VOLUME` or `VOLUME@SNAPSHOT`. */
+  volume: string
+  /** The file to create; absent to read and verify only. */
+  to: string | null
+}
+
+/** The disks to read. */
+export type RescueInput = {
+  /** Disks, log devices and images of either, in any order. */
+  disks: Array<string>
+  /** The content of each recovery file. */
+  keys: Array<KeyText>
+  /** The name or the ID of the cluster; needed only if the disks belong to several. */
+  cluster: string | null
+}
+
+/** The result of `rescue list`. */
+export type RescueListing = {
+  /** The cluster and its disks. */
+  cluster: RescuedCluster
+  /** Each volume, followed by its snapshots. */
+  volumes: Array<RescuedVolume>
+}
+
+/** A range that is missing or uncertain. */
+export type RescueRange = {
+  /** Its first byte. */
+  offset: number
+  /** Its length in bytes. */
+  length: number
+  /** Whether nothing was found. Otherwise the file has data that may be outdated. */
+  missing: boolean
+  /** The reason. */
+  cause: RescueCause
+}
+
+/** The result of `rescue extract`. Its four counts add up to the size. */
+export type RescueReport = {
+  /** The cluster and its disks. */
+  cluster: RescuedCluster
+  /** `VOLUME` or `VOLUME@SNAPSHOT`. */
+  volume: string
+  /** Its size in bytes. */
+  size: number
+  /** The bytes of current data that passed their checksums. */
+  data_bytes: number
+  /** The bytes that were never written, or were discarded. */
+  zero_bytes: number
+  /** The bytes that were found, but may have been overwritten since. */
+  uncertain_bytes: number
+  /** The bytes that were not found. They are zeros in the file. */
+  missing_bytes: number
+  /** The uncertain and the missing ranges, in ascending order. */
+  ranges: Array<RescueRange>
+  /** Whether there were more than a million ranges, and the rest was left out. */
+  ranges_truncated: boolean
+  /** Doubts that concern the whole volume. */
+  warnings: Array<string>
+}
+
+/** The cluster whose state was found, and its disks. */
+export type RescuedCluster = {
+  /** Its name. */
+  name: string
+  /** Its ID. */
+  cluster_id: string
+  /** The log index of the newest state on the disks. */
+  index: number
+  /** The time of that state's last change, in ms since the Unix epoch. */
+  time_ms: number
+  /** The paths that were given, and then the cluster's other disks. */
+  disks: Array<RescuedDisk>
+  /** Doubts that concern all volumes. */
+  warnings: Array<string>
+}
+
+/** A path that was given, or a disk that was not. */
+export type RescuedDisk = {
+  /** The path that was given; for an absent disk, its path on its peer. */
+  path: string
+  /** The ID, if it is a disk of the cluster or the log device of one. */
+  disk: DiskId | null
+  /** The name of its peer. */
+  peer: string | null
+  /** What it contributes. */
+  status: RescuedDiskStatus
+  /** The reason, unless it is intact. */
+  detail: string | null
+}
+
+/** What a disk contributes. */
+export type RescuedDiskStatus = 'ok' | 'log' | 'damaged' | 'unusable' | 'ignored' | 'absent'
+
+/** A volume or a snapshot, as far as the tables of the stores describe it. No block has been read. */
+export type RescuedVolume = {
+  /** `VOLUME` or `VOLUME@SNAPSHOT`. */
+  name: string
+  /** Its size in bytes. */
+  size: number
+  /** The name of its policy. */
+  policy: string
+  /** The snapshot of which it is a clone. */
+  parent: string | null
+  /** Whether it or one of its ancestors is encrypted. */
+  encrypted: boolean
+  /** Whether a key for it is missing. */
+  locked: boolean
+  /** The bytes in placement groups of which too few replicas or shards were found. */
+  incomplete_bytes: number
+  /** The bytes in placement groups for which only outdated replicas or shards make up the number. */
+  outdated_bytes: number
+  /** Doubts that concern all of it. */
+  warnings: Array<string>
+}

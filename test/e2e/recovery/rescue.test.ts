@@ -1,0 +1,66 @@
+// Kills a peer with three disks, and reads its volumes with `shoal rescue`. rescue.long.test.ts adds
+// several peers, stale replicas, log devices, splits and damage.
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { hashOf, ModelledCluster } from '../../helpers/cluster/rescue.ts'
+import { noise } from '../../helpers/cluster/site.ts'
+import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+
+const test = suite('rescue')
+const demo = new ModelledCluster()
+const names = ['disk1', 'disk2', 'disk3']
+const disks = names.map(name => join(demo.dir, 'p1/disks', name))
+const MiB = 2 ** 20
+let hashes: string[] = []
+
+before(test, async () => {
+  await demo.up('--peers', '1', '--disks', '3', '--disk-size', '64MiB', '--no-volume')
+  await demo.run(`key create --recovery-file ${demo.recoveryFile}`)
+  await demo.run('policy create two --copies 2 --domain disk --groups 4')
+  await demo.run('policy create coded --ec 2+1 --domain disk --groups 4')
+  await demo.create('db', 12, '--policy coded --encrypt')
+  await demo.put('db', 700, noise(1, 2 * MiB))
+  await demo.snapshot('db', 'old')
+  await demo.clone('db@old', 'copy', '--policy two')
+  await demo.put('copy', 900, noise(2, 8192))
+  await waitForStateBackups(demo, names)
+})
+test.after(() => demo.down())
+
+test('the disks of a running peer are not read', async () => {
+  await demo.run(`rescue list ${disks[0]}`, 3).then(text => assert.match(text, 'it is in use'))
+})
+
+test('after kill -9, any two of three disks yield a volume, its snapshot and a clone', async () => {
+  await demo.put('db', 701, noise(3, 4096))
+  await demo.put('db', 1000, 64 << 10)
+  await demo.killAtOnce('p1')
+  hashes = disks.map(hashOf)
+  for (const [at, name] of ['db', 'db@old', 'copy'].entries())
+    await demo.assertComplete(disks.toSpliced(at, 1), [name])
+})
+
+test('one disk yields a part, and the rest is reported', async () => {
+  const { volumes, cluster } = await demo.list([disks[0]!])
+  assert.equal(
+    cluster.disks.map(one => one.status),
+    ['ok', 'absent', 'absent'],
+  )
+  assert.equal([volumes[0]!.locked, volumes[0]!.incomplete_bytes], [true, 12 * MiB])
+  const { missing_bytes, uncertain_bytes, ranges } = await demo.extract([disks[0]!], 'db')
+  assert.equal([missing_bytes, uncertain_bytes, ranges[0]!.cause], [8 * MiB, 0, 'no_replica'])
+})
+
+test('a failed extraction leaves no file, and no disk has changed', async () => {
+  const to = join(demo.dir, 'db.img')
+  const extract = (...args: string[]) => demo.rescue(disks, 'extract', '--volume', 'db', ...args)
+  assert.match((await extract('--to', to)).stderr, 'needs the recovery file of the key')
+  assert.not(existsSync(to) || existsSync(`${to}.partial`))
+  assert.match((await extract('--to', disks[1]!)).stderr, 'already exists')
+  assert.equal(disks.map(hashOf), hashes)
+})
+
+test.run()
