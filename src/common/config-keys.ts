@@ -276,6 +276,20 @@ export const configKeys = {
     default: 'info',
     doc: 'Minimum severity of logged messages.',
   },
+  'log.max_size': {
+    kind: 'size',
+    default: '16MiB',
+    min: '64KiB',
+    max: '1TiB',
+    doc: 'Size at which a log in the peer directory is rotated.',
+  },
+  'log.keep': {
+    kind: 'count',
+    default: 4,
+    min: 1,
+    max: 100,
+    doc: 'Number of rotated files that are kept of each log. The newest ends in `.1`.',
+  },
 } as const satisfies Record<string, ConfigKey>
 
 /** A key in `section.key` form. */

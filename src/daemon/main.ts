@@ -13,6 +13,7 @@ import { Control } from './control.ts'
 import { DataProcess } from './data-process/process.ts'
 import { makeGossip } from './gossip/port.ts'
 import { hostDefaults, resolveListenAddresses } from './listen-addresses.ts'
+import { startLogRotation } from './log-rotation.ts'
 import { gossipListen, ownHosts } from './self.ts'
 
 /** Command-line options of the daemon. A null `configPath` selects the file in `dir`. */
@@ -71,6 +72,9 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     flushCompileCache()
   })
   await control.start()
+  // The start has locked the directory, so no other daemon rotates these files.
+  const limits = { bytes: config['log.max_size'], keep: config['log.keep'] }
+  startLogRotation([paths.dataLog, paths.controlLog], limits, systemClock, log)
   const signal = await ended
   log.info({ signal }, 'stopping')
   notify('STOPPING=1', log)

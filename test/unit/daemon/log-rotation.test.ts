@@ -1,0 +1,76 @@
+// Rotates a real file that a writer keeps open.
+import {
+  appendFileSync,
+  closeSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { rotateIfLarge } from '../../../src/daemon/log-rotation.ts'
+
+const test = suite('log rotation')
+const limits = { bytes: 10, keep: 2 }
+const read = (suffix = '') => readFileSync(path + suffix, 'utf8')
+let [dir, path, writer] = ['', '', 0]
+
+test.before.each(() => {
+  dir = mkdtempSync(join(tmpdir(), 'shoal-logs-'))
+  path = join(dir, 'data.log')
+  writer = openSync(path, 'a')
+})
+test.after.each(() => {
+  closeSync(writer)
+  rmSync(dir, { recursive: true })
+})
+
+test('a log that is small or absent is left alone', async () => {
+  appendFileSync(writer, 'short\n')
+  await rotateIfLarge(path, limits)
+  await rotateIfLarge(join(dir, 'absent.log'), limits)
+  assert.equal(readdirSync(dir), ['data.log'])
+})
+
+test('the oldest file is dropped, and the writer continues at the start', async () => {
+  for (const round of [1, 2, 3]) {
+    appendFileSync(writer, `the line of round ${round}\n`)
+    await rotateIfLarge(path, limits)
+  }
+  appendFileSync(writer, 'new\n')
+  assert.equal(readdirSync(dir), ['data.log', 'data.log.1', 'data.log.2'])
+  assert.equal(['', '.1', '.2'].map(read), [
+    'new\n',
+    'the line of round 3\n',
+    'the line of round 2\n',
+  ])
+})
+
+test('the lines that are written during the copy are kept', async () => {
+  let written = 'the first line\n'
+  appendFileSync(writer, written)
+  let isDone = false
+  const rotation = rotateIfLarge(path, limits).finally(() => (isDone = true))
+  for (let line = 0; !isDone; line++) {
+    written += `${line}\n`
+    appendFileSync(writer, `${line}\n`)
+    await setImmediate()
+  }
+  await rotation
+  assert.is(read('.1') + read(), written)
+})
+
+test('a copy that fails leaves the log as it was', async () => {
+  appendFileSync(writer, 'more than ten bytes\n')
+  mkdirSync(`${path}.new`)
+  assert.instance(await rotateIfLarge(path, limits).catch(error => error), Error)
+  assert.is(read(), 'more than ten bytes\n')
+})
+
+test.run()
