@@ -1,0 +1,53 @@
+// Rotates the log of a running peer, and collects a bundle with and without its daemon.
+// support-bundle.long.test.ts searches a bundle for every kind of secret.
+import { appendFileSync, existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { before } from '../../helpers/before.ts'
+import { filesWith, formsOfKey } from '../../helpers/cluster/plaintext.ts'
+import { Site } from '../../helpers/cluster/site.ts'
+import { unpackedBundle } from '../../helpers/cluster/support-bundle.ts'
+import { until } from '../../helpers/until.ts'
+
+process.env.SHOAL_LOG_MAX_SIZE = '64KiB'
+const test = suite('support bundle')
+const demo = new Site()
+const paths = peerPaths(join(demo.dir, 'p1'))
+const keyFile = join(demo.dir, 'key')
+
+before(test, async () => {
+  await demo.up('--peers', '1', '--disk-size', '64MiB', '--no-volume')
+  for (const log of [paths.dataLog, paths.controlLog])
+    appendFileSync(log, 'a line that fills the log\n'.repeat(3_000))
+})
+test.after(() => demo.down())
+
+test('a bundle has the state and the logs, and no secret that was pasted into them', async () => {
+  await demo.run(`key create --recovery-file ${keyFile}`)
+  const body = { name: 'ci', role: 'viewer', ttl_ms: 60_000 } as const
+  const { token } = await demo.api.call('token.create', { body })
+  await demo.run(`volume create db --size 1MiB --encrypt --label note=${token}`)
+  appendFileSync(paths.config, `# ${readFileSync(keyFile, 'utf8').split('\n')[1]}\n`)
+  await until('the rotation', () => existsSync(`${paths.controlLog}.1`))
+  const { dir, read, omitted } = await unpackedBundle(demo)
+  assert.equal(
+    omitted.filter(one => !/journal|kernel|lsblk/.test(one.name)),
+    [],
+  )
+  assert.equal(JSON.parse(read('cluster/volume.list.json'))[0].labels, { note: '[removed]' })
+  assert.match(read('logs/data.log.1'), 'a line that fills the log')
+  assert.match(read('peer/shoal.toml'), '# shoal-cluster-key-1 [removed]')
+  assert.equal(filesWith(dir, token, ...formsOfKey(keyFile)), [])
+})
+
+test('without a daemon, a bundle has the logs, and names what it lacks', async () => {
+  await demo.act('stop', 'p1')
+  const { read, omitted } = await unpackedBundle(demo)
+  assert.ok(omitted.some(one => one.name === 'cluster/status.show.json'))
+  assert.match(read('logs/control.log'), /^\{.*"stopped"/s, 'it continued in the emptied file')
+  assert.match(await demo.run(`support-bundle --to ${keyFile}`, 5), 'already exists')
+})
+
+test.run()
