@@ -74,7 +74,8 @@ function stateSlotsOf(path: string): [number, Buffer] {
 }
 
 async function restart(...names: string[]): Promise<void> {
-  for (const name of names) await demo.act('start', name)
+  // The command gives up after 20 s, which a loaded machine can exceed.
+  for (const name of names) await until(name, () => demo.act('start', name).then(() => true))
   await demo.waitHealthy()
 }
 
@@ -88,6 +89,8 @@ async function replaceDisks(): Promise<void> {
   ]
   for (const [at, peer] of peers.entries())
     await demo.json(peer, 'disk', 'add', all[at]!, '--size', '256MiB', ...flags[at]!)
+  // Its many empty groups would have to move.
+  await demo.api.call('policy.delete', { params: { name: 'default' } })
   for (const { id } of old) await demo.run(`disk drain ${id}`)
   for (const { id } of old)
     await until('the removal', () => demo.run(`disk remove ${id} --confirm ${id}`).then(Boolean))
