@@ -1,13 +1,23 @@
-// Builds the Debian package for tests: uncompressed, and with the addon that is already built.
+// Builds the Debian and the RPM package for tests: uncompressed, and with the addon that is already built.
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { packageRoot } from '../../src/common/version.ts'
 import { installedProgram } from './debian.ts'
 
-/** Writes the package into `dir` and returns its path. */
+/** Writes the Debian package into `dir` and returns its path. */
 export function buildDeb(dir: string): string {
   installedProgram('dpkg-dev', '/usr/bin/dpkg-shlibdeps')
-  const args = ['--addon', join(packageRoot, 'native/shoal.node'), '--out', dir]
+  return buildPackage('deb', dir)
+}
+
+/** Like `buildDeb`, for the RPM package. */
+export function buildRpm(dir: string): string {
+  installedProgram('rpm', '/usr/bin/rpmbuild')
+  return buildPackage('rpm', dir)
+}
+
+function buildPackage(format: 'deb' | 'rpm', dir: string): string {
+  const args = ['--format', format, '--addon', join(packageRoot, 'native/shoal.node'), '--out', dir]
   const env = { ...process.env, DPKG_DEB_COMPRESSOR_TYPE: 'none' }
   return execFileSync(join(packageRoot, 'scripts/package'), args, { env, encoding: 'utf8' }).trim()
 }

@@ -45,6 +45,7 @@ test('the packaged program serves a volume, the remote API and the console', asy
   assert.match(await tool('curl', '-sSf', '--cacert', ca_file, url), '<script')
   for (const page of ['man1/shoal.1.gz', 'man5/shoal.toml.5.gz'])
     assert.ok(existsSync(join(share, 'man', page)), page)
+  assert.ok(existsSync(join(share, 'doc/shoal/THIRD-PARTY-NOTICES')))
 })
 
 /** Each script prints what the shell offers for the line in $1. */
