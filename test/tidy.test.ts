@@ -10,6 +10,8 @@ import {
   renderOpenApi,
 } from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
+import { Background } from '../scripts/testing/background.ts'
+import { allStages } from '../scripts/testing/stages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
@@ -269,6 +271,15 @@ tidy('every command that a message suggests is valid', async () => {
   const wrong = ['disk grow 1', 'disk drain', 'disk list --all', 'volume create db']
   const text = wrong.map(command => `'try: shoal ${command}'`).join('\n')
   assert.is(invalidCommands({ path: 'x.ts', text, lines: [] }, commands).length, wrong.length)
+})
+
+tidy('the nightly workflow runs every stage and every folder of the long tier', () => {
+  const workflow = readFileSync(join(root, '.github/workflows/nightly.yml'), 'utf8')
+  const parts = workflow.match(/(?<=^ {10}- ).+/gm)!.flatMap(part => part.split(','))
+  const stages = allStages(root, 'long', new Background(() => undefined))
+  const whole = stages.filter(one => one.tier !== null && one.name !== 'e2e').map(one => one.name)
+  const folders = readdirSync(join(root, 'test/e2e')).map(name => `e2e:e2e/${name}/`)
+  assert.equal(parts.sort(), [...whole, ...folders].sort())
 })
 
 tidy('every package is pinned to one version', () => {

@@ -1,0 +1,80 @@
+# Runs the long tier in parts, fresh seeds of the simulator, and the checks whose results change without a commit.
+name: Nightly
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    strategy:
+      fail-fast: false
+      matrix:
+        # A tidy test checks that these parts cover all stages and all folders of test/e2e.
+        only:
+          - tidy,style,rust,unit,golden,binding
+          - crash,search
+          - e2e:e2e/cluster/,e2e:e2e/network/
+          - e2e:e2e/crashes/,e2e:e2e/recovery/
+          - e2e:e2e/disks/,e2e:e2e/integrity/,e2e:e2e/placement/
+          - e2e:e2e/volumes/,e2e:e2e/iscsi/,e2e:e2e/sites/
+          - e2e:e2e/console/,e2e:e2e/containers/,e2e:e2e/monitoring/,e2e:e2e/platforms/
+          - vm
+    container:
+      image: rust:1.95-bookworm
+      options: --init --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: long
+          micromamba: true
+      - run: npm run test:long -- --only "$ONLY"
+        env:
+          ONLY: ${{ matrix.only }}
+
+  seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        # The billions of a seed select its scenario, and ten more add the liveness check (docs/internals/simulator.md).
+        scenario: [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: simulator
+      - name: Run seeds that no earlier night has run
+        run: |
+          first=$((SCENARIO * 1000000000 + 100000000 + GITHUB_RUN_NUMBER % 8000 * 100000))
+          scripts/sim --seeds "$first..$((first + 99999))" --for 30m --keep-going
+        env:
+          SCENARIO: ${{ matrix.scenario }}
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          micromamba: true
+      - run: scripts/with-tool cargo-deny --manifest-path native/Cargo.toml --locked check advisories
+      - if: ${{ !cancelled() }}
+        run: npm audit --omit=dev
