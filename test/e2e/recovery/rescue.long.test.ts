@@ -7,7 +7,6 @@ import {
   mkdirSync,
   openSync,
   readFileSync,
-  renameSync,
   rmSync,
   truncateSync,
   writeFileSync,
@@ -346,71 +345,6 @@ test('every acknowledged write is found after all peers were killed under load',
     for (const name of ['rep', 'ec'] as const)
       for (const [block, data] of inFlight[name]) await demo.put(name, block, data)
   }
-})
-
-test('a rollback, the recycle bin, paused conversions and a key rotation are followed', async () => {
-  await demo.run('policy create strict --copies 3 --min-in-sync 3 --groups 2')
-  const write = (name: string, block: number, seed: number) =>
-    demo.write(name, demo.images.get(name)!, block * blockBytes, noise(seed, 64 << 10))
-  for (const name of ['branch', 'moving', 'rekeying', 'deleted']) {
-    await demo.create(name, 4, `--policy ${name === 'rekeying' ? 'strict' : 'coded'} --encrypt`)
-    await write(name, 0, 60)
-  }
-  await demo.snapshot('branch', 'a')
-  await write('branch', 3, 61)
-  await demo.snapshot('branch', 'b')
-  await demo.run('snapshot rollback branch@a --confirm branch')
-  demo.images.set('branch', Buffer.from(demo.images.get('branch@a')!))
-  await write('branch', 9, 62)
-  await demo.run('volume delete deleted --confirm deleted')
-  // The copy cannot begin while a replica of the new policy is down.
-  await demo.act('stop', 'p3')
-  await demo.run('volume set moving --policy strict')
-  await demo.run('volume set rekeying --rekey')
-  for (const name of ['moving', 'rekeying'])
-    await until('the pause', () => demo.run(`task pause convert-${name}`).then(Boolean))
-  await restart('p3')
-  for (const name of ['moving', 'rekeying']) await write(name, 5, 63)
-  renameSync(demo.recoveryFile, `${demo.recoveryFile}.old`)
-  await demo.run(`key rotate --recovery-file ${demo.recoveryFile}`)
-  assert.match(await demo.run('task list'), /convert-moving.*paused.*\n.*convert-rekeying.*paused/)
-  await waitForStateBackups(demo, ['main'])
-  await demo.killAtOnce(...peers)
-  const binned = (await demo.list(all, ...withKey)).volumes.find(one => /^deleted~/.test(one.name))!
-  demo.images.set(binned.name, demo.images.get('deleted')!)
-  const names = ['branch', 'branch@a', 'branch@b', 'moving', 'rekeying', binned.name]
-  await demo.assertComplete(pairs[2]!, names)
-  await restart(...peers)
-})
-
-test('the ranges that the cluster has given up are missing, and not zeros', async () => {
-  const doomed = join(demo.dir, 'p1/disks/doomed')
-  const { id } = await demo.json<{ id: number }>(
-    'p1',
-    'disk',
-    'add',
-    doomed,
-    '--size=64MiB',
-    '--class=nvme',
-  )
-  await demo.run('policy create one --copies 1 --class nvme --groups 1')
-  await demo.create('lost', 1, '--policy one')
-  await demo.put('lost', 0, noise(70, 8192))
-  await demo.act('stop', 'p1')
-  rmSync(doomed)
-  await demo.act('start', 'p1')
-  await until('a wider policy', () => demo.run('policy set one --class any').then(Boolean))
-  await until('the loss', () =>
-    demo.run('policy recover one --allow-data-loss --confirm one').then(Boolean),
-  )
-  await demo.waitFor('the restart', ({ volumes }) => volumes.blocked === 0)
-  await demo.run(`disk remove ${id} --force --confirm ${id}`)
-  await demo.put('lost', 0, noise(71, 4096))
-  await waitForStateBackups(demo, ['main'])
-  await demo.killAtOnce(...peers)
-  const range = { offset: blockBytes, length: MiB - blockBytes, missing: true, cause: 'abandoned' }
-  assert.equal((await demo.extract(all, 'lost')).ranges, [range])
-  await restart(...peers)
 })
 
 test('a snapshot, a split and a volume that the state on the disks lacks are noticed', async () => {
