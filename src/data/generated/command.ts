@@ -44,6 +44,8 @@ import type {
   ScheduleRecord,
   ScrubResult,
   SealedSecrets,
+  ServiceReport,
+  ServiceSettings,
   SettingsRecord,
   Severity,
   SnapshotId,
@@ -1438,6 +1440,53 @@ export type Command =
       record: Array<number>
     }
   | {
+      /** Creates a share or an NVMe export. Only its owner can attach the volume from then on. */
+      type: 'create_service'
+      /** A volume that is neither attached nor shared. */
+      volume: VolumeId
+      /** A random number. */
+      identity: string
+      /** The settings, with an address or an NQN that no other service has. */
+      settings: ServiceSettings
+    }
+  | {
+      /**
+       * Replaces the settings of a service. It loses its owner if it is disabled, or if that peer is
+       * no longer a candidate.
+       */
+      type: 'update_service'
+      /** The service. */
+      id: number
+      /** The current revision, for compare-and-set. */
+      expected: number
+      /** The new settings, for the same protocol. */
+      settings: ServiceSettings
+    }
+  | {
+      /** Deletes a service whose volume is detached. The volume is kept. */
+      type: 'delete_service'
+      /** The service. */
+      id: number
+    }
+  | {
+      /** Makes a candidate the owner of an enabled service. */
+      type: 'assign_service'
+      /** The service. */
+      id: number
+      /** The current epoch, for compare-and-set. */
+      expected: number
+      /** The new owner. */
+      owner: PeerId
+    }
+  | {
+      /** Replaces the report of a candidate. */
+      type: 'report_service'
+      /** The service. */
+      id: number
+      /** The report. */
+      report: ServiceReport
+    }
+  | {
       /** Sets whether the stores compress a volume's cold data. What is compressed already stays so. */
       type: 'set_volume_compression'
       /** The volume to change. */
@@ -1573,6 +1622,9 @@ export type Fault =
   | 'socket_address'
   | 'iscsi_target'
   | 'wrapper'
+  | 'service'
+  | 'nqn'
+  | 'nqn_restricted'
 
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
@@ -2134,6 +2186,7 @@ export type RejectionSubject =
   | 'portal'
   | 'host'
   | 'key'
+  | 'service'
 
 /** The reason for an eviction. */
 export type RemovalReason =

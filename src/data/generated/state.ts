@@ -232,6 +232,16 @@ export type BackupTargetRecord = {
   sealed: string
 }
 
+/** A peer that may serve a floating service. */
+export type Candidate = {
+  /** The peer. */
+  peer: PeerId
+  /** For NVMe, the IP address and port at which it listens. */
+  portal: string | null
+  /** For NVMe, the number of its range of controller IDs (rule N2). */
+  slot: number
+}
+
 /** The key and the names for which a peer needs a certificate. */
 export type CertificateRequest = {
   /** The addresses at which other peers reach the API, as `host:port`. */
@@ -337,6 +347,8 @@ export type ClusterState = {
   exports: Array<ExportRecord>
   /** The iSCSI portals, hosts and targets. */
   iscsi: Iscsi
+  /** The shares and the NVMe exports, oldest first. */
+  services: Array<FloatingService>
   /** The join tokens, by hash. */
   tokens: Array<TokenRecord>
   /** The tokens of the remote API, by name. */
@@ -624,6 +636,30 @@ export type FencedAttachment = {
   generation: number
 }
 
+/** A server that needs an exclusive volume, and runs on one of several peers at a time. */
+export type FloatingService = {
+  /** Drawn from the IDs of exports. */
+  id: number
+  /** The volume, whose name is also that of the service. */
+  volume: VolumeId
+  /** A random number, by which clients recognize the server on every peer. */
+  identity: string
+  /** Grows with each change of `settings`. */
+  revision: number
+  /** The operator's settings. */
+  settings: ServiceSettings
+  /** The only peer that may attach the volume. */
+  owner: PeerId | null
+  /** Grows with each assignment of `owner`. */
+  epoch: number
+  /** The cluster time of the last assignment, in ms. */
+  assigned_ms: number
+  /** Whether any peer has served it. If so, an answer at its address may come from a former owner. */
+  has_served: boolean
+  /** The last report of each candidate that has sent one. */
+  reports: Array<ServiceReport>
+}
+
 /** The forwarder of an attachment, which sends its requests to the volume's head (rule B1). */
 export type ForwarderRecord = {
   /** The generation of the attachment. */
@@ -701,7 +737,7 @@ export type HostChap = {
 export type HostRecord = {
   /** Unique within the cluster. It is also the host's CHAP user name. */
   name: string
-  /** The iSCSI names of its initiators, in lower case. No other host has one of them. */
+  /** Its iSCSI names, in lower case, and its NVMe qualified names. No other host has one of them. */
   initiators: Array<string>
   /** The networks from which it may connect, as `address/bits`. An empty list admits all. */
   networks: Array<string>
@@ -957,6 +993,19 @@ export type NewerState = {
   /** The number of PGs that have continued from replicas which it knows to be stale. */
   stale_pgs: number
 }
+
+/** The settings of an NVMe-oF subsystem. */
+export type NvmeSettings = {
+  /** The NVMe qualified name, which is unique within the cluster. */
+  nqn: string
+  /** The transports on which every candidate listens. */
+  transports: Array<NvmeTransport>
+  /** The names of the hosts that may connect. */
+  hosts: Array<string>
+}
+
+/** A transport of NVMe over Fabrics. */
+export type NvmeTransport = 'tcp' | 'rdma'
 
 /** A member whose replica is outdated or invalid. */
 export type OutMember = {
@@ -1311,6 +1360,43 @@ export type SealedSecrets = {
   sealed: string
 }
 
+/** What a candidate does for a service. */
+export type ServicePhase = 'standby' | 'starting' | 'serving' | 'failed' | 'unfit'
+
+/** The protocol of a floating service, with its settings. */
+export type ServiceProtocol =
+  | ({ type: 'nfs' } & ShareSettings)
+  | ({ type: 'smb' } & ShareSettings)
+  | ({ type: 'nvme' } & NvmeSettings)
+
+/** What a candidate reports about a service. */
+export type ServiceReport = {
+  /** The candidate. */
+  peer: PeerId
+  /** The assignment that it has acted on. */
+  epoch: number
+  /** The settings that it has applied. */
+  revision: number
+  /** What it does. */
+  phase: ServicePhase
+  /** Why it has failed, what it waits for, or what it lacks. */
+  error: string | null
+  /** The size that clients see, in bytes; 0 unless it serves. */
+  size_bytes: number
+  /** The X25519 key to which passwords are sealed for it. */
+  sealing_key: string
+}
+
+/** The settings of a floating service. */
+export type ServiceSettings = {
+  /** The peers that may serve it. */
+  candidates: Array<Candidate>
+  /** Whether it is to be served. A disabled service has no owner. */
+  is_enabled: boolean
+  /** What it serves. */
+  protocol: ServiceProtocol
+}
+
 /** The cluster-wide settings. */
 export type SettingsRecord = {
   /** After a peer or disk has been down for this long, its data is rebuilt elsewhere. */
@@ -1325,6 +1411,32 @@ export type SettingsRecord = {
 
 /** The urgency of an event. */
 export type Severity = 'info' | 'warn' | 'error'
+
+/** The settings of a file share. */
+export type ShareSettings = {
+  /** The floating address, as `address/bits`. */
+  address: string
+  /** The type of the file system that is created if the volume is blank. */
+  file_system: string
+  /** The networks whose clients may read and write, as `address/bits`. */
+  networks: Array<string>
+  /** For NFS, the networks whose clients may only read. */
+  read_only_networks: Array<string>
+  /** For NFS, whether the root user of a client is mapped to an unprivileged user. */
+  squashes_root: boolean
+  /** For SMB, the accounts. */
+  users: Array<ShareUser>
+}
+
+/** An account of an SMB share. */
+export type ShareUser = {
+  /** Unique within the share. */
+  name: string
+  /** Whether it may not change anything. */
+  read_only: boolean
+  /** The hash of its password, sealed once for each candidate. */
+  copies: Array<SealedSecrets>
+}
 
 /** All records, each list in order of creation. */
 export type Sites = {

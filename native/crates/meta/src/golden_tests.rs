@@ -59,6 +59,7 @@ fn every_command() -> Vec<Command> {
         driver_commands(),
         alert_commands(),
         iscsi_commands(),
+        service_commands(),
         compression_commands(),
         option_commands(),
     ]
@@ -301,6 +302,22 @@ fn option_commands() -> Vec<Command> {
         Command::SetVolumeWeight { volume, weight: Some(7) },
         Command::SetThick { volume, is_thick: true },
         Command::PlanReservation { volume, need, is_confirmed: true },
+    ]
+}
+
+#[rustfmt::skip]
+fn service_commands() -> Vec<Command> {
+    let (id, peer, expected) = (4, PeerId(3), 6);
+    let users = vec![ShareUser { name: "u".into(), read_only: true, copies: vec![SealedSecrets { peer, sealed: "box".into() }] }];
+    let share = ShareSettings { address: "10.0.0.50/24".into(), file_system: "xfs".into(), networks: vec!["10.0.0.0/8".into()], read_only_networks: vec!["10.1.0.0/16".into()], squashes_root: true, users };
+    let nvme = NvmeSettings { nqn: "nqn.t".into(), transports: vec![NvmeTransport::Tcp, NvmeTransport::Rdma], hosts: vec!["db1".into()] };
+    let settings = |protocol| ServiceSettings { candidates: vec![Candidate { peer, portal: Some("10.0.0.1:4420".into()), slot: 2 }], is_enabled: true, protocol };
+    vec![
+        Command::CreateService { volume: VolumeId(5), identity: Hex([1; 16]), settings: settings(ServiceProtocol::Smb(share)) },
+        Command::UpdateService { id, expected, settings: settings(ServiceProtocol::Nvme(nvme)) },
+        Command::DeleteService { id },
+        Command::AssignService { id, expected, owner: peer },
+        Command::ReportService { id, report: ServiceReport { peer, epoch: 7, revision: 8, phase: ServicePhase::Failed, error: Some("e".into()), size_bytes: 9, sealing_key: Hex([2; 32]) } },
     ]
 }
 

@@ -61,6 +61,7 @@ pub struct ClusterState {
     pub(super) iscsi: super::Iscsi,
     /// The unit record of each iSCSI target.
     pub(super) units: BTreeMap<VolumeId, super::StoredUnit>,
+    pub(super) services: Vec<super::FloatingService>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
     pub(super) api: ApiAccess,
     pub(super) sites: super::Sites,
@@ -135,6 +136,7 @@ impl ClusterState {
             exports: BTreeMap::new(),
             iscsi: Default::default(),
             units: BTreeMap::new(),
+            services: Vec::new(),
             tokens: BTreeMap::new(),
             api: ApiAccess::default(),
             sites: Default::default(),
@@ -416,6 +418,7 @@ impl ClusterState {
         if tables
             && self.sites.mirrors.iter().all(is_mirror_valid)
             && self.iscsi.targets.iter().all(|target| has_data(target.volume))
+            && self.services.iter().all(|service| has_data(service.volume))
             && self.integrity.is_valid(has_data)
             && volumes
             && settings
@@ -467,6 +470,7 @@ codec_struct!(ClusterState {
     exports,
     iscsi,
     units,
+    services,
     tokens,
     api,
     sites,

@@ -1190,6 +1190,51 @@ commands! {
         record: Vec<u8>,
     } => cluster.commit_unit(*volume, *expected, *author, record);
 
+    /// Creates a share or an NVMe export. Only its owner can attach the volume from then on.
+    230 => CreateService {
+        /// A volume that is neither attached nor shared.
+        volume: VolumeId,
+        /// A random number.
+        identity: Hex<16>,
+        /// The settings, with an address or an NQN that no other service has.
+        settings: super::ServiceSettings,
+    } => cluster.create_service(*volume, *identity, settings);
+
+    /// Replaces the settings of a service. It loses its owner if it is disabled, or if that peer is
+    /// no longer a candidate.
+    231 => UpdateService {
+        /// The service.
+        id: u64,
+        /// The current revision, for compare-and-set.
+        expected: u64,
+        /// The new settings, for the same protocol.
+        settings: super::ServiceSettings,
+    } => cluster.update_service(*id, *expected, settings);
+
+    /// Deletes a service whose volume is detached. The volume is kept.
+    232 => DeleteService {
+        /// The service.
+        id: u64,
+    } => cluster.delete_service(*id);
+
+    /// Makes a candidate the owner of an enabled service.
+    233 => AssignService {
+        /// The service.
+        id: u64,
+        /// The current epoch, for compare-and-set.
+        expected: u64,
+        /// The new owner.
+        owner: PeerId,
+    } => cluster.assign_service(*id, *expected, *owner);
+
+    /// Replaces the report of a candidate.
+    234 => ReportService {
+        /// The service.
+        id: u64,
+        /// The report.
+        report: super::ServiceReport,
+    } => cluster.report_service(*id, report);
+
     /// Sets whether the stores compress a volume's cold data. What is compressed already stays so.
     240 => SetVolumeCompression {
         /// The volume to change.

@@ -39,6 +39,7 @@ impl ClusterState {
             exports: index(&view.exports, |export| (export.id, export.clone())),
             iscsi: view.iscsi.clone(),
             units: index(&view.iscsi.targets, |target| (target.volume, Default::default())),
+            services: view.services.clone(),
             tokens: index(&view.tokens, |token| (token.hash, token.clone())),
             api: ApiAccess {
                 tokens: index(&view.api_tokens, |token| (token.name.clone(), token.clone())),
@@ -117,7 +118,8 @@ fn counters(view: &StateView) -> Counters {
         layer: highest(&view.volumes, |one| one.volume.tree.stored().max()).unwrap_or_default().0,
         snapshot: highest(&view.volumes, |one| highest(&one.volume.tree.snapshots, |s| s.id.0)),
         export: highest(&view.exports, |export| export.id)
-            .max(highest(&view.iscsi.targets, |target| target.id)),
+            .max(highest(&view.iscsi.targets, |target| target.id))
+            .max(highest(&view.services, |service| service.id)),
         event: highest(&view.events, |event| event.id),
     }
 }

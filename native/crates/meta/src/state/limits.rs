@@ -54,6 +54,12 @@ pub const GATEWAYS_MAX: usize = 8;
 pub const HOSTS_MAX: usize = 4_096;
 /// The number of initiators of one host, and of its networks.
 pub const HOST_ENTRIES_MAX: usize = 64;
+/// The number of shares and NVMe exports together.
+pub const SERVICES_MAX: usize = 1_024;
+/// The number of peers that may serve one of them.
+pub const CANDIDATES_MAX: usize = 8;
+/// The number of its networks, of its users and of its hosts.
+pub const SERVICE_ENTRIES_MAX: usize = 256;
 /// The number of unexpired join tokens, and the number of API tokens.
 pub const TOKENS_MAX: usize = 1_024;
 /// The number of addresses of one peer's remote API, and of the hosts in its certificate.

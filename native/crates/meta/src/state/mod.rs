@@ -68,6 +68,10 @@ pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movemen
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
 pub use records::request_history::{HistoryEntry, RequestHistory, RequestOutcome, RequestReport};
 pub use records::reservation::{ReservationPlan, SpaceNeed};
+pub use records::services::{
+    Candidate, FloatingService, NvmeSettings, NvmeTransport, ServicePhase, ServiceProtocol,
+    ServiceReport, ServiceSettings, ShareSettings, ShareUser,
+};
 pub use records::sharing::{FenceReason, Forwarder};
 pub use records::sites::{
     BackupJob, BackupPlace, BackupRequest, BackupRun, BackupSchedule, BackupStep, BackupTarget,

@@ -409,6 +409,8 @@ pub enum Kind {
     Host,
     /// A key that protects data at rest.
     Key,
+    /// A share or an NVMe export.
+    Service,
 }
 
 /// The validation rule that a command violates.
@@ -511,6 +513,12 @@ pub enum Fault {
     IscsiTarget,
     /// A key is wrapped by a cluster key that is not in use.
     Wrapper,
+    /// The volume belongs to a share or an NVMe export.
+    Service,
+    /// An NVMe qualified name has the wrong syntax.
+    Nqn,
+    /// A host has both an NVMe qualified name and a restriction that only iSCSI enforces.
+    NqnRestricted,
 }
 
 impl Fault {
@@ -574,6 +582,9 @@ impl Fault {
             Self::SocketAddress => "it needs one IP address and a port, such as 10.0.0.1:3260",
             Self::IscsiTarget => "it is exported over iSCSI; delete that export first",
             Self::Wrapper => "the cluster key has changed meanwhile; repeat the command",
+            Self::Service => "it belongs to a share or an NVMe export",
+            Self::Nqn => "an NQN begins with nqn., and has at most 223 of a-z, A-Z, 0-9 and -.:_",
+            Self::NqnRestricted => "NVMe cannot enforce CHAP or networks for its NQN",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -609,6 +620,7 @@ impl fmt::Display for Kind {
             Self::Portal => "iSCSI portal",
             Self::Host => "host",
             Self::Key => "key",
+            Self::Service => "service",
         })
     }
 }
@@ -699,6 +711,7 @@ codec_enum!(Kind: u8 {
     90 => Portal,
     91 => Host,
     110 => Key,
+    230 => Service,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,
@@ -726,6 +739,9 @@ codec_enum!(Fault: u8 {
     92 => SocketAddress,
     93 => IscsiTarget,
     110 => Wrapper,
+    230 => Service,
+    231 => Nqn,
+    232 => NqnRestricted,
 });
 
 impl Codec for Outcome {

@@ -58,6 +58,8 @@ pub struct StateView {
     pub exports: Vec<Export>,
     /// The iSCSI portals, hosts and targets.
     pub iscsi: super::Iscsi,
+    /// The shares and the NVMe exports, oldest first.
+    pub services: Vec<super::FloatingService>,
     /// The join tokens, by hash.
     pub tokens: Vec<Token>,
     /// The tokens of the remote API, by name.
@@ -228,6 +230,7 @@ impl ClusterState {
             snapshot_groups: self.snapshot_groups.values().cloned().collect(),
             exports: self.exports.values().cloned().collect(),
             iscsi: self.iscsi.clone(),
+            services: self.services.clone(),
             tokens: self.tokens.values().cloned().collect(),
             api_tokens: self.api.tokens.values().cloned().collect(),
             api_ca: self.api.ca.clone(),

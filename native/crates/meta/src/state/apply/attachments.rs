@@ -20,6 +20,10 @@ impl ClusterState {
             unreachable!("dispatched by variant");
         };
         let volume = self.attachable(*id, *peer)?;
+        self.check_service_owner(*id, *peer)?;
+        if options.handover_from.is_some() {
+            self.check_no_service(*id)?;
+        }
         let rival = volume.rival_of(*peer);
         // A holder whose lease has expired is taken over, even if it was to hand the volume over.
         let hands_over = |held: Attachment| {
@@ -143,6 +147,7 @@ impl ClusterState {
         owner: &ExportOwner,
     ) -> Outcome {
         let volume = self.attachable(id, peer)?;
+        self.check_no_service(id)?;
         endpoint.check()?;
         owner.check()?;
         if let Some(held) = volume.rival_of(peer) {

@@ -70,7 +70,7 @@ impl ClusterState {
 
     // Hosts.
 
-    fn host_index(&self, name: &str) -> Result<usize, Rejection> {
+    pub(super) fn host_index(&self, name: &str) -> Result<usize, Rejection> {
         let index = self.iscsi.hosts.iter().position(|host| host.name == name);
         index.ok_or(Rejection::NotFound { what: Kind::Host, id: 0 })
     }
@@ -132,6 +132,7 @@ impl ClusterState {
             let (what, by) = (Kind::Host, Kind::Export);
             return Err(Rejection::InUse { what, id: 0, by, by_id: target.id });
         }
+        self.check_no_service_admits(name)?;
         self.iscsi.hosts.remove(index);
         Ok(Applied::Done)
     }
@@ -197,6 +198,7 @@ impl ClusterState {
         let volume = self.changeable(*id)?;
         self.check_not_held(volume)?;
         self.check_not_reserved(*id)?;
+        self.check_no_service(*id)?;
         check_iscsi_name(Kind::Export, name)?;
         let targets = &self.iscsi.targets;
         if let Some(other) = targets.iter().find(|one| one.volume == *id || one.name == *name) {

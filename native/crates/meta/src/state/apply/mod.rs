@@ -26,6 +26,7 @@ mod recovery;
 mod recycle_bin;
 mod reservations;
 mod review;
+mod services;
 mod sharing;
 mod sites;
 mod snapshots;

@@ -77,6 +77,7 @@ impl ClusterState {
         self.peers.remove(&id);
         self.api.endpoints.remove(&id);
         self.iscsi.forget_peer(id);
+        self.services.iter_mut().for_each(|service| service.forget_peer(id, self.time_ms));
         self.history.remove(id, key);
         self.maintenance.forget_peer(id);
         self.faults.forget_peer(id);

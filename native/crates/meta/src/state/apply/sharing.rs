@@ -11,7 +11,9 @@ use crate::state::{
 
 impl ClusterState {
     pub(in crate::state) fn set_shared(&mut self, id: VolumeId, shared: bool) -> Outcome {
-        if !shared {
+        if shared {
+            self.check_no_service(id)?;
+        } else {
             self.check_not_a_target(id)?;
         }
         if self.writable(id)?.attachments.len() > 1 && !shared {

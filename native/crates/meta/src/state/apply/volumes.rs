@@ -158,6 +158,7 @@ impl ClusterState {
 
     pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.changeable(id)?.name != name {
+            self.check_no_service(id)?;
             self.check_volume_name(name)?;
             let volume = &self.volumes[&id];
             self.check_no_lock(volume)?;
@@ -175,6 +176,7 @@ impl ClusterState {
         let volume = self.active(id)?;
         self.check_not_mirrored(id)?;
         self.check_not_a_target(id)?;
+        self.check_no_service(id)?;
         if volume.protected {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Protected });
         }

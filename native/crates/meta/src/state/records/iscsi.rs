@@ -50,7 +50,7 @@ pub struct PortalReport {
 pub struct Host {
     /// Unique within the cluster. It is also the host's CHAP user name.
     pub name: String,
-    /// The iSCSI names of its initiators, in lower case. No other host has one of them.
+    /// Its iSCSI names, in lower case, and its NVMe qualified names. No other host has one of them.
     pub initiators: Vec<String>,
     /// The networks from which it may connect, as `address/bits`. An empty list admits all.
     pub networks: Vec<String>,
@@ -191,7 +191,15 @@ impl Host {
         if !is_bounded {
             return invalid(Fault::Count);
         }
-        self.initiators.iter().try_for_each(|name| check_iscsi_name(Kind::Host, name))?;
+        for name in &self.initiators {
+            if !name.starts_with(NQN_PREFIX) {
+                check_iscsi_name(Kind::Host, name)?;
+            } else if self.chap.is_some() || !self.networks.is_empty() {
+                return invalid(Fault::NqnRestricted);
+            } else {
+                check_nqn(Kind::Host, name)?;
+            }
+        }
         if self.networks.iter().any(|network| Network::parse(network).is_none()) {
             return invalid(Fault::Network);
         }
@@ -236,6 +244,19 @@ pub(in crate::state) fn check_iscsi_name(what: Kind, name: &str) -> Result<(), R
         return Ok(());
     }
     Err(Rejection::Invalid { what, fault: Fault::IscsiName })
+}
+
+const NQN_PREFIX: &str = "nqn.";
+
+/// Checks an NVMe qualified name (NVMe Base Specification 2.0, 4.5). It becomes the name of a
+/// directory in configfs, so fewer characters are admitted than the specification allows.
+pub(in crate::state) fn check_nqn(what: Kind, name: &str) -> Result<(), Rejection> {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-.:_".contains(&b);
+    if name.starts_with(NQN_PREFIX) && (5..=223).contains(&name.len()) && name.bytes().all(is_plain)
+    {
+        return Ok(());
+    }
+    Err(Rejection::Invalid { what, fault: Fault::Nqn })
 }
 
 /// Initiators are sent to the address of a portal, so it must name one machine.

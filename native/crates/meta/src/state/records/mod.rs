@@ -25,6 +25,7 @@ pub mod placement;
 pub mod policy;
 pub mod request_history;
 pub mod reservation;
+pub mod services;
 pub(super) mod sharing;
 pub(super) mod sites;
 pub(super) mod snapshot_work;

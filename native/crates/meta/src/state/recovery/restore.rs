@@ -163,6 +163,7 @@ impl ClusterState {
             self.peers.remove(peer);
             self.maintenance.forget_peer(*peer);
             self.faults.forget_peer(*peer);
+            self.services.iter_mut().for_each(|service| service.forget_peer(*peer, self.time_ms));
         }
         gone
     }

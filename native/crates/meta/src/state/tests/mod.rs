@@ -23,6 +23,7 @@ mod request_history;
 mod reservations;
 mod restore;
 mod review;
+mod services;
 mod sharing;
 mod sites;
 mod snapshots;
