@@ -102,7 +102,9 @@ impl Devices {
                 Err(error) => DeviceEvent::BringUpFailed { volume, error: error.into() },
             });
         });
-        let message = fronts::ublk::serve(NewDevice { volume, device, fenced, done });
+        let stalls_if_fenced = self.stalls_if_fenced(volume);
+        let new = NewDevice { volume, device, fenced, stalls_if_fenced, done };
+        let message = fronts::ublk::serve(new);
         self.send_to_io_thread(volume, IoMessage::Front(message));
     }
 

@@ -101,6 +101,11 @@ impl Devices {
             return self.end_attachment(detach, Some(generation), heads);
         }
         if !detach.force {
+            // A fenced device may have stalled, and STOP_DEV would wait for its requests.
+            if entry.is_fenced {
+                let (volume, done) = (detach.volume, Box::new(|| {}));
+                self.send_to_io_thread(volume, IoMessage::FenceDevice { volume, done });
+            }
             return self.take_down(detach);
         }
         let dir = self.context.config.device_dir.clone();

@@ -36,7 +36,7 @@ use super::{Context, Followup};
 use crate::devices::nbd::NbdDevice;
 use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk};
 use crate::os::clock;
-use crate::threads::io::IoMessage;
+use crate::threads::io::{IoMessage, fronts};
 use crate::threads::meta::MetaError;
 
 /// The delay before a failed bring-up or scan is repeated.
@@ -305,6 +305,12 @@ impl Devices {
         }
     }
 
+    /// Returns whether the device stalls after a takeover. The kernel's NBD client cannot do that.
+    fn stalls_if_fenced(&self, volume: VolumeId) -> bool {
+        self.entries.get(&volume).is_some_and(|entry| entry.via == Via::Ublk)
+            && self.context.meta.read(|state| state.service_of(volume).is_some()) == Some(true)
+    }
+
     /// Makes the device fail all I/O with EIO until it is detached, also under a later process.
     fn fence(&mut self, volume: VolumeId) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
@@ -316,6 +322,10 @@ impl Devices {
         warn!(volume = %name, "device fenced: another attachment took over");
         if entry.kernel.is_none() && !matches!(entry.phase, Phase::Starting) {
             return self.remove(volume, "another attachment took over");
+        }
+        if self.stalls_if_fenced(volume) {
+            self.send_to_io_thread(volume, IoMessage::Front(fronts::ublk::stall(volume)));
+            return self.rewrite_record(volume);
         }
         self.send_to_io_thread(volume, IoMessage::FenceDevice { volume, done: Box::new(|| {}) });
         self.rewrite_record(volume);

@@ -12,8 +12,10 @@ use crate::threads::io::volumes::PortKey;
 pub struct NewDevice {
     pub volume: VolumeId,
     pub device: Arc<Device>,
-    /// Whether the device fails every request with EIO.
+    /// Whether the device's attachment has been taken over.
     pub fenced: bool,
+    /// Whether it stalls from then on, instead of failing every request with EIO.
+    pub stalls_if_fenced: bool,
     /// Called once all tags are fetched and the descriptors are mapped, so that the device can be
     /// started. It runs on the I/O thread and must not block.
     pub done: Box<dyn FnOnce(io::Result<()>) + Send>,
@@ -26,8 +28,19 @@ pub struct ServedDevice {
     pub number: u32,
     /// The volume's port. While there is none, requests are parked.
     pub port: Option<PortKey>,
+    /// See [`NewDevice::stalls_if_fenced`].
+    pub stalls_if_fenced: bool,
+    /// Whether it parks all requests, and never gets a port again.
+    pub is_stalled: bool,
     /// The keys of its open queues.
     pub queues: Vec<usize>,
+}
+
+impl ServedDevice {
+    pub fn stall(&mut self) {
+        self.is_stalled = true;
+        self.port = None;
+    }
 }
 
 /// A request from the kernel.

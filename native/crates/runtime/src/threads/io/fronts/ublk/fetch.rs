@@ -49,12 +49,21 @@ impl UblkFront {
 
     fn insert(&mut self, new: &NewDevice, port: Option<PortKey>) -> usize {
         let info = new.device.info();
-        let served =
-            ServedDevice { volume: new.volume, number: info.device, port, queues: Vec::new() };
+        let mut served = ServedDevice {
+            volume: new.volume,
+            number: info.device,
+            port,
+            stalls_if_fenced: new.stalls_if_fenced,
+            is_stalled: false,
+            queues: Vec::new(),
+        };
+        if new.fenced && new.stalls_if_fenced {
+            served.stall();
+        }
         let device = self.devices.insert(served);
         for index in 0..info.queues {
             let mut queue = Queue::new(new.device.clone(), index);
-            if new.fenced {
+            if new.fenced && !new.stalls_if_fenced {
                 queue.fence();
             }
             let key = self.queues.insert(Slot { queue, device });

@@ -4,6 +4,10 @@
 //! A request never fails because its port is removed. It is parked until the volume has a new port,
 //! or until the next process recovers the device and the kernel reissues it. Only a fenced device
 //! fails such requests, with EIO.
+//!
+//! The device of a floating service *stalls* when its attachment is taken over, and fails its requests
+//! only when it is detached. Its clients would otherwise receive EIO instead of failing over
+//! (`docs/internals/failover.md`, rule F4).
 
 mod device;
 mod fetch;
@@ -31,6 +35,11 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
 /// Returns the message that makes the I/O thread of a volume serve its device.
 pub fn serve(device: NewDevice) -> FrontMessage {
     FrontMessage::new(|front: &mut UblkFront, _| front.starting.push(device))
+}
+
+/// Returns the message that stalls the device of a volume, after its attachment was taken over.
+pub fn stall(volume: VolumeId) -> FrontMessage {
+    FrontMessage::new(move |front: &mut UblkFront, _| front.stall(volume))
 }
 
 struct Slot {
@@ -77,6 +86,12 @@ impl FrontEnd for UblkFront {
         match result {
             _ if matches!(state, OpState::Abandoned(_)) => drop(self.ops.remove(key)),
             Err(ClientError::Closed) => self.ops[key].state = OpState::Parked,
+            Err(ClientError::Fenced)
+                if self.devices[self.queues[queue].device].stalls_if_fenced =>
+            {
+                self.ops[key].state = OpState::Parked;
+                self.devices[self.queues[queue].device].stall();
+            }
             Err(ClientError::Fenced) => {
                 let device = self.queues[queue].device;
                 self.finish(key, Err(libc::EIO), io);
@@ -178,7 +193,7 @@ impl UblkFront {
     /// Connects the volume's device to its new port, and submits the parked requests.
     fn attach(&mut self, volume: VolumeId, port: PortKey, io: &mut FrontIo) {
         let devices = self.devices.iter_mut().map(|(_, device)| device);
-        for device in devices.filter(|device| device.volume == volume) {
+        for device in devices.filter(|device| device.volume == volume && !device.is_stalled) {
             device.port = Some(port);
         }
         let of = |op: &PendingOp| self.devices[self.queues[op.queue].device].volume;
@@ -212,11 +227,22 @@ impl UblkFront {
         }
     }
 
+    fn stall(&mut self, volume: VolumeId) {
+        for new in self.starting.iter_mut().filter(|new| new.volume == volume) {
+            new.fenced = true;
+            new.stalls_if_fenced = true;
+        }
+        for (_, device) in self.devices.iter_mut().filter(|(_, device)| device.volume == volume) {
+            device.stall();
+        }
+    }
+
     /// Fails the pending and all future requests of the volume's device with EIO. A device that has
     /// not been started yet starts fenced.
     fn fence(&mut self, volume: VolumeId, io: &mut FrontIo) {
         for new in self.starting.iter_mut().filter(|new| new.volume == volume) {
             new.fenced = true;
+            new.stalls_if_fenced = false;
         }
         let devices = self.devices.iter().filter(|(_, device)| device.volume == volume);
         let keys: Vec<usize> = devices.map(|(key, _)| key).collect();

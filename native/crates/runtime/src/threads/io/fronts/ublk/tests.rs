@@ -46,7 +46,7 @@ fn new_device(volume: VolumeId) -> (NewDevice, File) {
     let device = Arc::new(Device::open(&dir, info, &spec).unwrap());
     std::fs::remove_dir_all(&dir).unwrap();
     let done = Box::new(|served: std::io::Result<()>| served.unwrap());
-    (NewDevice { volume, device, fenced: false, done }, file)
+    (NewDevice { volume, device, fenced: false, stalls_if_fenced: false, done }, file)
 }
 
 /// Writes the descriptor of a one-block request, as the driver would.
@@ -181,6 +181,30 @@ fn a_volume_has_a_device_before_it_is_served() {
     );
     fixture.add_unstarted(VolumeId(3));
     assert!(fixture.front.is_used(PortKey(1), VolumeId(3)));
+}
+
+#[test]
+fn a_stalled_device_reaches_no_later_port_and_fails_only_when_it_is_detached() {
+    let mut fixture = Fixture::new();
+    fixture.front.devices[0].stalls_if_fenced = true;
+    for (device, volume) in VOLUMES.into_iter().enumerate() {
+        fixture.open_port(volume, 70 + device as u64);
+        fixture.request(device, 0, WRITE);
+    }
+    // The first device learns of the takeover from its head, and the second from the supervisor.
+    let (_, key) = fixture.submitted()[0];
+    fixture.complete(key, Err(ClientError::Fenced));
+    fixture.front.stall(VOLUMES[1]);
+    for (device, volume) in VOLUMES.into_iter().enumerate() {
+        fixture.remove_port(70 + device as u64);
+        fixture.open_port(volume, 80 + device as u64);
+        fixture.request(device, 1, WRITE);
+    }
+    assert_eq!(fixture.submitted(), []);
+    assert_eq!(fixture.committed(), []);
+    fixture.check();
+    fixture.fence(VOLUMES[0]);
+    assert_eq!(fixture.committed(), [(0, 0, EIO), (0, 1, EIO)]);
 }
 
 #[test]
