@@ -88,6 +88,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'key.set': { key: 'k' },
   'key.import': { key: 'k' },
   'key.generate': {},
+  'secret.seal': { sealing_key: '09'.repeat(32), secret: 's' },
+  'secret.open': { sealed: ['box'] },
 }
 
 const headerBytes = 4

@@ -221,6 +221,8 @@ export class PretendData {
       wrapper: '1'.repeat(16),
       sealed: '0'.repeat(184),
     }),
+    'secret.seal': () => 'box',
+    'secret.open': () => ({ sealing_key: '0'.repeat(64), secrets: [] }),
     'iscsi.seal': () => ({ id: '0'.repeat(16), is_mutual: false, copies: [] }),
     'iscsi.status': () => ({ designator: '6'.repeat(32), gateways: [] }),
     'iscsi.reservations': () => ({

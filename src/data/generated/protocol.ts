@@ -30,6 +30,7 @@ import type {
   EventRecord,
   ExportRecord,
   FaultsRecord,
+  FloatingService,
   HeadEpoch,
   HostChap,
   Iscsi,
@@ -377,6 +378,10 @@ export type DataMethods = {
   'iscsi.reservations': { params: TargetParams; result: Reservations }
   /** Removes all SCSI reservations and registrations of an iSCSI target. */
   'iscsi.clear': { params: TargetParams; result: Empty }
+  /** Encrypts a secret for one peer, so that the cluster state can store it. */
+  'secret.seal': { params: SealSecretParams; result: string }
+  /** Decrypts the secrets that were sealed for this peer, and returns the key for sealing more. */
+  'secret.open': { params: OpenSecretsParams; result: OpenedSecrets }
   /** Lists the devices and exports of this peer. A volume that is both appears twice. */
   'device.list': { params: Empty; result: Array<ServedDevice> }
   /** Returns the status of this peer's stores, heads and joining members. */
@@ -778,6 +783,20 @@ export type OpCounters = {
   buckets: Array<LatencyBucket>
 }
 
+/** The parameters of `secret.open`. */
+export type OpenSecretsParams = {
+  /** Results of `secret.seal`. */
+  sealed: Array<string>
+}
+
+/** The result of `secret.open`. */
+export type OpenedSecrets = {
+  /** The X25519 key to which secrets are sealed for this peer. */
+  sealing_key: string
+  /** The secrets in the order of the request; null for one that is not sealed for this peer. */
+  secrets: Array<string | null>
+}
+
 /** A message for the operator. Programs must not parse `message` or `subject`. */
 export type OperatorEvent = {
   /** How urgent the event is. */
@@ -1129,6 +1148,14 @@ export type SealParams = {
   mutual_secret: string | null
 }
 
+/** The parameters of `secret.seal`. */
+export type SealSecretParams = {
+  /** The key that `secret.open` has returned on the recipient. */
+  sealing_key: string
+  /** The text to encrypt. */
+  secret: string
+}
+
 /** The state of a head or a device. `device` and `gone` occur only in `head.changed` events. */
 export type ServeState =
   | 'active'
@@ -1331,6 +1358,8 @@ export type StateView = {
   exports: Array<ExportRecord>
   /** The iSCSI portals, hosts and targets. */
   iscsi: Iscsi
+  /** The shares and the NVMe exports, oldest first. */
+  services: Array<FloatingService>
   /** The join tokens, by hash. */
   tokens: Array<TokenRecord>
   /** The tokens of the remote API, by name. */

@@ -129,6 +129,10 @@ methods! {
     "iscsi.reservations" => GetReservations(TargetParams) -> Reservations;
     /// Removes all SCSI reservations and registrations of an iSCSI target.
     "iscsi.clear" => ClearReservations(TargetParams) -> Empty;
+    /// Encrypts a secret for one peer, so that the cluster state can store it.
+    "secret.seal" => SealSecret(SealSecretParams) -> String;
+    /// Decrypts the secrets that were sealed for this peer, and returns the key for sealing more.
+    "secret.open" => OpenSecrets(OpenSecretsParams) -> OpenedSecrets;
     /// Lists the devices and exports of this peer. A volume that is both appears twice.
     "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;
     /// Returns the status of this peer's stores, heads and joining members.

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use shoal_meta::hex::ProposalId;
+use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains, WrappedKey};
 use shoal_types::{DiskId, VolumeId};
 use ts_rs::TS;
@@ -360,6 +360,24 @@ pub struct ListSlowParams {
 pub struct ShutdownParams {
     /// The time allowed for the shutdown, in milliseconds from now.
     pub deadline_ms: u64,
+}
+
+/// The parameters of `secret.seal`.
+#[derive(Clone, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct SealSecretParams {
+    /// The key that `secret.open` has returned on the recipient.
+    pub sealing_key: Hex<32>,
+    /// The text to encrypt.
+    pub secret: String,
+}
+
+/// The parameters of `secret.open`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct OpenSecretsParams {
+    /// Results of `secret.seal`.
+    pub sealed: Vec<String>,
 }
 
 /// The parameters of `iscsi.seal`.

@@ -5,6 +5,7 @@ mod cluster;
 mod counters;
 mod disk;
 mod iscsi;
+mod secrets;
 mod status;
 mod volume;
 
@@ -12,5 +13,6 @@ pub use cluster::*;
 pub use counters::*;
 pub use disk::*;
 pub use iscsi::*;
+pub use secrets::*;
 pub use status::*;
 pub use volume::*;

@@ -9,6 +9,7 @@ mod liveness_events;
 mod log_deltas;
 mod path_mtu;
 mod peer_queries;
+mod secrets;
 mod state;
 mod status;
 
@@ -86,10 +87,10 @@ impl Supervisor {
             Request::GetTargetStatus(params, to) => {
                 self.peer_queries.target(params.volume, to, &reporter)
             }
-            Request::GetReservations(params, to) => {
-                to.answer(iscsi::reservations(context, params.volume))
-            }
+            Request::GetReservations(of, to) => to.answer(iscsi::reservations(context, of.volume)),
             Request::ClearReservations(params, to) => iscsi::clear(context, params.volume, to),
+            Request::SealSecret(params, to) => to.answer(secrets::seal(&params)),
+            Request::OpenSecrets(params, to) => to.answer(Ok(secrets::open(context, &params))),
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),
