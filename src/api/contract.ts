@@ -23,6 +23,7 @@ import { policyRoutes } from './routes/policies.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
 import { replicaRoutes } from './routes/replicas.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
+import { shareRoutes } from './routes/shares.ts'
 import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
@@ -53,6 +54,7 @@ export const routes = {
   ...benchRoutes,
   ...deviceRoutes,
   ...iscsiRoutes,
+  ...shareRoutes,
   ...statusRoutes,
   ...statsRoutes,
   ...trendRoutes,

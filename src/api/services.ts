@@ -23,6 +23,7 @@ import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { Check } from '../doctor/check.ts'
+import type { FloatingOperations } from '../failover/operations/operations.ts'
 import type { Alerts } from '../monitoring/alerts/alerts.ts'
 import type { TrendRecorder } from '../monitoring/trends/recorder.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
@@ -54,7 +55,7 @@ export interface EventQuery {
 }
 
 /** The services that route handlers call. */
-export interface Services {
+export interface Services extends FloatingOperations {
   cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp' | 'state'>
   membership: Membership
   time: ClusterTime

@@ -31,3 +31,6 @@ export function defaultMinInSync(copies: number): number {
 export function defaultMinShards(code: { data: number; parity: number }): number {
   return code.parity === 1 ? code.data : code.data + 1
 }
+
+/** The label that distinguishes the floating addresses of shares from a machine's own (ip-address(8)). */
+export const floatingAddressLabel = 'shoal-share'

@@ -36,6 +36,7 @@ import { lockDirectory } from './directory/lock.ts'
 import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
 import { removeDevices } from './directory/remove-devices.ts'
 import { type DockerPlugin, startDockerPlugin } from './docker-plugin.ts'
+import { startFloatingServices } from './floating-services.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
@@ -84,6 +85,7 @@ export class Control {
   #feed: GossipFeed | undefined
   #relay: LogRelay | undefined
   #stopMonitoring: (() => Promise<void>) | undefined
+  #stopFloatingServices: (() => Promise<void>) | undefined
   #stopAddressWatch: () => void = () => undefined
 
   constructor(init: ControlInit) {
@@ -141,6 +143,13 @@ export class Control {
     this.#plugin = await startDockerPlugin({ ...this.#init, cluster, apiSocket: this.#apiSocket })
     await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
     this.#feed = this.#feedGossip(cluster)
+    const local = {
+      cluster,
+      devices: services.devices,
+      peer: this.peer,
+      apiSocket: this.#apiSocket,
+    }
+    this.#stopFloatingServices = startFloatingServices({ ...this.#init, ...local })
     link.start()
     this.#remote = services.remote
     this.#remote.start(this.#app.routing, log, (...all) => services.sites.channels.accept(...all))
@@ -149,19 +158,21 @@ export class Control {
     this.#diskHealth = services.diskHealth
     this.#diskHealth.start(log)
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
-    this.peer.onChange(() => {
-      this.#loop?.wake()
-      this.#scheduler?.wake()
-      this.#binExpiry?.wake()
-      this.#feed?.wake()
-      this.#remote?.wake()
-      this.#sites?.wake()
-    })
+    this.peer.onChange(() => this.#wakeAll())
     this.#stopAddressWatch = watchAddresses({
       clock,
       addresses: () => addressesOf(config),
       onChange: () => this.#loop?.wake(),
     })
+  }
+
+  #wakeAll(): void {
+    this.#loop?.wake()
+    this.#scheduler?.wake()
+    this.#binExpiry?.wake()
+    this.#feed?.wake()
+    this.#remote?.wake()
+    this.#sites?.wake()
   }
 
   /** Unmounts the file systems on this peer's devices at system shutdown, while I/O still works. */
@@ -188,6 +199,7 @@ export class Control {
    * devices wait for the next start, unless `isSystemShutdown` is set.
    */
   async stop(isSystemShutdown = false): Promise<void> {
+    await this.#stopFloatingServices?.()
     if (isSystemShutdown) await this.#unmountDevices()
     this.#loop?.stop()
     this.#scheduler?.stop()

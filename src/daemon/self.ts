@@ -5,6 +5,7 @@ import { hostname, networkInterfaces } from 'node:os'
 import type { Self } from '../cluster/membership/membership.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
+import { floatingAddressLabel } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isWildcard, parseHostPort } from '../common/host-port.ts'
 import { isName } from '../common/names.ts'
@@ -129,12 +130,12 @@ export function reachable(listen: string, hosts: readonly string[]): string[] {
 }
 
 /**
- * Returns the host's addresses except loopback and link-local ones, with IPv6 in brackets.
+ * Returns the host's addresses except loopback, link-local and floating ones, with IPv6 in brackets.
  * Interfaces that are down or have no carrier are not included.
  */
 export function ownHosts(interfaces = networkInterfaces()): string[] {
-  return Object.values(interfaces)
-    .flatMap(list => list ?? [])
+  return Object.entries(interfaces)
+    .flatMap(([label, list = []]) => (label === floatingAddressLabel ? [] : list))
     .filter(one => !one.internal && !one.address.startsWith('fe80:'))
     .map(one => (one.family === 'IPv6' ? `[${one.address}]` : one.address))
 }

@@ -252,6 +252,8 @@ const faultHints: Partial<Record<Fault, string>> = {
   scheme: 'move the volumes to another policy instead: shoal volume set VOLUME --policy POLICY',
   layered: 'first delete the snapshots of the volume, and flatten it if it is a clone',
   protected: 'end the protection first: shoal volume set VOLUME --no-protect',
+  service: 'find it with shoal share list or shoal export list, and delete it there first',
+  nqn_restricted: 'create one host for its iSCSI names, and another one for its NQN',
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
   held: 'adopt a newer state or finish the recovery, as shoal status describes',

@@ -3,6 +3,7 @@
 // how to release the volume.
 import { ShoalError } from '../common/errors.ts'
 import { targetOf } from './iscsi.ts'
+import { serviceCommand, serviceOf, serviceTitle } from './services.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from './state.ts'
 import { isTransferExport, transferAdvice } from './transfer-exports.ts'
 
@@ -46,6 +47,12 @@ export function attachedElsewhereError(
 export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): void {
   const held = findHolder(state, volume)
   if (!held) return
+  const service = serviceOf(state, volume.id)
+  if (service) {
+    throw new ShoalError('busy', `${volume.name} belongs to the ${serviceTitle(state, service)}`, {
+      next: `disconnect its clients, then: ${serviceCommand(state, service, 'delete')}; or, to keep the settings: ${serviceCommand(state, service, 'set')} --disable`,
+    })
+  }
   if (targetOf(state, volume.id)) {
     throw new ShoalError('busy', `${volume.name} is exported over iSCSI`, {
       next: `log its hosts out, then: shoal export delete ${volume.name}; or, to keep the settings: shoal export set ${volume.name} --disable`,
@@ -67,6 +74,8 @@ export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): voi
  */
 export function releaseAdvice(state: ClusterState, volume: VolumeRecord, peer?: number): string {
   const held = findHolder(state, volume, peer)!
+  const service = serviceOf(state, volume.id)
+  if (service) return `${serviceCommand(state, service, 'set')} --remove-peer ${held.holder}`
   if (!targetOf(state, volume.id)) return formatAdvice(volume, held)
   return `shoal export set ${volume.name} --remove-peer ${held.holder}`
 }

@@ -19,7 +19,7 @@ import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } fro
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
-import { type ExportView, exportView, targetAsExport } from './volume-view.ts'
+import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
 const servePollMs = 10
@@ -57,7 +57,11 @@ export class Exports {
   async list(): Promise<ExportView[]> {
     const state = await this.#cluster.state()
     const targets = state.iscsi.targets.map(one => targetAsExport(state, one))
-    return [...state.exports.map(one => exportView(state, one)), ...targets]
+    return [
+      ...state.exports.map(one => exportView(state, one)),
+      ...targets,
+      ...nvmeExportViews(state),
+    ]
   }
 
   /**

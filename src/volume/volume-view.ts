@@ -12,6 +12,7 @@ import type { Labels } from '../common/labels.ts'
 import { iscsiUri, targetOf } from '../data/iscsi.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../data/lookups.ts'
 import type { DataMethods } from '../data/protocol.ts'
+import { kindOf, serviceName, serviceOf, serviceUri } from '../data/services.ts'
 import type { IscsiTarget } from '../data/state.ts'
 import {
   type ClusterState,
@@ -270,7 +271,22 @@ export function targetAsExport(state: ClusterState, target: IscsiTarget): Export
   }
 }
 
+/** Returns those of `services` that are NVMe exports, with all their candidates as `peer`. */
+export function nvmeExportViews(state: ClusterState, services = state.services): ExportView[] {
+  return services
+    .filter(one => kindOf(one) === 'nvme')
+    .map(one => ({
+      id: one.id,
+      volume: serviceName(state, one),
+      peer: one.settings.candidates.map(({ peer }) => peerName(state, peer)).join(','),
+      kind: 'nvme',
+      uri: serviceUri(state, one),
+    }))
+}
+
 function exportsOf(state: ClusterState, volume: number): ExportView[] {
+  const service = serviceOf(state, volume)
+  if (service) return nvmeExportViews(state, [service])
   const target = targetOf(state, volume)
   if (target) return [targetAsExport(state, target)]
   return state.exports.filter(one => one.volume === volume).map(one => exportView(state, one))

@@ -5,6 +5,7 @@ import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { ById, Default, Flag, Name } from './schemas.ts'
+import { askSessions } from './shares.ts'
 import { ExportSchema } from './volumes.ts'
 
 const DeviceSchema = Type.Object({
@@ -121,8 +122,16 @@ export const deviceRoutes = {
       params: ById,
       query: Force,
     },
-    async ({ services, params, query }) => {
-      await services.exports.delete(params.id, query.force === true)
+    async ({ services, caller, params, query }) => {
+      const all = await services.exports.list()
+      const nvme = all.find(one => one.id === params.id && one.kind === 'nvme')
+      if (nvme)
+        await services.nvme.delete(
+          nvme.volume,
+          query.force === true,
+          askSessions({ services, caller }),
+        )
+      else await services.exports.delete(params.id, query.force === true)
       return null
     },
   ),
@@ -136,7 +145,16 @@ export const deviceRoutes = {
       query: Force,
       reply: ExportSchema,
     },
-    ({ services, params, query }) =>
-      services.exports.deleteOfVolume(params.name, query.force === true),
+    async ({ services, caller, params, query }) => {
+      const all = await services.exports.list()
+      const nvme = all.find(one => one.volume === params.name && one.kind === 'nvme')
+      if (!nvme) return services.exports.deleteOfVolume(params.name, query.force === true)
+      await services.nvme.delete(
+        params.name,
+        query.force === true,
+        askSessions({ services, caller }),
+      )
+      return nvme
+    },
   ),
 }

@@ -11,7 +11,7 @@ const EntrySchema = Type.Object({
   id: Type.Integer(),
   time: Type.String(),
   actor: Type.String({
-    description: 'token NAME, user NAME, container plugin, cluster or unknown',
+    description: 'token NAME, user NAME, daemon, cluster or unknown',
   }),
   peer: Type.String({ description: 'the peer that served the request' }),
   origin: Nullable(Type.String({ description: 'the remote address, or the forwarding peer' })),

@@ -11,13 +11,13 @@ export function listFlag(description: string, helpValue: string) {
 
 /** The flags that give hosts access to a target. */
 export const accessFlags = {
-  host: listFlag('host that may read and write over iSCSI', 'NAME'),
+  host: listFlag('host that may read and write', 'NAME'),
   'read-only-host': listFlag('host that may only read over iSCSI', 'NAME'),
 }
 
 /** The flags of `shoal host create` and `shoal host set`. */
 export const hostFlags = {
-  initiator: listFlag('iSCSI name of the host', 'IQN'),
+  initiator: listFlag('iSCSI name or NVMe qualified name of the host', 'IQN'),
   network: listFlag('network from which the host may connect, or "any"', 'ADDRESS/BITS'),
   chap: Flags.boolean({ description: 'require CHAP, and print a new secret', allowNo: true }),
   'mutual-chap': Flags.boolean({

@@ -60,6 +60,7 @@ import { rebuildForecast } from './rebuild-forecast.ts'
 import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
+import { serviceFindings } from './service-findings.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
 import { siteFindings } from './site-findings.ts'
 import { type SmartData, smartFindings } from './smart-findings.ts'
@@ -186,6 +187,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
     ...iscsiFindings(state),
+    ...serviceFindings(state),
     ...keyFindings(state, input.time?.time_ms ?? state.time_ms),
     ...alertTargetFindings(state),
     ...peerLossFindings(capacity.policies),

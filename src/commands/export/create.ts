@@ -1,11 +1,13 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatNvmeConnect } from '../../cli/format/shares.ts'
+import { createNvmeExport, nvmeFlags } from '../../cli/nvme-exports.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportCreate extends ShoalCommand {
-  static override summary = 'Export a volume over NBD on this peer, or over iSCSI'
+  static override summary = 'Export a volume over NBD on this peer, or over iSCSI or NVMe'
   static override description =
     'NBD is served on a unix socket of this peer. ' +
     'The command prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
@@ -16,11 +18,15 @@ export default class ExportCreate extends ShoalCommand {
     'set reconnect-delay on the drive, for example to 600 seconds.\n\n' +
     'With --iscsi, several peers serve the volume at once as its gateways, and the command prints ' +
     'the URI of each path. Only the named hosts may log in; see shoal host create. The gateways ' +
-    'need portals; see shoal peer set. The volume cannot be attached while it has this export.'
+    'need portals; see shoal peer set. The volume cannot be attached while it has this export.\n\n' +
+    'With --nvme, one peer serves the volume through the kernel, and another one takes over if it ' +
+    'fails. The command prints how a Linux host connects to each path. A peer listens at the address ' +
+    'of its iSCSI portal, or else at its cluster address; --peer NAME=ADDRESS selects another one.'
   static override examples = [
     '<%= config.bin %> export create db0 --nbd --json',
     '<%= config.bin %> export create db0@monday --nbd',
     '<%= config.bin %> export create vm0 --iscsi --host esx1,esx2',
+    '<%= config.bin %> export create db0 --nvme --host db1',
   ]
   static override args = {
     volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),
@@ -36,6 +42,7 @@ export default class ExportCreate extends ShoalCommand {
       description: 'export over iSCSI',
       exclusive: ['nbd', 'takeover', 'own-socket', 'handover-from', 'transient'],
     }),
+    ...nvmeFlags,
     ...accessFlags,
     peer: listFlag(
       'peer that serves the export; for iSCSI up to eight (default: three are chosen)',
@@ -51,6 +58,15 @@ export default class ExportCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportCreate)
     const { peer: peers = [], host: hosts = [], 'read-only-host': readers = [], ...server } = flags
+    if (flags.nvme) {
+      const body = { volume: args.volume, hosts, peers }
+      const created = await createNvmeExport(this.client(server), body, flags)
+      this.print(flags.json, created, () => formatNvmeConnect(created))
+      if (hosts.length === 0)
+        this.note(`no host has access yet; next: shoal export set ${args.volume} --host NAME`)
+      if (created.peers.length === 1) this.note('the export has one peer, and fails with it')
+      return
+    }
     if (flags.iscsi) {
       const access = { hosts, read_only_hosts: readers }
       const body = { volume: args.volume, ...access, peers, target: flags.target ?? null }

@@ -1,11 +1,13 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatTarget } from '../../cli/format/iscsi.ts'
+import { formatNvmeExport } from '../../cli/format/shares.ts'
+import { isNvmeExport, setNvmeExport } from '../../cli/nvme-exports.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportSet extends ShoalCommand {
-  static override summary = 'Change the hosts or gateways of an iSCSI export'
+  static override summary = 'Change the hosts or gateways of an iSCSI or NVMe export'
   static override description =
     'Hosts and gateways that are not named keep their settings. A host that loses its access ' +
     'cannot write any more when the command returns. Hosts find a new gateway at their next ' +
@@ -22,6 +24,10 @@ export default class ExportSet extends ShoalCommand {
     'remove-host': listFlag('host that loses its access', 'NAME'),
     'add-peer': listFlag('peer that becomes a gateway', 'NAME'),
     'remove-peer': listFlag('peer that stops being a gateway', 'NAME'),
+    'serve-on': Flags.string({
+      description: 'move an NVMe export to this standby',
+      helpValue: 'PEER',
+    }),
     enable: Flags.boolean({ description: 'serve the export again', exclusive: ['disable'] }),
     disable: Flags.boolean({ description: 'stop serving the export' }),
     force: Flags.boolean({ description: 'disable the export even if initiators are logged in' }),
@@ -37,9 +43,14 @@ export default class ExportSet extends ShoalCommand {
       remove_peers: flags['remove-peer'] ?? [],
     }
     const enabled = flags.enable || flags.disable ? flags.enable === true : null
-    if (enabled === null && Object.values(lists).flat().length === 0)
+    const serve_on = flags['serve-on'] ?? null
+    if (enabled === null && serve_on === null && Object.values(lists).flat().length === 0)
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal export set --help' })
     const body = { ...lists, enabled, force: flags.force === true }
+    if (serve_on !== null || (await isNvmeExport(this.client(flags), args.name))) {
+      const changed = await setNvmeExport(this.client(flags), args.name, { ...body, serve_on })
+      return this.print(flags.json, changed, () => formatNvmeExport(changed))
+    }
     const target = await this.client(flags).call('iscsi.set', { params: args, body })
     this.print(flags.json, target, () => formatTarget(target))
   }

@@ -33,6 +33,12 @@ export default class VolumeResize extends ShoalCommand {
       async () => (await api.call('volume.show', { params })).size,
     )
     const volume = await api.call('volume.resize', { params, body: { size }, ifId: flags['if-id'] })
+    // A token with a prefix may not list the shares.
+    const shares = volume.attached ? await api.call('share.list').catch(() => []) : []
+    if (shares.some(one => one.volume === volume.name)) {
+      this.print(flags.json, volume, () => formatVolume(volume))
+      return this.note('the share grows automatically')
+    }
     const notes = await awaitDeviceGrowth(volume, () => api.call('device.list'))
     await this.#growFileSystem(api, volume).catch(({ message, why }: ShoalError) => {
       this.note(`warning: the file system of ${volume.name} was not grown: ${why ?? message}`)

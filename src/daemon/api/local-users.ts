@@ -27,8 +27,8 @@ export class LocalUsers {
   async #identify(socket: Socket): Promise<string> {
     const { fd } = (socket as Socket & { _handle: { fd: number } })._handle
     const { pid, uid } = native().peerCredentials(fd)
-    // The volume plugin is the only client that runs within the daemon.
-    if (pid === process.pid) return 'container plugin'
+    // The volume plugin and the shares are clients that run within the daemon.
+    if (pid === process.pid) return 'daemon'
     const loginUid = readLoginUid(pid) ?? uid
     const user = `user ${await this.#nameOf(uid)}`
     return loginUid === uid ? user : `${user} (login ${await this.#nameOf(loginUid)})`

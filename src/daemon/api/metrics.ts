@@ -8,6 +8,7 @@ import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
+import { serviceLines } from './service-metrics.ts'
 import { siteLines } from './site-metrics.ts'
 
 const healthValues = { ok: 0, warn: 1, error: 2 } as const
@@ -47,6 +48,7 @@ export async function controlMetrics(
     if (found) lines.push(...healthLines(found), ...capacityLines(found))
     const state = await cluster.state().catch(() => undefined)
     if (state) lines.push(...volumeLines(state, peer), ...recycleBinLines(state))
+    if (state) lines.push(...(await serviceLines(state, peer.peerId)))
     const time = await cluster.time().catch(() => undefined)
     if (state && time) lines.push(...clockLines(state, time))
     const nowMs = await cluster.nowMs().catch(() => undefined)

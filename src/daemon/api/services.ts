@@ -46,6 +46,7 @@ import { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { assessRemoval } from '../../disk/removal.ts'
 import { readSmart } from '../../disk/smartctl.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
+import { floatingOperations } from '../../failover/operations/operations.ts'
 import { Alerts } from '../../monitoring/alerts/alerts.ts'
 import { deliver } from '../../monitoring/alerts/channels.ts'
 import { TrendRecorder } from '../../monitoring/trends/recorder.ts'
@@ -188,7 +189,8 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
   const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }
   const exports = new Exports(cluster, { ...sockets, selfId })
   const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
-  return { devices, exports, releases, iscsi: iscsiService(cluster) }
+  const floating = floatingOperations(cluster, selfId, config['data.lease'])
+  return { devices, exports, releases, iscsi: iscsiService(cluster), ...floating }
 }
 
 /** Creates the services that measure the cluster and report on it. */

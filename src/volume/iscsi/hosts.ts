@@ -48,7 +48,10 @@ export interface Credentials {
 export function hostView(state: ClusterState, host: HostRecord): HostView {
   const { name, initiators, networks, chap } = host
   const targets = state.iscsi.targets.filter(one => one.access.some(({ host }) => host === name))
-  const volumes = targets.map(one => volumeWithId(state, one.volume)!.name)
+  const nvme = state.services.filter(
+    ({ settings: { protocol } }) => protocol.type === 'nvme' && protocol.hosts.includes(name),
+  )
+  const volumes = [...targets, ...nvme].map(one => volumeWithId(state, one.volume)!.name)
   const mode = chap?.is_mutual ? 'mutual' : 'one_way'
   return { name, initiators, networks, chap: chap ? mode : 'none', volumes }
 }
@@ -110,9 +113,11 @@ export async function deleteHost(cluster: ClusterPort, name: string): Promise<vo
   await cluster.propose({ type: 'delete_host', name })
 }
 
-/** iSCSI names are compared in lower case (RFC 3722). */
+/** iSCSI names are compared in lower case (RFC 3722), but NVMe qualified names are not. */
 function checkInitiators(state: ClusterState, host: string, given: string[]): string[] {
-  const initiators = [...new Set(given.map(one => one.toLowerCase()))]
+  const initiators = [
+    ...new Set(given.map(one => (one.startsWith('nqn.') ? one : one.toLowerCase()))),
+  ]
   for (const other of state.iscsi.hosts.filter(one => one.name !== host)) {
     const taken = other.initiators.find(one => initiators.includes(one))
     if (taken === undefined) continue

@@ -363,7 +363,7 @@ export function exportVolume(volume: string | null, status: Status): Action {
 /** `shoal export delete` */
 export function deleteExport({ id, volume, peer, kind }: Reply<'export.create'>): Action {
   // An iSCSI export has several peers, and any peer can delete it.
-  const on = kind === 'iscsi' ? {} : { peer }
+  const on = kind === 'iscsi' || kind === 'nvme' ? {} : { peer }
   return {
     label: 'Unexport',
     title: `Delete the export of ${volume} on ${peer}`,

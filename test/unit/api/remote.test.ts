@@ -196,8 +196,8 @@ test('a request is forwarded with its caller, and only members can forward', asy
     const { actor, origin, operation } = await lastReport(p2)
     assert.equal([actor, origin, operation], ['token operator', 'peer p1', 'export.create'])
     await p1.api.onPeer('p2').call('export.delete', { params: { id: created.id } })
-    // The client runs in the process of the daemon, as otherwise only the plugin does.
-    assert.is((await lastReport(p2)).actor, 'container plugin')
+    // The client runs in the process of the daemon, as otherwise only the plugin and the shares do.
+    assert.is((await lastReport(p2)).actor, 'daemon')
     const change = { type: 'peer_domains' as const, peers: ['p1'], rack: 'r', zone: null }
     await failure(api.call('placement.change', { body: { change } }), 'denied')
     await failure(p1.api.onPeer('p3').call('device.list'), 'conflict')

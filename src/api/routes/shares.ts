@@ -1,0 +1,246 @@
+// The API routes for the floating services: NFS and SMB shares, and NVMe exports. The `export.*` routes
+// list and delete the latter together with the other exports.
+import { json } from 'node:stream/consumers'
+import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
+import { candidateStates } from '../../data/services.ts'
+import type { AskSessions } from '../../failover/operations/lifecycle.ts'
+import { endpoint, fillPath } from '../endpoints.ts'
+import { define, type RouteInput } from '../route.ts'
+import { Default, Encrypt, Flag, Name, Nullable, OrNull } from './schemas.ts'
+
+const sessionsTimeoutMs = 15_000
+
+const ByName = Type.Object({ name: Name })
+const ByUser = Type.Object({ name: Name, user: Name })
+const Strings = Type.Array(Type.String())
+const Names = (description: string) => Default(Type.Array(Name, { maxItems: 256, description }), [])
+const Protocol = Type.Enum(['nfs', 'smb'])
+const Transport = Type.Enum(['tcp', 'rdma'])
+
+const commonFields = {
+  id: Type.Integer(),
+  volume: Type.String(),
+  uri: Type.String(),
+  size: Type.Integer({ description: 'bytes' }),
+  state: Type.Enum(['serving', 'down', 'disabled']),
+  serving_peer: Nullable(Type.String()),
+  peers: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      portal: Nullable(Type.String({ description: 'where it accepts NVMe hosts' })),
+      state: Type.Enum([...candidateStates]),
+      error: Nullable(Type.String()),
+    }),
+  ),
+  sessions: Nullable(
+    Type.Array(Type.String(), { description: "the clients' TCP endpoints; null if unknown" }),
+  ),
+}
+
+const ShareSchema = Type.Object({
+  ...commonFields,
+  protocol: Protocol,
+  address: Type.String(),
+  networks: Strings,
+  read_only_networks: Strings,
+  root_squash: Type.Boolean(),
+  users: Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
+})
+
+const NvmeSchema = Type.Object({
+  ...commonFields,
+  kind: Type.Literal('nvme'),
+  nqn: Type.String(),
+  uuid: Type.String({ description: 'the UUID of the namespace' }),
+  transports: Type.Array(Transport),
+  hosts: Strings,
+})
+
+const networkFields = {
+  networks: Names('the IPv4 networks whose clients may read and write'),
+  read_only_networks: Names('for NFS, those whose clients may only read'),
+}
+
+const changeFields = {
+  add_peers: Names('the peers that may serve it from now on'),
+  remove_peers: Names('the peers that may no longer serve it'),
+  serve_on: OrNull(Type.String({ description: 'the standby to which it moves' })),
+  enabled: OrNull(Type.Boolean()),
+  force: Flag('disable it although clients are connected'),
+}
+
+type Calling = Pick<RouteInput<unknown, unknown, unknown>, 'services' | 'caller'>
+
+/** Returns the function that asks another peer for its sessions, on behalf of the caller. */
+export function askSessions({ services, caller }: Calling): AskSessions {
+  const { method, path } = endpoint('service.sessions')
+  return async (peer, name) => {
+    const url = fillPath(path, { params: { name } })
+    const signal = AbortSignal.timeout(sessionsTimeoutMs)
+    try {
+      const reply = await services.forwarder.send(peer, {
+        method,
+        url,
+        body: undefined,
+        caller,
+        signal,
+      })
+      const sessions = await json(reply!)
+      return reply!.statusCode === 200 ? (sessions as string[]) : null
+    } catch {
+      return null
+    }
+  }
+}
+
+/** The `share.*`, `nvme.*` and `service.*` routes. */
+export const shareRoutes = {
+  'share.list': define(
+    { endpoint: 'GET /v1/shares', summary: 'List the file shares', reply: Type.Array(ShareSchema) },
+    ({ services }) => services.shares.list(),
+  ),
+  'share.show': define(
+    {
+      endpoint: 'GET /v1/shares/:name',
+      summary: 'Show a file share with its peers and sessions',
+      params: ByName,
+      reply: ShareSchema,
+    },
+    input => input.services.shares.show(input.params.name, askSessions(input)),
+  ),
+  'share.create': define(
+    {
+      endpoint: 'POST /v1/shares',
+      summary: 'Create an NFS or SMB share',
+      body: Type.Object({
+        name: Name,
+        protocol: Protocol,
+        address: Type.String({ description: 'the floating address, as ADDRESS/BITS' }),
+        size: OrNull(Type.Integer({ description: 'bytes; null uses the existing volume' })),
+        policy: OrNull(Type.String()),
+        encrypt: Encrypt,
+        file_system: Default(Type.Enum(['ext4', 'xfs']), 'ext4'),
+        ...networkFields,
+        root_squash: Default(Type.Boolean(), true),
+        peers: Names('the peers that may serve it; by default, up to three are chosen'),
+      }),
+      reply: ShareSchema,
+    },
+    ({ services, body }) =>
+      services.shares.create(body, async size => {
+        const { name, policy, encrypt } = body
+        if ((policy ?? defaults.policyName) === defaults.policyName)
+          await services.policies.createDefault()
+        await services.volumes.create({ name, size, policy, encrypt, block_size: 4096 })
+      }),
+  ),
+  'share.set': define(
+    {
+      endpoint: 'POST /v1/shares/:name/settings',
+      role: 'operator',
+      summary: 'Change the networks or the peers of a file share',
+      params: ByName,
+      body: Type.Object({
+        ...networkFields,
+        remove_networks: Names('the networks that lose their access'),
+        root_squash: OrNull(Type.Boolean()),
+        ...changeFields,
+      }),
+      reply: ShareSchema,
+    },
+    input => input.services.shares.set(input.params.name, input.body, askSessions(input)),
+  ),
+  'share.delete': define(
+    {
+      endpoint: 'DELETE /v1/shares/:name',
+      summary: 'Delete a file share, and keep its volume',
+      params: ByName,
+      query: Type.Object({ force: Type.Optional(Type.Boolean()) }),
+    },
+    async input => {
+      const { services, params, query } = input
+      await services.shares.delete(params.name, query.force === true, askSessions(input))
+      return null
+    },
+  ),
+  'share.set_user': define(
+    {
+      endpoint: 'POST /v1/shares/:name/users/:user',
+      role: 'operator',
+      summary: 'Add a user to an SMB share, or replace it',
+      params: ByUser,
+      body: Type.Object({
+        password: OrNull(
+          Type.String({ minLength: 8, maxLength: 127, description: 'default: generated' }),
+        ),
+        read_only: Flag(),
+      }),
+      reply: Type.Object({
+        name: Type.String(),
+        read_only: Type.Boolean(),
+        password: Nullable(Type.String({ description: 'if generated; it is not shown again' })),
+      }),
+    },
+    ({ services, params, body }) =>
+      services.shares.setUser(params.name, params.user, body.password, body.read_only),
+  ),
+  'share.remove_user': define(
+    {
+      endpoint: 'DELETE /v1/shares/:name/users/:user',
+      role: 'operator',
+      summary: 'Remove a user from an SMB share',
+      params: ByUser,
+    },
+    ({ services, params }) => services.shares.removeUser(params.name, params.user).then(() => null),
+  ),
+  'nvme.create': define(
+    {
+      endpoint: 'POST /v1/nvme/exports',
+      role: 'operator',
+      summary: 'Export a volume over NVMe',
+      body: Type.Object({
+        volume: Name,
+        hosts: Names('the hosts that may read and write'),
+        peers: Names('NAME or NAME=ADDRESS; by default, up to three are chosen'),
+        transports: Default(Type.Array(Transport, { minItems: 1, maxItems: 2 }), ['tcp']),
+        port: OrNull(Type.Integer({ minimum: 1024, maximum: 65_535 })),
+      }),
+      reply: NvmeSchema,
+    },
+    ({ services, body }) => services.nvme.create(body),
+  ),
+  'nvme.show': define(
+    {
+      endpoint: 'GET /v1/nvme/exports/:name',
+      summary: "Show the paths and sessions of a volume's NVMe export",
+      params: ByName,
+      reply: NvmeSchema,
+    },
+    input => input.services.nvme.show(input.params.name, askSessions(input)),
+  ),
+  'nvme.set': define(
+    {
+      endpoint: 'POST /v1/nvme/exports/:name/settings',
+      role: 'operator',
+      summary: "Change the hosts or the peers of a volume's NVMe export",
+      params: ByName,
+      body: Type.Object({
+        hosts: Names('the hosts that may read and write'),
+        remove_hosts: Names('the hosts that lose their access'),
+        ...changeFields,
+      }),
+      reply: NvmeSchema,
+    },
+    input => input.services.nvme.set(input.params.name, input.body, askSessions(input)),
+  ),
+  'service.sessions': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/sessions',
+      summary: 'List the clients of a share or an NVMe export that are connected to this peer',
+      params: ByName,
+      reply: Strings,
+    },
+    ({ services, params }) => services.localSessions(params.name),
+  ),
+}

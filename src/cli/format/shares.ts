@@ -1,0 +1,75 @@
+// Formats file shares and NVMe exports.
+import type { Reply } from '../../api/contract.ts'
+import { parseHostPort } from '../../common/host-port.ts'
+import { type Column, renderTable } from '../../common/text/table.ts'
+import { formatSize } from '../../common/units.ts'
+import { renderFields } from './output.ts'
+
+type Share = Reply<'share.show'>
+type NvmeExport = Reply<'nvme.show'>
+type Peer = Share['peers'][number]
+
+/** The columns of `shoal share list`. */
+export const shareColumns: Column<Share>[] = [
+  { header: 'name', value: row => row.volume },
+  { header: 'protocol', value: row => row.protocol },
+  { header: 'address', value: row => row.address },
+  { header: 'size', value: row => formatSize(row.size), align: 'right' },
+  { header: 'state', value: row => row.state },
+  { header: 'serving', value: row => row.serving_peer ?? '-' },
+  { header: 'peers', value: row => row.peers.map(one => one.name).join(','), isWide: true },
+]
+
+const name: Column<Peer> = { header: 'peer', value: row => row.name }
+const portal: Column<Peer> = { header: 'portal', value: row => row.portal ?? '-' }
+const progress: Column<Peer>[] = [
+  { header: 'state', value: row => row.state },
+  { header: 'reason', value: row => row.error ?? '-' },
+]
+
+function statusFields({ state, serving_peer, sessions, size }: Share | NvmeExport) {
+  const clients = new Set(sessions?.map(one => parseHostPort(one)?.host))
+  return [
+    ['size', formatSize(size)],
+    ['state', serving_peer ? `served by ${serving_peer}` : state],
+    ['clients', sessions ? [...clients].join(', ') || 'none' : 'unknown'],
+  ] as const
+}
+
+/** Formats a share with its peers. */
+export function formatShare(share: Share): string {
+  const networks = [...share.networks, ...share.read_only_networks.map(one => `${one} (read-only)`)]
+  const users = share.users.map(one => (one.read_only ? `${one.name} (read-only)` : one.name))
+  const fields = renderFields([
+    ['name', share.volume],
+    ['uri', share.uri],
+    ...statusFields(share),
+    ['networks', networks.join(', ') || 'none'],
+    share.protocol === 'smb'
+      ? ['users', users.join(', ') || 'none']
+      : ['root squash', share.root_squash ? 'yes' : 'no'],
+  ])
+  return `${fields}\n\n${renderTable(share.peers, [name, ...progress])}`
+}
+
+/** Formats an NVMe export with its paths. */
+export function formatNvmeExport(shown: NvmeExport): string {
+  const fields = renderFields([
+    ['volume', shown.volume],
+    ['nqn', shown.nqn],
+    ['uuid', shown.uuid],
+    ['transports', shown.transports.join(', ')],
+    ...statusFields(shown),
+    ['hosts', shown.hosts.join(', ') || 'none'],
+  ])
+  return `${fields}\n\n${renderTable(shown.peers, [name, portal, ...progress])}`
+}
+
+/** Returns the commands with which a Linux host connects to all paths of an export. */
+export function formatNvmeConnect({ peers, transports, nqn }: NvmeExport): string {
+  const connect = (transport: string, { portal }: Peer) => {
+    const { host, port } = parseHostPort(portal!)!
+    return `nvme connect -t ${transport} -a ${host} -s ${port} -n ${nqn} --ctrl-loss-tmo=-1`
+  }
+  return transports.flatMap(transport => peers.map(peer => connect(transport, peer))).join('\n')
+}

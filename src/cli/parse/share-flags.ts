@@ -1,0 +1,13 @@
+// The flags that `shoal share create` and `shoal share set` have in common.
+import { Flags } from '@oclif/core'
+import { listFlag } from './iscsi-flags.ts'
+
+/** The flags that give clients access to a share. */
+export const shareAccessFlags = {
+  allow: listFlag('network whose clients may read and write', 'ADDRESS/BITS'),
+  'allow-read-only': listFlag('for NFS, network whose clients may only read', 'ADDRESS/BITS'),
+  'root-squash': Flags.boolean({
+    description: 'for NFS, treat the root user of a client as nobody (the default)',
+    allowNo: true,
+  }),
+}

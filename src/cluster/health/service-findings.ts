@@ -1,0 +1,41 @@
+// Health findings about shares and NVMe exports. `clusterStatus` collects them.
+import {
+  candidateState,
+  isServed,
+  reportOf,
+  serviceCommand,
+  serviceTitle,
+} from '../../data/services.ts'
+import { type ClusterState, type FloatingService, peerName } from '../../data/state.ts'
+import type { Finding } from './status.ts'
+
+/** Returns at most one finding per code, because one failed peer affects all of its services. */
+export function serviceFindings(state: ClusterState): Finding[] {
+  const all = state.services.flatMap(service => serviceFinding(state, service) ?? [])
+  return [...Map.groupBy(all, one => one.code).values()].map(([first, ...others]) =>
+    others.length > 0
+      ? { ...first!, message: `${first!.message}; and ${others.length} more` }
+      : first!,
+  )
+}
+
+function serviceFinding(state: ClusterState, service: FloatingService): Finding | undefined {
+  const title = serviceTitle(state, service)
+  if (!service.settings.is_enabled) {
+    const next = `${serviceCommand(state, service, 'set')} --enable`
+    return { health: 'warn', code: 'service_disabled', message: `${title} is disabled`, next }
+  }
+  const faults = service.settings.candidates.flatMap(({ peer }) => {
+    const isDown = candidateState(state, service, peer) === 'down'
+    const error = isDown ? 'it is down' : reportOf(service, peer)?.error
+    return error ? [`${peerName(state, peer)}: ${error}`] : []
+  })
+  const next = serviceCommand(state, service, 'show')
+  if (!isServed(state, service)) {
+    const message = `no peer serves ${title}${faults.length > 0 ? ` (${faults[0]})` : ''}`
+    return { health: 'error', code: 'service_down', message, next }
+  }
+  if (faults.length === 0) return undefined
+  const message = `not all peers of ${title} can serve it (${faults[0]})`
+  return { health: 'warn', code: 'service_degraded', message, next }
+}

@@ -1,0 +1,46 @@
+// Renders the metrics of the shares and NVMe exports of which this peer is a candidate.
+import { candidateState, kindOf, serviceName } from '../../data/services.ts'
+import type { ClusterState, FloatingService } from '../../data/state.ts'
+import { connectionsOf } from '../../failover/operations/lifecycle.ts'
+
+/** Returns the lines for the peer `self`. */
+export async function serviceLines(state: ClusterState, self: number): Promise<string[]> {
+  const own = state.services.filter(one =>
+    one.settings.candidates.some(({ peer }) => peer === self),
+  )
+  if (own.length === 0) return []
+  const counts = new Map<number, number>()
+  for (const service of own.filter(one => one.owner === self))
+    counts.set(service.id, (await connectionsOf(service, self)).length)
+  const metric = (
+    name: string,
+    help: string,
+    value: (one: FloatingService) => number | boolean,
+  ) => [
+    `# HELP ${name} ${help}`,
+    `# TYPE ${name} ${name.endsWith('_total') ? 'counter' : 'gauge'}`,
+    ...own.map(
+      one =>
+        `${name}{volume="${serviceName(state, one)}",protocol="${kindOf(one)}"} ${Number(value(one))}`,
+    ),
+  ]
+  const stateOf = (one: FloatingService) => candidateState(state, one, self)
+  return [
+    metric(
+      'shoal_service_serving',
+      'Whether this peer serves it.',
+      one => stateOf(one) === 'serving',
+    ),
+    metric(
+      'shoal_service_standby',
+      'Whether this peer is ready to take it over.',
+      one => stateOf(one) === 'standby',
+    ),
+    metric(
+      'shoal_service_connections',
+      'TCP connections of clients to the serving peer.',
+      one => counts.get(one.id) ?? 0,
+    ),
+    metric('shoal_service_assignments_total', 'Changes of the serving peer.', one => one.epoch),
+  ].flat()
+}

@@ -1,0 +1,54 @@
+// Starts the two parts of the control process that keep shares and NVMe exports served: the agent,
+// which runs them on this peer, and the coordinator, which assigns them while this peer is the leader.
+import { ApiClient } from '../api/client.ts'
+import type { Clock } from '../common/clock.ts'
+import type { Config } from '../common/config.ts'
+import type { Log } from '../common/log.ts'
+import type { PeerPaths } from '../common/paths.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import { ServiceAgent } from '../failover/agent.ts'
+import { Coordinator } from '../failover/coordinator.ts'
+import { holdTimeMs } from '../failover/plan.ts'
+import { Ticker } from '../failover/ticker.ts'
+import { Mounter } from '../mount/mounter.ts'
+import type { Devices } from '../ublk/devices.ts'
+import type { PeerState } from './peer-state.ts'
+
+/** Dependencies of the floating services. */
+export interface FloatingServicesInit {
+  config: Config
+  paths: PeerPaths
+  cluster: ClusterPort
+  devices: Devices
+  peer: PeerState
+  apiSocket: string
+  clock: Clock
+  log: Log
+}
+
+/** `TimeoutStopSec` in the systemd unit must exceed this, plus the time for unmounting devices. */
+const handOverMs = 20_000
+
+/** Returns the function that hands this peer's services over to others, and then stops both parts. */
+export function startFloatingServices(init: FloatingServicesInit): () => Promise<void> {
+  const { config, cluster, peer, clock, log } = init
+  const holdMs = holdTimeMs(config['data.lease'])
+  const mounter = new Mounter(new ApiClient(init.apiSocket), message => log.warn(message))
+  const agent = new ServiceAgent({ ...init, mounter, holdMs, selfId: () => peer.peerId })
+  const isSilent = (id: number) => peer.presenceOf(id) === 'down'
+  const coordinator = new Coordinator({ cluster, clock, log, holdMs, isSilent })
+  const ticker = new Ticker(
+    init,
+    holdMs / 20,
+    async () => peer.peerId !== null && coordinator.pass(),
+  )
+  const unsubscribe = peer.onChange(() => {
+    agent.wake()
+    ticker.wake()
+  })
+  return async () => {
+    await agent.stop(handOverMs)
+    unsubscribe()
+    ticker.stop()
+  }
+}

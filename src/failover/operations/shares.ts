@@ -1,0 +1,267 @@
+// Implements the `shoal share` operations: it validates a request, and turns it into the settings of a
+// floating service.
+import { randomBytes } from 'node:crypto'
+import { isIPv4 } from 'node:net'
+import { findPeer } from '../../cluster/membership/peers.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { checkName } from '../../common/names.ts'
+import { formatSize } from '../../common/units.ts'
+import { refuseIfAttached } from '../../data/held-elsewhere.ts'
+import { findVolume } from '../../data/lookups.ts'
+import { kindOf, serviceName, serviceOf, shareHost } from '../../data/services.ts'
+import type { ClusterState, ShareSettings } from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
+import { type FileSystemType, sizeBytesMinOf } from '../../mount/file-systems.ts'
+import { ntHash, usersOf, withAllCopies } from '../passwords.ts'
+import {
+  type AskSessions,
+  type CommonChange,
+  type Found,
+  type Lifecycle,
+  possibleCandidates,
+} from './lifecycle.ts'
+import { shareView } from './view.ts'
+
+/** Samba gives these names another meaning. */
+const reservedShareNames = ['global', 'homes', 'printers']
+const reservedUserNames = ['root', 'nobody', 'nogroup']
+/** Windows does not send longer names. */
+const userNameLengthMax = 20
+
+/** The parameters of `shoal share create`. Without `peers`, the candidates are chosen. */
+export interface NewShare {
+  name: string
+  protocol: 'nfs' | 'smb'
+  /** The size of a new volume in bytes; null uses the existing volume `name`. */
+  size: number | null
+  address: string
+  file_system: FileSystemType
+  networks: string[]
+  read_only_networks: string[]
+  root_squash: boolean
+  peers: string[]
+}
+
+/** The parameters of `shoal share set`. */
+export interface ShareChange extends CommonChange {
+  networks: string[]
+  read_only_networks: string[]
+  remove_networks: string[]
+  root_squash: boolean | null
+}
+
+type ShareProtocol = ShareSettings & { type: 'nfs' | 'smb' }
+
+/** The share service. Methods that take a name throw `not_found` for an unknown share. */
+export class Shares {
+  readonly #lifecycle: Lifecycle
+
+  constructor(lifecycle: Lifecycle) {
+    this.#lifecycle = lifecycle
+  }
+
+  /** Lists the shares, without their sessions. */
+  async list() {
+    const state = await this.#lifecycle.cluster.state()
+    const shares = state.services.filter(one => kindOf(one) !== 'nvme')
+    return shares.map(one => shareView(state, one, null))
+  }
+
+  async show(name: string, ask: AskSessions) {
+    return this.#view(await this.#lifecycle.find(name, 'share'), ask)
+  }
+
+  async #view(found: Found, ask: AskSessions) {
+    return shareView(found.state, found.service, await this.#lifecycle.sessions(found, ask))
+  }
+
+  /**
+   * Creates a share, and returns once it is served. `createVolume` runs if the request has a size, and
+   * its volume is deleted again if the share fails to start.
+   * @throws ShoalError `usage`; `exists` if the name or the address is taken; as `Lifecycle.create`.
+   */
+  async create(request: NewShare, createVolume: (size: number) => Promise<unknown>) {
+    const { cluster } = this.#lifecycle
+    const before = await cluster.state()
+    const protocol = newSettings(before, request)
+    const named = [...new Set(request.peers)].map(name => findPeer(before, name))
+    const peers = named.length > 0 ? named : possibleCandidates(before)
+    const candidates = peers.map(({ id }) => ({ peer: id, portal: null, slot: 0 }))
+    if (request.size !== null) await createVolume(request.size)
+    const volume = findVolume(await cluster.state(), request.name).id
+    try {
+      const found = await this.#lifecycle.create(
+        volume,
+        { candidates, protocol },
+        named.length === 0,
+      )
+      return shareView(found.state, found.service, [])
+    } catch (thrown) {
+      // This is rejected if the share still exists.
+      if (request.size !== null)
+        await cluster.propose({ type: 'delete_volume', volume }).catch(() => null)
+      throw thrown
+    }
+  }
+
+  /** Changes a share, and returns once the change is in effect. @throws As `Lifecycle.change`. */
+  async set(name: string, change: ShareChange, ask: AskSessions) {
+    const found = await this.#lifecycle.find(name, 'share')
+    const candidate = (peer: string) => ({
+      peer: findPeer(found.state, peer).id,
+      portal: null,
+      slot: 0,
+    })
+    const adjust = ({ service }: Found) =>
+      changed(service.settings.protocol as ShareProtocol, change)
+    return this.#view(await this.#lifecycle.change(found, change, ask, candidate, adjust), ask)
+  }
+
+  /** Deletes a share, and keeps its volume. @throws As `Lifecycle.delete`. */
+  async delete(name: string, force: boolean, ask: AskSessions): Promise<void> {
+    await this.#lifecycle.delete(await this.#lifecycle.find(name, 'share'), force, ask)
+  }
+
+  /**
+   * Adds an SMB user, or replaces it. Returns the password if it was generated.
+   * @throws ShoalError `usage` for an invalid name; `conflict` for an NFS share; `timeout`.
+   */
+  async setUser(name: string, user: string, given: string | null, read_only: boolean) {
+    const { volume } = (await this.#findSmb(name)).service
+    if (reservedUserNames.includes(checkName('user', user)) || user.length > userNameLengthMax) {
+      throw new ShoalError('usage', `${user} cannot be the name of a user`, {
+        next: `use at most ${userNameLengthMax} characters, and none of ${reservedUserNames.join(', ')}`,
+      })
+    }
+    const password = given ?? randomBytes(15).toString('base64url')
+    const { cluster } = this.#lifecycle
+    await this.#lifecycle.update(volume, async ({ service }) => {
+      const bare = { name: user, read_only, copies: [] }
+      const added = await withAllCopies(cluster, service, bare, ntHash(password))
+      const users = [...usersOf(service).filter(one => one.name !== user), added]
+      return { ...service.settings, protocol: { ...service.settings.protocol, users } }
+    })
+    await this.#lifecycle.settle(volume)
+    return { name: user, read_only, password: given === null ? password : null }
+  }
+
+  /** Removes an SMB user, and ends its sessions. @throws ShoalError `not_found`; `timeout`. */
+  async removeUser(name: string, user: string): Promise<void> {
+    const { service } = await this.#findSmb(name)
+    if (!usersOf(service).some(one => one.name === user)) {
+      throw new ShoalError('not_found', `share ${name} has no user ${user}`, {
+        next: `shoal share show ${name}`,
+      })
+    }
+    await this.#lifecycle.update(service.volume, ({ service: current }) => {
+      const users = usersOf(current).filter(one => one.name !== user)
+      return { ...current.settings, protocol: { ...current.settings.protocol, users } }
+    })
+    await this.#lifecycle.settle(service.volume)
+  }
+
+  async #findSmb(name: string): Promise<Found> {
+    const found = await this.#lifecycle.find(name, 'share')
+    if (kindOf(found.service) === 'smb') return found
+    throw new ShoalError('conflict', `${name} is an NFS share, which has no users`, {
+      next: `admit clients by their addresses: shoal share set ${name} --allow NETWORK`,
+    })
+  }
+}
+
+function newSettings(state: ClusterState, request: NewShare): ShareProtocol {
+  const { name, protocol: type, size, file_system, networks, read_only_networks } = request
+  const address = parseShareAddress(request.address)
+  const existing = volumeNamed(state, name)
+  if (existing && serviceOf(state, existing.id))
+    throw new ShoalError('exists', `${name} is already shared or exported`, {
+      next: 'shoal share list',
+    })
+  if (!existing && size === null)
+    throw new ShoalError('usage', `there is no volume ${name}`, {
+      next: 'create it with --size SIZE',
+    })
+  if (existing && size === null) refuseIfAttached(state, existing)
+  if (size !== null && size < sizeBytesMinOf(file_system))
+    throw new ShoalError(
+      'usage',
+      `${file_system} needs at least ${formatSize(sizeBytesMinOf(file_system))}`,
+    )
+  if (type === 'smb' && reservedShareNames.includes(name))
+    throw new ShoalError('usage', `Samba reserves the name ${name}`, { next: 'choose another one' })
+  const rival = state.services.find(
+    ({ settings: { protocol } }) =>
+      protocol.type !== 'nvme' && shareHost(protocol) === shareHost({ address }),
+  )
+  if (rival) {
+    const message = `${shareHost({ address })} is the address of share ${serviceName(state, rival)}`
+    throw new ShoalError('exists', message, { next: 'give each share an address of its own' })
+  }
+  const empty = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
+  const root_squash = request.root_squash ? null : false
+  const access = { networks, read_only_networks, remove_networks: [], root_squash }
+  return changed({ type, address, file_system, ...empty }, access)
+}
+
+function changed(
+  share: ShareProtocol,
+  change: Omit<ShareChange, keyof CommonChange>,
+): ShareProtocol {
+  const [writers, readers, removed] = [
+    change.networks.map(parseNetwork),
+    change.read_only_networks.map(parseNetwork),
+    change.remove_networks.map(parseNetwork),
+  ]
+  if (share.type === 'smb' && (readers.length > 0 || change.root_squash !== null)) {
+    throw new ShoalError('usage', 'only an NFS share has read-only networks, or squashes root', {
+      next: 'for SMB, make users read-only instead',
+    })
+  }
+  const unknown = removed.find(
+    one => ![...share.networks, ...share.read_only_networks].includes(one),
+  )
+  if (unknown) {
+    throw new ShoalError('not_found', `${unknown} is not one of the share's networks`, {
+      next: 'name the network exactly as shoal share show lists it',
+    })
+  }
+  const named = [...writers, ...readers, ...removed]
+  const merge = (old: string[], added: string[]) => [
+    ...new Set([...old.filter(one => !named.includes(one)), ...added]),
+  ]
+  return {
+    ...share,
+    networks: merge(share.networks, writers),
+    read_only_networks: merge(share.read_only_networks, readers),
+    squashes_root: change.root_squash ?? share.squashes_root,
+  }
+}
+
+/** Splits `ADDRESS/BITS` into a 32-bit number and the size of its network; undefined if invalid. */
+function splitCidr(text: string): { value: number; size: number } | undefined {
+  const [, address = '', bits] = /^(.*)\/(\d|[12]\d|3[0-2])$/.exec(text) ?? []
+  if (!isIPv4(address)) return undefined
+  const value = address.split('.').reduce((sum, part) => sum * 256 + Number(part), 0)
+  return { value, size: 2 ** (32 - Number(bits)) }
+}
+
+/** @throws ShoalError `usage` unless `text` is the IPv4 address of a host, with a prefix length. */
+export function parseShareAddress(text: string): string {
+  const { value = 0, size = 1 } = splitCidr(text) ?? {}
+  const [first, isHost] = [value >>> 24, value % size > 0 && value % size < size - 1]
+  if (isHost && first > 0 && first !== 127 && first < 224) return text
+  throw new ShoalError('usage', `invalid share address "${text}"`, {
+    why: "it must be an unused IPv4 address in one of the peers' networks, with that network's prefix length",
+    next: 'use for example 10.0.0.50/24',
+  })
+}
+
+/** Returns `ADDRESS/BITS` for an IPv4 network or address. @throws ShoalError `usage`. */
+export function parseNetwork(text: string): string {
+  const network = isIPv4(text) ? `${text}/32` : text
+  const parts = splitCidr(network)
+  if (parts && parts.value % parts.size === 0) return network
+  throw new ShoalError('usage', `invalid network "${text}"`, {
+    next: 'use an IPv4 network such as 10.0.0.0/24, or one address such as 10.0.0.7',
+  })
+}

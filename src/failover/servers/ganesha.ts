@@ -1,0 +1,74 @@
+// Configures one NFS-Ganesha for a share (ganesha-config(8); docs/internals/failover.md, rule S3).
+import { join } from 'node:path'
+import { shareHost } from '../../data/services.ts'
+import type { FileServer, LocalShare } from './file-server.ts'
+
+/** An idle client notices a fail-over when it renews its lease, and delays the others until then. */
+const leaseSeconds = 20
+/** The grace period ends earlier, as soon as all former clients have reclaimed their state. */
+const graceSeconds = 90
+
+/** The server of NFS shares. */
+export const ganesha: FileServer = {
+  port: 2049,
+  systemService: 'nfs-ganesha nfs-server',
+  launch: share => {
+    const [config, pidFile] = [
+      join(share.runDir, 'ganesha.conf'),
+      join(share.runDir, 'ganesha.pid'),
+    ]
+    return {
+      command: ['ganesha.nfsd', '-F', '-L', 'STDERR', '-f', config, '-p', pidFile],
+      env: {},
+      dirs: [],
+      files: { 'ganesha.conf': { text: configuration(share), mode: 0o644 } },
+      grants: [],
+    }
+  },
+}
+
+function configuration({ name, identity, settings, dataDir, stateDir }: LocalShare): string {
+  // The first entry that matches a client applies.
+  const clients = [
+    ...clientBlock(settings.networks, 'RW'),
+    ...clientBlock(settings.read_only_networks, 'RO'),
+  ]
+  return `NFS_CORE_PARAM {
+  Bind_addr = ${shareHost(settings)};
+  Protocols = 4;
+  Enable_UDP = false;
+  Enable_NLM = false;
+  Enable_RQUOTA = false;
+}
+NFS_KRB5 { Active_krb5 = false; }
+NFSv4 {
+  Server_Scope = "shoal-${identity}";
+  Server_Owner = "shoal-${identity}";
+  RecoveryBackend = fs;
+  RecoveryRoot = "${stateDir}";
+  Lease_Lifetime = ${leaseSeconds};
+  Grace_Period = ${graceSeconds};
+  Only_Numeric_Owners = true;
+}
+EXPORT {
+  Export_Id = 1;
+  Path = "${dataDir}";
+  Pseudo = "/${name}";
+  Protocols = 4;
+  Transports = TCP;
+  SecType = sys;
+  Access_Type = None;
+  Squash = ${settings.squashes_root ? 'Root_Squash' : 'No_Root_Squash'};
+  Anonymous_Uid = 65534;
+  Anonymous_Gid = 65534;
+  FSAL { Name = VFS; }
+${clients.join('')}}
+`
+}
+
+function clientBlock(networks: readonly string[], access: 'RW' | 'RO'): string[] {
+  if (networks.length === 0) return []
+  // Ganesha does not accept a prefix of length 0.
+  const clients = networks.map(one => (one.endsWith('/0') ? '*' : one)).join(', ')
+  return [`  CLIENT { Clients = ${clients}; Access_Type = ${access}; }\n`]
+}

@@ -1,0 +1,107 @@
+// Configures one smbd for a share (smb.conf(5); docs/internals/failover.md, rule S4). Samba requires
+// a Unix account for each user, which nss_wrapper supplies without changing those of the machine.
+import { createHash } from 'node:crypto'
+import { join } from 'node:path'
+import { shareHost } from '../../data/services.ts'
+import { findLibrary } from '../requirements.ts'
+import { accessGroupId, type FileServer, type LocalShare } from './file-server.ts'
+
+/** The user and the group that own all files. */
+const nobodyId = 65_534
+/** No file has one of these IDs, because all users act as `nobody`. */
+const firstUserId = 2_000_000_000
+
+/** The server of SMB shares. */
+export const samba: FileServer = {
+  port: 445,
+  systemService: 'smbd',
+  launch: share => {
+    const { runDir, settings, hashes } = share
+    const users = settings.users.filter(one => hashes.has(one.name))
+    const account = (name: string, id: number, group: number) =>
+      `${name}:x:${id}:${group}::/nonexistent:/usr/sbin/nologin\n`
+    const passwd = [
+      account('root', 0, 0),
+      account('nobody', nobodyId, nobodyId),
+      account('_guest', firstUserId - 1, nobodyId),
+      ...users.map((one, at) => account(one.name, firstUserId + at, nobodyId)),
+    ]
+    // The fields are those of smbpasswd(5). The flag X keeps a password from expiring.
+    const smbpasswd = users.map(
+      ({ name }, at) =>
+        `${name}:${firstUserId + at}:${'X'.repeat(32)}:${hashes.get(name)}:[UX         ]:LCT-00000001:\n`,
+    )
+    const config = join(runDir, 'smb.conf')
+    return {
+      command: ['smbd', '--foreground', '--no-process-group', '--debug-stdout', '-s', config],
+      env: {
+        LD_PRELOAD: findLibrary('libnss_wrapper.so') ?? '',
+        NSS_WRAPPER_PASSWD: join(runDir, 'passwd'),
+        NSS_WRAPPER_GROUP: join(runDir, 'group'),
+      },
+      dirs: ['private', 'state', 'cache', 'lock'],
+      files: {
+        'smb.conf': { text: configuration(share), mode: 0o644 },
+        passwd: { text: passwd.join(''), mode: 0o644 },
+        group: {
+          text: `root:x:0:\nnogroup:x:${nobodyId}:\nshoal:x:${accessGroupId}:nobody\n`,
+          mode: 0o644,
+        },
+        smbpasswd: { text: smbpasswd.join(''), mode: 0o600 },
+      },
+      grants: [
+        ...settings.networks,
+        ...users.map(one => `${one.name} ${one.read_only} ${digest(hashes.get(one.name)!)}`),
+      ],
+    }
+  },
+}
+
+function digest(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
+}
+
+function configuration({ name, identity, settings, runDir, dataDir }: LocalShare): string {
+  const writers = settings.users.filter(one => !one.read_only).map(one => one.name)
+  const networks = settings.networks.map(one => (one.endsWith('/0') ? 'ALL' : one))
+  return `[global]
+server role = standalone server
+netbios name = SHOAL-${identity.slice(0, 8).toUpperCase()}
+interfaces = ${shareHost(settings)}/32
+bind interfaces only = yes
+smb ports = 445
+disable netbios = yes
+multicast dns register = no
+server multi channel support = no
+host msdfs = no
+load printers = no
+disable spoolss = yes
+printcap name = /dev/null
+usershare path =
+# If nobody were the guest account, its files would get a SID that the forced user does not have.
+guest account = _guest
+passdb backend = smbpasswd:${runDir}/smbpasswd
+private dir = ${runDir}/private
+state directory = ${runDir}/state
+cache directory = ${runDir}/cache
+lock directory = ${runDir}/lock
+pid directory = ${runDir}/lock
+ncalrpc dir = ${runDir}/ncalrpc
+log file = ${runDir}/log
+hosts deny = ALL
+hosts allow = ${networks.join(' ')}
+# A client cannot repeat a write that was acknowledged, or that it has cached, after a fail-over.
+smb2 leases = no
+oplocks = no
+durable handles = no
+strict sync = yes
+sync always = yes
+
+[${name}]
+path = ${dataDir}
+force user = nobody
+map archive = no
+read only = yes
+write list = ${writers.join(' ')}
+`
+}
