@@ -1,7 +1,8 @@
 # One node of a cluster file system (test/vm/shared/node.ts). It starts the daemon, and then runs each
 # line from the third serial port as a script. The argument is the node's number.
-# SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed. SHOAL_VM_PACKAGES: the unpacked Debian
-# packages of the cluster software.
+# SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed; without it, no daemon runs.
+# SHOAL_VM_PACKAGES: the unpacked Debian packages of the cluster software. SHOAL_VM_FUNCTIONS: an
+# optional file with further functions.
 . "$SHOAL_ROOT/test/vm/scripts/daemon-lib.sh"
 
 name=n$1 address=10.77.0.1$1
@@ -32,7 +33,7 @@ END
 
 install_programs() {
   mkdir -p /run/usr/sbin
-  ln -s "$SHOAL_VM_PROGRAM/bin/fence_shoal" /run/usr/sbin/
+  [ -z "${SHOAL_VM_PROGRAM:-}" ] || ln -s "$SHOAL_VM_PROGRAM/bin/fence_shoal" /run/usr/sbin/
   mount -t overlay -o "lowerdir=/run/usr:$SHOAL_VM_PACKAGES/usr:/usr" overlay /usr
   mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
   # The kernel loads modules on demand by running this program of the initramfs.
@@ -55,9 +56,11 @@ start_machine() {
   modprobe -a virtio_net virtio_rng ublk_drv
   ip address add "$address/24" dev eth0
   ip link set eth0 up
-  # The test waits for the daemon's log, because polling would slow its start.
-  "$SHOAL_VM_PROGRAM/bin/shoal" daemon run </dev/null &
+  [ -z "${SHOAL_VM_PROGRAM:-}" ] || start_daemon
 }
+
+# The test waits for the daemon's log, because polling would slow its start.
+start_daemon() { "$SHOAL_VM_PROGRAM/bin/shoal" daemon run </dev/null & }
 
 # The guide runs only `shoal attach VOLUME` on a node. The API saves starting Node.
 shoal() { [ "$1" = attach ] && attach "$2" auto; }
@@ -104,6 +107,7 @@ no_kernel_errors() {
   ! dmesg | grep -E 'BUG:|WARNING: CPU|I/O error|withdraw|ocfs2_.*error' || die "the kernel logged errors"
 }
 
+[ -z "${SHOAL_VM_FUNCTIONS:-}" ] || . "$SHOAL_VM_FUNCTIONS"
 start_machine
 stty -F /dev/ttyS2 raw -echo clocal
 exec 3</dev/ttyS2

@@ -45,7 +45,7 @@ export class GuestNode {
     return this.#guest !== undefined
   }
 
-  /** Boots the machine, and waits until its daemon answers. */
+  /** Boots the machine, and waits until its daemon answers, if it has one. */
   async boot(): Promise<void> {
     const { number, tap, dir, env } = this.#options
     const socket = join(dir, `${this.name}.sock`)
@@ -69,7 +69,8 @@ export class GuestNode {
     })
     const first = this.lines.length
     await this.#done('the boot')
-    const isReady = () => this.lines.slice(first).some(line => line.includes('"msg":"ready"'))
+    const isReady = () =>
+      !env.SHOAL_VM_PROGRAM || this.lines.slice(first).some(line => line.includes('"msg":"ready"'))
     await poll(bootLimitMs, 200, () => isReady() || !this.isRunning || undefined)
     if (!isReady()) throw new Error(`the daemon of ${this.name} did not start`)
     this.#port = connect(socket).on('error', () => {})

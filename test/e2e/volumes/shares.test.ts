@@ -1,0 +1,41 @@
+// Requests shares and NVMe exports that a real peer cannot serve. Each must be refused with its reason,
+// and leave nothing behind. Serving needs ublk, so test/vm/services tests that in guests.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { apiOf, createPolicy, createVolume } from '../../helpers/cluster/api.ts'
+import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+
+const test = suite('shares')
+const demo = new DemoCluster()
+const api = () => apiOf(demo.peer('p1').server)
+const refusal = async (command: string) => (await demo.shoal('p1', ...command.split(' '))).stderr
+
+before(test, async () => {
+  await demo.up('--peers', '1', '--disk-size', '96MiB', '--no-volume')
+  await createPolicy(api(), 'one', { copies: 1, pg_count: 4 })
+})
+test.after(() => demo.down())
+
+test('a share that no peer can serve is explained, and its volume is deleted again', async () => {
+  const create = 'share create docs --size 64MiB --policy one --nfs --address'
+  assert.match(await refusal(`${create} 198.51.100.5`), 'invalid share address')
+  const reason = /no peer can serve share docs\nwhy: +p1: (it lacks|it has no interface|its daemon)/
+  assert.match(await refusal(`${create} 198.51.100.5/29`), reason)
+  assert.equal(await api().call('share.list'), [])
+  assert.equal(await api().call('volume.list', { query: { active: true } }), [])
+})
+
+test('an NVMe export needs a host with an NQN, and an address of its peer', async () => {
+  await createVolume(api(), 'db0', 2 ** 24, 'one')
+  const host = { networks: null, chap: null, secret: null }
+  await api().call('host.create', {
+    body: { name: 'old', initiators: ['iqn.2026-01.t:a'], ...host },
+  })
+  const create = 'export create db0 --nvme --peer p1=198.51.100.5'
+  assert.match(await refusal(`${create} --host old`), 'host old has no NVMe qualified name')
+  assert.match(await refusal(create), /why: +p1: /)
+  assert.equal(await api().call('export.list'), [])
+})
+
+test.run()

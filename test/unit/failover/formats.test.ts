@@ -1,0 +1,50 @@
+// Tests the parsers and the hash that shares rely on.
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { ownHosts } from '../../../src/daemon/self.ts'
+import { parseNetwork, parseShareAddress } from '../../../src/failover/operations/shares.ts'
+import { md4, ntHash } from '../../../src/failover/passwords.ts'
+import { parseSockets, socketsOn } from '../../../src/failover/sockets.ts'
+
+const test = suite('formats of shares')
+
+test('MD4 and the NT hash match their specifications', () => {
+  assert.is(md4(Buffer.alloc(0)), '31d6cfe0d16ae931b73c59d7e0c089c0')
+  assert.is(md4(Buffer.from('1234567890'.repeat(8))), 'e33b4ddc9c38f2199c3e7b164fcc0536')
+  assert.is(ntHash('Password'), 'A4F49C406510BDCAB6824EE7C30FD852')
+})
+
+test('an address is that of a host, and a network has no host bits', () => {
+  assert.is(parseShareAddress('10.0.0.50/24'), '10.0.0.50/24')
+  const addresses = ['10.0.0.50', '10.0.0.0/24', '10.0.0.255/24', '127.0.0.5/8', 'fd00::1/64']
+  for (const text of addresses) assert.throws(() => parseShareAddress(text), /invalid/, text)
+  assert.equal(['10.0.0.7', '0.0.0.0/0'].map(parseNetwork), ['10.0.0.7/32', '0.0.0.0/0'])
+  for (const text of ['10.0.0.7/24', '10.0.0.0/33', '*', '10.0.0.0/8; }'])
+    assert.throws(() => parseNetwork(text), /invalid/, text)
+})
+
+test('a peer does not advertise the address of a share', () => {
+  const at = (address: string) => [{ address, family: 'IPv4', internal: false }] as never
+  assert.equal(ownHosts({ eth0: at('10.0.0.1'), 'shoal-share': at('10.0.0.50') }), ['10.0.0.1'])
+})
+
+test('listeners and their clients are found', async () => {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  const client = connect(port, '127.0.0.1')
+  await Promise.all([once(server, 'connection'), once(client, 'connect')])
+  const found = (await socketsOn(port)).map(one => `${one.state} ${one.host} ${one.remote}`)
+  const expected = `established 127.0.0.1 127.0.0.1:${client.localPort}`
+  client.destroy()
+  server.close()
+  assert.equal(found.sort(), [expected, 'listening 127.0.0.1 0.0.0.0:0'])
+  const mapped = `  0: 0000000000000000FFFF00003200000A:0801 ${'0'.repeat(32)}:0000 0A 0`
+  assert.equal(parseSockets(mapped, 2049), [
+    { state: 'listening', host: '10.0.0.50', port: 2049, remote: '[::]:0' },
+  ])
+})
+
+test.run()

@@ -1,0 +1,122 @@
+// Tests the leader's decisions about floating services against the real state machine, and the health
+// findings and checks that describe them.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
+import type { Command } from '../../../src/data/command.ts'
+import type { ClusterState, ServicePhase } from '../../../src/data/state.ts'
+import { serviceChecks } from '../../../src/doctor/service-checks.ts'
+import { type FailoverInput, planFailover } from '../../../src/failover/plan.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('fail-over plan')
+const holdMs = 10_000
+
+function apply(state: ClusterState, command: Command): void {
+  const outcome = applyCommand(state, command)
+  assert.ok('applied' in outcome, JSON.stringify(outcome))
+}
+
+function report(state: ClusterState, peer: number, phase: ServicePhase, error?: string, at = 0) {
+  const { id, epoch, revision } = state.services[at]!
+  const fields = { peer, epoch, revision, phase, size_bytes: 0, sealing_key: '0'.repeat(64) }
+  apply(state, { type: 'report_service', id, report: { ...fields, error: error ?? null } })
+}
+
+/** Adds a share for which all three peers stand by. */
+function addShare(state: ClusterState): void {
+  const volume = state.volumes.length + 1
+  state.volumes.push(makeVolume(volume, `docs${volume}`))
+  const access = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
+  const share = { address: `10.0.0.5${volume}/24`, file_system: 'ext4', ...access }
+  const candidates = [1, 2, 3].map(peer => ({ peer, portal: null, slot: 0 }))
+  const settings = { candidates, is_enabled: true, protocol: { type: 'nfs' as const, ...share } }
+  apply(state, { type: 'create_service', volume, identity: `${volume}`.repeat(32), settings })
+  for (const peer of [1, 2, 3]) report(state, peer, 'standby', undefined, volume - 1)
+}
+
+/** Runs one pass, and returns the owners. */
+function pass(state: ClusterState, seen: Partial<FailoverInput> = {}): (number | null)[] {
+  const lapsed = seen.lapsed ?? new Set()
+  const live = new Set([1, 2, 3].filter(peer => !lapsed.has(peer)))
+  const input = { state, nowMs: state.time_ms, holdMs, live, lapsed, silent: new Set<number>() }
+  for (const command of planFailover({ ...input, ...seen })) apply(state, command)
+  return state.services.map(one => one.owner)
+}
+
+/** Returns a cluster in which peer 1 serves a share. */
+function served(): ClusterState {
+  const state = threePeers()
+  addShare(state)
+  assert.equal(pass(state), [1])
+  const device = { via: 'ublk', read_only: false, queues: 0, takeover: null } as const
+  const options = { handover_from: null, boot: null, no_probe: true }
+  apply(state, { type: 'attach', volume: 1, peer: 1, ...device, options })
+  report(state, 1, 'serving')
+  return state
+}
+
+test('services are spread, and stay where they are served', () => {
+  const state = served()
+  addShare(state)
+  addShare(state)
+  assert.equal(pass(state), [1, 2, 3])
+  assert.equal(pass(state, { live: new Set() }), [1, 2, 3], 'a new leader knows no session')
+})
+
+test('a service leaves an owner whose lease is over, for a standby that has one', () => {
+  const state = served()
+  assert.equal(pass(state, { lapsed: new Set([1]), live: new Set() }), [1])
+  assert.equal(pass(state, { lapsed: new Set([1, 2]) }), [3])
+  assert.is(state.events.at(-1)!.message, 'share docs1 moves from p1 to p3: its lease is over')
+})
+
+test('a failed owner keeps a service only while no other peer is able', () => {
+  const state = served()
+  report(state, 1, 'failed', 'x'.repeat(255))
+  report(state, 2, 'unfit', 'it lacks smbd')
+  report(state, 3, 'failed', 'mount failed')
+  assert.equal(pass(state), [1])
+  report(state, 3, 'starting')
+  assert.equal(pass(state), [3])
+})
+
+test('a share leaves a silent daemon, unless all others seem silent too', () => {
+  const state = served()
+  assert.equal(pass(state, { silent: new Set([1, 2, 3]) }), [1])
+  assert.equal(pass(state, { silent: new Set([1, 2]) }), [3])
+  assert.equal(pass(state, { silent: new Set([1, 2, 3]), lapsed: new Set([1, 3]) }), [2])
+})
+
+test('a former owner is fenced, and a new one replaced, if they do not react', () => {
+  const state = served()
+  report(state, 1, 'unfit', 'its daemon was stopped')
+  assert.equal(pass(state), [2])
+  const after = (holds: number) => ({ nowMs: state.services[0]!.assigned_ms + holds * holdMs })
+  pass(state, after(1.9))
+  assert.is(state.volumes[0]!.attachments.length, 1)
+  assert.equal(pass(state, after(2.1)), [2])
+  assert.equal(state.volumes[0]!.attachments, [])
+  assert.equal(pass(state, after(3.1)), [3])
+})
+
+test('health and doctor name what is wrong', () => {
+  const state = served()
+  const codes = () => serviceFindings(state).map(one => one.code)
+  assert.equal(codes(), [])
+  report(state, 2, 'unfit', 'it lacks smbd')
+  assert.equal(codes(), ['service_degraded'])
+  state.peers[0]!.state = 'down'
+  assert.equal(codes(), ['service_down'])
+  state.services[0]!.settings.is_enabled = false
+  assert.equal(codes(), ['service_disabled'])
+  const checks = serviceChecks(state.services, 1, () => ({ what: 'arping', next: 'install it' }))
+  assert.equal(
+    checks.map(one => one.result),
+    ['error', 'ok', 'ok', 'ok'],
+  )
+  assert.is(checks[0]!.message, 'this peer lacks arping')
+})
+
+test.run()

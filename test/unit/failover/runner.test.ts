@@ -1,0 +1,151 @@
+// Tests the order in which a `ServiceRunner` drives its server, also while the volume's I/O hangs.
+// test/vm/services runs it with the real servers.
+import { pino } from 'pino'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { ShoalError } from '../../../src/common/errors.ts'
+import type { ServedDevice } from '../../../src/data/protocol.ts'
+import type { AttachmentRecord } from '../../../src/data/state.ts'
+import { type RunnerFacts, ServiceRunner } from '../../../src/failover/runner.ts'
+import type { ServiceContext } from '../../../src/failover/servers/server.ts'
+import { makeVolume } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+
+const test = suite('service runner')
+const holdMs = 10_000
+
+/** A runner whose server records its calls. `behaviour` replaces the result of some. */
+class Recorded {
+  readonly clock = new SteppedClock(500)
+  readonly behaviour: Record<string, () => Promise<never>> = {}
+  readonly runner: ServiceRunner
+  calls: string[] = []
+  facts: Partial<RunnerFacts> = {}
+  device: Partial<ServedDevice> | undefined
+
+  constructor() {
+    const record =
+      <T>(name: string, result: () => T) =>
+      async () => {
+        if (this.calls.at(-1) !== name) this.calls.push(name)
+        await this.behaviour[name]?.()
+        return result()
+      }
+    const setDevice = (device?: Partial<ServedDevice>) => () => {
+      this.device = device && { ...device }
+    }
+    const server = {
+      whyUnfit: async () => null,
+      prepare: record(
+        'prepare',
+        setDevice({ state: 'active', generation: 1, size_bytes: 2 ** 30 }),
+      ),
+      expose: record('expose', () => true),
+      withdraw: record('withdraw', () => undefined),
+      release: record('release', () => undefined),
+      standBy: record('standBy', () => true),
+      remove: record('remove', () => undefined),
+    }
+    const detach = (force: boolean) => record(force ? 'force' : 'detach', setDevice())()
+    const log = pino({ level: 'silent' })
+    this.runner = new ServiceRunner({ server, detach, wake() {}, holdMs, clock: this.clock, log })
+  }
+
+  /** Takes steps, and returns the last phase. `calls` then has what those steps did. */
+  async steps(count: number): Promise<string> {
+    this.calls = []
+    let phase = ''
+    for (let step = 0; step < count; step++) {
+      const attachments = this.device ? [{ generation: 1 } as AttachmentRecord] : []
+      const status = await this.runner.step({
+        context: {} as ServiceContext,
+        volume: { ...makeVolume(1, 'docs'), attachments },
+        isOwner: true,
+        confirmation: 'valid',
+        device: this.device as ServedDevice,
+        isAttached: this.device !== undefined,
+        readAtMs: this.clock.monotonicMs(),
+        isStopping: false,
+        ...this.facts,
+      })
+      phase = status.phase
+      await new Promise(resolve => setImmediate(resolve))
+      await this.clock.pass(500)
+    }
+    return phase
+  }
+}
+
+async function serving(): Promise<Recorded> {
+  const one = new Recorded()
+  assert.is(await one.steps(3), 'serving')
+  assert.equal(one.calls, ['prepare', 'expose'])
+  return one
+}
+
+const hang = () => new Promise<never>(() => undefined)
+
+test('an owner serves only while the leader confirms it, but keeps its volume', async () => {
+  const one = await serving()
+  one.facts = { confirmation: 'expired' }
+  assert.is(await one.steps(3), 'starting')
+  assert.equal(one.calls, ['withdraw'])
+  one.facts = {}
+  assert.is(await one.steps(1), 'serving')
+  assert.equal(one.calls, ['expose'])
+})
+
+test('a restarted daemon leaves a running server alone until the leader answers', async () => {
+  const one = new Recorded()
+  one.device = { state: 'active', generation: 1 }
+  one.facts = { confirmation: 'unknown' }
+  await one.steps(3)
+  assert.equal(one.calls, [])
+})
+
+test('a former owner cuts its clients off first, and stands by last', async () => {
+  const one = await serving()
+  one.facts = { isOwner: false }
+  assert.is(await one.steps(3), 'standby')
+  assert.equal(one.calls, ['withdraw', 'release', 'detach', 'standBy'])
+})
+
+test('a fenced device is detached while an unmount hangs on it, after the withdrawal', async () => {
+  const one = await serving()
+  one.behaviour.release = hang
+  one.facts = { isOwner: false }
+  await one.steps(20)
+  assert.equal(one.calls, ['withdraw', 'release', 'withdraw'])
+  one.device!.state = 'fenced'
+  await one.steps(1)
+  assert.equal(one.calls, ['withdraw', 'force'])
+})
+
+test('a device is not failed while the clients cannot be cut off', async () => {
+  const one = await serving()
+  one.behaviour.withdraw = () => Promise.reject(new ShoalError('io', 'ip failed'))
+  one.device!.state = 'fenced'
+  assert.is(await one.steps(5), 'failed')
+  assert.equal(one.calls, ['withdraw'])
+})
+
+test('a device that cannot grow is replaced, by force if it stays in use', async () => {
+  const one = await serving()
+  one.behaviour.detach = () => Promise.reject(new ShoalError('busy', 'in use'))
+  Object.assign(one.device!, { size_bytes: 2 ** 29, resize_error: 'old kernel' })
+  assert.is(await one.steps(30), 'serving')
+  assert.equal(one.calls.slice(-5), ['force', 'withdraw', 'release', 'prepare', 'expose'])
+})
+
+test('an owner waits for the former one, but reports its own failure for a while', async () => {
+  const one = new Recorded()
+  one.behaviour.prepare = () => Promise.reject(new ShoalError('busy', 'attached on p1'))
+  assert.is(await one.steps(80), 'starting')
+  one.behaviour.prepare = () => Promise.reject(new ShoalError('io', 'mount failed'))
+  assert.is(await one.steps(4), 'failed')
+  delete one.behaviour.prepare
+  assert.is(await one.steps(50), 'failed')
+  assert.is(await one.steps(15), 'serving')
+})
+
+test.run()

@@ -1,0 +1,92 @@
+# Further functions for the guests of test/vm/services (scripts/cluster-node.sh).
+
+poll_seconds=2
+hang_guard=400
+
+# Prepares the kernel as systemd would, and adds a software RDMA device.
+start_fabrics() {
+  modprobe -a configfs rdma_rxe
+  mount -t configfs configfs /sys/kernel/config
+  rdma link add rxe0 type rxe netdev eth0
+}
+
+# refused_with TEXT COMMAND...
+refused_with() { text=$1; shift; refused "$@"; grep -q "$text" /run/refused.log || die "$(cat /run/refused.log)"; }
+
+peer_pid() { cut -d ' ' -f 1 "/var/lib/shoal/run/$1.pid"; }
+server_pid() { cut -d ' ' -f 1 "$(dirname "$(grep -l "\"name\":\"$1\"" /run/shoal/services/*/service.json)")/server.pid"; }
+has_address() { ip -4 address | grep -q "inet $1/"; }
+lacks_address() { ! has_address "$1"; }
+has_no_device() { [ "$(api devices)" = '[]' ] && ! grep -q /run/shoal/shares /proc/mounts; }
+
+# in_background NAME COMMAND...: runs a load, which appends a line to /run/NAME.log for each round and
+# ends once /run/NAME.stop exists.
+in_background() {
+  load=/run/$1; shift
+  rm -f "$load".*
+  : >"$load.log"
+  (set +e; "$@" "$load.stop" >>"$load.log" 2>"$load.errors"; echo $? >"$load.status") &
+}
+rounds() { wc -l <"/run/$1.log"; }
+has_rounds() { [ -e "/run/$1.status" ] || [ "$(rounds "$1")" -ge "$2" ]; }
+
+# continues NAME...: waits until each load has completed a round that began after this call.
+continues() {
+  for load in "$@"; do
+    eventually has_rounds "$load" $(($(rounds "$load") + 2))
+    [ ! -e "/run/$load.status" ] || die "$load has ended: $(cat "/run/$load.errors")"
+  done
+}
+
+# finish NAME...: stops loads, and fails if one of them has seen an error.
+finish() {
+  for load in "$@"; do
+    touch "/run/$load.stop"
+    eventually test -s "/run/$load.status"
+    [ "$(cat "/run/$load.status")" = 0 ] || die "$load has failed: $(cat "/run/$load.errors")"
+    echo "$load: $(rounds "$load") rounds; $(tail -n 1 "/run/$load.log")"
+  done
+}
+
+# writer locked|unlocked FILE STOP: opens FILE once, and then appends numbered records durably.
+writer() {
+  perl -MFcntl=:flock -MIO::Handle -e '
+    my ($mode, $path, $stop) = @ARGV;
+    open(my $file, ">", $path) or die "open: $!";
+    $mode eq "unlocked" or flock($file, LOCK_EX | LOCK_NB) or die "lock: $!";
+    my ($last, $longest) = (time, 0);
+    $| = 1;
+    for (my $number = 1; !-e $stop; $number++) {
+      syswrite($file, sprintf("%0999d\n", $number)) == 1000 or die "write: $!";
+      $file->sync or die "fsync: $!";
+      $longest = time - $last if time - $last > $longest;
+      $last = time;
+      print "the longest round took $longest s\n";
+      sleep 2;
+    }
+    close($file) or die "close: $!"' "$@"
+}
+
+# has_records FILE NAME: FILE must hold exactly the records that the load NAME has written.
+has_records() { seq -f %0999.0f "$(rounds "$2")" | cmp - "$1"; }
+
+# block_writer DEVICE STOP: repeats random writes with verification, with new data in each round.
+block_writer() {
+  seed=0
+  until [ -e "$2" ]; do
+    seed=$((seed + 1))
+    fio_verify "$1" --size=512k --iodepth=8 --rate_iops=10 --randseed=$seed --verify_backlog=32 >&2
+    echo "verified"
+  done
+}
+
+# nvme_disk UUID: prints the multipath device of a namespace.
+nvme_disk() { echo "/dev/$(basename "$(dirname "$(grep -l "$1" /sys/block/nvme*/uuid | grep -v 'c[0-9]*n')")")"; }
+has_nvme_disk() { grep -q "$1" /sys/block/nvme*/uuid && [ -b "$(nvme_disk "$1")" ]; }
+has_live_paths() { [ "$(cat /sys/class/nvme/*/state | grep -c live)" = "$1" ]; }
+has_size_over_mib() { [ "$(df -m --output=size "$1" | tail -n 1)" -gt "$2" ]; }
+
+has_no_service() {
+  [ -z "$(find /run/shoal/services /run/shoal/shares /sys/kernel/config/nvmet/subsystems \
+    /sys/kernel/config/nvmet/ports -mindepth 1)" ] && ! pidof ganesha.nfsd && ! ip address | grep shoal-share
+}

@@ -1,0 +1,112 @@
+// The machines for the tests of shares and NVMe exports: a storage peer on the host, two guests that
+// serve, and a guest that is their client. Each server needs a kernel of its own for the NVMe target.
+import { join } from 'node:path'
+import type { Reply } from '../../../src/api/contract.ts'
+import { poll } from '../../../src/common/clock.ts'
+import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
+import { unpackedTree } from '../../helpers/debian.ts'
+import { type CommandResult, runShoal } from '../../helpers/run-shoal.ts'
+import { preparePackages } from '../guest.ts'
+import { type GuestProgram, makeProgram } from '../program.ts'
+import { GuestNode } from '../shared/node.ts'
+
+const limitMs = 600_000
+/** An emulated peer would often miss the default. The other times of a fail-over scale with it. */
+const lease = '20s'
+const packages = [
+  'nfs-ganesha',
+  'nfs-ganesha-vfs',
+  'samba',
+  'libnss-wrapper',
+  'iputils-arping',
+  'nvme-cli',
+  'smbclient',
+]
+
+/** What the tests observe of a share or an NVMe export. */
+export type Service = Reply<'share.show'> | Reply<'nvme.show'>
+
+/** Owns the cluster and the three guests. */
+export class Rig {
+  readonly cluster = new NetCluster({ peers: 1, diskBytes: 2 ** 30 })
+  n1!: GuestNode
+  n2!: GuestNode
+  client!: GuestNode
+  #program: GuestProgram | undefined
+
+  async up(): Promise<void> {
+    process.env.SHOAL_DATA_LEASE = lease
+    preparePackages('curl')
+    this.#program = makeProgram()
+    await this.cluster.up()
+    const common = {
+      SHOAL_VM_PACKAGES: unpackedTree(...packages),
+      SHOAL_VM_FUNCTIONS: join(import.meta.dirname, 'functions.sh'),
+    }
+    const peer = { SHOAL_VM_PROGRAM: this.#program.dir, SHOAL_DATA_LEASE: lease }
+    const node = (number: number, env: Record<string, string>) =>
+      new GuestNode({ number, tap: this.cluster.addTap(), dir: this.cluster.dir, env })
+    this.n1 = node(1, { ...common, ...peer, SHOAL_API_REMOTE: 'true' })
+    this.n2 = node(2, { ...common, ...peer, SHOAL_API_REMOTE: 'true' })
+    this.client = node(3, common)
+    await Promise.all([this.n1, this.n2, this.client].map(one => this.boot(one)))
+    for (const one of [this.n1, this.n2]) {
+      const { token } = await this.api.call('cluster.token', { body: { ttl_ms: limitMs } })
+      await one.run(`post cluster/join \\\n'${JSON.stringify({ token, client: true })}'; sync`)
+    }
+  }
+
+  async down(): Promise<void> {
+    await Promise.all([this.n1, this.n2, this.client].map(one => one?.kill()))
+    await this.cluster.down()
+    this.#program?.remove()
+  }
+
+  async boot(node: GuestNode): Promise<void> {
+    await node.boot()
+    await node.run('start_fabrics')
+  }
+
+  get api() {
+    return this.cluster.peer('p1').api
+  }
+
+  /** Runs a command of the CLI, whose arguments contain no spaces. */
+  attempt(command: string): Promise<CommandResult> {
+    return runShoal([...command.split(' '), '--server', `unix:${this.api.socketPath}`], { limitMs })
+  }
+
+  /** Like `attempt`, but throws if the command fails, and returns its output. */
+  async shoal(command: string): Promise<string> {
+    const { code, stdout, stderr } = await this.attempt(command)
+    console.log(`$ shoal ${command}\n${stdout}${stderr}`)
+    if (code !== 0) throw new Error(`shoal ${command}: exit ${code}\n${stderr}`)
+    return stdout
+  }
+
+  /** Waits until the service of each volume satisfies `isDone`. */
+  async until(volumes: string[], isDone: (service: Service) => boolean): Promise<void> {
+    const exports = await this.api.call('export.list')
+    for (const name of volumes) {
+      const route = exports.some(one => one.volume === name) ? 'nvme.show' : 'share.show'
+      // A list does not ask the serving peer for its sessions, which costs it a TLS handshake.
+      const show = async () =>
+        (await this.api.call('share.list')).find(one => one.volume === name) ??
+        this.api.call(route, { params: { name } })
+      if (!(await poll(limitMs, 2_000, async () => isDone(await show()) || undefined)))
+        throw new Error(`timed out at ${JSON.stringify(await show())}`)
+    }
+  }
+
+  /** Waits until `node` serves the volumes. */
+  servedBy(node: GuestNode, volumes: string[]): Promise<void> {
+    return this.until(volumes, one => one.serving_peer === node.name)
+  }
+
+  /** Waits until `node` is ready to take the volumes over. */
+  standby(node: GuestNode, volumes: string[]): Promise<void> {
+    return this.until(volumes, ({ peers }) =>
+      peers.some(one => one.name === node.name && one.state === 'standby' && one.error === null),
+    )
+  }
+}
