@@ -23,7 +23,7 @@ export async function hasNbdExport(api: ApiClient, name: string): Promise<boolea
 
 /** The flags of `shoal host create` and `shoal host set`. */
 export const hostFlags = {
-  initiator: listFlag('iSCSI name of the host', 'IQN'),
+  initiator: listFlag('iSCSI name or NVMe qualified name of the host', 'IQN'),
   network: listFlag('network from which the host may connect, or "any"', 'ADDRESS/BITS'),
   chap: Flags.boolean({ description: 'require CHAP, and print a new secret', allowNo: true }),
   'mutual-chap': Flags.boolean({

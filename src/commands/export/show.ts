@@ -2,6 +2,8 @@ import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatReservations, formatTarget } from '../../cli/format/iscsi.ts'
 import { formatNbdPaths } from '../../cli/format/nbd.ts'
+import { formatNvmeExport } from '../../cli/format/shares.ts'
+import { isNvmeExport } from '../../cli/nvme-exports.ts'
 import { hasNbdExport } from '../../cli/parse/iscsi-flags.ts'
 
 export default class ExportShow extends ShoalCommand {
@@ -18,6 +20,10 @@ export default class ExportShow extends ShoalCommand {
     if (await hasNbdExport(api, args.name)) {
       const shown = await api.call('nbd.show', { params: args })
       return this.print(flags.json, shown, () => formatNbdPaths(shown))
+    }
+    if (await isNvmeExport(api, args.name)) {
+      const shown = await api.call('nvme.show', { params: args })
+      return this.print(flags.json, shown, () => formatNvmeExport(shown))
     }
     const target = await api.call('iscsi.show', { params: args })
     const reservations = await api.call('reservation.show', { params: args })

@@ -54,7 +54,10 @@ export function hostView(state: ClusterState, host: HostRecord): HostView {
   const initiators = host.initiators.filter(one => !isFingerprint(one))
   const certificates = host.initiators.filter(isFingerprint)
   const targets = state.iscsi.targets.filter(one => one.access.some(({ host }) => host === name))
-  const volumes = targets.map(one => volumeWithId(state, one.volume)!.name)
+  const nvme = state.services.filter(
+    ({ settings: { protocol } }) => protocol.type === 'nvme' && protocol.hosts.includes(name),
+  )
+  const volumes = [...targets, ...nvme].map(one => volumeWithId(state, one.volume)!.name)
   const exports = tlsExports(state).filter(one => one.endpoint.access.some(a => a.host === name))
   volumes.push(...new Set(exports.map(one => exportedName(state, one))))
   const mode = chap?.is_mutual ? 'mutual' : 'one_way'
@@ -132,9 +135,11 @@ function identitiesOf({ initiators, certificates }: HostSettings, old: string[])
   })
 }
 
-/** iSCSI names are compared in lower case (RFC 3722). */
+/** iSCSI names are compared in lower case (RFC 3722), but NVMe qualified names are not. */
 function checkInitiators(state: ClusterState, host: string, given: string[]): string[] {
-  const initiators = [...new Set(given.map(one => one.toLowerCase()))]
+  const initiators = [
+    ...new Set(given.map(one => (one.startsWith('nqn.') ? one : one.toLowerCase()))),
+  ]
   for (const other of state.iscsi.hosts.filter(one => one.name !== host)) {
     const taken = other.initiators.find(one => initiators.includes(one))
     if (taken === undefined) continue

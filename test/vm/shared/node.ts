@@ -47,7 +47,7 @@ export class GuestNode {
     return this.#guest !== undefined
   }
 
-  /** Boots the machine, and waits until its daemon answers. */
+  /** Boots the machine, and waits until its daemon answers, if it has one. */
   async boot(): Promise<void> {
     const { number, tap, dir, env, script } = this.#options
     const socket = join(dir, `${this.name}.sock`)
@@ -71,8 +71,9 @@ export class GuestNode {
     })
     const first = this.lines.length
     await this.#done('the boot')
+    const hasDaemon = script === undefined && Boolean(env.SHOAL_VM_PROGRAM)
     const isReady = () =>
-      script !== undefined || this.lines.slice(first).some(line => line.includes('"msg":"ready"'))
+      !hasDaemon || this.lines.slice(first).some(line => line.includes('"msg":"ready"'))
     await poll(bootLimitMs, 200, () => isReady() || !this.isRunning || undefined)
     if (!isReady()) throw new Error(`the daemon of ${this.name} did not start`)
     this.#port = connect(socket).on('error', () => {})
