@@ -16,10 +16,10 @@ const allRows = Object.keys(workloads) as Workload[]
 const usage = `usage: npm run bench -- --against REV [OPTION...]
   --build-dir DIR  build REV in DIR and keep it, or reuse the build there (default: a temporary folder)
   --rows A,B       measure only some of: ${allRows.join(', ')}
-  --medium M       disk, or tmpfs to put the disks in /dev/shm, where the processor is the limit (default: disk)
+  --medium M       where the disks are: disk, or tmpfs for /dev/shm (default: disk)
   --rounds N       the number of ratios whose median is taken (default: 3)
   --size SIZE      the size of the filled volume (default: 2GiB, on tmpfs 512MiB)
-  --seconds N      the duration of each fio run, at most 150 (default: 60 for writes at depth 32, otherwise 10)
+  --seconds N      the duration of a fio run, at most 150 (default: 10, and 60 for writes at QD 32)
   --volumes N      the number of volumes beside which creation is measured (default: 2000)
   --json           print every round as JSON instead of the table
   --doc            also write the table to docs/internals/performance.md`
