@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 88] = [
+const REGRESSION_SEEDS: [u64; 93] = [
     0,
     2,
     10,
@@ -198,6 +198,8 @@ const REGRESSION_SEEDS: [u64; 88] = [
     FIRST_OPTIONS_SEED + 899,
     // A shard that a recovery had blocked was evicted, so no later report could unblock its PG.
     FIRST_OPTIONS_SEED + 15_308,
+    // A view from before a recovery made a store repeat a split, and lists then omitted its blocks.
+    FIRST_OPTIONS_SEED + 17_943,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -576,6 +576,10 @@ impl Member {
         if view.epoch.splits() != self.splits.count(pg.policy) {
             return;
         }
+        // A peer that restarts with the state from before a cluster recovery may not know a split.
+        if view.epoch.splits() < replicas.get(pg).epoch().splits() {
+            return;
+        }
         let Some(replica) = replicas.set_view(view, outbox) else { return };
         self.comparisons.cancel(pg, outbox);
         self.resyncs.on_view(replica, outbox);

@@ -165,8 +165,11 @@ impl Replica {
         self.epoch
     }
 
+    /// Ignores an epoch with fewer splits, because the store would then repeat one (rule 44).
     pub fn raise_epoch(&mut self, epoch: PgEpoch) {
-        self.epoch = self.epoch.max(epoch);
+        if epoch.splits() >= self.epoch.splits() {
+            self.epoch = self.epoch.max(epoch);
+        }
     }
 
     /// Refuses a PG epoch that is older than the newest one seen (rule 4).
