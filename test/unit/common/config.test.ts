@@ -57,7 +57,7 @@ config('rejects an unknown key and suggests the closest one', () => {
   assert.is(hintFor('name'), 'did you mean "peer.name"?')
   assert.is(hintFor('gossip.sync'), 'did you mean "gossip.sync_interval"?')
   assert.is(hintFor('net.port'), '[net] has: listen, advertise, seek')
-  assert.is(hintFor('log'), '[log] has: level')
+  assert.is(hintFor('log'), '[log] has: level, max_size, keep')
   assert.is(hintFor('nothing.of_the_kind'), 'see shoal.toml(5) for all settings')
 })
 
