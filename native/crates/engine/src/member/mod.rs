@@ -182,6 +182,12 @@ impl Member {
         self.resyncs.progress()
     }
 
+    /// Returns the volumes that have a head epoch here, and the open layers, in no particular order.
+    pub fn contents(&self) -> (Vec<VolumeId>, Vec<LayerId>) {
+        let volumes = self.volumes.heads().map(|(volume, _)| volume).collect();
+        (volumes, self.volumes.layers().map(|(_, layer)| layer).collect())
+    }
+
     /// Returns the number of bytes that resyncs into this store have requested and not yet stored.
     pub fn copying_bytes(&self) -> u64 {
         self.resyncs.copying_bytes()

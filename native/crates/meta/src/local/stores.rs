@@ -332,6 +332,21 @@ impl DeletedVolumes {
         Self { volumes, layers, ..Self::default() }
     }
 
+    /// Builds the set from the contents of a running store. A resync or a comparison can bring it a
+    /// volume that this peer has never known, if a cluster recovery has missed its creation.
+    ///
+    /// IDs that `state` has not assigned yet are left out, because heads may be ahead of this peer.
+    pub fn on_running_disk(
+        state: &ClusterState,
+        (volumes, layers): (Vec<VolumeId>, Vec<LayerId>),
+    ) -> Self {
+        let assigned = state.counters();
+        Self::on_disk(
+            volumes.into_iter().filter(|volume| volume.0 <= assigned.volume),
+            layers.into_iter().filter(|layer| layer.0 <= assigned.layer),
+        )
+    }
+
     fn is_empty(&self) -> bool {
         self.volumes.is_empty() && self.layers.is_empty()
     }

@@ -416,6 +416,7 @@ impl Supervisor {
             StoreNotice::ResyncNeeded(replicas) => self.resyncs.evict_unverified(disk, &replicas),
             StoreNotice::Damaged(pgs, volumes) => self.resyncs.rebuild_damaged(disk, &pgs, volumes),
             StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
+            StoreNotice::Contents(contents) => self.disks.on_contents(disk, contents),
             StoreNotice::PgEmptied { pg, epoch } => {
                 self.resyncs.restart_abandoned(JoinItem { pg, disk, expected: epoch })
             }

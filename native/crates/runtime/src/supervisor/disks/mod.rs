@@ -31,7 +31,7 @@ use shoal_control::{Empty, Responder, params, reply};
 use shoal_meta::local;
 use shoal_meta::state::Severity;
 use shoal_store::MapRefused;
-use shoal_types::{DiskId, LayerId, PgView};
+use shoal_types::{DiskId, LayerId, PgView, VolumeId};
 use tracing::{error, info};
 
 use discovery::HotplugWatch;
@@ -370,9 +370,10 @@ impl Disks {
         self.backup.tick(&self.stores);
     }
 
-    /// Reports to the cluster which deleted volumes the stores have purged.
+    /// Reports to the cluster which deleted volumes the stores have purged, and looks for leftovers.
     pub fn report_purges(&mut self) {
         self.purges.report();
+        self.purges.list_contents(&self.stores);
     }
 
     // Requests of the control process.
@@ -410,6 +411,11 @@ impl Disks {
     /// The store has durably deleted a layer.
     pub fn on_layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
         self.purges.on_layer_deleted(disk, layer);
+    }
+
+    /// The store has listed its volumes and layers.
+    pub fn on_contents(&mut self, disk: DiskId, contents: (Vec<VolumeId>, Vec<LayerId>)) {
+        self.purges.on_contents(disk, contents, &self.stores);
     }
 
     /// The store has no room for the backup of the cluster state.

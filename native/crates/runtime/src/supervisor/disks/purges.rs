@@ -9,15 +9,18 @@ use std::sync::Arc;
 use shoal_engine::member::VolumeChains;
 use shoal_meta::local::{self, ChainCache, DeletedVolumes};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, LayerId};
+use shoal_types::{DiskId, LayerId, VolumeId};
 
 use super::{DiskEvent, Stores};
+use crate::os::clock;
 use crate::supervisor::Context;
 use crate::threads::store::StoreMessage;
 
 /// The limit on reports in flight. Thousands of volumes may be deleted together, and this peer's
 /// other proposals must not queue behind them.
 const IN_FLIGHT_MAX: usize = 256;
+/// The interval at which the contents of the running stores are compared with the cluster state.
+const LISTING_INTERVAL_MS: u64 = 600_000;
 
 /// A report whose proposal has completed, successfully or not.
 pub struct PurgeResult {
@@ -34,12 +37,14 @@ pub(super) struct Purges {
     /// Finds the volumes and layers that the cluster no longer knows.
     forgotten: DeletedVolumes,
     chains: ChainCache,
+    next_listing_ms: u64,
 }
 
 impl Purges {
     pub fn new(context: Rc<Context>) -> Self {
         let (reports, forgotten, chains) = Default::default();
-        Self { context, by_store: HashMap::new(), reports, forgotten, chains }
+        let next_listing_ms = clock::now_ms() + LISTING_INTERVAL_MS;
+        Self { context, by_store: HashMap::new(), reports, forgotten, chains, next_listing_ms }
     }
 
     /// `deleted` are the store's tombstones, and `contents` are its volumes and live layers.
@@ -102,6 +107,32 @@ impl Purges {
                 store.forget(layer);
             }
             orders.extend(volumes.iter().map(|volume| (disk, StoreMessage::ForgetVolume(*volume))));
+        }
+    }
+
+    /// Asks the stores for their contents, if that is due.
+    pub fn list_contents(&mut self, stores: &Stores) {
+        let now_ms = clock::now_ms();
+        if now_ms >= self.next_listing_ms {
+            self.next_listing_ms = now_ms + LISTING_INTERVAL_MS;
+            // A store has no chains until this peer's state is known to be current.
+            let current = self.by_store.iter().filter(|(_, store)| store.chains.is_some());
+            current.for_each(|(disk, _)| stores.send(*disk, StoreMessage::ListContents));
+        }
+    }
+
+    /// Orders the stores to drop those of the listed volumes and layers that no longer exist.
+    pub fn on_contents(
+        &mut self,
+        disk: DiskId,
+        contents: (Vec<VolumeId>, Vec<LayerId>),
+        stores: &Stores,
+    ) {
+        let found =
+            self.context.meta.read(|state| DeletedVolumes::on_running_disk(state, contents));
+        if let (Some(found), Some(store)) = (found, self.by_store.get_mut(&disk)) {
+            store.unchecked.extend(found);
+            self.reconcile(stores);
         }
     }
 
@@ -185,7 +216,7 @@ struct StorePurges {
     deleting: HashSet<LayerId>,
     /// The store keeps a tombstone for these.
     deleted: HashSet<LayerId>,
-    /// What the store held when it opened, until that has been compared with the cluster state.
+    /// What the store held when it opened or was last listed, until that has been compared with the cluster state.
     unchecked: DeletedVolumes,
     /// The chain epochs that the store has received.
     chains: Option<Arc<VolumeChains>>,

@@ -72,6 +72,8 @@ pub enum StoreMessage {
     ResetLayer(LayerId),
     /// Drops what the member still records about a deleted volume.
     ForgetVolume(VolumeId),
+    /// Requests [`StoreNotice::Contents`].
+    ListContents,
     /// A message for the links through which this store reads from other stores.
     Link(LinkMessage),
     /// Stops all writes permanently, because the disk now belongs to another store.
@@ -147,6 +149,8 @@ pub enum StoreNotice {
     Failing { read_errors: u64, bad_blocks: u64 },
     /// A [`StoreMessage::DeleteLayer`] has finished.
     LayerDeleted { layer: LayerId },
+    /// The volumes and the open layers of the store.
+    Contents((Vec<VolumeId>, Vec<LayerId>)),
     /// The store durably holds nothing of an abandoned PG.
     PgEmptied { pg: PgId, epoch: PgEpoch },
     /// The disk has not completed any command for too long.

@@ -378,6 +378,9 @@ impl StoreThread {
             StoreMessage::ForgetVolume(volume) => {
                 self.member_events.push(MemberEvent::ForgetVolume { volume });
             }
+            StoreMessage::ListContents => {
+                self.notify(StoreNotice::Contents(self.member.contents()));
+            }
             StoreMessage::Link(message) => {
                 let Self { now_us, conns, reactor, link_events, .. } = self;
                 self.links.on_message(*now_us, message, conns, reactor, link_events);

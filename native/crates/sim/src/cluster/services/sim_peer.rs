@@ -66,6 +66,8 @@ pub struct Process {
     pub in_backoff: BTreeSet<DiskId>,
     pub resync_backoff: ResyncBackoff,
     pub forgotten: DeletedVolumes,
+    /// When the stores next list their contents.
+    pub next_listing_us: u64,
     pub started_us: u64,
     /// Set during a graceful shutdown.
     pub closing: Option<Closing>,
@@ -166,6 +168,7 @@ impl Process {
             in_backoff: BTreeSet::new(),
             resync_backoff: ResyncBackoff::default(),
             forgotten: DeletedVolumes::default(),
+            next_listing_us: 0,
             started_us: 0,
             closing: None,
             is_returning: false,

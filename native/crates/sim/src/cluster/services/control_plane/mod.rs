@@ -41,6 +41,7 @@ impl SimCluster {
             if awake {
                 self.drop_left_pgs(peer);
                 self.remove_unused_disks(peer);
+                self.list_contents(peer);
             }
         }
         self.run_operator();

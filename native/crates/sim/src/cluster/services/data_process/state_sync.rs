@@ -1,13 +1,16 @@
 //! Applies a new cluster state to a peer's views, heads and deleted volumes. Each step is
 //! idempotent, and the steps run in the same order as in the supervisor.
 
-use shoal_engine::member::MemberEvent;
+use shoal_engine::member::{Member, MemberEvent};
 use shoal_meta::local::{self, DeletedVolumes, Input, StoreUpdate};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, LayerId, PgView};
 
 use crate::cluster::SimCluster;
 use crate::cluster::services::sim_peer::BarrierPurpose;
+
+/// Far shorter than in production, so that listings meet creations, deletions and recoveries.
+const LISTING_INTERVAL_US: u64 = 1_000_000;
 
 impl SimCluster {
     pub fn sync_state(&mut self, peer: u64) {
@@ -109,6 +112,23 @@ impl SimCluster {
             }
         }
         self.forget_deleted(peer);
+    }
+
+    /// Compares the contents of the peer's running stores with its state, if that is due.
+    pub fn list_contents(&mut self, peer: u64) {
+        let (now_us, process) = (self.now_us, self.process(peer));
+        if !process.is_current || now_us < process.next_listing_us.max(process.stalled_until_us) {
+            return;
+        }
+        process.next_listing_us = now_us + LISTING_INTERVAL_US;
+        for disk in self.plan.disks_of(peer) {
+            let Some(contents) = self.disks[&disk].member.as_ref().map(Member::contents) else {
+                continue;
+            };
+            let found = self.read(peer, |state| DeletedVolumes::on_running_disk(state, contents));
+            self.disk(disk).found.extend(found.unwrap_or_default());
+        }
+        self.sync_deletions(peer);
     }
 
     /// Makes the members forget volumes that all disks have purged and that the state no longer
