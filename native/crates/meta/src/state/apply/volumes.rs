@@ -200,6 +200,8 @@ impl ClusterState {
         {
             volume.name = recycled.name;
         }
+        // A volume that is retained for its clones resumes the merges that the bin has paused.
+        self.update_job(id);
         Ok(Applied::Done)
     }
 

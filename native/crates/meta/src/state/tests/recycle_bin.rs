@@ -123,6 +123,19 @@ fn a_clone_in_the_bin_pauses_its_job_and_keeps_its_parent() {
 }
 
 #[test]
+fn a_purged_parent_merges_the_snapshots_that_no_clone_needs() {
+    let mut cluster = Cluster::new(3);
+    cluster.begin_snapshot(&[VOLUME], "a");
+    let snapshot = cluster.begin_snapshot(&[VOLUME], "b");
+    cluster.ok(clone(VOLUME, snapshot, "copy"));
+    cluster.ok(RECYCLE);
+    cluster.ok(Command::PurgeVolume { volume: VOLUME, expected: stay(&cluster).deleted_ms });
+    let parent = record(&cluster, VOLUME);
+    assert_eq!(parent.state, VolumeState::Retained);
+    assert!(parent.tree.next_merge().is_some() && parent.job.is_some());
+}
+
+#[test]
 fn without_retention_a_deletion_is_final() {
     let mut cluster = Cluster::new(3);
     let settings = Settings { volume_retention_ms: 0, ..Settings::default() };
