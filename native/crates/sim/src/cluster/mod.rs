@@ -81,6 +81,8 @@ pub struct SimCluster {
     /// The time at which the run ends early because more was lost than the system tolerates. Only
     /// the histories are checked then.
     early_end_us: u64,
+    /// The run has ended in a state that only the operator can leave.
+    needs_operator: bool,
     pub failure: Option<String>,
 }
 
@@ -164,6 +166,7 @@ impl SimCluster {
             has_erased_chunk: false,
             scrub_at_us: 0,
             early_end_us: u64::MAX,
+            needs_operator: false,
             failure: None,
             plan,
             rng,
@@ -209,7 +212,8 @@ impl SimCluster {
     /// Afterwards `failure` holds the first violation, if any.
     pub fn run(&mut self, checks_liveness: bool) {
         self.run_and_check();
-        if checks_liveness && self.failure.is_none() && self.has_services() {
+        if (checks_liveness || self.needs_operator) && self.failure.is_none() && self.has_services()
+        {
             self.check_liveness(!self.has_ended_early());
         }
     }

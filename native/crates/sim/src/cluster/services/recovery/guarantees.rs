@@ -146,17 +146,25 @@ impl SimCluster {
         self.note(|| text);
     }
 
-    /// Ends the run if a recovery has blocked an erasure-coded PG because one of its members lost its data,
-    /// and may have held a shard of the newest writes. Only the operator can continue from there.
+    /// Ends the run if a recovery has left an erasure-coded PG blocked, as it must in two cases. The
+    /// liveness check then shows that the operator can continue from there.
+    ///
+    /// - A member that has lost its data may have held a shard of the newest writes (rule 32).
+    /// - The PG has continued from k shards, of which one turns out to be stale (rule 34).
     pub fn end_if_shards_are_in_doubt(&mut self, record: &PgRecord) {
+        if record.layout.is_none() || record.is_served_by(|_| true) {
+            return;
+        }
+        let blocks = |state: &ClusterState| {
+            state.inventory().blocked.values().any(|pgs| pgs.contains(&record.pg))
+        };
+        let is_undecided = self.newest(blocks) == Some(true);
+        let is_at_risk = self.services().guarantees.ever_at_risk.contains(&record.pg);
         let has_lost_member =
             record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
-        let is_at_risk = self.services().guarantees.ever_at_risk.contains(&record.pg);
-        if record.layout.is_some()
-            && is_at_risk
-            && has_lost_member
-            && !record.is_served_by(|_| true)
-        {
+        let stays_blocked = if is_undecided { has_lost_member } else { is_at_risk };
+        if stays_blocked {
+            self.needs_operator = true;
             self.early_end_us = self.early_end_us.min(self.now_us);
         }
     }

@@ -144,7 +144,9 @@ impl SimCluster {
     /// Returns whether the peer has a state of the newest incarnation in its log or its cache.
     fn has_durable_state(&mut self, peer: u64) -> bool {
         let sim_peer = self.sim_peer(peer);
-        let votes = sim_peer.process.service.as_ref().is_some_and(|s| s.node().is_some());
+        // A new learner has a Raft node before its log holds a state.
+        let service = sim_peer.process.service.as_ref();
+        let votes = service.is_some_and(|one| one.node().is_some() && one.is_state_logged());
         let kept =
             sim_peer.cached_state.as_ref().and_then(|bytes| ClusterState::decode(bytes).ok());
         let kept = kept.map(|state| state.incarnation());
