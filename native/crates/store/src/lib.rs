@@ -16,6 +16,7 @@
 #![warn(missing_docs)]
 
 mod background;
+mod cipher;
 mod error;
 mod fixture;
 mod format;
@@ -40,6 +41,7 @@ mod task;
 mod tests;
 mod write;
 
+pub use cipher::DiskCipher;
 pub use error::{Damage, FormatError, GrowError, RecoveryError};
 pub use format::Format;
 pub use integrity::scrub::{BadBlock, Scrub, ScrubStats, ScrubStep};

@@ -1,11 +1,10 @@
 //! Access to the disk under a store: a whole device, a partition or a file. The supervisor opens,
 //! prepares and probes disks; the store thread submits its I/O through [`port`].
 
-mod cipher;
 mod file;
 pub mod port;
 mod prepare;
 
-pub use cipher::DiskCipher;
 pub use file::{DiskFile, DiskKind};
 pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};
+pub use shoal_store::DiskCipher;

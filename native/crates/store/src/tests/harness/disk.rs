@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use shoal_types::rng::SeededRng;
 
+use crate::DiskCipher;
 use crate::io::{Device, DiskIo, IoId, IoKind};
 
 const CELL: usize = 4096;
@@ -23,6 +24,8 @@ pub struct Image {
     /// The cells of the disk, followed by those of its log device.
     cells: Vec<Cell>,
     log_cells: usize,
+    /// Set if [`Disk`] encrypts what the store writes.
+    pub cipher: Option<Arc<DiskCipher>>,
 }
 
 impl Image {
@@ -34,7 +37,7 @@ impl Image {
     pub fn with_log(bytes: u64, log_bytes: u64) -> Self {
         let zero: Cell = Arc::new([0; CELL]);
         let cells = vec![zero; (bytes + log_bytes) as usize / CELL];
-        Self { cells, log_cells: log_bytes as usize / CELL }
+        Self { cells, log_cells: log_bytes as usize / CELL, cipher: None }
     }
 
     pub fn log_bytes(&self) -> Option<u64> {
@@ -149,7 +152,10 @@ impl Disk {
                 self.writes += 1;
                 assert!(offset.is_multiple_of(CELL as u64), "aligned");
                 assert!(bufs.iter().all(|b| b.len().is_multiple_of(CELL) && !b.is_empty()));
-                let data = bufs.concat();
+                let data = match &self.stable.cipher {
+                    Some(cipher) => cipher.encrypt(offset, &bufs).to_vec(),
+                    None => bufs.concat(),
+                };
                 self.stable.index(offset + data.len() as u64 - 1);
                 Command::Write { write: Write { offset, data }, durable }
             }
@@ -262,6 +268,14 @@ impl Disk {
     }
 
     pub fn read(&self, offset: u64, len: u64) -> Bytes {
+        let stored = self.read_stored(offset, len);
+        let Some(cipher) = &self.stable.cipher else { return stored };
+        let mut cells = Vec::from(stored);
+        cipher.decrypt(offset, &mut cells);
+        cells.into()
+    }
+
+    fn read_stored(&self, offset: u64, len: u64) -> Bytes {
         let end = offset + len;
         let hit = |c: &&Cached| {
             c.write.offset < end && offset < c.write.offset + c.write.data.len() as u64

@@ -8,10 +8,11 @@ use shoal_types::{LayerId, PgEpoch, StoreError, StoreOp, StoreReply, Version, Vo
 
 use super::disk::{Disk, Image};
 use super::model::Model;
+use crate::layout::Layout;
 use crate::ondisk::root::INDEX_REF_BYTES;
 use crate::{
-    Budget, Format, FormatParams, Identity, LogDevice, Output, Params, RecoveredStore, Recovery,
-    RecoveryError, RecoveryStats, Store,
+    Budget, DiskCipher, Format, FormatParams, Identity, LogDevice, Output, Params, RecoveredStore,
+    Recovery, RecoveryError, RecoveryStats, Store,
 };
 
 pub const DISK_BYTES: u64 = 8 << 20;
@@ -147,6 +148,17 @@ impl Rig {
     pub fn with_log(rng: &mut SeededRng) -> Self {
         let image = format(Image::with_log(DISK_BYTES, LOG_BYTES), 0);
         let (disk, store) = recover(Disk::new(image), rng, |_, _| {});
+        Self::new(disk, store.expect("a fresh store").0, Model::default())
+    }
+
+    /// Returns a store on an encrypted disk.
+    pub fn encrypted(rng: &mut SeededRng) -> Self {
+        let key = shoal_keys::Key::new(&std::array::from_fn(|at| at as u8));
+        let layout = Layout::choose(DISK_BYTES).ok();
+        let cipher = DiskCipher::new(key.cipher(), identity().store_uuid, layout.as_ref());
+        let mut blank = Image::blank(DISK_BYTES);
+        blank.cipher = Some(cipher.into());
+        let (disk, store) = recover(Disk::new(format(blank, 0)), rng, |_, _| {});
         Self::new(disk, store.expect("a fresh store").0, Model::default())
     }
 

@@ -96,8 +96,12 @@ impl Action {
 }
 
 /// Returns a store with folded blocks and newer ones in its log.
-fn prepared(is_layered: bool, has_log: bool, rng: &mut SeededRng) -> Rig {
-    let mut rig = if has_log { Rig::with_log(rng) } else { Rig::fresh(rng) };
+fn prepared(is_layered: bool, medium: Medium, rng: &mut SeededRng) -> Rig {
+    let mut rig = match medium {
+        Medium::Plain => Rig::fresh(rng),
+        Medium::WithLog => Rig::with_log(rng),
+        Medium::Encrypted => Rig::encrypted(rng),
+    };
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     let mut actions = vec![Action::LongWrite, Action::Fold, Action::Write];
     if is_layered {
@@ -127,24 +131,32 @@ struct Depth {
     actions_max: u32,
     /// The most groups of unstable cells whose outcomes are enumerated.
     parts_max: usize,
-    /// Whether the store has a log device, which loses its cache independently.
-    has_log: bool,
+    medium: Medium,
 }
 
-fn depth(has_log: bool) -> Depth {
+#[derive(Clone, Copy)]
+enum Medium {
+    Plain,
+    /// The store has a log device, which loses its cache independently.
+    WithLog,
+    /// The rest of a torn cell may decrypt to noise.
+    Encrypted,
+}
+
+fn depth(medium: Medium) -> Depth {
     let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
-    Depth { actions_max, parts_max, has_log }
+    Depth { actions_max, parts_max, medium }
 }
 
 /// Cuts power at every point of the last `together` actions, which start concurrently. Shorter
 /// sequences cover the earlier actions.
 fn cut_everywhere(actions: &[Action], together: usize, depth: Depth, crashes: &mut Crashes) {
-    let Depth { parts_max, has_log, .. } = depth;
+    let Depth { parts_max, medium, .. } = depth;
     let (mut rng, mut check_rng) = (SeededRng::new(1), SeededRng::new(2));
     let is_layered = |action: &Action| {
         matches!(action, Action::WriteUpper | Action::Merge | Action::DeleteUpper)
     };
-    let mut rig = prepared(actions.iter().any(is_layered), has_log, &mut rng);
+    let mut rig = prepared(actions.iter().any(is_layered), medium, &mut rng);
     if actions.iter().any(|action| matches!(action, Action::Pack)) {
         pack_first_unit(&mut rig, &mut rng);
     }
@@ -184,25 +196,38 @@ fn enumerate(all: &[Action], depth: Depth) -> Result<u64, String> {
 
 #[test]
 fn all_crash_states_of_short_sequences_keep_acknowledged_writes() {
-    let states = enumerate(&ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
+    let states = enumerate(&ACTIONS, depth(Medium::Plain)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
 #[test]
 fn all_crash_states_of_two_devices_keep_acknowledged_writes() {
-    let states = enumerate(&ACTIONS, depth(true)).unwrap_or_else(|why| panic!("{why}"));
+    let states = enumerate(&ACTIONS, depth(Medium::WithLog)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
 #[test]
 fn all_crash_states_of_two_layers_resolve_to_acknowledged_writes() {
-    let states = enumerate(&LAYERED_ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
+    let states =
+        enumerate(&LAYERED_ACTIONS, depth(Medium::Plain)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
 #[test]
 fn all_crash_states_of_packing_keep_acknowledged_writes() {
-    let states = enumerate(&PACKING_ACTIONS, depth(false)).unwrap_or_else(|why| panic!("{why}"));
+    let states =
+        enumerate(&PACKING_ACTIONS, depth(Medium::Plain)).unwrap_or_else(|why| panic!("{why}"));
+    eprintln!("{states} crash states");
+}
+
+#[test]
+fn all_crash_states_of_an_encrypted_disk_keep_acknowledged_writes() {
+    let actions: &[Action] = if effort() > 1 {
+        &[Action::Pack, Action::Write, Action::LongWrite, Action::Fold, Action::Checkpoint]
+    } else {
+        &[Action::Pack, Action::Write, Action::Checkpoint]
+    };
+    let states = enumerate(actions, depth(Medium::Encrypted)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
@@ -239,7 +264,7 @@ fn packed_cells_are_discarded_only_when_their_entry_is_durable() {
 #[test]
 fn enumeration_catches_pieces_that_are_not_synced() {
     enable(Some(Mutant::PackNotSynced));
-    let outcome = enumerate(&[Action::Pack], depth(false));
+    let outcome = enumerate(&[Action::Pack], depth(Medium::Plain));
     enable(None);
     assert!(outcome.is_err());
 }
@@ -254,7 +279,7 @@ fn enumeration_catches_mutants() {
         Mutant::RootBeforePages,
     ] {
         enable(Some(mutant));
-        let depth = Depth { actions_max: 2, parts_max: 3, has_log: false };
+        let depth = Depth { actions_max: 2, parts_max: 3, medium: Medium::Plain };
         let outcome = std::panic::catch_unwind(|| enumerate(&ACTIONS, depth));
         enable(None);
         assert!(!matches!(outcome, Ok(Ok(_))), "{mutant:?} was not caught");

@@ -1,13 +1,14 @@
 //! Encrypts the cells of a store on their way to the disk (`docs/internals/encryption.md`, rule K7).
-//! The store does not know about it. [`super::port`] and direct reads call it.
+//! The store does not know about it: its driver converts each transfer.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use shoal_store::layout::{CELL_BYTES, Layout};
-use shoal_store::{Device, Superblock};
 use shoal_types::AlignedBuf;
 use shoal_types::cipher::{Cipher, is_hole};
+
+use crate::layout::{CELL_BYTES, Layout};
+use crate::{Device, Superblock};
 
 /// The encryption of one store, on its disk and its log device.
 #[derive(Debug)]
