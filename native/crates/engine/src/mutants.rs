@@ -235,6 +235,16 @@ pub enum Mutant {
     OldKeyDroppedEarly,
     /// A thick volume gets a new top layer without a confirmed reservation.
     SnapshotWithoutReservation,
+    /// A restarted store gets its views at once, but its reservations only when they change.
+    ReservationAfterView,
+    /// A request without data overtakes the queued requests of its volume.
+    SchedulerReorders,
+    /// The limits hold back the writes for which a snapshot's cut waits.
+    ThrottleUnderLock,
+    /// A volume is taken out of the recycle bin although its purge has begun.
+    RestoreAfterPurge,
+    /// A read bypasses the member although a pending shard replaces the committed one.
+    DirectReadSkipsPending,
     /// A restored store keeps the shards that it held at another position of the PG.
     PositionNotCompared,
     /// A late duplicate of a write replaces its void.
@@ -341,7 +351,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 144] = [
+    pub const ALL: [Self; 149] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -486,6 +496,11 @@ impl Mutant {
         Self::OldKeyDroppedEarly,
         Self::SnapshotWithoutReservation,
         Self::PositionNotCompared,
+        Self::DirectReadSkipsPending,
+        Self::ReservationAfterView,
+        Self::SchedulerReorders,
+        Self::ThrottleUnderLock,
+        Self::RestoreAfterPurge,
     ];
 }
 

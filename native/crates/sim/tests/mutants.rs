@@ -190,6 +190,9 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::SplitNotAdopted,
     Mutant::ZeroBlockDecrypted,
     Mutant::OldKeyDroppedEarly,
+    Mutant::DirectReadSkipsPending,
+    Mutant::ThrottleUnderLock,
+    Mutant::RestoreAfterPurge,
 ];
 
 #[test]

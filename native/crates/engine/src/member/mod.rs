@@ -168,7 +168,8 @@ impl Member {
     /// Returns what the store has to read for a head's request, if this member would answer it with
     /// exactly those blocks. The caller may then read them without passing the request to the member.
     ///
-    /// Returns `None` for other requests, for reads that would be refused, and for shards.
+    /// Returns `None` for other requests, for reads that would be refused, and for rows that have a
+    /// pending shard.
     pub fn approve_read<'a>(&self, request: &'a Request) -> Option<ApprovedRead<'a>> {
         if self.splits.running().is_some() {
             return None;

@@ -294,3 +294,49 @@ fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
         enable(None);
     }
 }
+
+/// Returns whether a read of row 0 may bypass an in-sync member: before a write of that row, while
+/// its shard is pending, and after its commit.
+fn direct_reads_around_a_write() -> [bool; 3] {
+    let layout = Layout { data: 2, parity: 1, blocks_per_extent: 32 };
+    let record = PgRecord::new(PG, &[ME, S, T]).with_layout(Some(layout));
+    let record = PgRecord { epoch: PgEpoch(7), ..record };
+    let mut member = Joiner::start(&record);
+    let mut is_direct_after = |write: Option<(u64, u64)>| {
+        if let Some((row, seq)) = write {
+            member.harness.request(Request::WriteShard(ShardWrite {
+                volume: V,
+                pg: PG,
+                layer: LAYER,
+                row,
+                rows: 1,
+                head_epoch: HeadEpoch(3),
+                version: Version::new(3, seq),
+                pg_epoch: record.epoch,
+                watermark: Version::new(3, seq - 1),
+                chain_epoch: ChainEpoch::ZERO,
+                role: Role::InSync,
+                body: Some(Body::Zero { blocks: 1 }),
+                origin: Default::default(),
+            }));
+            member.run();
+        }
+        member.harness.member.approve_read(&read(3, 7)).is_some()
+    };
+    [None, Some((0, 20)), Some((5, 21))].map(&mut is_direct_after)
+}
+
+#[test]
+fn a_read_bypasses_the_member_unless_its_row_has_a_pending_shard() {
+    assert_eq!(direct_reads_around_a_write(), [true, false, true]);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_direct_read_of_a_pending_row_is_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    enable(Some(Mutant::DirectReadSkipsPending));
+    let mutated = direct_reads_around_a_write();
+    enable(None);
+    assert_eq!(mutated, [true; 3]);
+}

@@ -10,7 +10,7 @@ use shoal_types::erasure::row_at;
 use shoal_types::message::CopyEntry;
 use shoal_types::{
     BlockState, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreOp,
-    VolumeId,
+    VolumeId, mutant,
 };
 
 pub use chain::{ChainLookup, ChainReads, ChainRun};
@@ -193,7 +193,9 @@ pub fn approve<'a>(
         }
         _ => return None,
     };
-    replica.shards().is_none().then_some(read)
+    mutant!(DirectReadSkipsPending => return Some(read));
+    // The store alone does not know what a pending shard replaces (rule E3).
+    replica.overlay(read.volume, read.block, read.blocks).is_empty().then_some(read)
 }
 
 /// Returns the cursor from which a list starts with `layer`.

@@ -12,6 +12,10 @@ use crate::member::blocks::Run;
 pub struct Overlay(pub(super) Vec<Pending>);
 
 impl Overlay {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     fn covering(&self, row: u64) -> impl DoubleEndedIterator<Item = &Pending> {
         self.0.iter().filter(move |write| write.rows.range.contains(&row))
     }
