@@ -22,7 +22,7 @@ use crate::ring::{POLL_FIRST, Reactor, Sends};
 
 /// At most this much is encrypted ahead of the send in flight. The ciphertext then stays in the
 /// processor's cache, and a burst of large writes does not delay the thread's other work.
-const SEAL_AHEAD_BYTES: usize = 128 << 10;
+const SEAL_AHEAD_BYTES: usize = 48 << 10;
 
 /// An outstanding request: its originator, and the originator's ID for it.
 #[derive(Clone, Copy, Debug)]
