@@ -29,6 +29,7 @@ const rows: Record<string, string> = {
   'write-1m.cpu_us': '1 MiB write, QD 8: µs of CPU per write',
   'coded-write-32.iops': '2+1: 4 KiB random write, QD 32: IOPS',
   'coded-read-32.iops': '2+1: 4 KiB random read, QD 32: IOPS',
+  'snapshots.iops': 'random reads under 100 snapshots: IOPS',
   'snapshots.share': 'random reads under 100 snapshots ÷ a flat volume',
   'neighbour-4k.alone': '4 KiB writes at QD 128, alone: IOPS',
   'neighbour-4k.writes': 'writes at QD 1 beside 4 KiB writes at QD 128: IOPS',

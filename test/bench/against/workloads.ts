@@ -1,7 +1,6 @@
 // Runs the workloads of the comparison on a new cluster of each build. It uses only the commands and
 // API routes that every revision since 7fc13e11 has.
 import { execFileSync } from 'node:child_process'
-import { randomInt } from 'node:crypto'
 import { readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../../../src/common/clock.ts'
@@ -46,6 +45,7 @@ const pollMs = 100
 const creationsMax = 200
 const versionRuns = 15
 const snapshotCount = 100
+const chunkBytes = 128 * 1024
 
 /** The workloads in the order in which they run. */
 export const workloads = {
@@ -136,25 +136,36 @@ async function measureCoded(setup: Setup, rw: Shape['rw']) {
   return measureIo(quarter(setup, setup.codedUri), rw, 32)
 }
 
-/** Each snapshot is followed by random writes to a three-hundredth of the volume. */
+/**
+ * Each layer holds one block in every tenth chunk, so a read passes about ten that touch it. The peer
+ * generates the reads itself, because the cost of NBD would hide that of the layers.
+ */
 async function measureSnapshots(setup: Setup) {
   const [{ demo }, bytes] = [setup, setup.sizes.volumeBytes / 4]
   const uri = await createFilled(demo, bytes, 'deep')
+  const api = apiOf(demo.peer('p1').server)
   const read = async () => {
     await demo.waitForFold()
-    return (await measureIo(quarter(setup, uri), 'randread', 32)).iops
+    const body = {
+      rw: 'randread',
+      depth: 32,
+      block_size: 4096,
+      seconds: setup.sizes.seconds,
+    } as const
+    return (await api.call('volume.bench', { params: { name: 'deep' }, body })).requests_per_second
   }
   const flat = await read()
-  const api = apiOf(demo.peer('p1').server)
-  const blocks = Math.ceil(bytes / 4096 / 300)
+  const chunks = Array.from({ length: Math.floor(bytes / chunkBytes) }, (_, chunk) => chunk)
   for (let index = 0; index < snapshotCount; index++) {
     const body = { snapshots: [`deep@s${index}`], keep_ms: null, lock_ms: null, freeze: false }
     await api.call('snapshot.create', { body })
-    const offset = () => randomInt(bytes / 4096) * 4096
-    const writes = Array.from({ length: blocks }, () => `--cmd=aio_write -q ${offset()} 4096`)
+    const offset = Math.floor(index / 10) * 4096
+    const touched = chunks.filter(chunk => chunk % 10 === index % 10)
+    const writes = touched.map(chunk => `--cmd=aio_write -q ${chunk * chunkBytes + offset} 4096`)
     await tool('qemu-io', '--format=raw', ...writes, '--cmd=aio_flush', uri)
   }
-  return { share: (await read()) / flat }
+  const deep = await read()
+  return { iops: deep, share: deep / flat }
 }
 
 /** Runs a volume at depth 1 beside one that writes `blockBytes` at `depth`. */

@@ -214,6 +214,7 @@ if (values.doc) {
     ublkHeading,
     causesHeading,
     comparisonHeading,
+    '## Beside a busy volume',
     '## Large disks',
   ]
   if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)
