@@ -9,6 +9,7 @@
 //! - [`client`] defines the requests of a volume's clients.
 //! - [`head`] orders the I/O of one volume and replicates it.
 //! - [`member`] guards one store against stale requests, and runs resyncs and repairs.
+//! - [`scheduler`] shares one store among its volumes.
 //! - [`shared`] lets several peers use the head of one volume.
 //! - [`insync`] holds the cluster's record of a placement group (PG) and decides on evictions.
 //! - [`lease`] implements both sides of a peer's session lease.
@@ -24,4 +25,5 @@ pub mod insync;
 pub mod lease;
 pub mod member;
 pub mod mutants;
+pub mod scheduler;
 pub mod shared;

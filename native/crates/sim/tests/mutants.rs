@@ -5,8 +5,8 @@
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
-    FIRST_SPLIT_SEED, Outcome, run, run_without_verification,
+    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_QOS_SEED, FIRST_SHARED_SEED,
+    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, Outcome, run, run_without_verification,
 };
 
 /// Each mutant with a seed that detects it.
@@ -113,6 +113,8 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::PatchOnCiphertext, FIRST_KEY_SEED),
     (Mutant::AncestorKeyIgnored, FIRST_KEY_SEED + 3),
     (Mutant::SnapshotWithoutReservation, FIRST_OPTIONS_SEED + 6),
+    (Mutant::ReservationAfterView, FIRST_QOS_SEED),
+    (Mutant::SchedulerReorders, FIRST_QOS_SEED + 4),
     (Mutant::PositionNotCompared, FIRST_OPTIONS_SEED + 1356),
 ];
 

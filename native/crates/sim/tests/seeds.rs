@@ -7,15 +7,15 @@ use std::process::Command;
 use shoal_sim::report::Report;
 use shoal_sim::{
     FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_OPTIONS_SEED,
-    FIRST_PACKING_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
-    FIRST_SPLIT_SEED, run, run_with_block_status,
+    FIRST_PACKING_SEED, FIRST_QOS_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
+    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 93] = [
+const REGRESSION_SEEDS: [u64; 97] = [
     0,
     2,
     10,
@@ -200,6 +200,14 @@ const REGRESSION_SEEDS: [u64; 93] = [
     FIRST_OPTIONS_SEED + 15_308,
     // A view from before a recovery made a store repeat a split, and lists then omitted its blocks.
     FIRST_OPTIONS_SEED + 17_943,
+    // A resync during the review of a recovery copied a volume that the operator then discarded.
+    FIRST_OPTIONS_SEED + 2479,
+    // A recovery blocked a PG, because a lost member may have held the newest shards.
+    FIRST_OPTIONS_SEED + 16_252,
+    // After a recovery, one of the last k shards turned out to be stale.
+    FIRST_QOS_SEED + 5,
+    // A parent that was purged from the recycle bin never merged its deleted snapshots.
+    FIRST_QOS_SEED + 731,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.
@@ -306,9 +314,10 @@ fn seeds_with_keys_pass() {
 
 #[test]
 fn seeds_with_all_options_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 400_000_000, 200) } else { (1, 3) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_OPTIONS_SEED + seed));
+    let (first, count) = if is_long() { (fresh_seed() % 200_000_000, 200) } else { (1, 3) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_QOS_SEED + seed));
     assert!(report.reserved_writes > 0, "{report}");
+    assert!(report.to_string().contains("queued request"), "{report}");
 }
 
 #[test]

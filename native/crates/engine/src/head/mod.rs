@@ -209,6 +209,7 @@ impl Head {
         while self.throttle.has_requests() {
             let is_lifted =
                 self.phase == HeadPhase::Closing || self.cx.layers.chain().cut.is_some();
+            mutant!(ThrottleUnderLock => let is_lifted = self.phase == HeadPhase::Closing);
             let next = if is_lifted {
                 self.throttle.release_free()
             } else {

@@ -87,6 +87,19 @@ fn waiting_requests_start_when_the_limit_ends_or_something_depends_on_them() {
     }
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+fn a_cut_would_wait_for_the_limit_if_that_were_not_lifted() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let cut = CutOrder { group: SnapshotId(1), layer: LAYER, phase: CutPhase::Cut };
+    let mut harness = throttled();
+    enable(Some(Mutant::ThrottleUnderLock));
+    set_limits(&mut harness, 1, 0, Some(cut));
+    harness.answer_all(written);
+    enable(None);
+    assert_eq!(harness.done.len(), 1);
+}
+
 #[test]
 fn a_fenced_head_fails_its_waiting_requests() {
     let mut harness = throttled();

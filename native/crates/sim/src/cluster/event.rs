@@ -119,6 +119,11 @@ pub enum Event {
     },
     /// The timer of the running clone of a peer.
     CloneTick,
+    /// The scheduler of a member may have requests whose turn has come.
+    ServeScheduled {
+        disk: DiskId,
+        boot_id: u64,
+    },
     /// The timer of a member that is comparing its replicas.
     RetryComparisons {
         disk: DiskId,
@@ -233,6 +238,7 @@ impl Event {
             Self::Connection { requester, disk } => (disk.0, requester.number(), 0),
             Self::Commit { disk, boot_id }
             | Self::RetryComparisons { disk, boot_id }
+            | Self::ServeScheduled { disk, boot_id }
             | Self::StallCheck { disk, boot_id }
             | Self::MemberInput { disk, boot_id, .. } => (disk.0, *boot_id, 0),
             Self::HeadTick { head } | Self::HeadInput { head, .. } => (*head, 0, 0),

@@ -13,11 +13,14 @@ use shoal_types::{DiskId, LayerId, PgId, PgView, Request, StoreOp};
 
 use super::SimCluster;
 use super::event::{Event, Requester, ToCluster};
+use super::scheduling::Scheduling;
 use crate::store::{SimStore, Snapshot};
 
 pub struct DiskState {
     pub store: SimStore,
     pub member: Option<Member>,
+    /// The queues in front of the member, in runs that have them.
+    pub scheduling: Option<Scheduling>,
     /// Incremented at each start and crash of the member.
     pub boot_id: u64,
     /// The store was formatted to replace one that was lost.
@@ -62,6 +65,7 @@ impl DiskState {
         Self {
             store,
             member: None,
+            scheduling: None,
             boot_id: 0,
             replaced: false,
             failed: false,
@@ -129,7 +133,9 @@ impl SimCluster {
     /// Resets the volatile state of a disk before its member starts.
     pub fn reset_disk(&mut self, id: DiskId) {
         self.net.begin(id);
+        let scheduling = self.plan.scheduler_window.map(Scheduling::new);
         let disk = self.disk(id);
+        disk.scheduling = scheduling;
         disk.boot_id += 1;
         disk.commit_due = false;
         disk.retry_due = false;
@@ -141,6 +147,7 @@ impl SimCluster {
     pub fn crash_member(&mut self, id: DiskId) {
         let disk = self.disks.get_mut(&id).expect("every peer has its disk");
         disk.member = None;
+        disk.scheduling = None;
         disk.opened = None;
         disk.boot_id += 1;
         disk.store.crash(&mut self.rng);
@@ -165,7 +172,7 @@ impl SimCluster {
         let to = ReplyTo(disk.next_reply);
         disk.next_reply += 1;
         disk.replies.insert(to.0, (requester, link, request_id));
-        self.member_event(id, MemberEvent::Request { to, request });
+        self.submit_request(id, to, request);
     }
 
     pub fn member_event(&mut self, id: DiskId, event: MemberEvent) {
@@ -236,6 +243,7 @@ impl SimCluster {
                 let known = self.disk(id).replies.remove(&to.0);
                 let (requester, link, request_id) = known.expect("each request is answered once");
                 self.send_reply(requester, id, link, request_id, reply);
+                self.on_request_answered(id, to);
             }
             MemberOutput::RemoteRequest { disk, request_id, request } => {
                 self.send_request(Requester::Member(id), disk, request_id, request);

@@ -12,6 +12,7 @@ mod network;
 mod oracle;
 mod peer;
 mod queue;
+mod scheduling;
 mod services;
 mod volumes;
 
@@ -334,6 +335,7 @@ impl SimCluster {
             Event::ClientTimeout { op_id } => self.on_client_timeout(op_id),
             Event::StallCheck { disk, boot_id } => self.check_stall(disk, boot_id),
             Event::RetryComparisons { disk, boot_id } => self.retry_comparisons(disk, boot_id),
+            Event::ServeScheduled { disk, boot_id } => self.serve_scheduled(disk, boot_id),
             Event::SwapBack { a, b } => self.swap_back(a, b),
             Event::Heal { from, to } => self.net.unblock(from, to),
             Event::CutOff { peer, for_us } => self.cut_off(peer, for_us),

@@ -15,7 +15,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
 pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
-pub use keys::{FIRST_KEY_SEED, FIRST_OPTIONS_SEED};
+pub use keys::{FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_QOS_SEED};
 pub use packing::FIRST_PACKING_SEED;
 pub use recovery::FIRST_RECOVERY_SEED;
 use scenario::Scenario;
@@ -95,6 +95,10 @@ pub struct Plan {
     pub has_keys: bool,
     /// Whether the operator makes volumes thick.
     pub has_thick_volumes: bool,
+    /// The largest window of the stores' schedulers, in runs with limits, weights and the recycle bin.
+    pub scheduler_window: Option<u64>,
+    /// Whether the production stores are on encrypted disks.
+    pub encrypts_disks: bool,
     /// How often a store is asked to pack its volumes at once, in percent of its rounds of I/O. At 0,
     /// no volume is compressed.
     pub pack_percent: u64,
@@ -280,6 +284,8 @@ impl Plan {
             split_weight: 0,
             has_keys: false,
             has_thick_volumes: false,
+            scheduler_window: None,
+            encrypts_disks: false,
             pack_percent: 0,
             layout: None,
             second_policy: None,

@@ -70,7 +70,8 @@ impl Snapshot {
 impl SimStore {
     pub fn new(plan: &Plan, disk: DiskId) -> Self {
         if plan.production_store {
-            let mut store = ProductionStore::new(disk, plan.scenario.device_bytes);
+            let mut store =
+                ProductionStore::new(disk, plan.scenario.device_bytes, plan.encrypts_disks);
             store.pack_percent = plan.pack_percent;
             Self::Production(Box::new(store))
         } else {

@@ -6,9 +6,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use shoal_engine::member::Recovered;
+use shoal_keys::Key;
 use shoal_store::{
-    Budget, DiskIo, Format, FormatParams, Identity, IoError, IoKind, LayerState, Output, Params,
-    RecoveredStore, Recovery, RecoveryError, Stats, Store,
+    Budget, DiskCipher, DiskIo, Format, FormatParams, Identity, IoError, IoKind, LayerState,
+    Output, Params, RecoveredStore, Recovery, RecoveryError, Stats, Store,
 };
 use shoal_types::rng::SeededRng;
 use shoal_types::{
@@ -17,8 +18,9 @@ use shoal_types::{
 };
 
 use super::image::BlockKey;
-use super::medium::Medium;
+use super::medium::{Medium, SECTOR_BYTES};
 use super::{DiskFault, OpenError};
+use crate::check::value::value_of;
 
 const CLUSTER: [u8; 16] = [7; 16];
 /// Token of the reads that the checkers issue.
@@ -66,10 +68,13 @@ pub struct ProductionStore {
     pub pack_percent: u64,
     /// What the pack job wrote before the store was last closed.
     packed_bytes: u64,
+    /// The key of an encrypted disk, and the cipher of its current store.
+    key: Option<Key>,
+    cipher: Option<DiskCipher>,
 }
 
 impl ProductionStore {
-    pub fn new(disk: DiskId, device_bytes: u64) -> Self {
+    pub fn new(disk: DiskId, device_bytes: u64, is_encrypted: bool) -> Self {
         let mut fresh = Self {
             device_bytes,
             medium: Medium::default(),
@@ -90,6 +95,8 @@ impl ProductionStore {
             rng: SeededRng::new(disk.0),
             pack_percent: 0,
             packed_bytes: 0,
+            key: is_encrypted.then(|| Key::new(&std::array::from_fn(|at| at as u8 ^ disk.0 as u8))),
+            cipher: None,
         };
         fresh.format(disk, 0);
         fresh
@@ -103,14 +110,18 @@ impl ProductionStore {
         self.lost.clear();
         self.damaged.clear();
         self.formats += 1;
-        let identity =
-            Identity { cluster_id: CLUSTER, disk, store_uuid: [self.formats; 16], incarnation: 1 };
+        // The cipher recognizes superblocks by their UUID, including those of an older image.
+        let store_uuid = [if self.key.is_some() { 1 } else { self.formats }; 16];
+        let identity = Identity { cluster_id: CLUSTER, disk, store_uuid, incarnation: 1 };
         let params = FormatParams {
             identity,
             device_bytes: self.device_bytes,
             previous_log_position,
             log: None,
         };
+        let layout = params.layout().ok();
+        let encrypt = |key: &Key| DiskCipher::new(key.cipher(), store_uuid, layout.as_ref());
+        self.cipher = self.key.as_ref().map(encrypt);
         let mut format = Format::new(params).expect("the disk is large enough");
         loop {
             while let Some(io) = format.poll() {
@@ -336,7 +347,7 @@ impl ProductionStore {
         self.armed.remove(at);
         if let IoKind::Write { offset, bufs, .. } = &io.kind {
             let mut rng = self.rng.clone();
-            self.interrupt(*offset, &bufs.concat(), &mut rng);
+            self.interrupt(*offset, &self.stored(*offset, bufs), &mut rng);
             self.rng = rng;
         }
         true
@@ -345,9 +356,9 @@ impl ProductionStore {
     fn execute(&mut self, io: &DiskIo, covers: u64) -> Option<Bytes> {
         self.completions += 1;
         match &io.kind {
-            IoKind::Read { offset, len } => Some(self.read_through_cache(*offset, *len)),
+            IoKind::Read { offset, len } => Some(self.read_plain(*offset, *len)),
             IoKind::Write { offset, bufs, durable } => {
-                let data = bufs.concat();
+                let data = self.stored(*offset, bufs);
                 if *durable {
                     // Cached writes to the same range are older, so they must reach the medium
                     // first.
@@ -367,6 +378,26 @@ impl ProductionStore {
             }
             IoKind::Discard { .. } => None,
         }
+    }
+
+    /// Returns what reaches the disk when the store writes `bufs`.
+    ///
+    /// # Panics
+    /// If an encrypted disk would hold a sector of a client in the clear.
+    fn stored(&self, offset: u64, bufs: &[Bytes]) -> Vec<u8> {
+        let Some(cipher) = &self.cipher else { return bufs.concat() };
+        let data = cipher.encrypt(offset, bufs).to_vec();
+        let is_plain = |sector| value_of(sector).is_some_and(|value| value != 0);
+        assert!(!data.chunks(SECTOR_BYTES).any(is_plain), "plaintext is written at {offset}");
+        data
+    }
+
+    fn read_plain(&self, offset: u64, len: u64) -> Bytes {
+        let stored = self.read_through_cache(offset, len);
+        let Some(cipher) = &self.cipher else { return stored };
+        let mut cells = Vec::from(stored);
+        cipher.decrypt(offset, &mut cells);
+        cells.into()
     }
 
     /// Writes to the medium, applying an armed lost, torn or misdirected write.
@@ -411,7 +442,7 @@ impl ProductionStore {
         cached.into_iter().for_each(|(_, offset, data)| self.interrupt(offset, &data, rng));
         for (io, _) in std::mem::take(&mut self.issued) {
             if let IoKind::Write { offset, bufs, .. } = io.kind {
-                self.interrupt(offset, &bufs.concat(), rng);
+                self.interrupt(offset, &self.stored(offset, &bufs), rng);
             }
         }
         self.armed.clear();
@@ -427,9 +458,9 @@ impl ProductionStore {
             2 | 3 => {}
             4 => self.medium.scramble(offset, data, rng),
             _ => {
-                for (i, sector) in data.chunks(super::medium::SECTOR_BYTES).enumerate() {
+                for (i, sector) in data.chunks(SECTOR_BYTES).enumerate() {
                     if rng.percent(50) {
-                        let at = offset + (i * super::medium::SECTOR_BYTES) as u64;
+                        let at = offset + (i * SECTOR_BYTES) as u64;
                         self.medium.write(at, sector);
                     }
                 }

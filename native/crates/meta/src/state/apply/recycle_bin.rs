@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::VolumeId;
+use shoal_types::{VolumeId, mutant};
 
 use super::volumes::check_volume_labels;
 use crate::state::{Applied, ClusterState, Fault, Kind, Outcome, Recycled, Rejection, Volume};
@@ -66,6 +66,10 @@ impl ClusterState {
         name: &str,
         labels: &BTreeMap<String, String>,
     ) -> Outcome {
+        mutant!(RestoreAfterPurge => if self.volume(id)?.is_tombstone() {
+            self.volume_mut(id).state = crate::state::VolumeState::Active;
+            return Ok(Applied::Done);
+        });
         self.recycled(id)?;
         self.check_volume_name(name)?;
         check_volume_labels(labels)?;

@@ -1,5 +1,6 @@
 //! Tests of the recycle bin and of the protection of volumes.
 
+use shoal_engine::mutants::{Mutant, enable};
 use shoal_types::{PeerId, VolumeId};
 
 use super::snapshots::record;
@@ -91,6 +92,20 @@ fn a_purge_applies_only_to_the_deletion_that_its_caller_saw() {
     assert!(matches!(cluster.refused(stale), Rejection::Stale { .. }));
     cluster.ok(Command::PurgeVolume { volume: VOLUME, expected: stay(&cluster).deleted_ms });
     assert!(record(&cluster, VOLUME).is_tombstone());
+}
+
+#[test]
+fn a_restore_that_loses_the_race_with_a_purge_is_refused() {
+    let is_revived = |mutant| {
+        let mut cluster = Cluster::new(3);
+        cluster.ok(RECYCLE);
+        cluster.ok(Command::PurgeVolume { volume: VOLUME, expected: stay(&cluster).deleted_ms });
+        enable(mutant);
+        let _ = cluster.run(restore(VOLUME, "back"));
+        enable(None);
+        record(&cluster, VOLUME).is_active()
+    };
+    assert!(!is_revived(None) && is_revived(Some(Mutant::RestoreAfterPurge)));
 }
 
 #[test]

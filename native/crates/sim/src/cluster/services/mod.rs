@@ -15,6 +15,7 @@ mod faults;
 mod keys;
 mod liveness;
 mod operator;
+mod options;
 mod recovery;
 mod shared;
 mod sim_peer;

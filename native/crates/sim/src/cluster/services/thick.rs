@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local::ReservationPlanner;
 use shoal_meta::state::{ClusterState, Command, Outcome, Rejection, SpaceNeed};
-use shoal_types::{DiskId, PgId, Reservation, StoreOp, VolumeId, WriteOrigin};
+use shoal_types::{DiskId, PgId, Reservation, StoreOp, VolumeId, WriteOrigin, mutant};
 
 use super::sim_peer::Continuation;
 use crate::cluster::SimCluster;
@@ -52,6 +52,9 @@ struct Reserved {
     rows: Vec<Reservation>,
     index: u64,
     pgs: BTreeSet<PgId>,
+    in_bin: BTreeSet<VolumeId>,
+    /// The run of the store that has received them.
+    boot_id: u64,
 }
 
 impl SimCluster {
@@ -144,13 +147,17 @@ impl SimCluster {
         if !self.plan.has_thick_volumes {
             return;
         }
+        let boot_id = self.disks[&disk].boot_id;
         let services = self.services();
         let Some(state) = services.sim_peers[peer as usize].state() else { return };
         let rows = services.thick.planner.plan(state, &[disk]).remove(0);
+        mutant!(ReservationAfterView => if services.thick.reserved.get(&disk).is_some_and(|old| old.rows == rows) { return });
+        let in_bin = state.volumes().values().filter(|one| one.recycled.is_some());
+        let in_bin = in_bin.map(|one| one.id).collect();
         let records = state.tables().values().flat_map(|table| table.records());
         let own = records.filter(|record| record.members.iter().any(|one| one.disk == disk));
         let pgs = own.map(|record| record.pg).collect();
-        let reserved = Reserved { index: state.index(), rows: rows.clone(), pgs };
+        let reserved = Reserved { index: state.index(), rows: rows.clone(), pgs, in_bin, boot_id };
         services.thick.reserved.insert(disk, reserved);
         self.disk(disk).store.set_reservations(&rows);
     }
@@ -172,11 +179,17 @@ impl SimCluster {
         if self.newest(is_promised) != Some(true) {
             return;
         }
-        let Some(Reserved { index, rows, pgs }) = self.thick().reserved.get(&disk) else {
+        let boot_id = self.disks[&disk].boot_id;
+        let sent = self.thick().reserved.get(&disk).filter(|sent| sent.boot_id == boot_id);
+        let Some(Reserved { index, rows, pgs, in_bin, .. }) = sent else {
             return self.fail(format!("{disk} accepts a write before its reservations"));
         };
         // A head may still write to a disk that has left the PG, and has just released its share.
         if !pgs.contains(&pg) {
+            return;
+        }
+        // A restore is never refused for lack of space, so it does not wait for the stores either.
+        if in_bin.contains(&volume) {
             return;
         }
         let row = rows.iter().find(|row| row.volume == volume);

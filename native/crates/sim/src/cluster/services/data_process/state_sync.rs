@@ -66,6 +66,7 @@ impl SimCluster {
             return;
         }
         self.send_reservations(peer, disk);
+        self.send_weights(peer, disk);
         let now_ms = self.now_of(peer).boot_ms;
         let services = self.meta.services().expect("the run has metadata services");
         let Some(state) = services.sim_peers[peer as usize].state() else { return };

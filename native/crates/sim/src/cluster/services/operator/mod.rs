@@ -33,6 +33,7 @@ impl SimCluster {
         self.operate_snapshots();
         self.operate_keys();
         self.operate_thick_volumes();
+        self.operate_options();
         for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
             let Some(status) = self.observe_volume(volume) else { continue };
             if self.services().to_delete.contains(&volume) {
@@ -94,7 +95,7 @@ impl SimCluster {
             None if self.heads.values().any(|head| head.volume == volume && !head.is_job) => {}
             None => {
                 let peer = self.random_peer();
-                self.propose(peer, Command::DeleteVolume { volume }, Continuation::Nothing);
+                self.propose(peer, self.deletion_of(volume), Continuation::Nothing);
             }
         }
     }

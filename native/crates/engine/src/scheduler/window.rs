@@ -20,6 +20,7 @@ const PERIODS_PER_PROBE: u64 = 500;
 pub(super) struct Window {
     /// In the scheduler's unit of cost.
     size: u64,
+    size_max: u64,
     /// The lowest mean latency since the last probe.
     floor_us: u64,
     periods: u64,
@@ -38,11 +39,16 @@ struct Period {
 
 impl Default for Window {
     fn default() -> Self {
-        Self { size: SIZE_MIN, floor_us: u64::MAX, periods: 0, period: Period::default() }
+        Self::new(SIZE_MAX)
     }
 }
 
 impl Window {
+    pub fn new(size_max: u64) -> Self {
+        let size = SIZE_MIN.min(size_max);
+        Self { size, size_max, floor_us: u64::MAX, periods: 0, period: Period::default() }
+    }
+
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -69,7 +75,7 @@ impl Window {
     fn adjust(&mut self, mean_us: u64) {
         self.periods += 1;
         if self.periods == PERIODS_PER_PROBE {
-            *self = Self { period: std::mem::take(&mut self.period), ..Self::default() };
+            *self = Self { period: std::mem::take(&mut self.period), ..Self::new(self.size_max) };
             return;
         }
         self.floor_us = self.floor_us.min(mean_us);
@@ -79,6 +85,6 @@ impl Window {
             _ if mean_us < target_us => self.size + self.size / 8,
             _ => self.size - self.size / 8,
         };
-        self.size = size.clamp(SIZE_MIN, SIZE_MAX);
+        self.size = size.max(SIZE_MIN).min(self.size_max);
     }
 }

@@ -1,7 +1,7 @@
 //! Shares a disk among the volumes that use it (docs/internals/fair-sharing.md).
 //!
 //! The store serves requests in order, so a light volume waits for everything that a busy one has
-//! submitted. While several volumes are active, [`Scheduler`] therefore lets only a [`Window`] of work
+//! submitted. While several volumes are active, [`Scheduler`] therefore lets only a window of work
 //! into the store, and queues the rest by volume. A volume with nothing in the store never waits. The
 //! others are served by start-time fair queueing (Goyal et al., SIGCOMM 1996), each in its own order.
 
@@ -12,11 +12,11 @@ mod window;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use shoal_engine::member::ReplyTo;
 use shoal_types::chain::{ChainQuery, ChainRequest};
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{Body, Request, VolumeId, WriteOrigin};
+use shoal_types::{Body, Request, VolumeId, WriteOrigin, mutant};
 
+use crate::member::ReplyTo;
 use window::Window;
 
 /// The weight of a volume that has none.
@@ -30,8 +30,9 @@ const ACTIVE_US: u64 = 100_000;
 /// A request leaves the window after this long without a reply. It may be waiting for a later one.
 const OVERDUE_US: u64 = 100_000;
 
+/// The queues in front of one store.
 #[derive(Default)]
-pub(super) struct Scheduler {
+pub struct Scheduler {
     weights: Arc<BTreeMap<VolumeId, u16>>,
     /// The volume of the previous request, and when it arrived.
     last: (VolumeId, u64),
@@ -73,6 +74,13 @@ struct Running {
 }
 
 impl Scheduler {
+    /// Returns a scheduler whose window never exceeds `size_max`, in blocks plus four per request.
+    /// With a small one, even a few clients have to queue.
+    pub fn with_window(size_max: u64) -> Self {
+        Self { window: Window::new(size_max), ..Self::default() }
+    }
+
+    /// Replaces the weights. A volume that is not listed has 100.
     pub fn set_weights(&mut self, weights: Arc<BTreeMap<VolumeId, u16>>) {
         self.weights = weights;
     }
@@ -94,6 +102,7 @@ impl Scheduler {
             .flows
             .get(&volume)
             .map_or((false, false), |f| (!f.queue.is_empty(), f.running > 0));
+        mutant!(SchedulerReorders => let is_queued = is_queued && cost > 0);
         let has_room = self.backlog.is_empty() && self.running_cost + cost <= self.window.size();
         if !is_queued && (cost == 0 || !is_running || has_room) {
             self.admit(to, volume, &request, now_us);
