@@ -20,7 +20,8 @@ const specialTests: Record<string, string> = {
     'it fails on every target (findings/libiscsi-lun-reset-test.sh); four other tests reset the LUN',
   'GetLBAStatus.UnmapSingle':
     'it assumes equal logical and physical blocks, and with those of 4096 bytes it exceeds the ' +
-    'maximum transfer length; volume-kinds.long.test.ts checks the map with QEMU instead',
+    'maximum transfer length (findings/libiscsi-unmap-single-test.sh); volume-kinds.long.test.ts ' +
+    'checks the map with QEMU instead',
 }
 
 /** Returns the names of all other tests, such as `Read16.Simple`. */
