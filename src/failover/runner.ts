@@ -2,7 +2,7 @@
 // `step` never waits for the volume's I/O, so that it can always cut the clients off. Whatever may
 // block runs in the background, one operation at a time.
 import type { Clock } from '../common/clock.ts'
-import { type ErrorCode, toShoalError } from '../common/errors.ts'
+import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import type { ServicePhase, VolumeRecord } from '../data/state.ts'
@@ -48,6 +48,8 @@ const passingCodes: ErrorCode[] = ['busy', 'unavailable', 'unreachable', 'not_le
 const retryMs = 1_000
 /** A device that stays in use is detached by force after this many attempts. */
 const releaseAttemptsMax = 5
+/** A start fails after this many further timeouts once the volume is attached. Each takes 20 s. */
+const firstTimeoutsMax = 2
 
 /** Owns the progress of one service on this peer. */
 export class ServiceRunner {
@@ -63,6 +65,8 @@ export class ServiceRunner {
   /** The last background operation, if it failed and will be repeated. */
   #delay: { error: string; untilMs: number; generation: number | undefined } | null = null
   #releaseAttempts = 0
+  /** The limit doubles with each failure, so that a device that is merely slow comes up in the end. */
+  #timeouts = { count: 0, max: firstTimeoutsMax }
   #failure: { error: string; untilMs: number } | null = null
   #unfit: { error: string | null; untilMs: number } = { error: null, untilMs: 0 }
   #isReady = false
@@ -146,9 +150,20 @@ export class ServiceRunner {
     this.#inBackground(facts, async () => {
       this.#stage = 'used'
       this.#generation = undefined
-      await server.prepare(context)
+      await server.prepare(context).catch(thrown => this.#rethrowFromStart(thrown, facts))
+      this.#timeouts = { count: 0, max: firstTimeoutsMax }
       if (this.#stage === 'used') this.#stage = 'prepared'
     })
+  }
+
+  /** Turns a series of timeouts into a failure, after which another peer may try (rule F2). */
+  #rethrowFromStart(thrown: unknown, { isAttached }: RunnerFacts): never {
+    const { code, message } = toShoalError(thrown)
+    if (code !== 'timeout' || !isAttached) throw thrown
+    this.#timeouts.count++
+    if (this.#timeouts.count < this.#timeouts.max) throw thrown
+    this.#timeouts = { count: 0, max: 2 * this.#timeouts.max }
+    throw new ShoalError('io', 'the start keeps timing out', { why: message })
   }
 
   /** The clients are cut off before a fenced device fails their requests (rule F4). */

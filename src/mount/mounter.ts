@@ -36,6 +36,11 @@ export interface MountRequest {
   attach?: { via: 'auto' | 'ublk' | 'nbd'; transient: boolean; no_probe: boolean }
   /** A flattened clone still has the UUID of its origin. This lets XFS mount both. */
   mayShareUuid?: boolean
+  /**
+   * Only the caller attaches and detaches the volume. A failure then leaves it attached, so that a
+   * device that is slow to come up is ready for a later call.
+   */
+  ownsAttachment?: boolean
 }
 
 /** A mounted volume. `formatted` is true if this call created the file system. */
@@ -70,7 +75,7 @@ export class Mounter {
 
   /**
    * Mounts a volume and grows its file system to the size of the device. Idempotent. After a
-   * failure, the volume is detached again unless it was attached before.
+   * failure, the volume is detached again unless it was attached before, or the caller owns that.
    *
    * @throws ShoalError `busy` if another peer holds the volume; `conflict` if something else is
    *   mounted at the directory or the device is fenced; `refused` if there is no file system and
@@ -91,7 +96,8 @@ export class Mounter {
         return await this.#attachAndMount(request, volume)
       } catch (thrown) {
         // An attach that timed out may still have taken effect.
-        if (!before) await this.#detachUnused(volume.name).catch(error => this.#warn(error.message))
+        if (!before && !request.ownsAttachment)
+          await this.#detachUnused(volume.name).catch(error => this.#warn(error.message))
         throw thrown
       }
     })
@@ -177,8 +183,11 @@ export class Mounter {
     })
     if (!read_only) await this.#refuseExported(volume.name)
     // Both the end of the previous attachment and the start of this one have raised the generation.
-    const lastUser = volume.attached?.generation ?? generation - 2
-    if (!read_only) await undoUnfinishedFormat(path, volume, lastUser)
+    const previous = generation - 2
+    const lastUsers = request.ownsAttachment
+      ? [generation, previous]
+      : [volume.attached?.generation ?? previous]
+    if (!read_only) await undoUnfinishedFormat(path, volume, lastUsers)
     const found = await fileSystems.probe(path)
     if (found && !found.isFileSystem) throw notFormattedError(volume.name, `${found.type} data`)
     if (!found && isSnapshotName(volume.name)) {
@@ -273,15 +282,19 @@ export function canonicalDir(dir: string): Promise<string> {
 }
 
 /**
- * Discards what a crashed mkfs has left. `lastUser` is the generation of the latest attachment that
- * could have written. If that is not the one that ran mkfs, the volume may hold other data by now.
+ * Discards what a crashed mkfs has left. `lastUsers` are the generations of the attachments after
+ * which only this code has written. If another one ran mkfs, the volume may hold other data by now.
  */
-async function undoUnfinishedFormat(path: string, volume: Volume, lastUser: number): Promise<void> {
+async function undoUnfinishedFormat(
+  path: string,
+  volume: Volume,
+  lastUsers: number[],
+): Promise<void> {
   const marker = new FormatMarker(path, volume)
   const formatter = await marker.read()
   if (formatter === null) return
   const isUnfinished = await marker.isUnfinished((await fileSystems.probe(path))?.type)
-  if (isUnfinished && formatter === lastUser) await fileSystems.discard(path)
+  if (isUnfinished && lastUsers.includes(formatter)) await fileSystems.discard(path)
   else await marker.clear()
 }
 

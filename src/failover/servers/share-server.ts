@@ -92,6 +92,7 @@ export class ShareServer implements Server {
       takeover: false,
       attach: { via: 'ublk', transient: false, no_probe: true },
       mayShareUuid: true,
+      ownsAttachment: true,
     })
     // Any user may create files at first, as in /tmp. An existing directory keeps its mode.
     await run('mkdir', ['-p', '-m', '1777', this.#dataDir])

@@ -148,4 +148,31 @@ test('an owner waits for the former one, but reports its own failure for a while
   assert.is(await one.steps(15), 'serving')
 })
 
+test('an owner whose device does not come up gives up, and waits longer each time', async () => {
+  const one = new Recorded()
+  let attempts = 0
+  one.behaviour.prepare = () => {
+    attempts++
+    one.device = { state: 'starting', generation: 1 }
+    return Promise.reject(new ShoalError('timeout', 'its device is not ready yet'))
+  }
+  const attemptsUntilFailure = async () => {
+    attempts = 0
+    while ((await one.steps(1)) !== 'failed') assert.ok(attempts < 50, 'it retries forever')
+    assert.is(await one.steps(55), 'failed')
+    assert.is(one.device, undefined, 'the next owner can attach the volume')
+    await one.clock.pass(3 * holdMs)
+    return attempts
+  }
+  assert.equal([await attemptsUntilFailure(), await attemptsUntilFailure()], [3, 5])
+  delete one.behaviour.prepare
+  assert.is(await one.steps(3), 'serving')
+})
+
+test('timeouts before the volume is attached are no failure of the owner', async () => {
+  const one = new Recorded()
+  one.behaviour.prepare = () => Promise.reject(new ShoalError('timeout', 'no quorum'))
+  for (let step = 0; step < 40; step++) assert.is(await one.steps(1), 'starting')
+})
+
 test.run()

@@ -24,6 +24,7 @@ import { Mounter, type MountRequest } from '../../../src/mount/mounter.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
+import { PretendError } from '../../helpers/pretend-data.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 
 needLoopDevices()
@@ -207,6 +208,26 @@ mounting(
     assert.match((await failure(mounter.mount(used), 'refused')).message, 'reused holds data')
   },
 )
+
+mounting('a caller that owns the attachment keeps it while the device comes up', async () => {
+  const request = { ...(await create('slow')), ownsAttachment: true }
+  await crashDuringMkfs(request, 'echo partial | dd of="$device" conv=fsync')
+  await volumes.fixture.api.call('device.detach', { params: { volume: 'slow' } })
+  const { overrides } = volumes.fixture.data
+  const attach = overrides.get('volume.attach')!
+  // Only a request that finds the device of an earlier one succeeds.
+  overrides.set('volume.attach', params => {
+    if (volumes.devices.has('slow')) return attach(params)
+    attach(params)
+    throw new PretendError('timeout', 'slow is attached, but its device is not ready yet')
+  })
+  try {
+    await failure(mounter.mount(request), 'timeout')
+    assert.ok((await mounter.mount(request)).formatted)
+  } finally {
+    overrides.set('volume.attach', attach)
+  }
+})
 
 mounting('the LXC hook mounts before the start and releases after the stop', async () => {
   const { dir } = await create('root')
