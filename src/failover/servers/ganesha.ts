@@ -8,6 +8,15 @@ const leaseSeconds = 20
 /** The grace period ends earlier, as soon as all former clients have reclaimed their state. */
 const graceSeconds = 90
 
+/**
+ * Runs a command after it has merged Ganesha's two lists of clients in the directory `$0`. The list
+ * `v4old` remains if a server ends during its grace period. The next one would count a client that is
+ * in both lists twice, and wait for it in vain. It would also delete `v4old` before its clients are
+ * back. A shell does this, because it waits for the volume's I/O.
+ */
+const mergeClientLists =
+  '[ -d "$0/v4old" ] && cp -R "$0/v4old/." "$0/v4recov" && rm -r "$0/v4old"; exec "$@"'
+
 /** The server of NFS shares. */
 export const ganesha: FileServer = {
   port: 2049,
@@ -17,8 +26,9 @@ export const ganesha: FileServer = {
       join(share.runDir, 'ganesha.conf'),
       join(share.runDir, 'ganesha.pid'),
     ]
+    const server = ['ganesha.nfsd', '-F', '-L', 'STDERR', '-f', config, '-p', pidFile]
     return {
-      command: ['ganesha.nfsd', '-F', '-L', 'STDERR', '-f', config, '-p', pidFile],
+      command: ['sh', '-c', mergeClientLists, share.stateDir, ...server],
       env: {},
       dirs: [],
       files: { 'ganesha.conf': { text: configuration(share), mode: 0o644 } },
@@ -42,6 +52,8 @@ function configuration({ name, identity, settings, dataDir, stateDir }: LocalSha
 }
 NFS_KRB5 { Active_krb5 = false; }
 NFSv4 {
+  # Over version 4.2, Linux reads with READ_PLUS, which Ganesha 4.3 answers without the data.
+  Minor_Versions = 0, 1;
   Server_Scope = "shoal-${identity}";
   Server_Owner = "shoal-${identity}";
   RecoveryBackend = fs;
