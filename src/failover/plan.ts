@@ -111,13 +111,19 @@ function assign(
   ]
 }
 
-/** A former owner that keeps its lease but not its promise to detach must not block the new one. */
+/**
+ * A former owner that keeps its lease but not its promise to detach must not block the new one. One
+ * whose daemon is silent gets no time: its address expires, and its NFS server would then delete the
+ * clients that no longer reach it from the volume, so that they could not reclaim their locks.
+ */
 function fenceOverdue(
-  { state, nowMs, holdMs }: FailoverInput,
+  { state, nowMs, holdMs, silent }: FailoverInput,
   service: FloatingService,
 ): Command[] {
   const held = volumeWithId(state, service.volume)?.attachments[0]
-  if (!held || held.peer === service.owner || nowMs - service.assigned_ms < 2 * holdMs) return []
+  if (!held || held.peer === service.owner) return []
+  const hasSilentServer = silent.has(held.peer) && kindOf(service) !== 'nvme'
+  if (!hasSilentServer && nowMs - service.assigned_ms < 2 * holdMs) return []
   const { volume } = service
   const { generation } = held
   return [{ type: 'fence_attachment', volume, generation, reason: 'ordered', head_epoch: null }]

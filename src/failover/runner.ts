@@ -115,7 +115,8 @@ export class ServiceRunner {
     else if (!facts.isOwner) this.#isReady = await server.standBy(context)
     else if (facts.confirmation === 'valid') await this.#serve(facts, context)
     else {
-      if (this.#isReady) this.#init.log.warn('suspending a service until the leader answers')
+      const wasServing = this.#isReady && this.#stage === 'prepared'
+      if (wasServing) this.#init.log.warn('suspending a service until the leader answers')
       this.#isReady = false
       if (facts.confirmation === 'expired') await server.withdraw()
     }

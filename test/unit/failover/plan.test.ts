@@ -89,6 +89,15 @@ test('a share leaves a silent daemon, unless all others seem silent too', () => 
   assert.equal(pass(state, { silent: new Set([1, 2, 3]), lapsed: new Set([1, 3]) }), [2])
 })
 
+test('a silent daemon loses the volume of a share as soon as the share has moved', () => {
+  const state = served()
+  pass(state, { silent: new Set([1, 2, 3]) })
+  assert.is(state.volumes[0]!.attachments.length, 1)
+  assert.equal(pass(state, { silent: new Set([1]) }), [2])
+  pass(state, { silent: new Set([1]) })
+  assert.equal(state.volumes[0]!.attachments, [])
+})
+
 test('a former owner is fenced, and a new one replaced, if they do not react', () => {
   const state = served()
   report(state, 1, 'unfit', 'its daemon was stopped')
