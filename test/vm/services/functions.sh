@@ -15,9 +15,19 @@ refused_with() { text=$1; shift; refused "$@"; grep -q "$text" /run/refused.log 
 
 peer_pid() { cut -d ' ' -f 1 "/var/lib/shoal/run/$1.pid"; }
 server_pid() { cut -d ' ' -f 1 "$(dirname "$(grep -l "\"name\":\"$1\"" /run/shoal/services/*/service.json)")/server.pid"; }
+has_nfs_client() { ls /run/shoal/shares/*/volume/server-*/v4recov/node0 | grep -q .; }
 has_address() { ip -4 address | grep -q "inet $1/"; }
 lacks_address() { ! has_address "$1"; }
 has_no_device() { [ "$(api devices)" = '[]' ] && ! grep -q /run/shoal/shares /proc/mounts; }
+
+# crash_server NAME: kills the server of a share, and waits until its successor has begun to start.
+crash_server() {
+  log=/var/lib/shoal/log/share-$1.log
+  rm -f "$log.1"
+  kill -KILL "-$(server_pid "$1")"
+  eventually test -e "$log.1"
+  eventually grep -q 'grace reload\|smbd version' "$log"
+}
 
 # in_background NAME COMMAND...: runs a load, which appends a line to /run/NAME.log for each round and
 # ends once /run/NAME.stop exists.
@@ -25,7 +35,7 @@ in_background() {
   load=/run/$1; shift
   rm -f "$load".*
   : >"$load.log"
-  (set +e; "$@" "$load.stop" >>"$load.log" 2>"$load.errors"; echo $? >"$load.status") &
+  (set +e; ("$@" "$load.stop") >>"$load.log" 2>"$load.errors"; echo $? >"$load.status") &
 }
 rounds() { wc -l <"/run/$1.log"; }
 has_rounds() { [ -e "/run/$1.status" ] || [ "$(rounds "$1")" -ge "$2" ]; }
@@ -44,24 +54,31 @@ finish() {
     touch "/run/$load.stop"
     eventually test -s "/run/$load.status"
     [ "$(cat "/run/$load.status")" = 0 ] || die "$load has failed: $(cat "/run/$load.errors")"
-    echo "$load: $(rounds "$load") rounds; $(tail -n 1 "/run/$load.log")"
   done
+  report "$@"
 }
 
-# writer locked|unlocked FILE STOP: opens FILE once, and then appends numbered records durably.
+# report NAME...: prints the progress of loads, and their longest waits.
+report() {
+  for load in "$@"; do echo "$load: $(rounds "$load") rounds; $(tail -n 1 "/run/$load.log")"; done
+}
+
+# writer locked|unlocked FILE STOP: opens FILE once, and then appends numbered records durably. Each
+# round syncs first, so that a request without data also meets the new server.
 writer() {
   perl -MFcntl=:flock -MIO::Handle -e '
     my ($mode, $path, $stop) = @ARGV;
     open(my $file, ">", $path) or die "open: $!";
     $mode eq "unlocked" or flock($file, LOCK_EX | LOCK_NB) or die "lock: $!";
-    my ($last, $longest) = (time, 0);
+    my $longest = 0;
     $| = 1;
     for (my $number = 1; !-e $stop; $number++) {
+      my $start = time;
+      $file->sync or die "first fsync: $!";
       syswrite($file, sprintf("%0999d\n", $number)) == 1000 or die "write: $!";
       $file->sync or die "fsync: $!";
-      $longest = time - $last if time - $last > $longest;
-      $last = time;
-      print "the longest round took $longest s\n";
+      $longest = time - $start if time - $start > $longest;
+      print "the longest wait was $longest s\n";
       sleep 2;
     }
     close($file) or die "close: $!"' "$@"
@@ -70,14 +87,27 @@ writer() {
 # has_records FILE NAME: FILE must hold exactly the records that the load NAME has written.
 has_records() { seq -f %0999.0f "$(rounds "$2")" | cmp - "$1"; }
 
-# block_writer DEVICE STOP: repeats random writes with verification, with new data in each round.
+# block_writer DEVICE STOP: repeats random writes with verification, in a new order in each round.
+# fio detects a lost write by the sequence number in the block. It does not use io_uring, for which the
+# host's kernel can fail a request with EAGAIN while it adds a path (docs/operating/nvme.md).
 block_writer() {
-  seed=0
+  seed=0 longest=0
   until [ -e "$2" ]; do
     seed=$((seed + 1))
-    fio_verify "$1" --size=512k --iodepth=8 --rate_iops=10 --randseed=$seed --verify_backlog=32 >&2
-    echo "verified"
+    fio_verify "$1" --size=512k --iodepth=8 --rate_iops=25 --randseed=$seed --verify_backlog=32 \
+      --ioengine=libaio --write_lat_log=/run/fio >&2
+    longest=$(awk -F , -v s=$longest '$2 > s * 1e9 { s = int($2 / 1e9) } END { print s }' /run/fio_lat.1.log)
+    echo "the longest wait was $longest s"
   done
+}
+
+# await_write DEVICE: returns right after a write, which fio has yet to verify.
+await_write() {
+  writes() { read -r _ _ _ _ count _ <"/sys/block/${1##*/}/stat"; }
+  has_written() { writes "$1"; [ "$count" != "$before" ]; }
+  writes "$1"
+  before=$count poll_seconds=0.1
+  eventually has_written "$1"
 }
 
 # nvme_disk UUID: prints the multipath device of a namespace.

@@ -12,7 +12,7 @@ import { GuestNode } from '../shared/node.ts'
 
 const limitMs = 600_000
 /** An emulated peer would often miss the default. The other times of a fail-over scale with it. */
-const lease = '20s'
+const lease = process.env.SHOAL_DATA_LEASE ?? '6s'
 const packages = [
   'nfs-ganesha',
   'nfs-ganesha-vfs',

@@ -75,7 +75,7 @@ async function smb(rig: Rig): Promise<void> {
   // The new peer gets its copy of the password from the first one.
   await rig.shoal('share set office --add-peer n2')
   await rig.standby(rig.n2, ['office'])
-  const options = `hard,username=alice,password=${alice},ip=${smbAddress}`
+  const options = `hard,nostrictsync,echo_interval=10,username=alice,password=${alice},ip=${smbAddress}`
   await rig.client.run(
     `mkdir -p /mnt/office\neventually mount -t cifs -o ${options} //${smbAddress}/office /mnt/office`,
   )
@@ -100,9 +100,10 @@ async function nvme(rig: Rig): Promise<void> {
 async function kill(rig: Rig): Promise<void> {
   await rig.servedBy(rig.n1, all)
   await rig.standby(rig.n2, all)
+  await rig.client.run(`await_write ${await diskOf(rig, 'db0')}`)
   await rig.n1.kill()
   await rig.servedBy(rig.n2, all)
-  await rig.client.run(`continues ${loads}`)
+  await rig.client.run(`continues ${loads}; report ${loads}`)
   const { reasons } = await rig.api.call('status.show')
   assert.ok(reasons.some(one => one.code === 'service_degraded'))
   await rig.n2.run(
@@ -117,7 +118,7 @@ async function comeBack(rig: Rig): Promise<void> {
   // A second client shows that the new server has the lock.
   await rig.n1.run(`eventually has_no_device; mkdir -p /mnt/docs
     mount -t nfs4 ${nfsAddress}:/docs /mnt/docs; flock -n /mnt/docs/file true
-    check test "$(flock -n -E 7 /mnt/docs/records true; echo $?)" = 7; umount /mnt/docs`)
+    check test "$(flock -n -E 7 /mnt/docs/records true || echo $?)" = 7; umount /mnt/docs`)
 }
 
 async function pause(rig: Rig): Promise<void> {
@@ -133,8 +134,11 @@ async function pause(rig: Rig): Promise<void> {
 }
 
 async function crash(rig: Rig): Promise<void> {
-  await rig.n1.run('kill -KILL $(server_pid docs)')
-  await rig.client.run('continues docs')
+  // The second crash falls into the grace period, which must still end once the client is back.
+  await rig.n1.run(`crash_server office; crash_server docs
+    eventually has_nfs_client; crash_server docs; log=/var/lib/shoal/log/share-docs.log
+    eventually grep -q 'NOT IN GRACE' $log; check grep -F 'complete(1) clid count(1)' $log`)
+  await rig.client.run(`continues ${loads}`)
   await rig.servedBy(rig.n1, all)
 }
 
@@ -191,7 +195,7 @@ export const scenarios: Record<string, (rig: Rig) => Promise<void>> = {
   'all clients continue without an error when the serving peer is killed': kill,
   'the killed peer returns as a standby, and the NFS lock is still held': comeBack,
   'a peer that hangs loses its addresses, and causes no error when it resumes': pause,
-  'a server that crashes is restarted': crash,
+  'servers that crash are restarted': crash,
   'a share and an export grow while they are in use': grow,
   'services move on request and at a shutdown, and no write was lost': move,
   'a host verifies its writes over RDMA': rdma,
