@@ -183,10 +183,10 @@ impl Member {
         self.resyncs.progress()
     }
 
-    /// Returns the volumes that have a head epoch here, and the open layers, in no particular order.
-    pub fn contents(&self) -> (Vec<VolumeId>, Vec<LayerId>) {
-        let volumes = self.volumes.heads().map(|(volume, _)| volume).collect();
-        (volumes, self.volumes.layers().map(|(_, layer)| layer).collect())
+    /// Returns the volumes that have a head epoch or an open layer here.
+    pub fn contents(&self) -> BTreeSet<VolumeId> {
+        let with_head = self.volumes.heads().map(|(volume, _)| volume);
+        with_head.chain(self.volumes.layers().map(|(volume, _)| volume)).collect()
     }
 
     /// Returns the number of bytes that resyncs into this store have requested and not yet stored.

@@ -277,7 +277,8 @@ impl DeletedVolumes {
         dropped: impl IntoIterator<Item = LayerId>,
     ) -> Self {
         let (incarnation, newest) = (state.incarnation(), state.counters().volume);
-        let is_complete = self.add_created(state);
+        // An adopted layer does not advance the counter, so what disks hold is compared in full.
+        let is_complete = self.add_created(state) && found.layers.is_empty();
         let count = |volume: &Volume| volume.stored_layers().count();
         let seen = if is_complete {
             self.seen
@@ -332,19 +333,12 @@ impl DeletedVolumes {
         Self { volumes, layers, ..Self::default() }
     }
 
-    /// Builds the set from the contents of a running store. A resync or a comparison can bring it a
-    /// volume that this peer has never known, if a cluster recovery has missed its creation.
+    /// Builds the set from the volumes of a running store. A resync or a comparison can bring it one
+    /// that this peer has never known, if a cluster recovery has missed its creation.
     ///
-    /// IDs that `state` has not assigned yet are left out, because heads may be ahead of this peer.
-    pub fn on_running_disk(
-        state: &ClusterState,
-        (volumes, layers): (Vec<VolumeId>, Vec<LayerId>),
-    ) -> Self {
-        let assigned = state.counters();
-        Self::on_disk(
-            volumes.into_iter().filter(|volume| volume.0 <= assigned.volume),
-            layers.into_iter().filter(|layer| layer.0 <= assigned.layer),
-        )
+    /// Its layers are not compared, because a recovered cluster may still adopt one that it lacks.
+    pub fn on_running_disk(volumes: BTreeSet<VolumeId>) -> Self {
+        Self { volumes, ..Self::default() }
     }
 
     fn is_empty(&self) -> bool {

@@ -23,6 +23,7 @@ mod store_startup;
 mod stores;
 mod volume_settings;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -413,8 +414,8 @@ impl Disks {
         self.purges.on_layer_deleted(disk, layer);
     }
 
-    /// The store has listed its volumes and layers.
-    pub fn on_contents(&mut self, disk: DiskId, contents: (Vec<VolumeId>, Vec<LayerId>)) {
+    /// The store has listed its volumes.
+    pub fn on_contents(&mut self, disk: DiskId, contents: BTreeSet<VolumeId>) {
         self.purges.on_contents(disk, contents, &self.stores);
     }
 

@@ -121,17 +121,10 @@ impl Purges {
         }
     }
 
-    /// Orders the stores to drop those of the listed volumes and layers that no longer exist.
-    pub fn on_contents(
-        &mut self,
-        disk: DiskId,
-        contents: (Vec<VolumeId>, Vec<LayerId>),
-        stores: &Stores,
-    ) {
-        let found =
-            self.context.meta.read(|state| DeletedVolumes::on_running_disk(state, contents));
-        if let (Some(found), Some(store)) = (found, self.by_store.get_mut(&disk)) {
-            store.unchecked.extend(found);
+    /// Orders the stores to drop those of the listed volumes that no longer exist.
+    pub fn on_contents(&mut self, disk: DiskId, volumes: BTreeSet<VolumeId>, stores: &Stores) {
+        if let Some(store) = self.by_store.get_mut(&disk) {
+            store.unchecked.extend(DeletedVolumes::on_running_disk(volumes));
             self.reconcile(stores);
         }
     }

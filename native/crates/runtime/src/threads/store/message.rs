@@ -149,8 +149,8 @@ pub enum StoreNotice {
     Failing { read_errors: u64, bad_blocks: u64 },
     /// A [`StoreMessage::DeleteLayer`] has finished.
     LayerDeleted { layer: LayerId },
-    /// The volumes and the open layers of the store.
-    Contents((Vec<VolumeId>, Vec<LayerId>)),
+    /// The volumes of which the store holds anything.
+    Contents(BTreeSet<VolumeId>),
     /// The store durably holds nothing of an abandoned PG.
     PgEmptied { pg: PgId, epoch: PgEpoch },
     /// The disk has not completed any command for too long.

@@ -126,8 +126,7 @@ impl SimCluster {
             let Some(contents) = self.disks[&disk].member.as_ref().map(Member::contents) else {
                 continue;
             };
-            let found = self.read(peer, |state| DeletedVolumes::on_running_disk(state, contents));
-            self.disk(disk).found.extend(found.unwrap_or_default());
+            self.disk(disk).found.extend(DeletedVolumes::on_running_disk(contents));
         }
         self.sync_deletions(peer);
     }
