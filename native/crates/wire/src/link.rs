@@ -74,6 +74,8 @@ pub struct Link {
     deadline_ns: u64,
     /// Hellos, replies and pongs that are encrypted once the stream has finished processing input.
     pending: Outgoing,
+    /// The owner has sealed only a part of its frames, so `pending` must wait for the rest.
+    is_inside_frames: bool,
 }
 
 /// The part of a link that consumes plaintext. It is separate so that it can be borrowed while the
@@ -137,7 +139,7 @@ impl Link {
         let goaway = None;
         let error = None;
         let receiver = Receiver { decoder, greeter, role, greeting, credential, goaway, error };
-        Self { stream, receiver, deadline_ns, pending: Outgoing::new() }
+        Self { stream, receiver, deadline_ns, pending: Outgoing::new(), is_inside_frames: false }
     }
 
     /// Returns the outcome of the hello exchange, once it has succeeded.
@@ -257,7 +259,9 @@ impl Link {
         if self.receiver.greeting.is_none() {
             return Err(LinkError::Stream(StreamError::NotOpen));
         }
-        self.stream.seal_range(frames, bytes, out).map_err(LinkError::Stream)
+        self.is_inside_frames = bytes.end < frames.len();
+        self.stream.seal_range(frames, bytes, out).map_err(LinkError::Stream)?;
+        self.send_pending(out)
     }
 
     /// Closes the connection. If it is open, a goaway frame with `reason` is sent first.
@@ -272,7 +276,7 @@ impl Link {
     }
 
     fn send_pending(&mut self, out: &mut SendBuf) -> Result<(), LinkError> {
-        if self.pending.is_empty() {
+        if self.pending.is_empty() || self.is_inside_frames {
             return Ok(());
         }
         let sealed = self.stream.seal(&self.pending, out);

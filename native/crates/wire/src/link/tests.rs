@@ -230,6 +230,21 @@ fn pings_are_answered_by_the_link() {
 }
 
 #[test]
+fn a_pong_waits_for_the_end_of_a_frame_that_is_sealed_in_pieces() {
+    let (mut dialer, mut acceptor) = pair(Purpose::Raft, greeter(1));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    let mut frames = Outgoing::new();
+    service::ping(&mut frames, 1);
+    acceptor.link.seal_range(&frames, 0..10, &mut acceptor.out).expect("open");
+    dialer.send(|out| service::ping(out, 2));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    acceptor.link.seal_range(&frames, 10..frames.len(), &mut acceptor.out).expect("open");
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!(dialer.handler.opaque, vec![(Kind::Pong, Vec::new())]);
+    assert_eq!(acceptor.handler.opaque, vec![(Kind::Pong, Vec::new())]);
+}
+
+#[test]
 fn a_close_delivers_its_reason() {
     let (mut dialer, mut acceptor) = pair(Purpose::Api, greeter(1));
     pump(&mut dialer, &mut acceptor, || usize::MAX);
