@@ -61,6 +61,8 @@ impl SimCluster {
     /// Returns the command that creates or rotates the cluster key, which `peer` then stores.
     pub(super) fn new_cluster_key(&mut self, peer: u64) -> Command {
         let known = self.newest(|state| state.keys().clone()).unwrap_or_default();
+        // A peer cannot wrap the current key without holding it, so the operator imports that first.
+        known.current.into_iter().for_each(|id| self.add_key(peer, id));
         let keys = self.keys();
         let id = keys.generate();
         keys.held.entry(peer).or_default().insert(id);
@@ -115,7 +117,12 @@ impl SimCluster {
         let holders: Vec<u64> = holders.map(|(peer, _)| *peer).collect();
         let is_offered = holders.iter().any(|holder| self.peers[*holder as usize].alive);
         if self.healing || (is_offered && self.rng.percent(30)) {
-            self.keys().held.entry(peer).or_default().insert(id);
+            self.add_key(peer, id);
+        }
+    }
+
+    fn add_key(&mut self, peer: u64, id: KeyId) {
+        if self.keys().held.entry(peer).or_default().insert(id) {
             for head in self.heads_on(peer) {
                 let Some(volume) = self.heads.get(&head).map(|head| head.volume) else { continue };
                 self.send_keys(peer, head, volume);
