@@ -37,5 +37,7 @@ export interface FileServer {
   port: number
   /** The service of the distribution, which listens on all addresses. */
   systemService: string
+  /** Returns why the program would not work on this machine, with the remedy, or null. */
+  whyUnfit(): string | null
   launch(share: LocalShare): Launch
 }

@@ -1,4 +1,5 @@
 // Configures one NFS-Ganesha for a share (ganesha-config(8); docs/internals/failover.md, rule S3).
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { shareHost } from '../../data/services.ts'
 import type { FileServer, LocalShare } from './file-server.ts'
@@ -17,10 +18,24 @@ const graceSeconds = 90
 const mergeClientLists =
   '[ -d "$0/v4old" ] && cp -R "$0/v4old/." "$0/v4recov" && rm -r "$0/v4old"; exec "$@"'
 
+/** The kernel's list of IPv6 addresses. It is absent if the kernel has no IPv6 at all. */
+const ipv6Table = '/proc/net/if_inet6'
+
+/**
+ * Returns why Ganesha would not keep to the address of its share, or null. `table` is the text of
+ * /proc/net/if_inet6. If the kernel has IPv6 but no address except ::1, Ganesha 4.3 ignores `Bind_addr`
+ * and takes the port on all addresses (findings/ganesha-bind-addr-without-ipv6.sh).
+ */
+export function whyCannotBind(table: string): string | null {
+  if (/^(?!0{31}1)[0-9a-f]{32} /m.test(table)) return null
+  return 'NFS-Ganesha needs an IPv6 address on some interface; enable IPv6 on one, a link-local address is enough'
+}
+
 /** The server of NFS shares. */
 export const ganesha: FileServer = {
   port: 2049,
   systemService: 'nfs-ganesha nfs-server',
+  whyUnfit: () => (existsSync(ipv6Table) ? whyCannotBind(readFileSync(ipv6Table, 'utf8')) : null),
   launch: share => {
     const [config, pidFile] = [
       join(share.runDir, 'ganesha.conf'),

@@ -15,6 +15,7 @@ const firstUserId = 2_000_000_000
 export const samba: FileServer = {
   port: 445,
   systemService: 'smbd',
+  whyUnfit: () => null,
   launch: share => {
     const { runDir, settings, hashes } = share
     const users = settings.users.filter(one => hashes.has(one.name))

@@ -69,7 +69,8 @@ export class ShareServer implements Server {
   }
 
   async whyUnfit(): Promise<string | null> {
-    const fault = whyUnsupported([this.#init.kind]) ?? this.#address.whyUnfit()
+    const fault =
+      whyUnsupported([this.#init.kind]) ?? this.#address.whyUnfit() ?? this.#program.whyUnfit()
     if (fault !== null) return fault
     const { port, systemService } = this.#program
     const listeners = (await socketsOn(port)).filter(one => one.state === 'listening')

@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert'
 import { ownHosts } from '../../../src/daemon/self.ts'
 import { parseNetwork, parseShareAddress } from '../../../src/failover/operations/shares.ts'
 import { md4, ntHash } from '../../../src/failover/passwords.ts'
+import { whyCannotBind } from '../../../src/failover/servers/ganesha.ts'
 import { parseSockets, socketsOn } from '../../../src/failover/sockets.ts'
 
 const test = suite('formats of shares')
@@ -28,6 +29,12 @@ test('an address is that of a host, and a network has no host bits', () => {
 test('a peer does not advertise the address of a share', () => {
   const at = (address: string) => [{ address, family: 'IPv4', internal: false }] as never
   assert.equal(ownHosts({ eth0: at('10.0.0.1'), 'shoal-share': at('10.0.0.50') }), ['10.0.0.1'])
+})
+
+test('NFS needs an IPv6 address other than ::1', () => {
+  const loopback = `${'0'.repeat(31)}1 01 80 10 80       lo\n`
+  for (const table of ['', loopback]) assert.match(whyCannotBind(table)!, 'needs an IPv6 address')
+  assert.is(whyCannotBind(`${loopback}fe80${'0'.repeat(27)}1 02 40 20 80     eth0\n`), null)
 })
 
 test('listeners and their clients are found', async () => {
