@@ -69,6 +69,7 @@ export class ServiceRunner {
   #timeouts = { count: 0, max: firstTimeoutsMax }
   #failure: { error: string; untilMs: number } | null = null
   #unfit: { error: string | null; untilMs: number } = { error: null, untilMs: 0 }
+  #impairment: { error: string | null; untilMs: number } = { error: null, untilMs: 0 }
   #isReady = false
 
   constructor(init: RunnerInit) {
@@ -97,7 +98,8 @@ export class ServiceRunner {
     if (this.#unfit.error !== null) return status('unfit', this.#unfit.error)
     if (this.#failure) return status('failed', this.#failure.error)
     if (!this.#isReady) return status('starting', this.#delay?.error ?? null)
-    return status(this.#stage === 'prepared' ? 'serving' : 'standby', null)
+    if (this.#stage !== 'prepared') return status('standby', null)
+    return status('serving', this.#impairment.error)
   }
 
   async #act(facts: RunnerFacts): Promise<void> {
@@ -129,6 +131,17 @@ export class ServiceRunner {
     this.#unfit = { error, untilMs: nowMs + this.#init.holdMs / 2 }
   }
 
+  /** An impaired service continues, because a new mount may fail where this one still reads (rule S5). */
+  async #checkImpairment(): Promise<void> {
+    const { server, clock, holdMs, log } = this.#init
+    const nowMs = clock.monotonicMs()
+    if (nowMs < this.#impairment.untilMs) return
+    const error = await server.whyImpaired()
+    if (error !== null && error !== this.#impairment.error)
+      log.error({ why: error }, 'a service is impaired')
+    this.#impairment = { error, untilMs: nowMs + holdMs / 2 }
+  }
+
   /** A kernel that cannot grow an attached device needs a new one after a resize. */
   #needsNewDevice({ device, volume }: RunnerFacts): boolean {
     if (device?.state === 'fenced') return true
@@ -145,12 +158,13 @@ export class ServiceRunner {
       const wasReady = this.#isReady
       this.#isReady = await server.expose(context, facts.device?.size_bytes ?? 0)
       if (this.#isReady && !wasReady) this.#init.log.info('this peer serves a service')
-      return
+      return this.#checkImpairment()
     }
     this.#isReady = false
     this.#inBackground(facts, async () => {
       this.#stage = 'used'
       this.#generation = undefined
+      this.#impairment = { error: null, untilMs: 0 }
       await server.prepare(context).catch(thrown => this.#rethrowFromStart(thrown, facts))
       this.#timeouts = { count: 0, max: firstTimeoutsMax }
       if (this.#stage === 'used') this.#stage = 'prepared'

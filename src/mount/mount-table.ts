@@ -11,6 +11,8 @@ export interface MountEntry {
   dir: string
   type: string
   isReadOnly: boolean
+  /** Whether the file system itself is read-only or shut down, as ext4 is after an error. */
+  refusesWrites: boolean
 }
 
 /** Parses the text of a `mountinfo` file. Later entries are mounted on top of earlier ones. */
@@ -21,12 +23,14 @@ export function parseMountTable(text: string): MountEntry[] {
     .map(line => {
       const fields = line.split(' ')
       const [, , device = '', root = '', dir = '', options = ''] = fields
+      const superOptions = fields.at(-1)!.split(',')
       return {
         device,
         root: unescapeField(root),
         dir: unescapeField(dir),
         type: fields[fields.indexOf('-') + 1] ?? '',
         isReadOnly: options.split(',').includes('ro'),
+        refusesWrites: ['ro', 'emergency_ro', 'shutdown'].some(one => superOptions.includes(one)),
       }
     })
 }

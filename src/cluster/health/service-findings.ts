@@ -36,6 +36,9 @@ function serviceFinding(state: ClusterState, service: FloatingService): Finding 
     return { health: 'error', code: 'service_down', message, next }
   }
   if (faults.length === 0) return undefined
-  const message = `not all peers of ${title} can serve it (${faults[0]})`
+  const impairment = reportOf(service, service.owner)!.error
+  const message = impairment
+    ? `${title} is impaired (${peerName(state, service.owner)}: ${impairment})`
+    : `not all peers of ${title} can serve it (${faults[0]})`
   return { health: 'warn', code: 'service_degraded', message, next }
 }

@@ -59,6 +59,10 @@ export class NvmeServer implements Server {
     return true
   }
 
+  whyImpaired(): Promise<null> {
+    return Promise.resolve(null)
+  }
+
   async withdraw(): Promise<void> {
     this.#isEngaged ??= await this.#subsystem.isEnabled()
     if (!this.#isEngaged) return

@@ -23,6 +23,8 @@ export interface Server {
   prepare(context: ServiceContext): Promise<void>
   /** Lets clients in under the current settings, and returns whether they can connect yet. */
   expose(context: ServiceContext, sizeBytes: number): Promise<boolean>
+  /** Returns why the clients of an exposed service get errors, with the remedy, or null. */
+  whyImpaired(): Promise<string | null>
   /** Cuts the clients off in such a way that they retry, and get no error. */
   withdraw(): Promise<void>
   /** Stops using the device, after `withdraw`. `isDeviceGone` means that it has been detached. */

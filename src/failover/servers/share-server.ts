@@ -19,6 +19,7 @@ import { ganesha } from './ganesha.ts'
 import { samba } from './samba.ts'
 import type { Server, ServiceContext } from './server.ts'
 import { ServerProcess } from './server-process.ts'
+import { ShareVolume } from './share-volume.ts'
 
 /** The server of each protocol. */
 export const fileServers: Record<'nfs' | 'smb', FileServer> = { nfs: ganesha, smb: samba }
@@ -55,6 +56,7 @@ export class ShareServer implements Server {
   readonly #address: FloatingAddress
   readonly #process: ServerProcess
   readonly #mountPoint: string
+  readonly #volume: ShareVolume
   #crashesMs: number[] = []
   /** When the process was started, until it listens; null afterwards. */
   #startedMs: number | null
@@ -65,6 +67,7 @@ export class ShareServer implements Server {
     this.#address = new FloatingAddress(init.address, init.clock)
     this.#process = new ServerProcess(init.runDir, join(init.logDir, `share-${init.name}.log`))
     this.#mountPoint = join(init.mountParent, 'volume')
+    this.#volume = new ShareVolume(this.#mountPoint, init.identity)
     this.#startedMs = init.clock.monotonicMs()
   }
 
@@ -95,18 +98,11 @@ export class ShareServer implements Server {
       mayShareUuid: true,
       ownsAttachment: true,
     })
-    // Any user may create files at first, as in /tmp. An existing directory keeps its mode.
-    await run('mkdir', ['-p', '-m', '1777', this.#dataDir])
-    await run('mkdir', ['-p', '-m', '700', this.#stateDir])
+    await this.#volume.createDirs()
   }
 
-  get #dataDir(): string {
-    return join(this.#mountPoint, 'data')
-  }
-
-  /** A clone of the volume must not wait for the clients of its origin. */
-  get #stateDir(): string {
-    return join(this.#mountPoint, `server-${this.#init.identity}`)
+  whyImpaired(): Promise<string | null> {
+    return this.#volume.whyImpaired()
   }
 
   async expose(context: ServiceContext): Promise<boolean> {
@@ -148,7 +144,7 @@ export class ShareServer implements Server {
   #launch({ service, hashes }: ServiceContext): Launch {
     const { name, identity, runDir } = this.#init
     const settings = service.settings.protocol as ShareSettings
-    const dirs = { runDir, dataDir: this.#dataDir, stateDir: this.#stateDir }
+    const dirs = { runDir, dataDir: this.#volume.dataDir, stateDir: this.#volume.stateDir }
     return this.#program.launch({ name, identity, settings, hashes, ...dirs })
   }
 

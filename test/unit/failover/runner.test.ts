@@ -20,6 +20,9 @@ class Recorded {
   readonly behaviour: Record<string, () => Promise<never>> = {}
   readonly runner: ServiceRunner
   calls: string[] = []
+  impairment: string | null = null
+  /** The error of the last step. */
+  error: string | null = null
   facts: Partial<RunnerFacts> = {}
   device: Partial<ServedDevice> | undefined
 
@@ -36,6 +39,7 @@ class Recorded {
     }
     const server = {
       whyUnfit: async () => null,
+      whyImpaired: async () => this.impairment,
       prepare: record(
         'prepare',
         setDevice({ state: 'active', generation: 1, size_bytes: 2 ** 30 }),
@@ -69,6 +73,7 @@ class Recorded {
         ...this.facts,
       })
       phase = status.phase
+      this.error = status.error
       await new Promise(resolve => setImmediate(resolve))
       await this.clock.pass(500)
     }
@@ -93,6 +98,18 @@ test('an owner serves only while the leader confirms it, but keeps its volume', 
   one.facts = {}
   assert.is(await one.steps(1), 'serving')
   assert.equal(one.calls, ['expose'])
+})
+
+test('a file system that has stopped is reported until it is mounted again, and stays served', async () => {
+  const one = await serving()
+  one.impairment = 'read-only'
+  assert.is(await one.steps(12), 'serving')
+  assert.equal([one.error, one.calls], ['read-only', ['expose']])
+  one.impairment = null
+  one.facts = { isOwner: false }
+  assert.equal([await one.steps(3), one.error], ['standby', null])
+  one.facts = {}
+  assert.equal([await one.steps(2), one.error], ['serving', null])
 })
 
 test('a restarted daemon leaves a running server alone until the leader answers', async () => {
