@@ -67,7 +67,7 @@ const changeFields = {
   remove_peers: Names('the peers that may no longer serve it'),
   serve_on: OrNull(Type.String({ description: 'the standby to which it moves' })),
   enabled: OrNull(Type.Boolean()),
-  force: Flag('disable it although clients are connected'),
+  force: Flag('disable it although clients are connected, or remove its only working peer'),
 }
 
 type Calling = Pick<RouteInput<unknown, unknown, unknown>, 'services' | 'caller'>

@@ -32,7 +32,10 @@ export default class ExportSet extends ShoalCommand {
     }),
     enable: Flags.boolean({ description: 'serve the export again', exclusive: ['disable'] }),
     disable: Flags.boolean({ description: 'stop serving the export' }),
-    force: Flags.boolean({ description: 'disable the export even if initiators are logged in' }),
+    force: Flags.boolean({
+      description:
+        'disable the export even if initiators are logged in, or remove the only working peer of an NVMe export',
+    }),
   }
 
   async run(): Promise<void> {

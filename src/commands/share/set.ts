@@ -24,7 +24,10 @@ export default class ShareSet extends ShoalCommand {
     'serve-on': Flags.string({ description: 'move the share to this standby', helpValue: 'PEER' }),
     enable: Flags.boolean({ description: 'serve the share again', exclusive: ['disable'] }),
     disable: Flags.boolean({ description: 'stop serving the share', exclusive: ['serve-on'] }),
-    force: Flags.boolean({ description: 'disable the share even if clients are connected' }),
+    force: Flags.boolean({
+      description:
+        'disable the share even if clients are connected, or remove its only working peer',
+    }),
   }
 
   async run(): Promise<void> {

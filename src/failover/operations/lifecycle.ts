@@ -2,7 +2,7 @@
 // waits for the reports of the candidates (docs/internals/failover.md).
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { poll } from '../../common/clock.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { type ErrorCode, ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -34,6 +34,7 @@ import type { Sessions } from './view.ts'
 const candidatesMax = 8
 const defaultCandidateCount = 3
 const pollMs = 50
+const refusalCodes: ErrorCode[] = ['unsupported', 'conflict', 'not_found', 'usage']
 
 /** A service, and the state that has it. */
 export interface Found {
@@ -51,7 +52,7 @@ export interface CommonChange {
   /** Move the service to this candidate. */
   serve_on: string | null
   enabled: boolean | null
-  /** Disable the service although clients are connected. */
+  /** Disable the service although clients are connected, or remove the only peer that can serve it. */
   force: boolean
 }
 
@@ -170,32 +171,40 @@ export class Lifecycle {
       const added = candidate(text, all)
       if (!all.some(one => one.peer === added.peer)) all.push(added)
     }
-    const candidates = all.filter(one => !removed.includes(one.peer))
-    if (candidates.length === 0) {
-      throw new ShoalError('conflict', `${serviceTitle(state, service)} would have no peer`, {
-        next: `add one with --add-peer, or: ${serviceCommand(state, service, 'delete')}`,
-      })
-    }
     const protocol = adjust(found)
-    if (all.length > service.settings.candidates.length) await this.#tryOut(service, all)
-    await this.update(volume, current => ({
-      candidates,
-      is_enabled: change.enabled ?? current.service.settings.is_enabled,
-      protocol: current.service.revision === service.revision ? protocol : adjust(current),
-    }))
+    const apply = () =>
+      this.update(volume, current => {
+        const is_enabled = change.enabled ?? current.service.settings.is_enabled
+        return {
+          candidates: remainingCandidates(current, removed, is_enabled && !change.force),
+          is_enabled,
+          protocol: current.service.revision === service.revision ? protocol : adjust(current),
+        }
+      })
+    const added = all.slice(service.settings.candidates.length)
+    await (added.length > 0 ? this.#tryOut(volume, added, apply) : apply())
     if (change.serve_on !== null) await this.#move(volume, change.serve_on)
     return this.settle(volume)
   }
 
-  /** Adds candidates while the former ones remain, and takes them back if one is unfit. */
-  async #tryOut({ volume, settings }: FloatingService, candidates: Candidate[]): Promise<void> {
-    const added = candidates.slice(settings.candidates.length).map(one => one.peer)
-    await this.update(volume, ({ service }) => ({ ...service.settings, candidates }))
-    await this.#ableAmong(volume, added, false).catch(async thrown => {
-      const before = { candidates: settings.candidates }
-      await this.update(volume, ({ service }) => ({ ...service.settings, ...before }))
+  /** Adds candidates, and calls `apply`. It takes them back if one is unfit, or `apply` is refused. */
+  async #tryOut(volume: number, added: Candidate[], apply: () => Promise<void>): Promise<void> {
+    const peers = added.map(one => one.peer)
+    const setAdded = (wanted: Candidate[]) =>
+      this.update(volume, ({ service: { settings } }) => {
+        const others = settings.candidates.filter(one => !peers.includes(one.peer))
+        return { ...settings, candidates: [...others, ...wanted] }
+      })
+    await setAdded(added)
+    try {
+      await this.#ableAmong(volume, peers, false)
+      await apply()
+    } catch (thrown) {
+      // After any other error of `apply`, the former candidates may have been removed.
+      const isRefused = thrown instanceof ShoalError && refusalCodes.includes(thrown.code)
+      if (isRefused) await setAdded([])
       throw thrown
-    })
+    }
   }
 
   async #move(volume: number, name: string): Promise<void> {
@@ -328,6 +337,27 @@ export class Lifecycle {
     }
     return (await poll(limitMs, pollMs, probe)) ?? this.#current(volume)
   }
+}
+
+/**
+ * Returns the candidates without the `removed` peers.
+ * @throws ShoalError `conflict` if none remains or, with `mustContinue`, none could replace the owner.
+ */
+function remainingCandidates({ state, service }: Found, removed: number[], mustContinue: boolean) {
+  const title = serviceTitle(state, service)
+  const remaining = service.settings.candidates.filter(one => !removed.includes(one.peer))
+  if (remaining.length === 0 && removed.length > 0) {
+    throw new ShoalError('conflict', `${title} would have no peer`, {
+      next: `add one with --add-peer, or: ${serviceCommand(state, service, 'delete')}`,
+    })
+  }
+  const stateOf = ({ peer }: Candidate) => candidateState(state, service, peer)
+  const losesOwner = isServed(state, service) && removed.includes(service.owner!)
+  if (!mustContinue || !losesOwner || remaining.map(stateOf).some(isAble)) return remaining
+  throw new ShoalError('conflict', `only ${peerName(state, service.owner)} can serve ${title}`, {
+    why: remaining.map(one => `${peerName(state, one.peer)} is ${stateOf(one)}`).join('; '),
+    next: 'repair or add another peer first, or use --force',
+  })
 }
 
 /** Returns the TCP connections to a service on this machine, which is the peer `self`. */

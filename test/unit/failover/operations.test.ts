@@ -1,7 +1,8 @@
-// Tests the operations that move a share, against the real state machine. The test sends the reports
-// of the candidates.
+// Tests the operations that move a share or change its peers, against the real state machine. The
+// test sends the reports of the candidates.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
 import type { ServicePhase } from '../../../src/data/state.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -9,31 +10,33 @@ import { until } from '../../helpers/until.ts'
 
 const test = suite('share operations')
 
-test('a share moves only to a standby, and is disabled only by force if clients may exist', async () => {
+/** Creates the share "docs" with the given candidates, and assigns it to p2. */
+async function startShare(peers: number[]) {
   const { api, cluster, close } = await startApi(data => {
     data.state = { ...threePeers(), volumes: [makeVolume(1, 'docs')] }
     data.selfId = 1
   })
   const service = async () => (await cluster.state()).services[0]!
-  const report = async (peer: number, phase: ServicePhase) => {
+  const report = async (peer: number, phase: ServicePhase, error: string | null = null) => {
     const { id, epoch, revision } = await service()
-    const fields = { epoch, revision, error: null, size_bytes: 0, sealing_key: '0'.repeat(64) }
+    const fields = { epoch, revision, error, size_bytes: 0, sealing_key: '0'.repeat(64) }
     await cluster.propose({ type: 'report_service', id, report: { peer, phase, ...fields } })
   }
   const set = (body: object) =>
     api.call('share.set', { params: { name: 'docs' }, body: body as never })
+  const access = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
+  const protocol = { type: 'nfs' as const, address: '10.0.0.50/24', file_system: 'xfs', ...access }
+  const candidates = peers.map(peer => ({ peer, portal: null, slot: 0 }))
+  const settings = { candidates, is_enabled: true, protocol }
+  await cluster.propose({ type: 'create_service', volume: 1, identity: '1'.repeat(32), settings })
+  await cluster.propose({ type: 'assign_service', id: 1, expected: 0, owner: 2 })
+  const candidatesNow = async () => (await service()).settings.candidates.map(one => one.peer)
+  return { cluster, service, report, set, candidatesNow, close }
+}
+
+test('a share moves only to a standby, and is disabled only by force if clients may exist', async () => {
+  const { service, report, set, close } = await startShare([2, 3])
   try {
-    const access = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
-    const protocol = {
-      type: 'nfs' as const,
-      address: '10.0.0.50/24',
-      file_system: 'xfs',
-      ...access,
-    }
-    const candidates = [2, 3].map(peer => ({ peer, portal: null, slot: 0 }))
-    const settings = { candidates, is_enabled: true, protocol }
-    await cluster.propose({ type: 'create_service', volume: 1, identity: '1'.repeat(32), settings })
-    await cluster.propose({ type: 'assign_service', id: 1, expected: 0, owner: 2 })
     await report(3, 'unfit')
     assert.match(
       await set({ serve_on: 'p3' }).then(String, String),
@@ -49,6 +52,54 @@ test('a share moves only to a standby, and is disabled only by force if clients 
       'may be in use: p3 did not reply',
     )
     assert.is((await set({ enabled: false, force: true })).state, 'disabled')
+  } finally {
+    await close()
+  }
+})
+
+test('the only peer that can serve is removed only by force', async () => {
+  const { report, set, candidatesNow, close } = await startShare([2, 3])
+  try {
+    await report(2, 'serving')
+    await report(3, 'unfit')
+    const refusal = 'only p2 can serve share docs'
+    assert.match(await set({ remove_peers: ['p2'] }).then(String, String), refusal)
+    const replaced = set({ add_peers: ['p1'], remove_peers: ['p2'] }).then(String, String)
+    await until('the new candidate', async () => (await candidatesNow()).includes(1))
+    await report(1, 'failed')
+    assert.match(await replaced, refusal)
+    assert.equal(await candidatesNow(), [2, 3])
+    assert.match(
+      await set({ remove_peers: ['p2'], force: true }).then(String, String),
+      'not served',
+    )
+    assert.equal(await candidatesNow(), [3])
+  } finally {
+    await close()
+  }
+})
+
+test('a peer that is removed while another one is being added stays removed', async () => {
+  const { report, set, candidatesNow, close } = await startShare([2, 3])
+  try {
+    const added = set({ add_peers: ['p1'], enabled: false, force: true })
+    await until('the new candidate', async () => (await candidatesNow()).includes(1))
+    await set({ remove_peers: ['p3'], enabled: false, force: true })
+    await report(1, 'standby')
+    await added
+    assert.equal(await candidatesNow(), [2, 1])
+  } finally {
+    await close()
+  }
+})
+
+test('the status names the fault of the serving peer before that of a standby', async () => {
+  const { cluster, report, close } = await startShare([3, 2])
+  try {
+    await report(3, 'unfit', 'it lacks ip')
+    await report(2, 'serving', 'it is read-only')
+    const [finding] = serviceFindings(await cluster.state())
+    assert.is(finding!.message, 'share docs is impaired (p2: it is read-only)')
   } finally {
     await close()
   }
