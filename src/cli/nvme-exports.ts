@@ -11,6 +11,7 @@ export const nvmeFlags = {
     exclusive: [
       'nbd',
       'iscsi',
+      'listen',
       'takeover',
       'own-socket',
       'handover-from',

@@ -34,6 +34,7 @@ test('an NVMe export needs a host with an NQN, and an address of its peer', asyn
   })
   const create = 'export create db0 --nvme --peer p1=198.51.100.5'
   assert.match(await refusal(`${create} --host old`), 'host old has no NVMe qualified name')
+  assert.match(await refusal(`${create} --listen 198.51.100.5`), /--listen.*--nvme/)
   assert.match(await refusal(create), /why: +p1: /)
   assert.equal(await api().call('export.list'), [])
 })
