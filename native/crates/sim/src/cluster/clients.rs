@@ -346,7 +346,12 @@ impl SimCluster {
                 OpKind::Write(value) => self.end_unknown(pending, value, false),
                 _ => self.on_read_failed(pending),
             },
-            (OpKind::Write(_), Ok(_)) if self.is_fenced(pending) => {
+            (OpKind::Write(value), Ok(_)) if self.is_fenced(pending) => {
+                // A head serves each PG as soon as it has taken it over, before it is active in all.
+                self.end_if_old_cluster_serves(pending.head_epoch);
+                if self.has_ended_early() {
+                    return self.end_unknown(pending, value, false);
+                }
                 self.fail(format!("{pending:?} was accepted after a newer head became active"));
             }
             (OpKind::Write(value), Ok(ClientReply::Written)) => {
