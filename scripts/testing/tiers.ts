@@ -37,6 +37,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     'state::tests::properties': 'standard',
     chaos_never_lets_two_heads_serve_reads: 'standard',
     random_restarts_and_lost_logs: 'standard',
+    mixed_versions: 'standard',
     'raft::tests::churn': 'long',
     in_4_mib: 'long',
     with_500_peers: 'long',

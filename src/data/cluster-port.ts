@@ -232,7 +232,8 @@ const rejectionHints: Partial<Record<Rejection['code'], string>> = {
   hearing: 'retry in a few seconds: the cluster stops waiting for disks that do not report',
   head_held: 'wait until the lease of the current holder expires',
   level: 'upgrade every peer, then: shoal cluster upgrade',
-  behind: 'upgrade these peers, or remove those that are permanently gone: shoal peer remove PEER',
+  behind:
+    'upgrade and start these peers, or remove those that are permanently gone: shoal peer remove PEER',
   quota: 'delete volumes, or have an admin replace the token that sets the quota: shoal token list',
   token_used: 'create a new token: shoal cluster token',
   token_expired: 'create a new token: shoal cluster token',

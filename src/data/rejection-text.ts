@@ -25,7 +25,7 @@ export function describeRejection(rejection: Rejection, state: ClusterState): st
     case 'served':
       return `disk ${rejection.disk} has an in-sync replica, which ${named('peer', rejection.peer)} can serve`
     case 'behind':
-      return `cluster level ${rejection.level} is not supported by ${rejection.peers.map(id => named('peer', id)).join(', ')}`
+      return `cluster level ${rejection.level} needs every peer to run a version that supports it, unlike ${rejection.peers.map(id => named('peer', id)).join(', ')}`
     case 'locked':
       return `${named('snapshot', rejection.snapshot)} is locked`
     case 'quota':

@@ -237,6 +237,14 @@ pub enum Mutant {
     SnapshotWithoutReservation,
     /// A restored store keeps the shards that it held at another position of the PG.
     PositionNotCompared,
+    /// The leader raises the cluster level without checking the levels of the peers.
+    LevelRaisedEarly,
+    /// The leader relies on the level that a peer reported before its lease ended.
+    LevelOfAbsentPeerTrusted,
+    /// A command that needs a higher cluster level is proposed.
+    CommandAboveLevel,
+    /// A snapshot has the layout of the newest level, and not that of the cluster.
+    SnapshotAboveLevel,
     /// A late duplicate of a write replaces its void.
     VoidWithoutTrace,
     /// A joiner skips the copy of a row for which it has committed a void.
@@ -341,7 +349,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 144] = [
+    pub const ALL: [Self; 148] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -486,6 +494,10 @@ impl Mutant {
         Self::OldKeyDroppedEarly,
         Self::SnapshotWithoutReservation,
         Self::PositionNotCompared,
+        Self::LevelRaisedEarly,
+        Self::LevelOfAbsentPeerTrusted,
+        Self::CommandAboveLevel,
+        Self::SnapshotAboveLevel,
     ];
 }
 

@@ -192,7 +192,6 @@ fn apply_entry(state: &mut ClusterState, entry: LogEntry) -> Result<Option<Appli
 mod tests {
     use super::*;
     use crate::raft::tests::cluster::TestCluster;
-    use crate::state::limits::LEVEL_NEWEST;
     use crate::state::{Command, Severity};
 
     fn event(cluster: &mut TestCluster) {
@@ -269,7 +268,7 @@ mod tests {
         let state = ClusterState::genesis(genesis).unwrap().encode().into();
         let foreign = follower.receive(FollowReply::Snapshot { state }).unwrap();
         assert_eq!(foreign.unwrap_err(), NotFollowed::OtherCluster);
-        let newer = follower.state().unwrap().clone().at_level(LEVEL_NEWEST + 1);
+        let newer = follower.state().unwrap().clone().at_level(crate::level::TRIAL);
         let reply = FollowReply::Snapshot { state: newer.encode().into() };
         assert!(
             matches!(follower.receive(reply), Err(Fatal::Newer(_))),

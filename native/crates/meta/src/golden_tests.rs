@@ -1,17 +1,17 @@
 //! Compares every disk and wire format of this crate with its file in `test/golden`. A difference
-//! means that a format changed without a new version. `SHOAL_GOLDEN=write cargo test` rewrites the
-//! files; use it only for formats that have not been released.
-
-use std::path::PathBuf;
+//! means that a format changed without a new level. The samples are those of the first level, so the
+//! tests act as that version; a later level adds its own samples and files.
 
 use shoal_types::pg::HeldReplica;
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 
-use crate::codec::{Codec, encode};
+use crate::codec::{Reader, encode, encode_lowest};
 use crate::follow::{FollowReply, FollowRequest};
+use crate::golden::check;
 use crate::hex::Hex;
+use crate::level;
 use crate::log_store::{
     Dir, DirLog, HardState, LogEntry, LogStore, MemDir, Payload, Position, ProposalBytes, Snapshot,
 };
@@ -26,22 +26,11 @@ const LAST_OF_LEVEL_1: u16 = 256;
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
 
-fn check(name: &str, bytes: &[u8]) {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../test/golden");
-    let path = folder.join(name);
-    if std::env::var_os("SHOAL_GOLDEN").is_some_and(|value| value == "write") {
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(&path, bytes).unwrap();
-    }
-    let golden = std::fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    assert!(golden == bytes, "{name} changed: a new layout needs a new version");
-}
-
 /// Concatenates `parts`, each prefixed with its length.
 fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     let mut out = Vec::new();
     for part in parts {
-        (part.len() as u32).put(&mut out);
+        out.extend((part.len() as u32).to_le_bytes());
         out.extend_from_slice(&part);
     }
     out
@@ -262,7 +251,7 @@ fn alert_commands() -> Vec<Command> {
         Command::SilenceAlerts { code: Some("degraded".into()), for_ms: 5, reason: "r".into() },
         Command::RecordAlerts { expected: 0, active, notification: Some(notification) },
         Command::RecordAlertDelivery { target: "ops".into(), notification: "n1".into(), failure: Some("f".into()) },
-        Command::SetDrive { drive: Drive { disk: DiskId(2), model: "m".into(), serial: "s".into() } },
+        Command::SetDrive { drive: Drive { disk: DiskId(2), model: "m".into(), serial: "s".into(), firmware: String::new() } },
     ]
 }
 
@@ -337,7 +326,8 @@ fn commands() {
         Proposal { id: Hex([i as u8; 16]), time_ms: 1_000 + i as u64, command }.encode().unwrap()
     };
     let commands = every_command();
-    let tags = commands.iter().map(|c| u16::from_le_bytes([encode(c)[0], encode(c)[1]]));
+    let tag_of = |command| Reader::new(&encode_lowest(&[], command, u32::MAX).1).u16().unwrap();
+    let tags = commands.iter().map(tag_of);
     assert!(tags.eq(COMMANDS.iter().map(|command| command.tag)), "every command, in order");
     for (command, tag) in commands.iter().zip(COMMANDS.iter().map(|command| command.tag)) {
         let is_newer = command.level() > 1;
@@ -348,7 +338,14 @@ fn commands() {
         );
     }
     check("meta-commands.json", serde_json::to_string_pretty(&commands).unwrap().as_bytes());
-    check("meta-proposals.bin", &joined(commands.into_iter().enumerate().map(proposal)));
+    for level in level::FIRST..=level::NEWEST {
+        let own = commands.iter().filter(|command| command.level().max(level::FIRST) == level);
+        let suffix = if level == level::FIRST { String::new() } else { format!("-level-{level}") };
+        check(
+            &format!("meta-proposals{suffix}.bin"),
+            &joined(own.cloned().enumerate().map(proposal)),
+        );
+    }
 }
 
 /// Builds a cluster that uses most parts of the state.
@@ -431,6 +428,7 @@ fn endpoint_with_tls() {
 
 #[test]
 fn state_snapshot() {
+    level::act_as(level::FIRST);
     let cluster = populated_cluster();
     let bytes = cluster.state.encode();
     check("meta-state.bin", &bytes);
@@ -444,6 +442,7 @@ fn state_snapshot() {
 /// Covers the parts of the snapshot that only a recovery or the removal of a peer fills.
 #[test]
 fn states_after_a_recovery() {
+    level::act_as(level::FIRST);
     let mut cluster = Cluster::new(3);
     cluster.state = cluster.state.recover_from(PeerId(1), fixture::key(77), 2_000);
     let report = |cluster: &mut Cluster, disk: u64| {
@@ -522,6 +521,7 @@ fn snapshot() -> Snapshot {
 
 #[test]
 fn consensus_log() {
+    level::act_as(level::FIRST);
     let mut dir = MemDir::new();
     let mut log = DirLog::open(dir.clone(), Hex([7; 16]), 1);
     let hard_state = HardState { term: 4, vote: 2, commit: 6 };
@@ -529,11 +529,14 @@ fn consensus_log() {
     log.append(hard_state, &entries()[1..]).unwrap();
     check("meta-log.bin", &dir.read("log").unwrap().unwrap());
     check("meta-log-state.bin", &dir.read("state").unwrap().unwrap());
+    // One of the entries raises the level.
+    level::act_as(level::TRIAL);
     assert_eq!(log.load().unwrap().entries, entries());
 }
 
 #[test]
 fn messages() {
+    level::act_as(level::FIRST);
     let raft = |kind| RaftMessage {
         kind,
         from: 1,

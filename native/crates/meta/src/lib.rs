@@ -6,6 +6,7 @@
 //!
 //! - [`state`]: the deterministic state machine, from [`state::Command`] to [`state::Outcome`].
 //! - [`codec`]: the binary encoding of commands, snapshots and messages.
+//! - [`level`]: the cluster levels that this build supports.
 //! - [`local`]: queries and commands that one peer derives from the state.
 //! - [`log_store`]: the durable Raft log and its snapshots.
 //! - [`raft`]: a wrapper around raft-rs that validates every incoming message.
@@ -19,6 +20,7 @@
 pub mod codec;
 pub mod follow;
 pub mod hex;
+pub mod level;
 pub mod local;
 pub mod log_delta;
 pub mod log_store;
@@ -29,6 +31,9 @@ pub mod voting;
 
 use shoal_engine::mutants;
 
+#[cfg(test)]
+#[path = "../../../../test/golden/golden.rs"]
+mod golden;
 #[cfg(test)]
 mod golden_tests;
 #[cfg(test)]

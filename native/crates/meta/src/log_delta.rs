@@ -3,7 +3,7 @@
 
 use shoal_types::PeerId;
 
-use crate::codec::{Codec, codec_struct, decode};
+use crate::codec::{codec_struct, decode, encode_after};
 use crate::hex::{ClusterId, PublicKey};
 use crate::log_store::LogEntry;
 use crate::state::{Branch, ClusterState};
@@ -51,8 +51,7 @@ pub enum DeltaVerdict {
 impl LogDelta {
     /// Encodes the delta, and appends what `sign` returns for the given message.
     pub fn seal(&self, sign: impl FnOnce(&[u8]) -> Signature) -> Vec<u8> {
-        let mut bytes = [CONTEXT, &[VERSION]].concat();
-        self.put(&mut bytes);
+        let mut bytes = encode_after(&[CONTEXT, &[VERSION]].concat(), self);
         bytes.extend(sign(&bytes));
         bytes.split_off(CONTEXT.len())
     }

@@ -190,6 +190,10 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::SplitNotAdopted,
     Mutant::ZeroBlockDecrypted,
     Mutant::OldKeyDroppedEarly,
+    Mutant::LevelRaisedEarly,
+    Mutant::LevelOfAbsentPeerTrusted,
+    Mutant::CommandAboveLevel,
+    Mutant::SnapshotAboveLevel,
 ];
 
 #[test]

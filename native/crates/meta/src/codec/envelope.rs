@@ -10,8 +10,9 @@
 //! ```
 
 use shoal_types::checksum::{crc32c, crc32c_seeded};
+use shoal_types::reader::Reader;
 
-use super::{DecodeError, Reader};
+use super::DecodeError;
 
 /// The size of the header in bytes.
 pub const HEADER_BYTES: usize = 32;
@@ -32,7 +33,7 @@ pub struct Masks {
 pub struct Envelope {
     /// The first four bytes, which identify the format.
     pub magic: [u8; 4],
-    /// The only version that this program reads and writes.
+    /// The version that is written, or expected.
     pub version: u16,
     /// The maximum size of the body in bytes.
     pub body_max: u64,
@@ -51,6 +52,11 @@ pub fn seal(kind: Envelope, body: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Returns the version in a header that has not been verified yet, or `None` if it is truncated.
+pub fn peek_version(bytes: &[u8]) -> Option<u16> {
+    bytes.get(4..)?.first_chunk().copied().map(u16::from_le_bytes)
+}
+
 /// Verifies the header and returns the body and the feature masks.
 ///
 /// An unknown ro-compat bit is rejected like an incompat bit, because a peer that reads a snapshot
@@ -60,7 +66,7 @@ pub fn seal(kind: Envelope, body: &[u8]) -> Vec<u8> {
 /// [`DecodeError::Magic`] for another format; [`DecodeError::Incompatible`] for another version or
 /// an unknown feature; [`DecodeError::Checksum`] or a length error if the bytes are corrupt.
 pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = Reader::<DecodeError>::new(bytes);
     let header = reader.bytes(HEADER_BYTES)?;
     let word = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|i| header[at + i]));
     if header[..4] != kind.magic {

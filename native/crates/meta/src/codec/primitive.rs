@@ -8,13 +8,13 @@ use shoal_types::{
     SnapshotId, VolumeId,
 };
 
-use super::{Codec, DecodeError, Reader, read_count};
+use super::{Codec, DecodeError, Reader, Writer, read_count};
 use crate::hex::Hex;
 
 macro_rules! integer {
     ($($name:ident),*) => {$(
         impl Codec for $name {
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut Writer) {
                 out.extend_from_slice(&self.to_le_bytes());
             }
 
@@ -30,7 +30,7 @@ integer!(u8, u16, u32, u64, i64);
 macro_rules! newtype {
     ($($name:ident),*) => {$(
         impl Codec for $name {
-            fn put(&self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut Writer) {
                 self.0.put(out);
             }
 
@@ -45,7 +45,7 @@ newtype!(PeerId, DiskId, VolumeId, LineageId, LayerId, PolicyId, MapEpoch, HeadE
 newtype!(SnapshotId, ChainEpoch);
 
 impl Codec for PgId {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.policy.put(out);
         self.index.put(out);
     }
@@ -56,7 +56,7 @@ impl Codec for PgId {
 }
 
 impl<const N: usize> Codec for Hex<N> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         out.extend_from_slice(&self.0);
     }
 
@@ -66,7 +66,7 @@ impl<const N: usize> Codec for Hex<N> {
 }
 
 impl Codec for bool {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         out.push(u8::from(*self));
     }
 
@@ -81,7 +81,7 @@ impl Codec for bool {
 
 /// Encoded as a `u32` length followed by the bytes.
 impl Codec for Bytes {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         put_count(self.len(), out);
         out.extend_from_slice(self);
     }
@@ -94,7 +94,7 @@ impl Codec for Bytes {
 
 /// Encoded as a `u32` length followed by UTF-8.
 impl Codec for String {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         put_count(self.len(), out);
         out.extend_from_slice(self.as_bytes());
     }
@@ -107,7 +107,7 @@ impl Codec for String {
 }
 
 impl<T: Codec> Codec for std::sync::Arc<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         T::put(self, out);
     }
 
@@ -117,7 +117,7 @@ impl<T: Codec> Codec for std::sync::Arc<T> {
 }
 
 impl<T: Codec> Codec for Option<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.is_some().put(out);
         if let Some(value) = self {
             value.put(out);
@@ -130,7 +130,7 @@ impl<T: Codec> Codec for Option<T> {
 }
 
 impl<A: Codec, B: Codec> Codec for (A, B) {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.0.put(out);
         self.1.put(out);
     }
@@ -141,7 +141,7 @@ impl<A: Codec, B: Codec> Codec for (A, B) {
 }
 
 impl<T: Codec> Codec for Vec<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         put_count(self.len(), out);
         self.iter().for_each(|item| item.put(out));
     }
@@ -153,7 +153,7 @@ impl<T: Codec> Codec for Vec<T> {
 }
 
 impl<T: Codec> Codec for VecDeque<T> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         put_count(self.len(), out);
         self.iter().for_each(|item| item.put(out));
     }
@@ -165,7 +165,7 @@ impl<T: Codec> Codec for VecDeque<T> {
 
 /// Keys must be strictly ascending, so that each map has only one encoding.
 impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         put_count(self.len(), out);
         for (key, value) in self {
             key.put(out);
@@ -188,7 +188,7 @@ impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
 }
 
 impl<K: Codec + Ord> Codec for BTreeSet<K> {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         put_count(self.len(), out);
         self.iter().for_each(|key| key.put(out));
     }
@@ -207,6 +207,6 @@ impl<K: Codec + Ord> Codec for BTreeSet<K> {
     }
 }
 
-fn put_count(count: usize, out: &mut Vec<u8>) {
+fn put_count(count: usize, out: &mut Writer) {
     u32::try_from(count).expect("collections stay below 2^32 elements").put(out);
 }

@@ -1,6 +1,11 @@
 //! The errors of decoding, and the cursor that reports them.
 
+use std::ops::{Deref, DerefMut};
+
 use shoal_types::reader::LengthError;
+
+use super::Codec;
+use crate::level;
 
 /// The reason why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,8 +54,17 @@ pub enum DecodeError {
         /// The first four bytes of the input.
         found: u32,
     },
-    /// The version, feature mask or cluster level is not supported.
-    #[error("incompatible {what} {found:#x}")]
+    /// The input belongs to a cluster level above [`level::supported`].
+    #[error(
+        "it needs cluster level {level}, and this version of Shoal supports at most level {}",
+        level::supported()
+    )]
+    Newer {
+        /// The level that a version must support in order to read it.
+        level: u32,
+    },
+    /// The version or the feature mask is not supported.
+    #[error("this version of Shoal does not support its {what} {found}")]
     Incompatible {
         /// The field that is not supported.
         what: &'static str,
@@ -70,7 +84,7 @@ pub enum DecodeError {
 impl DecodeError {
     /// Returns whether the input is intact but was written by a version that this one cannot read.
     pub fn is_unsupported_version(&self) -> bool {
-        matches!(self, Self::Incompatible { .. })
+        matches!(self, Self::Newer { .. } | Self::Incompatible { .. })
     }
 }
 
@@ -83,8 +97,73 @@ impl From<LengthError> for DecodeError {
     }
 }
 
-/// A cursor over borrowed bytes.
-pub type Reader<'a> = shoal_types::reader::Reader<'a, DecodeError>;
+type Cursor<'a> = shoal_types::reader::Reader<'a, DecodeError>;
+
+/// A cursor over borrowed bytes that have the layout of one cluster level.
+#[derive(Debug)]
+pub struct Reader<'a> {
+    cursor: Cursor<'a>,
+    level: u32,
+}
+
+impl<'a> Reader<'a> {
+    /// Creates a cursor for the layout of the first level.
+    pub fn new(bytes: &'a [u8]) -> Self {
+        Self { cursor: Cursor::new(bytes), level: level::FIRST }
+    }
+
+    /// Creates a cursor for the layout of `level`.
+    ///
+    /// # Errors
+    /// [`DecodeError::Newer`] if this version does not know that layout, and
+    /// [`DecodeError::Malformed`] for level 0.
+    pub fn at_level(bytes: &'a [u8], level: u32) -> Result<Self, DecodeError> {
+        if level < level::FIRST {
+            return Err(DecodeError::Malformed { what: "cluster level" });
+        }
+        if level > level::supported() {
+            return Err(DecodeError::Newer { level });
+        }
+        Ok(Self { cursor: Cursor::new(bytes), level })
+    }
+
+    /// Returns the level of the layout.
+    pub fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Reads a field that the level `since` has added, or returns its default at a lower level.
+    ///
+    /// # Errors
+    /// Any error of [`Codec::get`].
+    pub fn get_since<T: Codec + Default>(&mut self, since: u32) -> Result<T, DecodeError> {
+        if self.level >= since { T::get(self) } else { Ok(T::default()) }
+    }
+
+    /// Reads one value that fills the rest of the input.
+    ///
+    /// # Errors
+    /// Any error of [`Codec::get`], or [`DecodeError::Trailing`] if bytes remain.
+    pub fn get_last<T: Codec>(mut self) -> Result<T, DecodeError> {
+        let value = T::get(&mut self)?;
+        self.cursor.finish()?;
+        Ok(value)
+    }
+}
+
+impl<'a> Deref for Reader<'a> {
+    type Target = Cursor<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.cursor
+    }
+}
+
+impl DerefMut for Reader<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.cursor
+    }
+}
 
 /// Reads the `u32` length of a collection whose elements occupy at least one byte each.
 ///

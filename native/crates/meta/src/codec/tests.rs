@@ -46,6 +46,66 @@ fn other_versions_and_unknown_features_are_rejected() {
     assert_eq!(open(KIND, &with(8, 1)).unwrap().1.compat, 1);
 }
 
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Record {
+    old: u8,
+    added: u8,
+    nested: Option<Nested>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Nested {
+    latest: u8,
+}
+
+#[derive(Debug, PartialEq)]
+enum Change {
+    Set { record: Record, flag: bool },
+    Added,
+}
+
+codec_struct!(Record { old, added since 2, nested since 2 });
+codec_struct!(Nested { latest since 3 });
+codec_enum!(Change: u8 { 1 => Set { record, flag since 2 }, 2 since 2 => Added });
+
+#[test]
+fn each_level_has_its_own_layout() {
+    level::act_as(3);
+    let record = Record { old: 7, added: 8, nested: Some(Nested { latest: 9 }) };
+    let at_level_2 = Record { nested: Some(Nested::default()), ..record.clone() };
+    for (level, bytes, read) in [
+        (1, vec![7], Record { old: 7, ..Record::default() }),
+        (2, vec![7, 8, 1], at_level_2),
+        (3, vec![7, 8, 1, 9], record.clone()),
+    ] {
+        assert_eq!(encode_lowest(&[], &record, level), (level, bytes.clone()));
+        assert_eq!(Reader::at_level(&bytes, level).unwrap().get_last(), Ok(read));
+    }
+}
+
+#[test]
+fn a_leveled_value_names_the_lowest_level_that_expresses_it() {
+    let set = |nested, flag| Change::Set { record: Record { old: 7, added: 0, nested }, flag };
+    for (change, level, bytes) in [
+        (set(None, false), 1, vec![1, 7]),
+        (set(None, true), 2, vec![0, 2, 0, 0, 0, 1, 7, 0, 0, 1]),
+        (Change::Added, 2, vec![0, 2, 0, 0, 0, 2]),
+        (set(Some(Nested { latest: 9 }), false), 3, vec![0, 3, 0, 0, 0, 1, 7, 0, 1, 9, 0]),
+    ] {
+        assert_eq!((level_of(&change), encode_leveled::<1, _>(&change)), (level, bytes.clone()));
+        if level > 1 {
+            level::act_as(level - 1);
+            assert_eq!(decode_leveled::<1, Change>(&bytes), Err(DecodeError::Newer { level }));
+        }
+        level::act_as(level);
+        assert_eq!(decode_leveled::<1, _>(&bytes), Ok(change));
+    }
+    let named_too_high = [0, 2, 0, 0, 0, 1, 7, 0, 0, 0];
+    for bytes in [&[2][..], &[0, 1, 0, 0, 0, 1, 7], &[0, 0, 0, 0, 0, 1, 7], &named_too_high] {
+        assert!(decode_leveled::<1, Change>(bytes).is_err(), "{bytes:?}");
+    }
+}
+
 #[test]
 fn hostile_counts_do_not_allocate() {
     let bytes = [0xff; 8];

@@ -5,10 +5,11 @@
 //! in between only leaves a log that is longer than necessary.
 
 use super::dir::Dir;
-use super::entry::{HardState, LogEntry, Position, Recovered, Snapshot};
+use super::entry::{HardState, LogEntry, Payload, Position, Recovered, Snapshot};
 use super::{LogStore, record};
-use crate::codec::{DecodeError, Envelope, codec_enum, decode, encode, open, seal};
+use crate::codec::{Codec, DecodeError, Envelope, Reader, codec_enum, decode, encode, open, seal};
 use crate::hex::ClusterId;
+use crate::state::{ClusterState, Proposal};
 
 const LOG: &str = "log";
 const STATE: &str = "state";
@@ -66,13 +67,19 @@ pub enum LogError {
         peer: u64,
     },
     /// The log was written by a newer version.
-    #[error("the consensus log was written by a newer version ({version})")]
+    #[error(
+        "the consensus log has the format {version} with the features {incompat:#x}, which needs a \
+         newer version of Shoal; upgrade this peer"
+    )]
     Newer {
         /// The format version of the log.
         version: u16,
         /// Its mask of incompatible features.
         incompat: u32,
     },
+    /// The snapshot or an entry needs a cluster level that this version does not support.
+    #[error("the consensus log is of a newer version ({0}); upgrade this peer")]
+    NewerLevel(DecodeError),
 }
 
 impl LogError {
@@ -162,6 +169,9 @@ impl<D: Dir> DirLog<D> {
                 recovered.torn_bytes = rest.len() as u64;
                 break;
             };
+            if sequence == 0 {
+                check_format(body)?;
+            }
             let body = decode(body).map_err(|error| LogError::Decode { file: LOG, error })?;
             self.replay(body, sequence, offset, recovered)?;
             offset += record::HEADER_BYTES + encoded_len(rest);
@@ -181,9 +191,6 @@ impl<D: Dir> DirLog<D> {
         recovered: &mut Recovered,
     ) -> Result<(), LogError> {
         match body {
-            Body::Start { version, incompat, .. } if version > LOG_VERSION || incompat != 0 => {
-                Err(LogError::Newer { version, incompat })
-            }
             Body::Start { cluster_id, peer, .. }
                 if (cluster_id, peer) != (self.cluster_id, self.peer) =>
             {
@@ -235,9 +242,12 @@ impl<D: Dir> LogStore for DirLog<D> {
     /// them.
     fn load(&mut self) -> Result<Recovered, LogError> {
         let mut recovered = Recovered { snapshot: self.read_snapshot()?, ..Recovered::default() };
-        if !self.read_log(&mut recovered)? {
+        let has_log = self.read_log(&mut recovered);
+        // This precedes any other error, because damage would have the files renamed.
+        check_level(&recovered)?;
+        if !has_log? {
             // This peer has made no promises, because the log is written before the first vote.
-            let genesis = crate::state::ClusterState::GENESIS_INDEX;
+            let genesis = ClusterState::GENESIS_INDEX;
             if recovered.snapshot.as_ref().is_some_and(|s| s.at.index != genesis) {
                 return Err(damaged(0, "the log is missing"));
             }
@@ -279,6 +289,32 @@ impl<D: Dir> LogStore for DirLog<D> {
         }
         Ok(())
     }
+}
+
+/// Rejects a `Start` record of a newer format. Only its first three fields are common to all formats.
+fn check_format(start: &[u8]) -> Result<(), LogError> {
+    match <(u8, (u16, u32))>::get(&mut Reader::new(start)) {
+        Ok((1, (version, incompat))) if version > LOG_VERSION || incompat != 0 => {
+            Err(LogError::Newer { version, incompat })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a log that needs a newer version, before anything is written. Every entry counts, because
+/// the stored commit index may lag.
+fn check_level(recovered: &Recovered) -> Result<(), LogError> {
+    let snapshot = recovered.snapshot.iter().map(|s| ClusterState::snapshot_body(&s.state).err());
+    let entries = recovered.entries.iter().map(|entry| match &entry.payload {
+        Payload::Proposal { bytes } => Proposal::decode(&bytes.0).err(),
+        Payload::Empty | Payload::Conf { .. } => None,
+    });
+    let is_newer = |error: &DecodeError| matches!(error, DecodeError::Newer { .. });
+    snapshot
+        .chain(entries)
+        .flatten()
+        .find(is_newer)
+        .map_or(Ok(()), |e| Err(LogError::NewerLevel(e)))
 }
 
 /// Reconciles the log with the snapshot after a crash in the middle of `replace`. If the log ends

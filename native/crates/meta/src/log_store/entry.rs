@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use shoal_types::PeerId;
 
-use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
 use crate::state::limits::PROPOSAL_BYTES_MAX;
 use crate::state::{ConfChange, Voters};
 
@@ -96,7 +96,7 @@ impl Snapshot {
 }
 
 impl Codec for ProposalBytes {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.0.put(out);
     }
 

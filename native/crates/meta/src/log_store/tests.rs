@@ -350,3 +350,37 @@ fn corrupt_entries_never_panic() {
         let _ = decode::<LogEntry>(&bytes);
     }
 }
+
+/// Asserts that the log is refused with `message`, is not taken for damaged, and stays unchanged.
+fn assert_refused_as_newer(dir: &MemDir, message: &str) {
+    let syncs = dir.syncs();
+    let error = DirLog::open(dir.clone(), CLUSTER, 1).load().unwrap_err();
+    assert!(error.to_string().contains(message), "{error}");
+    assert!(!error.is_damage());
+    assert_eq!(dir.syncs(), syncs, "nothing was written");
+}
+
+#[test]
+fn a_log_of_a_newer_version_is_refused_before_it_is_rewritten() {
+    use crate::level::TRIAL;
+    let needs_level = format!("needs cluster level {TRIAL}");
+    let (hard_state, at) = (HardState { term: 1, vote: 0, commit: 1 }, snapshot(1, 1).at);
+    let with = |snapshot: Snapshot, entries: &[LogEntry]| {
+        let dir = MemDir::new();
+        DirLog::open(dir.clone(), CLUSTER, 1).replace(&snapshot, hard_state, at, entries).unwrap();
+        dir
+    };
+    let state = ClusterState::genesis(fixture::genesis()).unwrap().at_level(TRIAL).encode().into();
+    assert_refused_as_newer(&with(Snapshot { state, ..snapshot(1, 1) }, &[]), &needs_level);
+
+    let command = crate::state::Command::SetClusterLevel { level: TRIAL };
+    let raise = crate::state::Proposal { id: Hex([1; 16]), time_ms: 0, command }.encode().unwrap();
+    let payload = Payload::Proposal { bytes: ProposalBytes(raise.into()) };
+    let uncommitted = LogEntry { index: 2, term: 1, payload };
+    assert_refused_as_newer(&with(snapshot(1, 1), &[uncommitted]), &needs_level);
+
+    let (mut dir, mut log) = (with(snapshot(1, 1), &[]), Vec::new());
+    record::put(0, b"\x01\x02\0\0\0\0\0 fields of format 2", &mut log);
+    dir.replace("log", &log).unwrap();
+    assert_refused_as_newer(&dir, "has the format 2");
+}

@@ -5,7 +5,7 @@ use raft::eraftpb::{self, ConfState, Entry, EntryType, MessageType};
 use shoal_types::PeerId;
 
 use super::conf_change;
-use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct, encode_after};
 use crate::log_store::{LogEntry, Payload, Position, Snapshot};
 use crate::state::Voters;
 use bytes::Bytes;
@@ -78,9 +78,7 @@ const VERSION: u8 = 1;
 impl RaftMessage {
     /// Encodes the message with its version byte.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
-        self.put(&mut out);
-        out
+        encode_after(&[VERSION], self)
     }
 
     /// Decodes the output of [`Self::encode`].
@@ -99,8 +97,7 @@ impl RaftMessage {
             let found = u64::from(version);
             return Err(DecodeError::Incompatible { what: "message version", found });
         }
-        let message = Self::get(&mut reader)?;
-        reader.finish()?;
+        let message: Self = reader.get_last()?;
         if message.context.len() > CONTEXT_BYTES_MAX {
             return Err(DecodeError::Malformed { what: "context" });
         }

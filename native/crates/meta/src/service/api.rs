@@ -4,7 +4,6 @@ use shoal_types::{DiskId, MapEpoch, PeerId};
 
 use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::raft::RaftConfig;
-use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{ClusterState, Outcome};
 
 /// The settings of one peer's service.
@@ -30,8 +29,6 @@ pub struct ServiceConfig {
     pub report_age_ms: u64,
     /// Whether this peer, as the leader, chooses and replaces voters automatically.
     pub manages_voters: bool,
-    /// The highest cluster level that this peer supports.
-    pub level: u32,
 }
 
 impl ServiceConfig {
@@ -48,7 +45,6 @@ impl ServiceConfig {
             follow_hold_ms: 5_000,
             report_age_ms: 5_000,
             manages_voters: true,
-            level: LEVEL_NEWEST,
         }
     }
 }

@@ -4,14 +4,15 @@
 use bytes::Bytes;
 use shoal_types::{DiskId, HeadEpoch, VolumeId};
 
-use crate::codec::{Codec, DecodeError, Reader, codec_enum};
+use crate::codec::{DecodeError, Reader, codec_enum, encode_lowest};
 use crate::follow::{FollowReply, FollowRequest};
 use crate::hex::{Hex, ProcessNonce, ProposalId};
+use crate::level;
 use crate::raft::MESSAGE_BYTES_MAX;
 use crate::service::TimeReport;
 use crate::state::{NewerState, Outcome, Proposal};
 
-/// A message between two services, encoded as a version byte, a tag byte and the fields.
+/// A message between two services, encoded as a level byte, a tag byte and the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceMessage {
     /// Carries a Raft message.
@@ -174,34 +175,38 @@ pub enum ProposeRefused {
     },
 }
 
-const VERSION: u8 = 1;
-
 impl ServiceMessage {
-    /// Encodes the message with its version byte.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
-        self.put(&mut out);
-        out
+    /// Encodes the message for a cluster at `cluster_level`, without the fields of higher levels. The
+    /// first byte is the level of the layout, which is the lowest that expresses the rest.
+    pub fn encode_for(&self, cluster_level: u32) -> Vec<u8> {
+        let (level, mut bytes) = encode_lowest(&[0], self, cluster_level);
+        bytes[0] = u8::try_from(level).expect("there are fewer than 256 levels");
+        bytes
     }
 
-    /// Decodes the output of [`Self::encode`].
+    /// Encodes the message with all of its fields.
+    pub fn encode(&self) -> Vec<u8> {
+        self.encode_for(level::supported())
+    }
+
+    /// Returns the ID in an encoded [`Self::Propose`] of any level.
+    pub fn peek_proposal_id(bytes: &[u8]) -> Option<ProposalId> {
+        const PROPOSE_TAG: u8 = 2;
+        let [_level, PROPOSE_TAG, proposal @ ..] = bytes else { return None };
+        proposal.first_chunk().copied().map(Hex)
+    }
+
+    /// Decodes the output of [`Self::encode_for`].
     ///
     /// # Errors
-    /// If the bytes are malformed, too long or have another version.
+    /// If the bytes are malformed, too long or need a level that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > MESSAGE_BYTES_MAX + 64 {
             let (value, max) = (bytes.len() as u64, MESSAGE_BYTES_MAX as u64);
             return Err(DecodeError::TooLong { what: "message", value, max });
         }
-        let mut reader = Reader::new(bytes);
-        let version = u8::get(&mut reader)?;
-        if version != VERSION {
-            let found = u64::from(version);
-            return Err(DecodeError::Incompatible { what: "service version", found });
-        }
-        let message = Self::get(&mut reader)?;
-        reader.finish()?;
-        Ok(message)
+        let level = Reader::new(bytes).u8()?;
+        Reader::at_level(&bytes[1..], level.into())?.get_last()
     }
 }
 

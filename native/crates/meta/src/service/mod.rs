@@ -44,6 +44,7 @@ pub use self::recovery::RivalRecovery;
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 use self::voters::{ControlWatchdog, KeyRequest, LocalLog, VoterTracker};
+use crate::codec::DecodeError;
 use crate::follow::Follower;
 use crate::hex::ProposalId;
 use crate::log_store::LogStore;
@@ -213,7 +214,11 @@ impl<S: LogStore> MetaService<S> {
     /// Processes a message from the authenticated peer `from`. A malformed message is dropped.
     pub fn receive(&mut self, from: PeerId, bytes: &[u8], now: Now) -> Result<(), Fatal> {
         self.set_time(now);
-        let Ok(message) = ServiceMessage::decode(bytes) else { return Ok(()) };
+        let message = match ServiceMessage::decode(bytes) {
+            Ok(message) => message,
+            Err(DecodeError::Newer { level }) => return self.on_newer_message(from, bytes, level),
+            Err(_) => return Ok(()),
+        };
         self.sessions.record_contact(from, self.now.boot_ms);
         self.handle(from, message)?;
         self.settle()
@@ -314,7 +319,8 @@ impl<S: LogStore> MetaService<S> {
     }
 
     fn send(&mut self, to: PeerId, message: ServiceMessage) {
-        self.outputs.push(Output::Send { to, bytes: message.encode() });
+        let level = self.state().map_or(crate::level::FIRST, ClusterState::level);
+        self.outputs.push(Output::Send { to, bytes: message.encode_for(level) });
     }
 
     fn handle(&mut self, from: PeerId, message: ServiceMessage) -> Result<(), Fatal> {

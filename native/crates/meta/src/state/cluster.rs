@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use shoal_engine::insync::PgRecord;
-use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
+use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId, SnapshotId, VolumeId, mutant};
 
 use crate::codec::{
-    Codec, DecodeError, Envelope, Reader, codec_struct, decode, encode, open, seal,
+    Codec, DecodeError, Envelope, Reader, Writer, codec_struct, open, peek_version, seal,
 };
 use crate::hex::{ClusterId, PublicKey, TokenHash};
-use crate::state::limits::LEVEL_NEWEST;
+use crate::level;
 use crate::state::{
     ApiAccess, AutoGrowPolicies, Branch, ChangeLog, ClockRecord, Conversion, Counters, Disk, Event,
     Export, Faults, FillFactors, Growth, Integrity, Kind, Leases, Losses, Maintenance, MemberState,
@@ -119,7 +119,7 @@ impl ClusterState {
             name: genesis.name,
             authority_key: genesis.authority_key,
             incarnation: 1,
-            level: LEVEL_NEWEST,
+            level: level::supported(),
             index: Self::GENESIS_INDEX,
             time_ms: genesis.time_ms,
             clock: ClockRecord::default(),
@@ -357,10 +357,26 @@ impl ClusterState {
         self.derived.changes.after(epoch)
     }
 
-    /// Encodes a snapshot in an `SHST` envelope. It is identical on all peers at the same log
-    /// index.
+    /// Encodes a snapshot in an `SHST` envelope, in the layout of the cluster level. It is identical
+    /// on all peers at the same log index, whichever versions they run.
     pub fn encode(&self) -> Vec<u8> {
-        seal(SNAPSHOT, &encode(self))
+        let level = self.level;
+        mutant!(SnapshotAboveLevel => let level = level::supported());
+        let mut out = Writer::new(level);
+        self.put(&mut out);
+        debug_assert!(out.needed_level() <= level, "a command set a field above the cluster level");
+        let version = u16::try_from(level).expect("a small level") + VERSION_BEFORE_LEVELS;
+        seal(Envelope { version, ..SNAPSHOT }, &out)
+    }
+
+    /// Verifies the envelope of a snapshot, and returns a reader for its body.
+    ///
+    /// # Errors
+    /// If the bytes are corrupt, and [`DecodeError::Newer`] if this version lacks their level.
+    pub fn snapshot_body(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
+        let version = peek_version(bytes).unwrap_or(0).max(SNAPSHOT.version);
+        let (body, _) = open(Envelope { version, ..SNAPSHOT }, bytes)?;
+        Reader::at_level(body, u32::from(version - VERSION_BEFORE_LEVELS))
     }
 
     /// Decodes the output of [`Self::encode`].
@@ -369,11 +385,11 @@ impl ClusterState {
     /// If the bytes are corrupt, contain dangling references, or have an unsupported version or
     /// cluster level.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (body, _) = open(SNAPSHOT, bytes)?;
-        let mut state: Self = decode(body)?;
-        if state.level > LEVEL_NEWEST {
-            let found = u64::from(state.level);
-            return Err(DecodeError::Incompatible { what: "cluster level", found });
+        let reader = Self::snapshot_body(bytes)?;
+        let level = reader.level();
+        let mut state: Self = reader.get_last()?;
+        if state.level != level {
+            return Err(DecodeError::Malformed { what: "cluster level" });
         }
         state.check_references()?;
         state.derived.changes = ChangeLog::starting_at(state.map_epoch);
@@ -434,14 +450,17 @@ impl ClusterState {
     }
 }
 
-/// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
-/// release, a new version may be written only from a new cluster level on, because older peers must
-/// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 27, body_max: 1 << 30 };
+/// The version of a snapshot is this number plus its cluster level. No release wrote a lower one.
+const VERSION_BEFORE_LEVELS: u16 = 26;
+
+/// The envelope at the first level. The size limit is far above the snapshot of any cluster within
+/// [`super::limits`].
+const SNAPSHOT: Envelope =
+    Envelope { magic: *b"SHST", version: VERSION_BEFORE_LEVELS + 1, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
-    fn put(&self, _: &mut Vec<u8>) {}
+    fn put(&self, _: &mut Writer) {}
 
     fn get(_: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self::default())

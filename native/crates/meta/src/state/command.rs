@@ -5,8 +5,8 @@
 //! `apply/`. The JSON form, the binary codec and the dispatcher follow from the row, and `npm run fix`
 //! generates the TypeScript type and `docs/internals/formats/meta-commands.md` from it.
 //!
-//! A command's tag is stored in the log and is permanent. A change of meaning or layout requires a
-//! new variant, gated by a cluster level.
+//! A command's tag is stored in the log and is permanent. A new row starts with `TAG since LEVEL`, and a
+//! new field is written `name since LEVEL: Type`. The command's level follows from these.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -1320,11 +1320,11 @@ commands! {
 
 impl Command {
     /// Returns the lowest cluster level at which the command may be committed.
-    pub const fn level(&self) -> u32 {
+    pub fn level(&self) -> u32 {
         match self {
             // Raising the level must be possible at any level.
             Self::SetClusterLevel { .. } => 0,
-            _ => 1,
+            _ => crate::codec::level_of(self),
         }
     }
 

@@ -15,15 +15,17 @@ pub struct CommandInfo {
 
 /// A row is `TAG => Variant { field: Type, ... } => handler expression;`. The expression sees each
 /// field by reference, and the state and the whole command under the two names that precede the rows.
+///
+/// `since LEVEL` may follow a tag or the name of a field, as in `codec_enum!`.
 macro_rules! commands {
     (|$state:ident, $command:ident| $(
         $(#[doc = $doc:literal])+
         $(#[serde(rename = $json_name:literal)])?
-        $tag:literal => $variant:ident { $(
+        $tag:literal $(since $added:literal)? => $variant:ident { $(
             $(#[doc = $field_doc:literal])+
             $(#[ts($($optional:tt)*)] #[serde(default)])?
             $(#[serde(rename = $json_field:literal)])?
-            $field:ident: $type:ty,
+            $field:ident $(since $since:literal)?: $type:ty,
         )* } => $handler:expr;
     )*) => {
         /// A change of the cluster state. In JSON, `type` holds the command's name in snake_case.
@@ -40,7 +42,9 @@ macro_rules! commands {
             )* },
         )* }
 
-        $crate::codec::codec_enum!(Command: u16 { $( $tag => $variant { $($field),* } ),* });
+        $crate::codec::codec_enum!(Command: u16 {
+            $( $tag $(since $added)? => $variant { $($field $(since $since)?),* } ),*
+        });
 
         impl Command {
             /// Runs the command's handler.

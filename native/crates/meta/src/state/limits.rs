@@ -145,6 +145,3 @@ pub const VOTERS_MAX: usize = 8;
 pub const LEASE_MS_MIN: u64 = 500;
 /// The longest lease that a peer may be configured with.
 pub const LEASE_MS_MAX: u64 = 60_000;
-/// The highest cluster level that this program supports. Raise it when you add a command, change
-/// what a command does, or change the snapshot (`docs/internals/formats/meta.md`, "Levels").
-pub const LEVEL_NEWEST: u32 = 1;

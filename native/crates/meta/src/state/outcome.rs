@@ -9,7 +9,7 @@ use shoal_types::{
 };
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
 
 /// The result of applying a command.
 pub type Outcome = Result<Applied, Rejection>;
@@ -745,7 +745,7 @@ codec_enum!(Fault: u8 {
 });
 
 impl Codec for Outcome {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         match self {
             Ok(applied) => {
                 out.push(1);

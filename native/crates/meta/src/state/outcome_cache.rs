@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::{Codec, DecodeError, Reader, decode, encode};
+use crate::codec::{Codec, DecodeError, Reader, Writer, decode_leveled, encode_leveled};
 use crate::hex::ProposalId;
 use crate::state::Outcome;
 use crate::state::limits::{CACHED_OUTCOME_BYTES_MAX, CACHED_OUTCOMES_MAX};
+
+/// The size of an outcome's tag. A cached outcome names its level, because it outlasts an upgrade.
+const TAG_BYTES: usize = 1;
 
 /// A FIFO cache, bounded by count and by bytes. A retry is deduplicated only while its entry
 /// remains. Clones share the entries until one changes, because they are most of a small state.
@@ -25,7 +28,10 @@ struct Entries {
 
 impl OutcomeCache {
     pub fn get(&self, id: ProposalId) -> Option<Outcome> {
-        self.0.by_id.get(&id).map(|bytes| decode(bytes).expect("encoded by remember"))
+        self.0
+            .by_id
+            .get(&id)
+            .map(|bytes| decode_leveled::<TAG_BYTES, _>(bytes).expect("encoded by remember"))
     }
 
     pub fn remember(&mut self, id: ProposalId, outcome: &Outcome) {
@@ -35,7 +41,7 @@ impl OutcomeCache {
 
 impl Entries {
     fn remember(&mut self, id: ProposalId, outcome: &Outcome) {
-        self.push(id, encode(outcome).into());
+        self.push(id, encode_leveled::<TAG_BYTES, _>(outcome).into());
         while self.order.len() > CACHED_OUTCOMES_MAX || self.bytes > CACHED_OUTCOME_BYTES_MAX {
             if self.order.len() == 1 {
                 break;
@@ -54,7 +60,7 @@ impl Entries {
 }
 
 impl Codec for OutcomeCache {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.0.order.put(out);
     }
 
@@ -62,7 +68,7 @@ impl Codec for OutcomeCache {
         let mut cache = Entries::default();
         let order: VecDeque<(ProposalId, Bytes)> = Codec::get(reader)?;
         for (id, bytes) in order {
-            let _: Outcome = decode(&bytes)?;
+            let _: Outcome = decode_leveled::<TAG_BYTES, _>(&bytes)?;
             if cache.by_id.contains_key(&id) {
                 return Err(DecodeError::Malformed { what: "outcome cache" });
             }

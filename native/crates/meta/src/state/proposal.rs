@@ -1,9 +1,10 @@
 //! The payload of a Raft log entry: a command with its ID and timestamp.
 
-use crate::codec::{Codec, DecodeError, Reader, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, Writer, decode, decode_leveled, encode_leveled};
 use crate::hex::ProposalId;
+use crate::level;
 use crate::state::Command;
-use crate::state::limits::{LEVEL_NEWEST, PROPOSAL_BYTES_MAX};
+use crate::state::limits::PROPOSAL_BYTES_MAX;
 
 /// A command together with the nondeterministic inputs that applying it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +19,23 @@ pub struct Proposal {
     pub command: Command,
 }
 
-codec_struct!(Proposal { id, time_ms, command });
+/// The size of a command's tag.
+const TAG_BYTES: usize = 2;
+
+/// The command names its own level and fills the rest of the input, so a proposal must be the last
+/// field of whatever contains it.
+impl Codec for Proposal {
+    fn put(&self, out: &mut Writer) {
+        (self.id, self.time_ms).put(out);
+        out.extend(encode_leveled::<TAG_BYTES, _>(&self.command));
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (id, time_ms) = Codec::get(reader)?;
+        let rest = reader.remaining();
+        Ok(Self { id, time_ms, command: decode_leveled::<TAG_BYTES, _>(reader.bytes(rest)?)? })
+    }
+}
 
 impl Proposal {
     /// Encodes the proposal for the log.
@@ -33,21 +50,18 @@ impl Proposal {
     /// Decodes a proposal.
     ///
     /// # Errors
-    /// If the bytes are malformed or too long, or if the command raises the cluster level beyond
-    /// [`LEVEL_NEWEST`].
+    /// If the bytes are malformed or too long, and [`DecodeError::Newer`] if the command needs or
+    /// sets a cluster level that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > PROPOSAL_BYTES_MAX {
             let (value, max) = (bytes.len() as u64, PROPOSAL_BYTES_MAX as u64);
             return Err(DecodeError::TooLong { what: "proposal", value, max });
         }
-        let mut reader = Reader::new(bytes);
-        let proposal = Self::get(&mut reader)?;
-        reader.finish()?;
+        let proposal: Self = decode(bytes)?;
         // This peer must halt: it would otherwise apply later commands under outdated rules.
         match proposal.command {
-            Command::SetClusterLevel { level } if level > LEVEL_NEWEST => {
-                let found = u64::from(level);
-                Err(DecodeError::Incompatible { what: "cluster level", found })
+            Command::SetClusterLevel { level } if level > level::supported() => {
+                Err(DecodeError::Newer { level })
             }
             _ => Ok(proposal),
         }

@@ -5,7 +5,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_types::DiskId;
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader, read_count};
+use crate::codec::{Codec, DecodeError, Reader, Writer, read_count};
 
 /// The changed rows of a PG table, in ascending order of PG index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -40,7 +40,7 @@ impl PgMembers {
 /// Uses two bytes per member: `disks u32 x id u64 (ascending) | rows u32 x (index u32, members u8,
 /// leaving u8, position u16 each)`.
 impl Codec for TableDelta {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         let named = self.0.iter().flat_map(|row| row.members.iter().chain(&row.leaving));
         let mut disks: Vec<DiskId> = named.copied().collect();
         disks.sort_unstable();

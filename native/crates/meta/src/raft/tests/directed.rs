@@ -6,7 +6,6 @@ use super::cluster::{Faults, TestCluster};
 use crate::hex::Hex;
 use crate::log_store::{HardState, LogEntry, LogStore, MemDir, Payload, ProposalBytes};
 use crate::raft::*;
-use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{Applied, Command, ConfChange, Severity, fixture};
 
 fn event() -> Command {
@@ -200,19 +199,10 @@ fn a_voter_that_lost_its_disk_drops_messages_without_a_panic() {
     assert!(!cluster.state(leader).voters().contains(PeerId(victim)));
 }
 
-/// Either the tag is unknown, or the command raises the cluster level beyond this version.
 #[test]
 fn an_unknown_committed_command_stops_the_peer() {
     let mut unknown = fixture_proposal();
     unknown[24..26].fill(0xff);
-    let command = Command::SetClusterLevel { level: LEVEL_NEWEST + 1 };
-    let newer = crate::state::Proposal { id: Hex([1; 16]), time_ms: 0, command };
-    for bytes in [unknown, newer.encode().unwrap()] {
-        stops_at(bytes);
-    }
-}
-
-fn stops_at(bytes: Vec<u8>) {
     let cluster = TestCluster::new(1, 1);
     let dir = cluster.dirs[&1].clone();
     let index = cluster.state(1).index() + 1;
@@ -220,7 +210,7 @@ fn stops_at(bytes: Vec<u8>) {
     drop(cluster);
     let mut log = crate::log_store::DirLog::open(dir.clone(), Hex([7; 16]), 1);
     log.load().unwrap();
-    let payload = Payload::Proposal { bytes: ProposalBytes(bytes.into()) };
+    let payload = Payload::Proposal { bytes: ProposalBytes(unknown.into()) };
     let entry = LogEntry { index, term, payload };
     log.append(HardState { term, vote: 1, commit: index }, &[entry]).unwrap();
     let mut node = RaftNode::open(RaftConfig::new(PeerId(1), 1), log).unwrap();

@@ -54,7 +54,7 @@ impl<S: LogStore> MetaService<S> {
         }
         if is_due && let Some(leader) = self.request_target() {
             let sequence = self.lease.begin_renewal(leader, now_ms, self.config.retry_ms);
-            let (process, level) = (self.config.process, self.config.level);
+            let (process, level) = (self.config.process, crate::level::supported());
             if leader == self.config.peer {
                 self.on_renew(leader, sequence, process, level)?;
             } else {

@@ -9,8 +9,9 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, MapEpoch, PeerId, PolicyId, VolumeId};
 
 use crate::hex::{Hex, ProposalId};
+use crate::level;
 use crate::log_store::{DirLog, MemDir};
-use crate::raft::bootstrap;
+use crate::raft::{Fatal, bootstrap};
 use crate::service::*;
 use crate::state::{
     Applied, ClusterState, Command, ConfChange, Genesis, Outcome, PgMembers, ReadMode, TableDelta,
@@ -54,8 +55,10 @@ pub struct TestCluster {
     pub asked_newer: BTreeSet<(u64, u64)>,
     /// Overrides of the lease length, by peer.
     pub lease_ms: BTreeMap<u64, u64>,
-    /// Overrides of the supported cluster level, by peer.
+    /// The highest level of the version that a peer runs, if that is not this one.
     pub levels: BTreeMap<u64, u32>,
+    /// Overrides the number of entries after which a log is compacted.
+    pub compact_entries: Option<u64>,
     /// Off by default, so that tests choose the voters.
     pub manages_voters: bool,
 }
@@ -88,8 +91,10 @@ impl TestCluster {
             asked_newer: BTreeSet::new(),
             lease_ms: BTreeMap::new(),
             levels: BTreeMap::new(),
+            compact_entries: None,
             manages_voters: false,
         };
+        cluster.act_as(1);
         let genesis = Genesis { time_ms: cluster.now().wall_ms, ..fixture::genesis() };
         let state = ClusterState::genesis(genesis).unwrap();
         let dir = MemDir::new();
@@ -143,6 +148,11 @@ impl TestCluster {
         Now { boot_ms: self.now_ms, wall_ms: self.now_ms + 1_600_000_000_000 }
     }
 
+    /// Makes the following calls behave like the version that a peer runs.
+    pub fn act_as(&self, id: u64) {
+        level::act_as(self.levels.get(&id).copied().unwrap_or(level::NEWEST));
+    }
+
     /// Returns the time by the clocks of one peer.
     pub fn now_of(&self, id: u64) -> Now {
         let (now, offset_ms) = (self.now(), self.wall_offsets_ms.get(&id).copied().unwrap_or(0));
@@ -150,19 +160,26 @@ impl TestCluster {
     }
 
     pub fn start(&mut self, id: u64) {
+        self.try_start(id).unwrap();
+    }
+
+    pub fn try_start(&mut self, id: u64) -> Result<(), Fatal> {
+        self.act_as(id);
         self.starts = self.starts.wrapping_add(1);
         let mut config = ServiceConfig::new(PeerId(id), Hex([self.starts; 16]), 3);
         config.manages_voters = self.manages_voters;
         config.lease_ms = self.lease_ms.get(&id).copied().unwrap_or(config.lease_ms);
-        config.level = self.levels.get(&id).copied().unwrap_or(config.level);
+        config.raft.compact_entries = self.compact_entries.unwrap_or(config.raft.compact_entries);
+        config.raft.keep_entries = config.raft.keep_entries.min(config.raft.compact_entries / 2);
         let mut log = DirLog::open(self.dirs[&id].clone(), fixture::genesis().cluster_id, id);
         let has_log = log.exists();
         let state = self.known.get(&id).cloned();
         // The founder has no initial contacts.
         let contacts = if id == 1 { vec![] } else { vec![PeerId(1), PeerId(2)] };
         let init = ServiceInit { log, has_log, state, contacts };
-        let service = Service::open(config, init, self.now_of(id)).unwrap();
+        let service = Service::open(config, init, self.now_of(id))?;
         self.services.insert(id, service);
+        Ok(())
     }
 
     pub fn stop(&mut self, id: u64) {
@@ -190,6 +207,7 @@ impl TestCluster {
             if self.isolated.contains(&from) || self.isolated.contains(&to) {
                 continue;
             }
+            self.act_as(to);
             let now = self.now_of(to);
             let sender_incarnation = self.services.get(&from).and_then(Service::state);
             let (sender_incarnation, branch) = (
@@ -224,6 +242,7 @@ impl TestCluster {
         self.answer_probes();
         let ids: Vec<u64> = self.services.keys().copied().collect();
         for id in ids {
+            self.act_as(id);
             let now = self.now_of(id);
             let service = self.services.get_mut(&id).unwrap();
             service.tick(now).unwrap();
@@ -244,6 +263,7 @@ impl TestCluster {
             } else {
                 Probe::Refused
             };
+            self.act_as(leader);
             let now = self.now_of(leader);
             let service = self.services.get_mut(&leader);
             if let Some(service) = service.filter(|service| !service.eviction.is_reported(disk)) {
@@ -333,6 +353,7 @@ impl TestCluster {
     }
 
     pub fn propose(&mut self, on: u64, command: Command) -> ProposalId {
+        self.act_as(on);
         let (id, now) = (self.fresh_id(), self.now_of(on));
         self.services.get_mut(&on).unwrap().propose(id, command, now).unwrap();
         self.collect(on);

@@ -1,28 +1,24 @@
-//! Tests of clusters with mixed versions. No command may enter the log that one of the peers cannot
-//! apply.
+//! Directed tests of clusters with mixed versions. `mixed_versions.rs` has the randomized one.
 
-use shoal_types::PeerId;
+use shoal_types::{DiskId, PeerId};
 
 use super::cluster::TestCluster;
-use crate::log_store::{DirLog, MemDir};
-use crate::raft::bootstrap_recovered;
-use crate::state::limits::LEVEL_NEWEST;
-use crate::state::{Applied, Command, Outcome, Rejection, fixture};
+use crate::codec::DecodeError;
+use crate::level::{self, NEWEST, TRIAL};
+use crate::service::ServiceMessage;
+use crate::state::{Applied, ClusterState, Command, Drive, Outcome, Rejection};
 
-/// Builds three peers at one level below the newest. Peer 3 runs the previous version.
-fn older_cluster() -> TestCluster {
-    let mut cluster = TestCluster::new(1, 3);
-    let state = cluster.state(1).clone().at_level(LEVEL_NEWEST - 1);
-    for peer in 1..=3 {
-        cluster.stop(peer);
-        cluster.dirs.insert(peer, MemDir::new());
-    }
-    let mut log = DirLog::open(cluster.dirs[&1].clone(), state.cluster_id(), 1);
-    bootstrap_recovered(&mut log, &state, 1).unwrap();
-    cluster.levels.insert(3, LEVEL_NEWEST - 1);
-    (1..=3).for_each(|peer| cluster.start(peer));
+/// Returns a command that needs the trial level, unless `firmware` is empty.
+pub fn set_drive(firmware: &str) -> Command {
+    let (model, serial, firmware) = ("m".into(), "s".into(), firmware.into());
+    Command::SetDrive { drive: Drive { disk: DiskId(1), model, serial, firmware } }
+}
+
+fn upgrade(cluster: &mut TestCluster, peer: u64) {
+    cluster.stop(peer);
+    cluster.levels.insert(peer, TRIAL);
+    cluster.start(peer);
     cluster.run_ms(5_000);
-    cluster
 }
 
 fn ask(cluster: &mut TestCluster, command: Command) -> Outcome {
@@ -31,35 +27,50 @@ fn ask(cluster: &mut TestCluster, command: Command) -> Outcome {
 }
 
 #[test]
-fn a_command_is_rejected_until_every_peer_supports_it() {
-    let mut cluster = older_cluster();
-    let (needed, level) = (LEVEL_NEWEST, LEVEL_NEWEST - 1);
-    let newer = Command::AddPeer { peer: fixture::new_peer(50) };
-    let raise = Command::SetClusterLevel { level: needed };
-    let index = cluster.state(1).index();
-    assert_eq!(ask(&mut cluster, newer.clone()), Err(Rejection::Level { needed, level }));
-    let behind = Rejection::Behind { level: needed, peers: vec![PeerId(3)] };
-    assert_eq!(ask(&mut cluster, raise.clone()), Err(behind.clone()));
+fn a_new_field_is_rejected_until_every_peer_supports_it() {
+    let mut cluster = TestCluster::new(1, 3);
+    let raise = || Command::SetClusterLevel { level: TRIAL };
+    upgrade(&mut cluster, 2);
+    assert_eq!(ask(&mut cluster, set_drive("")), Ok(Applied::Done), "the old leader reads it");
+    let too_early = Err(Rejection::Level { needed: TRIAL, level: NEWEST });
+    assert_eq!(ask(&mut cluster, set_drive("f")), too_early);
+    let with_leader = Rejection::Behind { level: TRIAL, peers: vec![PeerId(1), PeerId(3)] };
+    assert_eq!(ask(&mut cluster, raise()), Err(with_leader));
+    upgrade(&mut cluster, 1);
+    let behind = Err(Rejection::Behind { level: TRIAL, peers: vec![PeerId(3)] });
+    assert_eq!(ask(&mut cluster, raise()), behind);
+    upgrade(&mut cluster, 3);
     cluster.stop(3);
     cluster.run_ms(5_000);
-    assert_eq!(
-        ask(&mut cluster, raise.clone()),
-        Err(behind),
-        "peer 3 may return without an upgrade"
-    );
-    assert_eq!(cluster.state(1).index(), index, "nothing was appended");
-    cluster.levels.clear();
+    assert_eq!(ask(&mut cluster, raise()), behind, "peer 3 may return with the old version");
     cluster.start(3);
     cluster.run_ms(2_000);
-    assert_eq!(ask(&mut cluster, raise), Ok(Applied::Done));
-    assert!(ask(&mut cluster, newer).is_ok());
+    assert_eq!(ask(&mut cluster, raise()), Ok(Applied::Done));
+    assert_eq!(ask(&mut cluster, set_drive("f")), Ok(Applied::Done));
     cluster.compare();
+    let snapshot = cluster.state(3).encode();
+    assert_eq!(ClusterState::decode(&snapshot).unwrap().view().drives[0].firmware, "f");
+    level::act_as(NEWEST);
+    assert_eq!(ClusterState::decode(&snapshot).unwrap_err(), DecodeError::Newer { level: TRIAL });
 }
 
 #[test]
-fn the_level_cannot_exceed_what_the_leader_supports() {
-    let mut cluster = TestCluster::new(1, 1);
-    let level = LEVEL_NEWEST + 1;
-    let id = cluster.propose(1, Command::SetClusterLevel { level });
-    assert!(matches!(cluster.answer(id).unwrap().1, Err(Rejection::Invalid { .. })));
+fn an_old_follower_halts_at_the_entry_that_raises_the_level() {
+    let mut cluster = TestCluster::new(1, 2);
+    (1..=2).for_each(|peer| upgrade(&mut cluster, peer));
+    let mut follower = crate::follow::Follower::new(Some(cluster.state(2).clone()));
+    assert!(ask(&mut cluster, Command::SetClusterLevel { level: TRIAL }).is_ok());
+    let reply =
+        crate::follow::build_reply(cluster.services[&1].node().unwrap(), follower.request());
+    level::act_as(NEWEST);
+    let fatal = follower.receive(reply.unwrap()).unwrap_err().to_string();
+    assert!(fatal.contains(&format!("needs cluster level {TRIAL}")), "{fatal}");
+    assert_eq!(follower.state().unwrap().level(), NEWEST);
+}
+
+#[test]
+fn a_message_of_a_newer_level_names_it() {
+    let mut bytes = ServiceMessage::LostLog {}.encode();
+    bytes[0] = TRIAL as u8;
+    assert_eq!(ServiceMessage::decode(&bytes), Err(DecodeError::Newer { level: TRIAL }));
 }

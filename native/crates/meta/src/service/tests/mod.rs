@@ -10,5 +10,6 @@ mod leases;
 mod levels;
 mod log_faults;
 mod log_gossip;
+mod mixed_versions;
 mod recovery;
 mod voters;

@@ -39,7 +39,7 @@ mod volumes;
 
 use shoal_types::MapEpoch;
 
-use crate::state::limits::LEVEL_NEWEST;
+use crate::level;
 use crate::state::{
     Applied, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,
     Severity, Touched,
@@ -107,11 +107,24 @@ impl ClusterState {
         self.derived.trailing_creations = 0;
     }
 
-    fn run(&mut self, command: &Command) -> Outcome {
+    /// Checks that the cluster level allows `command`.
+    ///
+    /// # Errors
+    /// [`Rejection::Level`] with the level that the command needs.
+    pub fn check_level(&self, command: &Command) -> Result<(), Rejection> {
+        // This usual case avoids encoding the command.
+        if self.level >= level::supported() {
+            return Ok(());
+        }
         let needed = command.level();
         if needed > self.level {
             return Err(Rejection::Level { needed, level: self.level });
         }
+        Ok(())
+    }
+
+    fn run(&mut self, command: &Command) -> Outcome {
+        self.check_level(command)?;
         let outcome = command.dispatch(self);
         assert!(
             outcome.is_ok() || self.derived.touched.is_empty(),
@@ -125,7 +138,7 @@ impl ClusterState {
             let (expected, current) = (u64::from(level), u64::from(self.level));
             return Err(Rejection::Stale { what: Kind::Cluster, expected, current });
         }
-        if level > LEVEL_NEWEST {
+        if level > level::supported() {
             return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::Unsupported });
         }
         self.level = level;

@@ -18,6 +18,13 @@ pub struct Drive {
     pub model: String,
     /// Its serial number.
     pub serial: String,
+    /// Its firmware revision. Only the pretended next release of [`crate::level`] has this field.
+    #[cfg(any(test, feature = "next-level"))]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub firmware: String,
 }
 
+#[cfg(not(any(test, feature = "next-level")))]
 codec_struct!(Drive { disk, model, serial });
+#[cfg(any(test, feature = "next-level"))]
+codec_struct!(Drive { disk, model, serial, firmware since crate::level::TRIAL });

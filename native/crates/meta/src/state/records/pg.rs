@@ -5,7 +5,7 @@ use shoal_engine::insync::{JoiningRecord, MemberRecord, PgRecord};
 use shoal_types::{DiskId, Layout, PgEpoch, PgId, PolicyId};
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader, read_count};
+use crate::codec::{Codec, DecodeError, Reader, Writer, read_count};
 use crate::state::Redundancy;
 use crate::state::limits::{PG_COUNT_MAX, SHARDS_MAX};
 
@@ -77,7 +77,7 @@ impl PgTable {
 /// joiner position + 1 u8, 0: none | join_at u32 | last_full u32 | layout`. The layout is
 /// `u8 0`, or `k u8 | m u8 | blocks_per_extent u32 | members x position u8`.
 impl Codec for PgTable {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.policy.put(out);
         (self.slots.len() as u32).put(out);
         for slot in &self.slots {
@@ -103,7 +103,7 @@ impl Codec for PgTable {
     }
 }
 
-fn put_record(record: &PgRecord, out: &mut Vec<u8>) {
+fn put_record(record: &PgRecord, out: &mut Writer) {
     out.push(record.members.len() as u8);
     record.epoch.put(out);
     let mut mask = 0u32;

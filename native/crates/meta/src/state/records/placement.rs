@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, PeerId, PolicyId};
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
 use crate::state::limits::{LABELS_MAX, MOVES_MAX, SHARDS_MAX};
 use crate::state::{DiskClass, FailureDomain, Fault, Kind, Rejection, check_text, is_name};
 
@@ -150,7 +150,7 @@ impl FillFactors {
 }
 
 impl Codec for FillFactors {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.0.put(out);
     }
 
@@ -183,7 +183,7 @@ codec_struct!(Growth { rates });
 pub struct AutoGrowPolicies(pub BTreeSet<PolicyId>);
 
 impl Codec for AutoGrowPolicies {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.0.put(out);
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use ts_rs::TS;
 
-use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
 use crate::state::limits::{
     HISTORY_CHANGES_BYTES_MAX, HISTORY_INPUT_BYTES_MAX, HISTORY_REFUSALS_BYTES_MAX,
     HISTORY_STARTED_BYTES_MAX,
@@ -165,7 +165,7 @@ impl Entries {
 }
 
 impl Codec for Entries {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.all.put(out);
     }
 

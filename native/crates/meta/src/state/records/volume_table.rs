@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use shoal_types::VolumeId;
 
-use crate::codec::{Codec, DecodeError, Reader};
+use crate::codec::{Codec, DecodeError, Reader, Writer};
 use crate::state::Volume;
 use crate::state::limits::VOLUME_CHANGES_MAX;
 
@@ -137,7 +137,7 @@ impl VolumeTable {
 }
 
 impl Codec for VolumeTable {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.records.put(out);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use shoal_types::PeerId;
 
-use crate::codec::{Codec, DecodeError, Reader, codec_struct};
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_struct};
 use crate::hex::PublicKey;
 use crate::state::limits::REMOVED_MAX;
 use crate::state::{RecoveryInventory, RecoveryReview};
@@ -40,7 +40,7 @@ impl RecoveryHistory {
 }
 
 impl Codec for Branch {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Writer) {
         self.0.put(out);
     }
 

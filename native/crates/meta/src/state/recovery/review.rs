@@ -12,7 +12,8 @@ use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, PeerId, VolumeId, checksum, mutant};
 use ts_rs::TS;
 
-use crate::codec::{Codec, codec_struct};
+use crate::codec::{Codec, Writer, codec_struct};
+use crate::level;
 use crate::state::{ClusterState, Volume};
 
 /// The number of volumes that a [`NewerState`] names.
@@ -134,22 +135,23 @@ impl ClusterState {
         differing.map(|id| &self.volumes.get(&id).unwrap_or_else(|| &other.volumes[&id]).name)
     }
 
-    /// Encodes, for each volume that has data, what determines how its blocks are found.
+    /// Encodes, for each volume that has data, what determines how its blocks are found. The layout
+    /// is fixed, so that all versions compute the same digest.
     fn definitions(&self) -> BTreeMap<VolumeId, Vec<u8>> {
         let define = |volume: &Volume| {
-            let mut out = Vec::new();
+            let mut out = Writer::new(level::FIRST);
             (volume.size_bytes, volume.lineage).put(&mut out);
             (volume.is_active(), volume.parent.map(|parent| parent.snapshot)).put(&mut out);
             volume.tree.layers.put(&mut out);
             volume.tree.sealed().for_each(|snapshot| snapshot.id.put(&mut out));
-            (volume.id, out)
+            (volume.id, out.into_bytes())
         };
         let has_data = |volume: &&Volume| volume.reader.is_none() && !volume.is_tombstone();
         self.volumes.values().filter(has_data).map(define).collect()
     }
 
     fn digest(&self) -> u32 {
-        let mut out = Vec::new();
+        let mut out = Writer::new(level::FIRST);
         self.definitions().put(&mut out);
         for record in self.tables.values().flat_map(|table| table.records()) {
             record.pg.put(&mut out);

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use shoal_control::reply::StateReply;
 use shoal_control::{ControlError, Responder, params, reply};
-use shoal_meta::state::limits::LEVEL_NEWEST;
 use shoal_meta::state::{ClusterState, HistoryEntry, StateChanges, StateCursor, StateView};
 
 use crate::os::clock;
@@ -159,6 +158,6 @@ fn local_status(context: &Context) -> reply::LocalStatus {
             running: both.running.to_string(),
             refused: both.refused.to_string(),
         }),
-        level_newest: LEVEL_NEWEST,
+        level_newest: shoal_meta::level::supported(),
     }
 }
