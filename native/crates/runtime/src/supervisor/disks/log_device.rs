@@ -37,8 +37,9 @@ pub(super) enum LogError {
 }
 
 /// Returns the path of the log device that the store on `disk` was formatted with; `None` if it has
-/// none, or if the disk holds no store.
-pub(super) fn locate(disk: &DiskFile) -> Result<Option<PathBuf>, LogError> {
+/// none, or if the disk holds no store. `path` is that of the disk: files that were moved to another
+/// directory together are found there.
+pub(super) fn locate(disk: &DiskFile, path: &Path) -> Result<Option<PathBuf>, LogError> {
     let Ok(Probe::Shoal(store)) = probe_disk(disk) else { return Ok(None) };
     if store.layout.pages.is_none() {
         return Ok(None);
@@ -46,7 +47,9 @@ pub(super) fn locate(disk: &DiskFile) -> Result<Option<PathBuf>, LogError> {
     let is_own = |path: &PathBuf| matches!(probe(path), Ok(Probe::Log(owner)) if is_same_store(&owner, &store.identity));
     let copies = [0, disk.size - CELL_BYTES].map(|offset| disk.read_cell(offset).ok());
     let hints: Vec<_> = copies.iter().flatten().filter_map(|c| Superblock::log_path(c)).collect();
-    let hinted = hints.iter().find(|hint| is_own(hint)).cloned();
+    let moved = hints.iter().filter_map(|hint| Some(path.with_file_name(hint.file_name()?)));
+    let moved = moved.filter(|sibling| sibling.is_file());
+    let hinted = hints.iter().cloned().chain(moved).find(is_own);
     let found = hinted.or_else(|| scan(&store.identity, false).filter(is_own));
     found.map(Some).ok_or_else(|| LogError::Missing(hints.into_iter().next().unwrap_or_default()))
 }

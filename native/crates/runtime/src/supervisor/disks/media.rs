@@ -126,7 +126,9 @@ pub fn describe(found: &Probe) -> String {
         Probe::Obsolete { major, minor } => {
             format!("a Shoal store in the unsupported format {major}.{minor}")
         }
-        Probe::Newer { .. } => "a Shoal store of a newer version".to_owned(),
+        Probe::Newer { major, incompat } => {
+            format!("a Shoal store of a newer version (format {major}, features {incompat:#x})")
+        }
     }
 }
 
@@ -261,7 +263,7 @@ pub(super) fn erase_store(path: &Path, store: &Identity) -> Result<(), ControlEr
     match probe_disk(&disk).map_err(io)? {
         Probe::Empty | Probe::Unfinished => Ok(()),
         Probe::Shoal(found) if is_same_store(&found.identity, store) => {
-            if let Ok(Some(log)) = log_device::locate(&disk) {
+            if let Ok(Some(log)) = log_device::locate(&disk, path) {
                 erase_signatures(&DiskFile::open_when_free(&log).map_err(io)?).map_err(io)?;
             }
             erase_signatures(&disk).map_err(io)
@@ -302,7 +304,7 @@ pub(super) fn reformat(
 ) -> Result<(), ControlError> {
     let disk = DiskFile::open_read_only(path).map_err(cannot("open", path))?;
     let log = match probe_disk(&disk).map_err(cannot("read", path))? {
-        Probe::Shoal(_) => log_device::locate(&disk).map_err(log_error)?,
+        Probe::Shoal(_) => log_device::locate(&disk, path).map_err(log_error)?,
         // The disk was replaced or wiped, and its log device may still be there.
         _ => log_device::scan(&identity, true),
     };

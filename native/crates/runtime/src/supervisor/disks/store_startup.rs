@@ -343,7 +343,7 @@ pub(super) fn recover(
         retry: Retry::Soon,
     };
     let mut file = DiskFile::open_when_free(path).map_err(|error| transient(&error))?;
-    if let Some(log) = log_device::locate(&file).map_err(|error| transient(&error))? {
+    if let Some(log) = log_device::locate(&file, path).map_err(|error| transient(&error))? {
         log_device::attach(&mut file, &log).map_err(|error| transient(&error))?;
     }
     if let Some(cipher) = cipher {
