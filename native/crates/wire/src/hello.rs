@@ -38,10 +38,9 @@ use crate::Malformed;
 use crate::cursor::{Put, Reader};
 use crate::frame::Gate;
 
-/// The lowest protocol version that this build supports. A release must support the protocol of the
-/// previous release.
+/// The protocol version of the first cluster level. Each further level has the next version.
 pub const PROTOCOL_LOWEST: u16 = 3;
-/// The highest protocol version that this build supports.
+/// The protocol version of the newest cluster level.
 pub const PROTOCOL_HIGHEST: u16 = 3;
 /// The feature bits that this build supports.
 pub const FEATURES_KNOWN: u64 = 0;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use shoal_meta::codec::DecodeError;
 use shoal_wire::hello::{Duplicate, Purpose};
 use shoal_wire::trust::Dial;
 
@@ -49,10 +50,14 @@ impl Dialer {
     }
 
     /// Returns whether this peer's incarnation has advanced since the connection's hello. The other
-    /// side would treat this peer as outdated for as long as the connection lasts.
+    /// side would treat this peer as outdated for as long as the connection lasts. The same goes for
+    /// a connection whose protocol the cluster level has since ruled out.
     pub fn is_outdated(&self, dialled: &Established) -> bool {
-        let own = self.trust.membership().map(|membership| membership.greeter.incarnation);
-        own.is_some_and(|own| dialled.greeting.incarnation < own)
+        let own = self.trust.membership().map(|membership| membership.greeter);
+        let agreed = dialled.greeting;
+        own.is_some_and(|own| {
+            agreed.incarnation < own.incarnation || agreed.protocol < own.protocol_lowest
+        })
     }
 
     /// Starts a dial. `done` is called exactly once, on the dialling thread, or on the caller's if
@@ -132,6 +137,8 @@ pub struct DialError {
     pub is_removal: bool,
     /// A member reported that this process is a clone of a running peer.
     pub duplicate: Option<Box<Duplicate>>,
+    /// A member reported a cluster level that this version does not support.
+    pub outdated: Option<Box<DecodeError>>,
 }
 
 impl DialError {
@@ -144,6 +151,7 @@ impl DialError {
             branch: None,
             is_removal: false,
             duplicate: None,
+            outdated: None,
         }
     }
 }
@@ -176,6 +184,7 @@ fn try_addresses<T>(
     let mut is_removal = false;
     let mut is_timeout = false;
     let mut duplicate = None;
+    let mut outdated = None;
     let own = &target.address.addresses;
     let others = fallbacks.iter().filter(|address| !own.contains(address));
     for (at, address) in own.iter().chain(others).enumerate() {
@@ -193,12 +202,21 @@ fn try_addresses<T>(
                 is_removal |= error.is_removal();
                 is_timeout |= matches!(error, HandshakeError::TooSlow);
                 duplicate = error.duplicate().map(Box::new).or(duplicate);
+                outdated = error.outdated().map(Box::new).or(outdated);
                 last = format!("{address}: {error}");
             }
         }
     }
     let is_refused = refusals > 0 && refusals == own.len();
-    Err(DialError { message: last, is_refused, is_timeout, branch, is_removal, duplicate })
+    Err(DialError {
+        message: last,
+        is_refused,
+        is_timeout,
+        branch,
+        is_removal,
+        duplicate,
+        outdated,
+    })
 }
 
 /// Connects to `host:port`, trying each resolved address with a timeout. Blocks.

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use shoal_meta::codec::DecodeError;
 use shoal_wire::codec::CodecError;
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
 use shoal_wire::hello::{Duplicate, Greeting, HelloRefusal, Purpose};
@@ -15,6 +16,7 @@ use shoal_wire::stream::SendBuf;
 use shoal_wire::trust::Dial;
 
 use super::established::{EarlyFrame, Established};
+use super::protocol_levels::outdated_by;
 use super::socket_options::set_options;
 use super::trust_root::{Membership, TrustRoot};
 use crate::os::clock;
@@ -53,6 +55,14 @@ impl HandshakeError {
     /// Returns whether the remote side reported that this peer was removed from the cluster.
     pub fn is_removal(&self) -> bool {
         matches!(self, Self::Link(LinkError::Refused(HelloRefusal::Removed)))
+    }
+
+    /// Returns the level that this build lacks, if the remote side refused it as too old.
+    pub fn outdated(&self) -> Option<DecodeError> {
+        match self {
+            Self::Link(LinkError::Refused(refusal)) => outdated_by(*refusal),
+            _ => None,
+        }
     }
 
     /// Returns both addresses if the remote side reported that this process is a clone.

@@ -14,6 +14,7 @@ mod known_processes;
 mod links;
 mod listener;
 mod local_store;
+mod protocol_levels;
 mod socket_options;
 mod trust_root;
 
@@ -28,5 +29,6 @@ pub use listener::{AcceptHandler, Listener};
 pub use local_store::{
     DirectRead, DiskRead, LocalReply, LocalRequest, LocalStore, StorePort, read_reply,
 };
+pub use protocol_levels::at_cluster_level;
 pub use socket_options::{set_client_options, set_options};
 pub use trust_root::{Membership, TrustRoot};

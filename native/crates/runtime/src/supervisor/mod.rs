@@ -259,6 +259,7 @@ impl Supervisor {
         let version = self.context.meta.read(|s| (s.index(), s.map_epoch(), s.cursor()));
         let Some((index, map_epoch, cursor)) = version else { return };
         membership::update_incarnation(&self.context);
+        membership::update_protocols(&self.context);
         let is_current = self.startup.poll();
         // Keys and addresses are applied even from a stale state, because this peer may need them
         // to fetch the current one.

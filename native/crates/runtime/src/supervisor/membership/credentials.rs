@@ -2,6 +2,7 @@
 //! sign the record, store it in `cluster.json`, and install it in the trust root.
 
 use shoal_meta::hex::Hex;
+use shoal_meta::level;
 use shoal_meta::state::ClusterState;
 use shoal_types::PeerId;
 use shoal_wire::hello::Greeter;
@@ -41,6 +42,7 @@ pub fn install_credentials(
     let record = MembershipRecord::verify(&credential, &PublicKey(file.authority_key.0))
         .map_err(|error| CredentialError::Invalid { reason: format!("{error:?}") })?;
     let greeter = Greeter::new(file.cluster_id.0, record.incarnation, file.peer(), nonce(process));
+    let greeter = net::at_cluster_level(greeter, level::FIRST);
     trust.set_membership(Some(net::Membership { greeter, credential }));
     // Until the cluster state is known, only the contacts are trusted.
     let contacts = file.contacts.iter();
@@ -93,7 +95,16 @@ pub fn renew(
     context.files.set_cluster(&file)?;
     install_credentials(&context.trust, &file, context.process)?;
     update_incarnation(context);
+    update_protocols(context);
     Ok(())
+}
+
+/// Makes future handshakes refuse the protocol versions below the cluster level.
+pub fn update_protocols(context: &Context) {
+    let Some(level) = context.meta.read(ClusterState::level) else { return };
+    let Some(mut membership) = context.trust.membership() else { return };
+    membership.greeter = net::at_cluster_level(membership.greeter, level);
+    context.trust.set_membership(Some(membership));
 }
 
 /// If the cluster state has a newer incarnation or another branch than this peer's hello messages,

@@ -43,6 +43,8 @@ enum JoinError {
     TokenRefused(&'static str),
     /// The cluster refused because another peer has this name.
     NameTaken(String),
+    /// This version does not support the cluster level. Holds the explanation.
+    Outdated(String),
     /// The member knows of no open token. Its state may be stale, and another one may know it.
     Denied,
     /// The member is unreachable, or cannot admit a peer at the moment.
@@ -94,6 +96,11 @@ fn try_addresses<T>(
                 return Err(ControlError::new(ErrorCode::Refused, reason));
             }
             Err(JoinError::TokenRefused(reason)) => return Err(token_refused(reason)),
+            Err(JoinError::Outdated(why)) => {
+                let message = format!("this peer is too old for the cluster: {why}");
+                let next = "install the version that the cluster runs; the token remains valid";
+                return Err(ControlError::new(ErrorCode::Refused, message).with_next(next));
+            }
             Err(JoinError::NameTaken(name)) => return Err(name_taken(&name)),
             Err(JoinError::Denied) => is_denied = true,
             Err(JoinError::Unavailable(reason)) => unavailable.push(format!("{address}: {reason}")),
@@ -120,10 +127,13 @@ impl Joiner {
         let (token, key) = (&self.token, self.identity.public());
         let socket = net::connect(address).map_err(unavailable)?;
         let greeter = Greeter::new(token.cluster, 0, PeerId(0), nonce(self.process));
+        let greeter = net::at_cluster_level(greeter, shoal_meta::level::FIRST);
         let non_member = net::Membership { greeter, credential: Vec::new() };
         let dialed = Handshake::dial(socket, &self.trust, Dial::Join, &non_member, Purpose::Join);
-        let mut handshake = dialed.map_err(|error| {
-            if error.is_denial() { JoinError::Denied } else { unavailable(error) }
+        let mut handshake = dialed.map_err(|error| match error.outdated() {
+            Some(level) => JoinError::Outdated(level.to_string()),
+            None if error.is_denial() => JoinError::Denied,
+            None => unavailable(error),
         })?;
         // The remote peer is authenticated before the request is sent to it.
         let remote_key = handshake.link.peer().map(|peer| peer.key);

@@ -28,7 +28,7 @@ use admission::Admission;
 pub use admission::Welcome;
 use authority::AuthorityKey;
 pub use connection_router::ConnectionRouter;
-pub use credentials::{install_credentials, update_incarnation};
+pub use credentials::{install_credentials, update_incarnation, update_protocols};
 pub use startup_sync::StartupSync;
 
 use super::context::ProposalResult;

@@ -4,13 +4,14 @@
 //!
 //! The file `known` holds one snapshot (docs/internals/formats/meta.md) and is replaced atomically.
 //! It may be stale without harm, because epochs and leases govern what may be served. An unreadable
-//! file is treated as absent.
+//! file is treated as absent, unless a newer version wrote it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
 
+use shoal_meta::codec::DecodeError;
 use shoal_meta::hex::ClusterId;
 use shoal_meta::log_store::{Dir, FsDir};
 use shoal_meta::state::{ClusterState, Voters};
@@ -93,20 +94,26 @@ fn write(dir: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Loads the cached state, provided that it is intact and belongs to `cluster`.
-pub fn load_cached(dir: &Path, cluster: ClusterId) -> Option<ClusterState> {
-    let bytes = FsDir::open(dir).and_then(|mut dir| dir.read(NAME)).ok().flatten()?;
+///
+/// # Errors
+/// If it needs a newer version. The peer must not start, because it would overwrite the file.
+pub fn load_cached(dir: &Path, cluster: ClusterId) -> Result<Option<ClusterState>, DecodeError> {
+    let Ok(Some(bytes)) = FsDir::open(dir).and_then(|mut dir| dir.read(NAME)) else {
+        return Ok(None);
+    };
     match ClusterState::decode(&bytes) {
-        Ok(state) if state.cluster_id() == cluster => Some(state),
-        Ok(_) => None,
+        Ok(state) => Ok(Some(state).filter(|state| state.cluster_id() == cluster)),
+        Err(error) if error.is_unsupported_version() => Err(error),
         Err(error) => {
             tracing::warn!(dir = %dir.display(), %error, "ignoring the cached cluster state");
-            None
+            Ok(None)
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use shoal_meta::codec::{Envelope, peek_version, seal};
     use shoal_meta::hex::Hex;
     use shoal_meta::state::{
         Address, AddressRole, Command, ConfChange, Domains, Genesis, NewPeer, Proposal,
@@ -140,15 +147,25 @@ mod tests {
     fn a_saved_state_is_loaded_unless_it_is_damaged_or_foreign() {
         let dir = std::env::temp_dir().join(format!("shoal-known-{}", std::process::id()));
         let state = state();
-        assert!(load_cached(&dir, state.cluster_id()).is_none());
+        assert!(load_cached(&dir, state.cluster_id()).unwrap().is_none());
         StateCache::start(dir.clone()).save_final(&state).unwrap();
-        let again = load_cached(&dir, state.cluster_id()).unwrap();
+        let again = load_cached(&dir, state.cluster_id()).unwrap().unwrap();
         assert_eq!(again.encode(), state.encode());
-        assert!(load_cached(&dir, Hex([8; 16])).is_none(), "of another cluster");
+        assert!(load_cached(&dir, Hex([8; 16])).unwrap().is_none(), "of another cluster");
         let mut bytes = state.encode();
         bytes[40] ^= 1;
         write(&dir, &bytes).unwrap();
-        assert!(load_cached(&dir, state.cluster_id()).is_none());
+        assert!(load_cached(&dir, state.cluster_id()).unwrap().is_none());
+        std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn a_state_of_a_newer_level_is_an_error() {
+        let dir = std::env::temp_dir().join(format!("shoal-newer-{}", std::process::id()));
+        let level = shoal_meta::level::NEWEST + 1;
+        let version = peek_version(&state().encode()).unwrap() + 1;
+        write(&dir, &seal(Envelope { magic: *b"SHST", version, body_max: 9 }, b"unknown")).unwrap();
+        assert_eq!(load_cached(&dir, Hex([7; 16])).unwrap_err(), DecodeError::Newer { level });
         std::fs::remove_dir_all(&dir).unwrap();
     }
 
@@ -158,12 +175,12 @@ mod tests {
         let cluster = states[0].cluster_id();
         let mut cache = StateCache::start(dir.clone());
         cache.offer(states[0], has_log, SAVE_INTERVAL_MS);
-        while load_cached(&dir, cluster).is_none() {
+        while load_cached(&dir, cluster).unwrap().is_none() {
             thread::yield_now();
         }
         cache.offer(states[1], has_log, 2 * SAVE_INTERVAL_MS);
         cache.stop_writer();
-        let cached = load_cached(&dir, cluster).unwrap().index();
+        let cached = load_cached(&dir, cluster).unwrap().unwrap().index();
         std::fs::remove_dir_all(&dir).unwrap();
         cached
     }

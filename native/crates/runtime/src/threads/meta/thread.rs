@@ -107,7 +107,8 @@ impl MetaThread {
         config.lease_ms = self.start.lease_ms;
         config.raft_tick_ms = TICK_MS;
         let contacts = file.contacts.iter().map(|contact| PeerId(contact.peer_id)).collect();
-        let state = load_cached(&self.start.dir, file.cluster_id);
+        let state = load_cached(&self.start.dir, file.cluster_id)
+            .map_err(|error| self.open_error(Fatal::Newer(error)))?;
         if file.removed && state.is_some() {
             self.shared.set_final_state(state);
             return Ok(());
@@ -449,6 +450,9 @@ impl MetaThread {
     ) {
         if let Some(branch) = result.as_ref().err().and_then(|error| error.branch) {
             self.drive(|service| service.report_rival(peer, Branch(branch), now()));
+        }
+        if let Some(error) = result.as_ref().err().and_then(|error| error.outdated.as_deref()) {
+            self.drive(|_| Err(Fatal::Newer(error.clone())));
         }
         if result.as_ref().is_err_and(|error| error.is_removal) {
             (self.start.notify)(MetaNotice::Removed);
