@@ -1,7 +1,7 @@
 // Checks that this version reads the golden backup targets, and gives their objects the same names
 // (docs/internals/formats/backup-target.md). test/e2e/sites/second-site.test.ts restores one of them,
 // and compares a new backup with the other.
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -10,6 +10,7 @@ import { parseAgeKey } from '../../src/site/backups/age-key.ts'
 import { Archive, unpackPart } from '../../src/site/backups/archive.ts'
 import { DirectoryBucket } from '../../src/site/backups/bucket.ts'
 import { manifestKey, partKey, partPrefix } from '../../src/site/backups/layout.ts'
+import { failure } from '../helpers/fixtures/api-fixture.ts'
 import { goldenKey, goldenTargets, unpackGoldenTarget } from '../helpers/fixtures/golden-backups.ts'
 
 const test = suite('golden backup targets')
@@ -37,5 +38,15 @@ for (const kind of ['plain', 'encrypted'] as const) {
     assert.equal(keys.sort(), Object.keys(goldenTargets[kind]).sort())
   })
 }
+
+test('a target of a newer format is refused with that format, and left unchanged', async () => {
+  unpackGoldenTarget('plain', join(dir, 'newer'))
+  const [marker, text] = [join(dir, 'newer/shoal-target.json'), '{"format":2,"keys":[]}\n']
+  writeFileSync(marker, text)
+  const archive = new Archive('newer', new DirectoryBucket(join(dir, 'newer')), null)
+  const error = await failure(archive.checkMarker(true), 'unsupported')
+  assert.match(error.why!, 'it has the format 2')
+  assert.is(readFileSync(marker, 'utf8'), text)
+})
 
 test.run()

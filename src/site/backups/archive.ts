@@ -81,9 +81,20 @@ export class Archive {
     }
     const found = object.text() ?? ''
     if (found === expected) return
+    const format = Number(/^\{"format":(\d+)[,}]/.exec(found)?.[1])
+    if (format > 1) {
+      throw new ShoalError(
+        'unsupported',
+        `backup target ${this.name} needs a newer version of Shoal`,
+        {
+          why: `it has the format ${format}, and this version supports only format 1`,
+          next: 'upgrade this cluster, or choose another prefix',
+        },
+      )
+    }
     const isPlain = found.includes('"key_id":null')
     const why = !found.startsWith('{"format":1,')
-      ? `${markerKey} is damaged, or has a newer format`
+      ? `${markerKey} is damaged`
       : isPlain
         ? 'its backups are not encrypted'
         : 'its backups are encrypted with another key'

@@ -273,7 +273,8 @@ fn choose_state(mut backups: Vec<DiskBackup>) -> Result<(ClusterState, Vec<Strin
     let warning = |backup: &DiskBackup| {
         let error = backup.state.as_ref().err()?;
         let may_be_newer = error.hides_newer_than(version_of(state))
-            || matches!(error, BackupError::NewerFormat(_) | BackupError::Decode(_));
+            || error.needs_newer_version()
+            || matches!(error, BackupError::Decode(_));
         let path = backup.path.display();
         may_be_newer.then(|| format!("{path} may have a newer cluster state, but {error}"))
     };

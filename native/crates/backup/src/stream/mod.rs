@@ -23,9 +23,9 @@ pub enum StreamError {
     /// The input begins with neither banner.
     #[error("the input is neither a Shoal stream nor an rbd diff v1 stream")]
     Banner,
-    /// The input is a Shoal stream of another version.
-    #[error("the stream has a format version that this version of Shoal cannot read")]
-    Version,
+    /// The input is a Shoal stream of another version, which is given as in its banner.
+    #[error("the stream has the format version {0}, which needs a newer version of Shoal")]
+    Version(String),
     /// The input ends after this many bytes, before the end of the stream.
     #[error("the stream is truncated after {0} bytes")]
     Truncated(u64),
@@ -186,8 +186,8 @@ impl<R: Read> Reader<R> {
         if BANNER.starts_with(&start) {
             return Err(StreamError::Truncated(count as u64));
         }
-        if start.starts_with(BANNER_PREFIX) {
-            return Err(StreamError::Version);
+        if let Some(version) = start.strip_prefix(BANNER_PREFIX) {
+            return Err(StreamError::Version(version.trim_ascii_end().escape_ascii().to_string()));
         }
         let records = rbd_diff::Reader::new(Input::Plain(Cursor::new(start).chain(input)))?;
         Ok(Self { records, manifest: None })

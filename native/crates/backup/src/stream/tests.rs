@@ -92,7 +92,7 @@ fn other_input_is_rejected() {
     let bytes = encode(Some(ORIGIN), b"xyz");
     for (input, message) in [
         (bytes.repeat(2), "more input follows the last frame"),
-        ([&b"shoal stream v2\n"[..], &bytes[16..]].concat(), "format version"),
+        ([&b"shoal stream v2\n"[..], &bytes[16..]].concat(), "format version 2, which needs"),
         (vec![0; 100], "neither a Shoal stream nor"),
         (encode(Some(Origin { block_size: 7, ..ORIGIN }), b""), "block size"),
     ] {

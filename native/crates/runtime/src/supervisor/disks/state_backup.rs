@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use shoal_keys::Key;
+use shoal_meta::codec::DecodeError;
 use shoal_meta::hex::{Hex, KeyId};
 use shoal_meta::state::{ClusterState, Severity};
 use shoal_store::layout::{CELL_BYTES, Layout};
@@ -184,6 +185,8 @@ pub enum BackupError {
     Read(io::Error),
     #[error("its cluster state has the newer format {0}")]
     NewerFormat(u64),
+    #[error("its cluster state is of a newer version: {0}")]
+    NewerLevel(DecodeError),
     #[error("its cluster state cannot be decoded: {0}")]
     Decode(Box<dyn std::error::Error + Send + Sync>),
     #[error("its cluster state does not match its header")]
@@ -193,6 +196,11 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Returns whether only a newer version of Shoal can read the state.
+    pub fn needs_newer_version(&self) -> bool {
+        matches!(self, Self::NewerFormat(_) | Self::NewerLevel(_))
+    }
+
     /// Returns whether the disk has a state that is newer than `version`, under a missing key.
     pub fn hides_newer_than(&self, version: MapOrder) -> bool {
         matches!(self, Self::Locked(_, order) if *order > version)
@@ -233,7 +241,8 @@ fn read_superblock(disk: &DiskFile) -> Result<(Identity, Layout), BackupError> {
 /// Reads the newest intact cluster state of the store with this layout and identity. Blocks.
 ///
 /// # Errors
-/// If neither slot holds one, or a newer one is under a key that `keys` lacks.
+/// If neither slot holds one, a newer one is under a key that `keys` lacks, or one needs a newer
+/// version of Shoal.
 pub fn read_newest(
     disk: &DiskFile,
     layout: &Layout,
@@ -243,11 +252,18 @@ pub fn read_newest(
     if layout.map.cells == 0 {
         return Err(BackupError::NoRegion);
     }
+    newest_of([0, 1].map(|slot| read_slot(disk, layout, slot, identity, keys)))
+}
+
+fn newest_of(
+    slots: [Result<Option<Box<ClusterState>>, BackupError>; 2],
+) -> Result<Box<ClusterState>, BackupError> {
     let mut best: Result<Box<ClusterState>, BackupError> = Err(BackupError::Empty);
-    let slots = [0, 1].map(|slot| read_slot(disk, layout, slot, identity, keys));
     for slot in slots {
         best = match (best, slot) {
             (best, Ok(None)) => best,
+            // The other slot may still hold the last state from before an upgrade.
+            (_, Err(error)) if error.needs_newer_version() => return Err(error),
             // An older state must not be restored by mistake, for lack of the newest recovery file.
             (Ok(best), Err(locked)) if locked.hides_newer_than(version_of(&best)) => Err(locked),
             (Err(locked), Ok(Some(state))) if locked.hides_newer_than(version_of(&state)) => {
@@ -295,7 +311,10 @@ fn read_slot(
         }
         None => ClusterState::decode(body),
     };
-    let state = state.map_err(|error| BackupError::Decode(error.into()))?;
+    let state = state.map_err(|error| match error {
+        DecodeError::Newer { .. } => BackupError::NewerLevel(error),
+        error => BackupError::Decode(error.into()),
+    })?;
     if state.cluster_id().0 != identity.cluster_id || version_of(&state) != header.order {
         return Err(BackupError::Mismatch);
     }
@@ -306,4 +325,20 @@ fn read_at(disk: &DiskFile, offset: u64, length: u64) -> Result<AlignedBuf, Back
     let mut buffer = AlignedBuf::zeroed(length as usize);
     disk.file().read_exact_at(&mut buffer, offset).map_err(BackupError::Read)?;
     Ok(buffer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_of_a_newer_level_hides_the_readable_one() {
+        let bytes = include_bytes!("../../../../../../test/golden/meta-state.bin");
+        let older = || Ok(Some(Box::new(ClusterState::decode(bytes).unwrap())));
+        let newer = || Err(BackupError::NewerLevel(DecodeError::Newer { level: 9 }));
+        for slots in [[older(), newer()], [newer(), older()]] {
+            assert!(newest_of(slots).unwrap_err().to_string().contains("needs cluster level 9"));
+        }
+        assert!(newest_of([older(), Err(BackupError::Mismatch)]).is_ok());
+    }
 }

@@ -36,6 +36,22 @@ pub enum SelectionError {
         .0.join("; ")
     )]
     Diverged(Vec<String>),
+    /// Holds the path of a disk, and the version that it needs.
+    #[error("{0}; install a newer version of Shoal")]
+    NewerVersion(String),
+}
+
+/// Like [`choose`], but refuses if a disk has a state that needs a newer version. The readable states
+/// are then outdated, and a cluster that is restored from them would overwrite the newer one.
+pub fn choose_to_restore(found: &[DiskBackup]) -> Result<&ClusterState, SelectionError> {
+    let describe_newer = |disk: &DiskBackup| {
+        let error = disk.state.as_ref().err().filter(|error| error.needs_newer_version())?;
+        Some(format!("{}: {error}", path_of(disk)))
+    };
+    match found.iter().find_map(describe_newer) {
+        Some(reason) => Err(SelectionError::NewerVersion(reason)),
+        None => choose(found),
+    }
 }
 
 /// Returns the newest state, provided that all disks belong to one cluster and one history.
@@ -220,6 +236,15 @@ mod tests {
         let refused = choose(&none).unwrap_err().to_string();
         assert!(refused.contains("/dev/d1: torn") && refused.contains("/dev/d2: too small"));
         assert_eq!(choose(&[]).unwrap_err(), SelectionError::NoStore);
+    }
+
+    #[test]
+    fn no_state_is_restored_while_a_disk_has_one_of_a_newer_version() {
+        let newer = DiskBackup { state: Err(BackupError::NewerFormat(2)), ..disk(2, 1, Err("")) };
+        let found = [disk(1, 1, Ok(state(1))), newer];
+        let refused = choose_to_restore(&found).unwrap_err().to_string();
+        assert!(refused.starts_with("/dev/d2: its cluster state has the newer format 2"));
+        assert!(choose_to_restore(&found[..1]).is_ok());
     }
 
     #[test]

@@ -91,7 +91,7 @@ pub(super) fn on_disks_read(
     responder: Responder<reply::RestoredCluster>,
     scan: &DiskScan,
 ) -> Followup {
-    let state = match backup_selection::choose(&scan.found) {
+    let state = match backup_selection::choose_to_restore(&scan.found) {
         Ok(state) => state,
         Err(error) => {
             let message = [&[error.to_string()], &scan.unreadable[..]].concat().join("; ");
