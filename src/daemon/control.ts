@@ -33,7 +33,7 @@ import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
 import { lockDirectory } from './directory/lock.ts'
-import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
+import { preserveNewerFiles } from './directory/newer-files.ts'
 import { removeDevices } from './directory/remove-devices.ts'
 import { type DockerPlugin, startDockerPlugin } from './docker-plugin.ts'
 import { startFloatingServices } from './floating-services.ts'
@@ -57,6 +57,8 @@ export interface ControlInit {
   log: Log
   process: DataRunner
   gossip: Gossip
+  /** See `DataLinkInit`. */
+  onOutdated: () => void
 }
 
 /** The data process's share of the 5 s that a shutdown may take. */
@@ -104,6 +106,7 @@ export class Control {
     makeDirectories(paths)
     // The lock and the socket come first, so that a second daemon fails before it changes anything.
     this.#lock = lockDirectory(paths.dir)
+    preserveNewerFiles(paths.dir, log)
     const group = await findGroup(config['api.group'])
     if (group === undefined) {
       const message =
@@ -123,7 +126,8 @@ export class Control {
       },
       onDisconnect: () => this.peer.disconnected(),
       onEvent: event => this.#onEvent(cluster, event),
-      onStart: () => preserveNewerScrubFile(paths.dir, log),
+      onStart: () => preserveNewerFiles(paths.dir, log),
+      onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random })
     const self = selfOf(config)

@@ -16,6 +16,9 @@ import { hostDefaults, resolveListenAddresses } from './listen-addresses.ts'
 import { startLogRotation } from './log-rotation.ts'
 import { gossipListen, ownHosts } from './self.ts'
 
+/** `EX_TEMPFAIL` of sysexits(3). The data process continues, as after a crash of this one. */
+const exitOutdated = 75
+
 /** Command-line options of the daemon. A null `configPath` selects the file in `dir`. */
 export interface DaemonOptions {
   dir: string
@@ -45,6 +48,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     clock: systemClock,
     random: systemRandom,
     log,
+    onOutdated: () => process.exit(exitOutdated),
     process: new DataProcess(paths, config['log.level']),
     gossip: makeGossip(config['gossip.enabled'], {
       identityPath: paths.identity,

@@ -73,6 +73,16 @@ export class DataClient implements DataPort {
     }
   }
 
+  /**
+   * Asks a data process of any protocol version to shut down, and waits for its reply.
+   *
+   * @throws ShoalError `unavailable` if no data process listens, or it exits without a reply.
+   */
+  static async shutDown(init: DataClientInit, deadlineMs: number): Promise<void> {
+    const client = new DataClient(init, await open(init.socketPath))
+    await client.request('shutdown', { deadline_ms: deadlineMs }).finally(() => client.close())
+  }
+
   private constructor(init: DataClientInit, socket: Socket) {
     this.#init = init
     this.#socket = socket

@@ -51,6 +51,7 @@ function createDaemon(dir: string, flags: Record<string, string> = {}, hasData =
     log: createLog('error'),
     process: hasData ? new DataProcess(paths) : noData,
     gossip: noGossip,
+    onOutdated: () => undefined,
   })
 }
 

@@ -1,6 +1,7 @@
 // Supervises the data process for as long as the control process runs. `DataLink` connects to a
 // running data process, starts one if there is none, and repeats this whenever it exits. All
-// requests of the services go through its connection.
+// requests of the services go through its connection. If the two processes have different protocol
+// versions, it has the one replaced that is not of the installed version.
 import { type Clock, poll, sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -13,6 +14,8 @@ const retryMs = 25
 const exitPollMs = 20
 /** Time to wait after SIGKILL, because a killed process keeps its disks open briefly. */
 const killedMs = 400
+/** The time in which a data process of another version must shut down. */
+const replaceMs = 5_000
 /** Several heartbeats fit into the timeout after which the data process presumes us dead. */
 const heartbeatMs = 5_000
 
@@ -37,6 +40,8 @@ export interface DataLinkInit {
   onDisconnect: () => void
   /** Called before each start of a data process. */
   onStart: () => void
+  /** Called if another version has been installed, so that the control process must be restarted. */
+  onOutdated: () => void
 }
 
 /** Owns the connection to the data process. Requests fail as `unavailable` while there is none. */
@@ -88,19 +93,23 @@ export class DataLink implements DataPort {
   /** Asks the data process to shut down, and kills it if it has not exited within `limitMs`. */
   async stop(limitMs: number): Promise<void> {
     this.#stopping.abort()
-    const { process, log } = this.#init
     const shutdown = this.#client
       ?.request('shutdown', { deadline_ms: limitMs })
       .catch(() => undefined)
-    if (!shutdown) process.signal('SIGTERM')
+    if (!shutdown) this.#init.process.signal('SIGTERM')
+    await this.#awaitExit(limitMs)
+    this.#client?.close()
+    await this.#running
+  }
+
+  async #awaitExit(limitMs: number): Promise<void> {
+    const { process, log } = this.#init
     const exitsWithin = (ms: number) => poll(ms, exitPollMs, () => !process.isAlive() || undefined)
     if (!(await exitsWithin(limitMs))) {
       log.warn('the data process did not exit in time; killing it')
       process.signal('SIGKILL')
       await exitsWithin(killedMs)
     }
-    this.#client?.close()
-    await this.#running
   }
 
   async #run(): Promise<void> {
@@ -138,10 +147,26 @@ export class DataLink implements DataPort {
       this.#scheduleHeartbeat(client)
       return ended
     } catch (thrown) {
-      if (thrown instanceof ShoalError && thrown.code !== 'unavailable')
-        log.error({ err: thrown }, 'the data process rejected the connection')
+      if (!(thrown instanceof ShoalError) || thrown.code === 'unavailable') return undefined
+      if (thrown.code === 'unsupported') await this.#resolveMismatch(thrown.message)
+      else log.error({ err: thrown }, 'the data process rejected the connection')
       return undefined
     }
+  }
+
+  /** The process that was started later is of the installed version, in an upgrade or a downgrade. */
+  async #resolveMismatch(why: string): Promise<void> {
+    const { socketPath, clock, log, onOutdated } = this.#init
+    if (this.#hasStarted) {
+      log.warn({ why }, 'another version has been installed; exiting in order to be restarted')
+      this.#stopping.abort()
+      return onOutdated()
+    }
+    log.warn({ why }, 'the running data process is of another version; replacing it')
+    const ignore = () => undefined
+    const init = { socketPath, clock, onEvent: ignore, onClose: ignore }
+    void DataClient.shutDown(init, replaceMs).catch(ignore)
+    await this.#awaitExit(replaceMs)
   }
 
   /** A leader without heartbeats from its control process steps down, as it could not reconcile. */

@@ -1,6 +1,5 @@
-// Parses the versioned JSON files that the data process keeps in the peer directory
-// (docs/internals/formats/peer.md). The control process reads them only to detect corruption or a
-// newer format.
+// Parses the versioned JSON files in the peer directory
+// (docs/internals/formats/peer.md). This only detects corruption or a newer format.
 import { isUtf8 } from 'node:buffer'
 
 /** The newest format version that this release can read, for all of these files. */

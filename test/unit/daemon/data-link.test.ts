@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Clock, poll, systemClock } from '../../../src/common/clock.ts'
+import { ShoalError } from '../../../src/common/errors.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Backoff } from '../../../src/daemon/data-process/backoff.ts'
 import { DataLink, type DataRunner } from '../../../src/daemon/data-process/link.ts'
@@ -77,6 +78,7 @@ function make(clock = systemClock) {
     onConnect: () => seen.push('connect'),
     onDisconnect: () => seen.push('disconnect'),
     onStart: () => undefined,
+    onOutdated: () => seen.push('outdated'),
   })
   return { link: dataLink, runner, seen, warnings, socketPath }
 }
@@ -117,6 +119,35 @@ link('connects to a data process that is already running', async () => {
   dataLink.start()
   assert.ok(await connected(dataLink))
   assert.is(runner.starts, 1)
+  await dataLink.stop(5_000)
+})
+
+function speakAnotherProtocol({ data }: FakeRunner): void {
+  data!.overrides.set('hello', () => {
+    throw new ShoalError('unsupported', 'the data process supports only control protocol 9')
+  })
+}
+
+link('replaces a running data process of another protocol version', async () => {
+  const { link: dataLink, runner, seen } = make()
+  runner.start()
+  speakAnotherProtocol(runner)
+  dataLink.start()
+  assert.ok(await connected(dataLink))
+  assert.equal([runner.starts, runner.signals, seen], [2, [], ['connect']])
+  await dataLink.stop(5_000)
+})
+
+link('is outdated if the data process that it starts has another protocol version', async () => {
+  const { link: dataLink, runner, seen } = make()
+  const start = runner.start.bind(runner)
+  runner.start = () => {
+    start()
+    speakAnotherProtocol(runner)
+  }
+  dataLink.start()
+  await poll(10_000, 5, () => seen[0])
+  assert.equal([runner.starts, runner.isAlive(), seen], [1, true, ['outdated']])
   await dataLink.stop(5_000)
 })
 

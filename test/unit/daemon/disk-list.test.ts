@@ -8,7 +8,7 @@ import { createLog, type Log } from '../../../src/common/log.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { diskListFault, diskListFindings } from '../../../src/daemon/directory/disk-list.ts'
 import { DiskListRepair } from '../../../src/daemon/directory/disk-list-repair.ts'
-import { preserveNewerScrubFile } from '../../../src/daemon/directory/newer-scrubs.ts'
+import { preserveNewerFiles } from '../../../src/daemon/directory/newer-files.ts'
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
@@ -123,22 +123,25 @@ list('a valid or absent list causes no action', async () => {
   assert.equal(codes(), [])
 })
 
-list('scrub progress of a newer version is renamed, with one warning', () => {
+list('a replaceable file of a newer version is renamed, with one warning', () => {
   const warnings: string[] = []
   const log = { warn: (_: object, text: string) => warnings.push(text) } as unknown as Log
   const scrubs = join(dir, 'scrubs.json')
-  preserveNewerScrubFile(dir, log)
+  preserveNewerFiles(dir, log)
   for (const text of ['{"version":1,"disks":[]}', 'x']) {
     writeFileSync(scrubs, text)
-    preserveNewerScrubFile(dir, log)
+    preserveNewerFiles(dir, log)
     assert.is(readFileSync(scrubs, 'utf8'), text, 'the file is left to the data process')
   }
   writeFileSync(scrubs, '{"version":2,"pools":[]}')
-  preserveNewerScrubFile(dir, log)
-  preserveNewerScrubFile(dir, log)
+  preserveNewerFiles(dir, log)
+  preserveNewerFiles(dir, log)
   assert.equal(readdirSync(dir), ['scrubs.json.v2'])
   assert.is(readFileSync(`${scrubs}.v2`, 'utf8'), '{"version":2,"pools":[]}')
   assert.is(warnings.length, 1)
+  for (const name of ['docker.json', 'trends.json']) writeFileSync(join(dir, name), '{"version":3}')
+  preserveNewerFiles(dir, log)
+  assert.equal(readdirSync(dir), ['docker.json.v3', 'scrubs.json.v2', 'trends.json.v3'])
 })
 
 list.run()

@@ -7,9 +7,11 @@ use serde::Deserialize;
 use shoal_meta::state::limits::{LEASE_MS_MAX, LEASE_MS_MIN};
 use ts_rs::TS;
 
-/// The content of `run/data.json`. It has no defaults: the control process fills in every field.
+/// The content of `run/data.json`. The control process fills in every field that it knows.
+///
+/// It may be of another version, if a package was installed since it started. Unknown fields are
+/// therefore ignored, and a field that a later release adds needs a default.
 #[derive(Clone, Debug, Deserialize, TS)]
-#[serde(deny_unknown_fields)]
 pub struct DataConfig {
     /// The peer directory, which holds the identity, the cluster state and the list of disks.
     pub dir: PathBuf,
@@ -38,7 +40,7 @@ pub struct DataConfig {
 /// The reason why a configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The text is not JSON, or a field is missing, unknown or of the wrong type.
+    /// The text is not JSON, or a field is missing or of the wrong type.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     /// `io_threads` is out of range.
@@ -72,14 +74,16 @@ mod tests {
 
     /// `test/golden/peer-directory.test.ts` checks that the control process writes this file.
     #[test]
-    fn parses_the_golden_file_and_rejects_unknown_fields() {
+    fn parses_the_golden_file_and_ignores_unknown_fields() {
         let text = include_str!("../../../../test/golden/data-config.json");
         let config = DataConfig::parse(text).unwrap();
         assert_eq!(config.dir, PathBuf::from("/srv/shoal"));
         assert_eq!((config.nbd_socket_mode, config.io_threads), (0o600, 2));
         assert_eq!((config.memory_budget_bytes, config.lease_ms), (Some(256 << 20), 2_000));
         let error = |text: String| DataConfig::parse(&text).unwrap_err().to_string();
-        assert!(error(text.replace("{", "{ \"more\": 1,")).contains("unknown field `more`"));
-        assert!(error(text.replace("\"lease_ms\"", "\"lease\"")).contains("unknown field `lease`"));
+        assert!(DataConfig::parse(&text.replace("{", "{ \"more\": 1,")).is_ok());
+        assert!(
+            error(text.replace("\"lease_ms\"", "\"lease\"")).contains("missing field `lease_ms`")
+        );
     }
 }

@@ -118,7 +118,7 @@ impl Supervisor {
 
 fn hello(context: &Context, request: &params::HelloParams) -> Result<reply::Hello, ControlError> {
     if !(request.protocol_min..=request.protocol_max).contains(&PROTOCOL_VERSION) {
-        let message = format!("only protocol {PROTOCOL_VERSION} is supported");
+        let message = format!("the data process supports only control protocol {PROTOCOL_VERSION}");
         return Err(ControlError::new(ErrorCode::Unsupported, message));
     }
     Ok(reply::Hello {
