@@ -244,7 +244,12 @@ export type CreatedToken = {
   expires_at_ms: number
 }
 
-/** The content of `run/data.json`. It has no defaults: the control process fills in every field. */
+/**
+ * The content of `run/data.json`. The control process fills in every field that it knows.
+ *
+ * It may be of another version, if a package was installed since it started. Unknown fields are
+ * therefore ignored, and a field that a later release adds needs a default.
+ */
 export type DataConfig = {
   /** The peer directory, which holds the identity, the cluster state and the list of disks. */
   dir: string
