@@ -2,11 +2,10 @@
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as assert from 'uvu/assert'
-import { poll, systemClock } from '../../../src/common/clock.ts'
-import { peerPaths } from '../../../src/common/paths.ts'
-import { DataClient } from '../../../src/data/client.ts'
+import { poll } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { hangGuardMs } from '../hang-guard.ts'
+import { askData } from './data-socket.ts'
 import type { DemoCluster } from './demo-cluster.ts'
 
 /** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
@@ -18,11 +17,7 @@ export async function waitForStateBackups(
   disks = ['disk1'],
   peers = demo.peers.map(one => one.name),
 ): Promise<void> {
-  const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
-  const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
-  const { client } = await DataClient.connect(init)
-  const state = await client.request('state.get', {}).finally(() => client.close())
-  const { index } = state as ClusterState
+  const { index } = await askData<ClusterState>(demo.peer('p1').dir, 'state.get')
   for (const { name, dir } of peers.map(peer => demo.peer(peer))) {
     for (const disk of disks) {
       const isSaved = async () =>
