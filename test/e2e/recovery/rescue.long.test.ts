@@ -1,6 +1,7 @@
 // Reads a cluster of three peers with `shoal rescue`, after each of the ways in which it can end: with a
 // stale peer, killed under writes, with an outdated state on its disks, and with damaged disks. The disk of
 // p2 is encrypted, and that of p3 has a log device.
+
 import {
   closeSync,
   copyFileSync,
@@ -22,6 +23,7 @@ import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { differingBlocks, hashOf, ModelledCluster } from '../../helpers/cluster/rescue.ts'
 import { noise } from '../../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import { crc32c } from '../../helpers/crc32c.ts'
 import { cellsOf, corruptRoots, flipAt } from '../../helpers/faults/disk-corruption.ts'
 import { LoopDevices } from '../../helpers/faults/loop-devices.ts'
 import { until } from '../../helpers/until.ts'
@@ -372,14 +374,5 @@ test('a snapshot, a split and a volume that the state on the disks lacks are not
   }
   await demo.assertComplete(all, ['rep@a', 'child'])
 })
-
-function crc32c(bytes: Buffer): number {
-  let crc = ~0
-  for (const byte of bytes) {
-    crc ^= byte
-    for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0x82f63b78 : 0)
-  }
-  return ~crc >>> 0
-}
 
 test.run()

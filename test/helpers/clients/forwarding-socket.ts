@@ -1,8 +1,10 @@
 // A minimal client of the wire protocol (docs/internals/formats/wire.md). It connects to the head of a
 // shared volume with the key of a stopped peer, so that a test can send frames that no forwarder would.
+
 import { createPrivateKey, sign, X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { connect, type TLSSocket } from 'node:tls'
+import { crc32c } from '../crc32c.ts'
 
 /** The fields of a hello, and the key file of the peer that sends it. */
 export interface ForwardingHello {
@@ -113,13 +115,4 @@ function frame(kind: number, meta: Buffer, payloadBytes = 0): Buffer {
   header.writeUInt32LE(crc32c(meta), 32)
   header.writeUInt32LE(crc32c(header.subarray(0, 36)), 36)
   return Buffer.concat([header, meta])
-}
-
-function crc32c(bytes: Buffer): number {
-  let crc = ~0
-  for (const byte of bytes) {
-    crc ^= byte
-    for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0x82f63b78 : 0)
-  }
-  return ~crc >>> 0
 }

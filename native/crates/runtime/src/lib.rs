@@ -11,6 +11,7 @@ mod control;
 mod devices;
 pub mod disk;
 #[cfg(test)]
+#[path = "../../../../test/golden/golden.rs"]
 mod golden;
 mod logging;
 mod metrics;

@@ -10,6 +10,9 @@
 
 mod commands;
 mod gateway;
+#[cfg(test)]
+#[path = "../../../../test/golden/golden.rs"]
+mod golden;
 mod record;
 mod reservations;
 mod response;

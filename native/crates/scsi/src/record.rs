@@ -307,11 +307,7 @@ mod tests {
     #[test]
     fn the_encoding_matches_its_golden_file() {
         let text: String = filled(1, "iqn.a").encode().iter().map(|b| format!("{b:02x}")).collect();
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../test/golden/scsi-unit.txt");
-        if std::env::var("SHOAL_GOLDEN").as_deref() == Ok("write") {
-            std::fs::write(path, format!("{text}\n")).unwrap();
-        }
-        assert_eq!(std::fs::read_to_string(path).unwrap().trim_end(), text);
+        crate::golden::check("scsi-unit.txt", &format!("{text}\n"));
     }
 
     #[test]

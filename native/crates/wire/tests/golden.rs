@@ -1,9 +1,11 @@
 //! Compares the encoding of every wire format with `test/golden/wire-*`. Other versions read these
-//! bytes, so a change needs a new version number rather than new golden files. To add a format, run
-//! `SHOAL_GOLDEN=write cargo test -p shoal-wire --test golden`.
+//! bytes, so a change needs a new version number rather than new golden files. To add a format, give
+//! it a file of its own, and run `SHOAL_GOLDEN=write cargo test -p shoal-wire --test golden`.
+
+#[path = "../../../../test/golden/golden.rs"]
+mod golden;
 
 use std::fmt::Write;
-use std::path::PathBuf;
 
 use bytes::Bytes;
 use shoal_types::chain::{Access, ChainQuery, ChainRequest};
@@ -20,23 +22,12 @@ use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use shoal_wire::identity::{JoinToken, Membership, SecretKey, TokenSecret, certificate};
 use shoal_wire::service::{self, GoawayReason};
 
-fn path(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../test/golden").join(name)
-}
-
 fn check(name: &str, lines: &[(&str, String)]) {
     let mut text = String::new();
     for (label, value) in lines {
         writeln!(text, "{label} {value}").expect("writing to a string");
     }
-    if std::env::var("SHOAL_GOLDEN").as_deref() == Ok("write") {
-        std::fs::write(path(name), &text).expect("the golden directory exists");
-    }
-    let golden = std::fs::read_to_string(path(name)).expect("the golden file exists");
-    for (golden, now) in golden.lines().zip(text.lines()) {
-        assert_eq!(golden, now, "{name}: a format has changed");
-    }
-    assert_eq!(golden, text, "{name}: entries were added or removed");
+    golden::check(name, &text);
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -1,7 +1,10 @@
 //! Checks that every on-disk structure encodes to, and decodes from, the bytes in
 //! `test/golden/store-*.bin`.
 //!
-//! Changing these bytes requires a new format version. `SHOAL_WRITE_GOLDEN=1` rewrites the files.
+//! Changing these bytes requires a new format version.
+
+#[path = "../../../../../test/golden/golden.rs"]
+mod files;
 
 use std::path::PathBuf;
 
@@ -32,12 +35,8 @@ fn path(name: &str) -> PathBuf {
 
 /// Asserts that `bytes` equal the golden file, and returns its content.
 fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
-    if std::env::var_os("SHOAL_WRITE_GOLDEN").is_some() {
-        std::fs::write(path(name), bytes).expect("test/golden can be written");
-    }
-    let stored = std::fs::read(path(name)).expect("a golden file for every format");
-    assert!(stored == bytes, "{name}: the format has changed");
-    stored
+    files::check(&format!("store-{name}.bin"), bytes);
+    bytes.to_vec()
 }
 
 fn stamp(head: u32, seq: u64, epoch: u32) -> Stamp {

@@ -1,0 +1,174 @@
+// Starts this version on the peer directories and disks that each release has frozen
+// (test/golden/record-cluster.ts), and verifies all data.
+import { closeSync, existsSync, openSync, readFileSync, readSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { Reply } from '../../../src/api/contract.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { readDemo } from '../../../src/demo/demo-file.ts'
+import { startPeer } from '../../../src/demo/peer-process.ts'
+import { before } from '../../helpers/before.ts'
+import { blockBytes, NbdSocket } from '../../helpers/clients/nbd-socket.ts'
+import { apiOf, exportAt, retry } from '../../helpers/cluster/api.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import {
+  type FrozenContents,
+  frozenClusters,
+  sha256,
+  unpackCluster,
+} from '../../helpers/cluster/frozen-cluster.ts'
+import { crc32c } from '../../helpers/crc32c.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
+
+const volumeBytes = 8 * 2 ** 20
+/** The events that mean that redundancy has covered for an unreadable store. */
+const repairs = /^(store_|replica_rolled_back|index_page_lost|blocks_repaired)/
+
+/** A frozen cluster in a temporary directory. */
+class ThawedCluster {
+  readonly demo = new DemoCluster()
+  readonly contents: FrozenContents
+
+  constructor(name: string) {
+    this.contents = unpackCluster(name, this.demo.dir)
+  }
+
+  api(peer = 'p1') {
+    return apiOf(peerPaths(join(this.demo.dir, peer)).apiSocket)
+  }
+
+  async start(): Promise<void> {
+    await Promise.all(readDemo(this.demo.dir)!.peers.map(peer => startPeer(peer, hangGuardMs)))
+  }
+
+  /** Returns the SHA-256 of a volume or a snapshot, as read over NBD. */
+  async hashOf(name: string): Promise<string> {
+    await exportAt(this.api(), name, { limitMs: hangGuardMs })
+    const uri = `nbd+unix:///${name}?socket=${peerPaths(join(this.demo.dir, 'p1')).nbdSocket}`
+    let socket: NbdSocket | null = null
+    await until(`the export of ${name}`, async () => {
+      socket = await NbdSocket.open(uri)
+      return socket !== null
+    })
+    const read = await socket!.read(0, volumeBytes).finally(() => socket!.close())
+    assert.ok(read !== 'gone' && read.data, `${name} cannot be read`)
+    return sha256((read as { data: Buffer }).data)
+  }
+
+  /** Returns the SHA-256 of the volume that is exported over iSCSI, as read with its CHAP secret. */
+  async hashOfLun(): Promise<string> {
+    const { volume, host, initiator, secret } = this.contents.iscsi
+    const copy = join(this.demo.dir, 'lun.img')
+    await until('a login', async () => {
+      const { paths } = await this.api().call('iscsi.show', { params: { name: volume } })
+      const { portal, uri } = paths.find(one => one.state === 'optimized')!
+      const login = { user: host, password: secret, 'initiator-name': initiator }
+      const file = {
+        driver: 'iscsi',
+        transport: 'tcp',
+        portal,
+        target: uri.split('/')[3],
+        lun: 0,
+        ...login,
+      }
+      await tool('qemu-img', 'convert', '-f', 'raw', `json:${JSON.stringify({ file })}`, copy)
+      return true
+    })
+    return sha256(readFileSync(copy))
+  }
+
+  async check({ id, peer }: { id: number; peer: string }) {
+    const [api, params] = [this.api(peer), { id }]
+    let check: Reply<'disk.check'> = await retry(hangGuardMs, () =>
+      api.call('disk.check', { params }),
+    )
+    const query = { id: check.id! }
+    await until(`the check of disk ${id}`, async () => {
+      check = await api.call('disk.checked', { params, query })
+      return check.result !== null
+    })
+    return check.result!
+  }
+}
+
+/** Sets an incompatible feature that no version has yet, in the first superblock. */
+function addUnknownFeature(path: string): void {
+  const [file, superblock] = [openSync(path, 'r+'), Buffer.alloc(blockBytes)]
+  readSync(file, superblock)
+  superblock[23]! |= 0x40
+  superblock.writeUInt32LE(crc32c(superblock.fill(0, 8, 12)), 8)
+  writeSync(file, superblock, 0, blockBytes, 0)
+  closeSync(file)
+}
+
+for (const name of frozenClusters()) {
+  const test = suite(`the frozen cluster ${name}`)
+  let cluster: ThawedCluster
+  const pathOf = (file: string) => join(cluster.demo.dir, file)
+  before(test, () => {
+    cluster = new ThawedCluster(name)
+  })
+  test.after(() => cluster.demo.down())
+
+  test('the encrypted disk alone yields its volume', async () => {
+    const disk = pathOf('p2/disks/encrypted')
+    const files = ['--to', pathOf('rescued.img'), '--recovery-file', pathOf('recovery.key')]
+    const { stdout, stderr } = await runShoal([
+      'rescue',
+      'extract',
+      disk,
+      '--volume',
+      'plain',
+      ...files,
+    ])
+    assert.ok(existsSync(pathOf('rescued.img')), stdout + stderr)
+    assert.is(sha256(readFileSync(pathOf('rescued.img'))), cluster.contents.images.plain)
+  })
+
+  test('every volume and snapshot has its data and its settings', async () => {
+    await cluster.start()
+    const { level, images, shown, iscsi } = cluster.contents
+    const restore = { params: { name: 'deleted' }, body: { name: null } }
+    await retry(hangGuardMs, () => cluster.api().call('volume.restore', restore))
+    const read = (id: string) => (id === iscsi.volume ? cluster.hashOfLun() : cluster.hashOf(id))
+    const found = await Promise.all(Object.keys(images).map(async id => [id, await read(id)]))
+    assert.equal(Object.fromEntries(found), images)
+    for (const [volume, values] of Object.entries(shown)) {
+      const view = await cluster.api().call('volume.show', { params: { name: volume } })
+      assert.equal({ ...view, ...values }, view)
+    }
+    assert.is((await cluster.api().call('cluster.show')).level, level)
+  })
+
+  test('every disk is intact, and none was rebuilt', async () => {
+    const disks = await cluster.api().call('disk.list')
+    for (const { blocks, bad, metadata } of await Promise.all(
+      disks.map(disk => cluster.check(disk)),
+    ))
+      assert.equal({ hasData: blocks > 0, bad, metadata }, { hasData: true, bad: 0, metadata: 0 })
+    const codes = (await cluster.api().call('event.list')).map(event => event.code)
+    assert.equal(
+      codes.filter(code => repairs.test(code)),
+      [],
+    )
+  })
+
+  test('a disk of a newer version is refused with what it needs, and is not modified', async () => {
+    const path = pathOf('p3/disks/disk1')
+    await cluster.demo.act('kill', 'p3')
+    addUnknownFeature(path)
+    const hash = sha256(readFileSync(path))
+    await cluster.start()
+    const needs = 'newer version of Shoal (format 1, features 0x4000000000000000)'
+    await until('the refusal', async () =>
+      (await cluster.api('p3').call('disk.list')).some(disk => disk.reason?.includes(needs)),
+    )
+    await cluster.demo.act('kill', 'p3')
+    assert.is(sha256(readFileSync(path)), hash)
+  })
+
+  test.run()
+}
