@@ -38,6 +38,7 @@ mod store;
 mod task;
 #[cfg(test)]
 mod tests;
+mod untrusted;
 mod write;
 
 pub use error::{Damage, FormatError, GrowError, RecoveryError};
@@ -55,3 +56,4 @@ pub use state::tables::LayerState;
 pub use state_backup::{MapHeader, MapOrder, MapRefused, SlotHeader};
 pub use stats::{Memory, RecoveryStats, Stats};
 pub use store::Store;
+pub use untrusted::decode_untrusted;
