@@ -195,6 +195,10 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::DirectReadSkipsPending,
     Mutant::ThrottleUnderLock,
     Mutant::RestoreAfterPurge,
+    Mutant::LevelRaisedEarly,
+    Mutant::LevelOfAbsentPeerTrusted,
+    Mutant::CommandAboveLevel,
+    Mutant::SnapshotAboveLevel,
 ];
 
 #[test]
