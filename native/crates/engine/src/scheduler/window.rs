@@ -5,7 +5,7 @@
 //! which is measured again from time to time, as in BBR (Cardwell et al., ACM Queue 14(5), 2016).
 
 /// The latency that a request may have in the store, unless the disk is too slow for it.
-const TARGET_US: u64 = 1_500;
+const TARGET_US: u64 = 900;
 /// The target is at least this percentage of the latency of a minimal window.
 const FLOOR_PERCENT: u64 = 150;
 /// The smallest window holds eight requests of one block, which can still share a commit.
