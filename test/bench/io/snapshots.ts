@@ -23,7 +23,6 @@ const volumeBytes = 128 * MiB
 const chunkBytes = 128 * 1024
 const layers = 100
 const bulk = 1000
-const replicas = 3
 const range = (count: number) => Array.from({ length: count }, (_, index) => index)
 
 async function elapsedMs(work: () => Promise<unknown>): Promise<number> {
@@ -65,7 +64,6 @@ class SnapshotBench {
     await write(uri, [[0, volumeBytes]])
     await this.#demo.waitForFold()
     const flat = await this.#load('deep', 'randread', 32)
-    const indexBefore = await this.#indexBytes()
     const chunks = range(volumeBytes / chunkBytes)
     for (const layer of range(layers)) {
       await this.#snapshot(`deep@s${layer}`)
@@ -76,12 +74,10 @@ class SnapshotBench {
         touched.map(chunk => [chunk * chunkBytes + offset, 4096]),
       )
     }
-    const perLayer = ((await this.#indexBytes()) - indexBefore) / replicas / layers
+    await this.#demo.waitForFold()
     const deep = await this.#load('deep', 'randread', 32)
     const share = deep.requests_per_second / flat.requests_per_second
     this.#add(`Random reads below ${layers} snapshots`, share, 'of a flat volume', 'at least 0.8')
-    this.#add('Index memory of one layer and replica', perLayer / 1024, 'KiB')
-    this.#add('The same, per touched 128 KiB chunk', perLayer / (chunks.length / 10), 'bytes')
   }
 
   async firstWrite(): Promise<void> {
@@ -149,16 +145,6 @@ class SnapshotBench {
   #load(name: string, rw: 'randread' | 'randwrite', depth: number) {
     const body = { rw, depth, block_size: 4096, seconds: this.#seconds }
     return this.#api.call('volume.bench', { params: { name }, body })
-  }
-
-  async #indexBytes(): Promise<number> {
-    await this.#demo.waitForFold()
-    let sum = 0
-    for (const { name, server } of this.#demo.peers) {
-      for (const disk of await apiOf(server).call('disk.list'))
-        if (disk.peer === name) sum += disk.stats?.index_bytes ?? 0
-    }
-    return sum
   }
 }
 
