@@ -329,6 +329,14 @@ impl SimCluster {
         let in_outage = result.is_ok() && pending.kind != OpKind::Flush && self.is_meta_outage();
         self.counts.ops_in_meta_outage += u64::from(in_outage);
         self.note(|| format!("op {op_id} ends: {:?}", result.as_ref().map(|_| ())));
+        // A head serves each PG as soon as it has taken it over, before it is active in all.
+        if result.is_ok()
+            && pending.kind != OpKind::Flush
+            && self.is_fenced(&pending)
+            && self.end_if_old_cluster_serves(pending.head_epoch)
+        {
+            return;
+        }
         self.check_result(&pending, end, result);
         self.schedule_next_request(&pending);
     }
@@ -346,12 +354,7 @@ impl SimCluster {
                 OpKind::Write(value) => self.end_unknown(pending, value, false),
                 _ => self.on_read_failed(pending),
             },
-            (OpKind::Write(value), Ok(_)) if self.is_fenced(pending) => {
-                // A head serves each PG as soon as it has taken it over, before it is active in all.
-                self.end_if_old_cluster_serves(pending.head_epoch);
-                if self.has_ended_early() {
-                    return self.end_unknown(pending, value, false);
-                }
+            (OpKind::Write(_), Ok(_)) if self.is_fenced(pending) => {
                 self.fail(format!("{pending:?} was accepted after a newer head became active"));
             }
             (OpKind::Write(value), Ok(ClientReply::Written)) => {

@@ -169,19 +169,23 @@ impl SimCluster {
         }
     }
 
-    /// Ends the run if a head became active under a lost voter that has returned and has found a
+    /// Ends the run if a head serves under a lost voter that has returned and has found a
     /// quorum. Two clusters then serve the volume, which is why the operator must keep lost voters off.
-    pub fn end_if_old_cluster_serves(&mut self, head_epoch: HeadEpoch) {
-        let Some(services) = self.meta.services() else { return };
+    /// Returns whether that is the case.
+    pub fn end_if_old_cluster_serves(&mut self, head_epoch: HeadEpoch) -> bool {
+        let Some(services) = self.meta.services() else { return false };
         let leads_old = |peer: &SimPeer| {
             let is_leader = peer.process.service.as_ref().is_some_and(|one| one.is_leader());
             let is_old =
                 |state: &ClusterState| state.incarnation() <= services.guarantees.recoveries;
             is_leader && peer.state().is_some_and(is_old)
         };
-        if services.guarantees.is_old(head_epoch) && services.sim_peers.iter().any(leads_old) {
+        let serves =
+            services.guarantees.is_old(head_epoch) && services.sim_peers.iter().any(leads_old);
+        if serves {
             self.early_end_us = self.early_end_us.min(self.now_us);
         }
+        serves
     }
 
     /// Returns whether a recovery is pending or some PG is at risk. No disk may be wiped then.
