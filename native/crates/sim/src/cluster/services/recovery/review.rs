@@ -39,6 +39,16 @@ fn shape_of(volume: &Volume) -> (VolumeId, Shape) {
     (volume.id, (volume.size_bytes, volume.lineage, parent, volume.is_active()))
 }
 
+/// Returns the volumes that descend from one that is deleted, and has vanished.
+fn clones_of_vanished(state: &ClusterState) -> Vec<VolumeId> {
+    let has_vanished = |id| {
+        let parent = state.volumes().get(&id);
+        parent.is_some_and(|one| !one.is_active() && !state.losses().of(one.lineage).is_empty())
+    };
+    let descends = |volume: &&Volume| state.ancestors(volume).any(|one| has_vanished(one.volume));
+    state.volumes().values().filter(descends).map(|volume| volume.id).collect()
+}
+
 impl Review {
     /// Records how the volumes of a newly committed state differ from those of the previous one.
     pub fn observe(&mut self, state: &ClusterState, is_recovery: bool) {
@@ -162,6 +172,12 @@ impl SimCluster {
         for volume in self.newest(vanished).unwrap_or_default() {
             let peer = self.random_peer();
             self.propose(peer, Command::ClearLoss { volume }, Continuation::Nothing);
+            if self.is_forfeited(volume) {
+                self.services().to_delete.insert(volume);
+            }
+        }
+        // A deleted parent is not listed above, but the reads of its clones fail too.
+        for volume in self.newest(clones_of_vanished).unwrap_or_default() {
             if self.is_forfeited(volume) {
                 self.services().to_delete.insert(volume);
             }
