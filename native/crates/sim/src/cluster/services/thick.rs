@@ -25,6 +25,8 @@ pub struct ThickVolumes {
     /// The unanswered proposals that can be rejected for lack of a plan.
     proposed: BTreeMap<ProposalId, Command>,
     waiting: BTreeMap<VolumeId, Waiting>,
+    /// For each volume and each disk that was down at the confirmation of its plan, the plan's log index.
+    unasked: BTreeMap<(VolumeId, DiskId), u64>,
 }
 
 /// A rejected command that is repeated once its plan is confirmed.
@@ -99,6 +101,9 @@ impl SimCluster {
             // Another command has replaced the plan.
             (Step::Planned { .. }, None) => (None, None),
             (Step::Planned { index }, _) if self.have_stores_reserved(index) => {
+                let down = self.disks.iter().filter(|(_, disk)| disk.member.is_none());
+                let down: Vec<_> = down.map(|(disk, _)| ((volume, *disk), index)).collect();
+                self.thick().unasked.extend(down);
                 (Some(plan(true)), Some(Step::Confirming))
             }
             (step, _) => (None, Some(step)),
@@ -180,6 +185,7 @@ impl SimCluster {
             return;
         }
         let boot_id = self.disks[&disk].boot_id;
+        let unasked_until = self.thick().unasked.get(&(volume, disk)).copied().unwrap_or(0);
         let sent = self.thick().reserved.get(&disk).filter(|sent| sent.boot_id == boot_id);
         let Some(Reserved { index, rows, pgs, in_bin, .. }) = sent else {
             return self.fail(format!("{disk} accepts a write before its reservations"));
@@ -190,6 +196,10 @@ impl SimCluster {
         }
         // A restore is never refused for lack of space, so it does not wait for the stores either.
         if in_bin.contains(&volume) {
+            return;
+        }
+        // Only running members confirm a plan. One that starts meanwhile reserves once its peer has it.
+        if *index < unasked_until {
             return;
         }
         let row = rows.iter().find(|row| row.volume == volume);
