@@ -41,7 +41,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     // These need the production metadata service.
     (Mutant::HealthyVoterRemovedFirst, 123),
     (Mutant::OrphanedHeadsKept, 182),
-    (Mutant::DeletedLayerKept, 9),
+    (Mutant::DeletedLayerKept, 8),
     // These need faults that target the leader, the head or a running resync.
     (Mutant::FencedDeviceReattached, 1),
     (Mutant::LeaseUnconfirmed, 705),
@@ -114,7 +114,7 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::AncestorKeyIgnored, FIRST_KEY_SEED + 3),
     (Mutant::SnapshotWithoutReservation, FIRST_OPTIONS_SEED + 6),
     (Mutant::ReservationAfterView, FIRST_QOS_SEED),
-    (Mutant::SchedulerReorders, FIRST_QOS_SEED + 4),
+    (Mutant::SchedulerReorders, FIRST_QOS_SEED + 11),
     (Mutant::PositionNotCompared, FIRST_OPTIONS_SEED + 1356),
 ];
 
