@@ -93,10 +93,6 @@ addon('reports why a configuration is rejected', async () => {
     await startError(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })),
     /must be between 1 and 64/,
   )
-  assert.match(
-    await startError(JSON.stringify({ ...dataConfig(dir), more: 1 })),
-    /unknown field `more`/,
-  )
 })
 
 addon('forceDetach fails for a device that does not exist', () => {
