@@ -395,11 +395,12 @@ impl<'a> Encoded<'a> {
         let group = self.group_offsets().find(|at| le(self.0, *at, 4) >> bit & 1 == 1);
         let stamp = stamp_encoded(self.0, group.map_or(ChunkKey::BYTES, |at| at + 4));
         let exact = group.is_some() || self.0[FLAGS_AT] & FLAG_EXACT != 0;
-        IndexedBlock {
-            place: find_place(&self.0[HEAD_BYTES..self.pieces_end()], bit),
-            stamp,
-            exact,
-        }
+        IndexedBlock { place: self.place(bit), stamp, exact }
+    }
+
+    /// Returns where a block of the chunk is stored.
+    pub fn place(self, bit: usize) -> Place {
+        find_place(&self.0[HEAD_BYTES..self.pieces_end()], bit)
     }
 
     /// Returns the mask of the blocks that have a cell of their own.

@@ -116,6 +116,10 @@ impl Store {
         if !self.state.index.is_cached(keys) || self.state.tables.is_lost(keys) {
             return None;
         }
+        if blocks == 1 {
+            let (layer, presence) = self.state.resolve_block(keys, layers, block);
+            return (presence == Presence::Data).then_some(layer);
+        }
         let found = self.state.resolve(keys, layers, block..block + u64::from(blocks));
         let (layer, _) = found[0];
         found.iter().all(|one| *one == (layer, Presence::Data)).then_some(layer)

@@ -5,9 +5,9 @@
 
 use shoal_types::{LayerId, LayerSet, PgId, Presence, StoreError, StoreReply, VolumeId};
 
-use crate::index::{Encoded, KeyRange, Pins, Place};
+use crate::index::{Encoded, Key, KeyRange, Pins, Place};
 use crate::read::Lookup;
-use crate::state::dirty::{Content, DirtyChunk};
+use crate::state::dirty::{Content, DirtyBlock, DirtyChunk};
 use crate::state::{BlockAt, CHUNK, State};
 use crate::store::Store;
 
@@ -45,7 +45,10 @@ impl Store {
             self.state.index.load(keys, |_| true, &mut pins);
             return self.reads.wait_for_pages(pins, next_op, Lookup::Resolve(resolve));
         }
-        let found = self.state.resolve(keys, &resolve.layers, block..block + blocks);
+        let found = match blocks {
+            1 => vec![self.state.resolve_block(keys, &resolve.layers, block)],
+            _ => self.state.resolve(keys, &resolve.layers, block..block + blocks),
+        };
         self.done(token, Ok(StoreReply::Resolved(found)));
     }
 }
@@ -86,6 +89,39 @@ impl State {
         blocks.map(resolve).collect()
     }
 
+    /// Like [`Self::resolve`], for the common case of one block. It allocates nothing, and looks up only
+    /// the layers that hold the block. `keys` are those of its chunk.
+    pub(crate) fn resolve_block(
+        &self,
+        keys: KeyRange,
+        layers: &LayerSet,
+        block: u64,
+    ) -> (LayerId, Presence) {
+        let bit = (block % CHUNK) as usize;
+        let dirty = self
+            .dirty
+            .range(keys)
+            .filter_map(|(key, chunk)| Some((key.chunk.layer, presence_of_dirty(chunk.get(bit)?))));
+        let indexed = self.index.entries(keys, |_| true).filter_map(|entry| {
+            let presence = presence_of(entry.place(bit));
+            let is_current =
+                || self.dirty.get(Key { pg: keys.pg, chunk: entry.key() }, bit).is_none();
+            (presence != Presence::Absent && is_current()).then(|| (entry.key().layer, presence))
+        });
+        let found =
+            dirty.filter(|(_, presence)| *presence != Presence::Absent).chain(indexed).filter_map(
+                |(number, presence)| Some((self.selected_layer(number, layers)?, presence)),
+            );
+        let highest = found.max_by_key(|(layer, _)| *layer).unwrap_or(ABSENT);
+        debug_assert_eq!(highest, self.resolve(keys, layers, block..block + 1)[0]);
+        highest
+    }
+
+    fn selected_layer(&self, number: u32, layers: &LayerSet) -> Option<LayerId> {
+        let row = self.tables.layer(number).filter(|row| !row.deleted)?;
+        layers.contains(row.layer).then_some(row.layer)
+    }
+
     /// Lists the selected layers that hold a chunk, lowest first.
     fn find_candidates<'a>(
         &'a self,
@@ -93,10 +129,7 @@ impl State {
         layers: &LayerSet,
         found: &mut Vec<Candidate<'a>>,
     ) {
-        let selected = |number| {
-            let row = self.tables.layer(number).filter(|row| !row.deleted)?;
-            layers.contains(row.layer).then_some(row.layer)
-        };
+        let selected = |number| self.selected_layer(number, layers);
         found.clear();
         for entry in self.index.entries(keys, |_| true) {
             let layer = selected(entry.key().layer);
@@ -116,16 +149,24 @@ impl State {
 impl Candidate<'_> {
     fn presence(&self, bit: usize) -> Presence {
         if let Some(block) = self.dirty.and_then(|chunk| chunk.get(bit)) {
-            return match block.content {
-                Content::Inline { .. } | Content::Direct { .. } => Presence::Data,
-                Content::Zero => Presence::Zero,
-                Content::Pass | Content::Absent => Presence::Absent,
-            };
+            return presence_of_dirty(block);
         }
-        match self.entry.map_or(Place::Absent, |entry| entry.find(bit).place) {
-            Place::Cell(_) | Place::Packed { .. } => Presence::Data,
-            Place::Zero => Presence::Zero,
-            Place::Pass | Place::Absent => Presence::Absent,
-        }
+        presence_of(self.entry.map_or(Place::Absent, |entry| entry.place(bit)))
+    }
+}
+
+fn presence_of(place: Place) -> Presence {
+    match place {
+        Place::Cell(_) | Place::Packed { .. } => Presence::Data,
+        Place::Zero => Presence::Zero,
+        Place::Pass | Place::Absent => Presence::Absent,
+    }
+}
+
+fn presence_of_dirty(block: &DirtyBlock) -> Presence {
+    match block.content {
+        Content::Inline { .. } | Content::Direct { .. } => Presence::Data,
+        Content::Zero => Presence::Zero,
+        Content::Pass | Content::Absent => Presence::Absent,
     }
 }
