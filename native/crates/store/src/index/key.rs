@@ -32,7 +32,8 @@ impl ChunkKey {
         self.number().checked_sub(1).map(Self::from_number)
     }
 
-    fn number(self) -> u128 {
+    /// Returns an integer with the same order, which can be compared without branches.
+    pub(super) fn number(self) -> u128 {
         u128::from(self.tree) << 64 | u128::from(self.chunk) << 32 | u128::from(self.layer)
     }
 

@@ -74,7 +74,7 @@ impl Run {
 
     fn search(&self, key: ChunkKey) -> Result<usize, usize> {
         let key_at = |start: &u16| Encoded::key_of(&self.bytes[usize::from(*start)..]);
-        self.starts.binary_search_by_key(&key, key_at)
+        self.starts.binary_search_by_key(&key.number(), |start| key_at(start).number())
     }
 
     pub fn get(&self, key: ChunkKey) -> Option<Encoded<'_>> {
