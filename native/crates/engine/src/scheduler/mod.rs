@@ -4,7 +4,12 @@
 //! submitted. While several volumes are active, [`Scheduler`] therefore lets only a window of work
 //! into the store, and queues the rest by volume. A volume with nothing in the store never waits. The
 //! others are served by start-time fair queueing (Goyal et al., SIGCOMM 1996), each in its own order.
+//!
+//! [`Intake`] and [`FairQueue`] give light volumes priority on the way to the store.
 
+mod contention;
+mod fair_queue;
+mod intake;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -17,7 +22,10 @@ use shoal_types::fast_hash::FastMap;
 use shoal_types::{Body, Request, VolumeId, WriteOrigin, mutant};
 
 use crate::member::ReplyTo;
-use window::Window;
+use contention::Contention;
+pub use fair_queue::FairQueue;
+pub use intake::Intake;
+use window::Windows;
 
 /// The weight of a volume that has none.
 const DEFAULT_WEIGHT: u16 = 100;
@@ -25,8 +33,8 @@ const DEFAULT_WEIGHT: u16 = 100;
 const REQUEST_COST: u64 = 4;
 /// A merge or a flatten is charged this multiple of its cost.
 const SWEEP_FACTOR: u64 = 4;
-/// A volume counts as active for this long after a request.
-const ACTIVE_US: u64 = 100_000;
+/// A volume is light if it sends at most this many requests before it has none in the store.
+const LIGHT_REQUESTS_MAX: u64 = 4;
 /// A request leaves the window after this long without a reply. It may be waiting for a later one.
 const OVERDUE_US: u64 = 100_000;
 
@@ -34,10 +42,7 @@ const OVERDUE_US: u64 = 100_000;
 #[derive(Default)]
 pub struct Scheduler {
     weights: Arc<BTreeMap<VolumeId, u16>>,
-    /// The volume of the previous request, and when it arrived.
-    last: (VolumeId, u64),
-    /// Until then, several volumes count as active.
-    contended_until_us: u64,
+    contention: Contention,
     /// The volumes that have requests queued or in the window.
     flows: FastMap<VolumeId, Flow>,
     /// Those with a queue, by whether they have a request in the window, and then by their start tag.
@@ -48,7 +53,7 @@ pub struct Scheduler {
     running: FastMap<u64, Running>,
     running_cost: u64,
     next_scan_us: u64,
-    window: Window,
+    windows: Windows,
 }
 
 type Turn = (bool, u64, VolumeId);
@@ -57,6 +62,8 @@ type Turn = (bool, u64, VolumeId);
 struct Flow {
     queue: VecDeque<(ReplyTo, Request)>,
     running: u32,
+    /// The number of reads and writes that have entered the window.
+    admitted: u64,
     /// The virtual time at which the next request starts.
     tag: u64,
 }
@@ -77,7 +84,7 @@ impl Scheduler {
     /// Returns a scheduler whose window never exceeds `size_max`, in blocks plus four per request.
     /// With a small one, even a few clients have to queue.
     pub fn with_window(size_max: u64) -> Self {
-        Self { window: Window::new(size_max), ..Self::default() }
+        Self { windows: Windows::new(size_max), ..Self::default() }
     }
 
     /// Replaces the weights. A volume that is not listed has 100.
@@ -90,12 +97,9 @@ impl Scheduler {
         let Some(volume) = request.volume() else { return Some(request) };
         let cost = cost_of(&request);
         if cost > 0 {
-            let (last_volume, last_us) = std::mem::replace(&mut self.last, (volume, now_us));
-            if last_volume != volume && last_us > 0 && now_us < last_us + ACTIVE_US {
-                self.contended_until_us = now_us + ACTIVE_US;
-            }
+            self.contention.on_request(volume.0, now_us);
         }
-        if self.backlog.is_empty() && now_us >= self.contended_until_us {
+        if self.backlog.is_empty() && now_us >= self.contention.until_us() {
             return Some(request);
         }
         let (is_queued, is_running) = self
@@ -103,7 +107,7 @@ impl Scheduler {
             .get(&volume)
             .map_or((false, false), |f| (!f.queue.is_empty(), f.running > 0));
         mutant!(SchedulerReorders => let is_queued = is_queued && cost > 0);
-        let has_room = self.backlog.is_empty() && self.running_cost + cost <= self.window.size();
+        let has_room = self.backlog.is_empty() && self.fits(cost, now_us);
         if !is_queued && (cost == 0 || !is_running || has_room) {
             self.admit(to, volume, &request, now_us);
             return Some(request);
@@ -122,9 +126,9 @@ impl Scheduler {
         self.release_overdue(now_us);
         let &(is_running, tag, volume) = self.backlog.first()?;
         let cost = cost_of(&self.flows[&volume].queue[0].1);
-        let is_full = self.running_cost + cost > self.window.size();
-        if is_full && is_running && cost > 0 && now_us < self.contended_until_us {
-            self.window.on_full();
+        let is_full = !self.fits(cost, now_us);
+        if is_full && is_running && cost > 0 && now_us < self.contention.until_us() {
+            self.windows.current(now_us).on_full();
             return None;
         }
         if is_running {
@@ -145,14 +149,23 @@ impl Scheduler {
         if !self.running.is_empty()
             && let Some(running) = self.running.remove(&to.0)
         {
-            self.window.on_completed(now_us - running.admitted_us, running.cost, now_us);
+            let latency_us = now_us - running.admitted_us;
+            self.windows.current(now_us).on_completed(latency_us, running.cost, now_us);
+            let flow = &self.flows[&running.volume];
+            if flow.running == 1 && flow.queue.is_empty() && flow.admitted <= LIGHT_REQUESTS_MAX {
+                self.windows.on_light_volume(now_us);
+            }
             self.release(&running);
         }
     }
 
     /// Returns when to call [`Self::pop`], even if no request has completed.
     pub fn due_us(&self) -> Option<u64> {
-        (!self.backlog.is_empty()).then(|| self.next_scan_us.min(self.contended_until_us))
+        (!self.backlog.is_empty()).then(|| self.next_scan_us.min(self.contention.until_us()))
+    }
+
+    fn fits(&mut self, cost: u64, now_us: u64) -> bool {
+        self.running_cost + cost <= self.windows.current(now_us).size()
     }
 
     fn admit(&mut self, to: ReplyTo, volume: VolumeId, request: &Request, now_us: u64) {
@@ -167,6 +180,7 @@ impl Scheduler {
             // What a volume has used while no other one waited is not held against it.
             let start = if has_rivals || !flow.queue.is_empty() { flow.tag.max(now) } else { now };
             flow.tag = start + (charged << 10) / u64::from(weight);
+            flow.admitted += 1;
             flow.running += 1;
         });
         self.running_cost += cost;

@@ -69,6 +69,22 @@ fn busy_volumes_share_by_weight_whatever_their_depth() {
 }
 
 #[test]
+fn only_a_light_volume_selects_the_small_window() {
+    let room_after = |depth: u64| {
+        let mut scheduler = Scheduler::default();
+        scheduler.submit(ReplyTo(100), read(2, 0, 1), 1);
+        // Only the window for busy volumes has grown.
+        scheduler.windows.current(1).on_full();
+        (0..8).for_each(|_| scheduler.windows.current(1).on_completed(1, 1, 1));
+        (0..depth).for_each(|at| _ = scheduler.submit(ReplyTo(at), read(1, at, 1), 1));
+        (0..depth).for_each(|at| scheduler.on_completed(ReplyTo(at), 2));
+        [2, 50_000].map(|now_us| scheduler.windows.current(now_us).size())
+    };
+    assert_eq!(room_after(LIGHT_REQUESTS_MAX), [40, 80]);
+    assert_eq!(room_after(LIGHT_REQUESTS_MAX + 1), [80, 80]);
+}
+
+#[test]
 fn requests_without_a_reply_do_not_block_later_ones() {
     let mut scheduler = Scheduler::default();
     scheduler.submit(ReplyTo(0), read(2, 0, 1), 1);

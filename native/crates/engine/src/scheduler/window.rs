@@ -3,9 +3,14 @@
 //! The window grows while the mean latency of its requests is below a target, and shrinks above it. A
 //! slow disk cannot meet a fixed target, so that rises to a multiple of the latency of a minimal window,
 //! which is measured again from time to time, as in BBR (Cardwell et al., ACM Queue 14(5), 2016).
+//!
+//! A small window costs throughput, so it is used only while a light volume benefits from it.
 
-/// The latency that a request may have in the store, unless the disk is too slow for it.
-const TARGET_US: u64 = 900;
+/// The latency that a request may have in the store beside a light volume, and among busy volumes.
+const LIGHT_TARGET_US: u64 = 1_200;
+const BUSY_TARGET_US: u64 = 2_000;
+/// The small window applies for this long after a request of a light volume.
+const LIGHT_US: u64 = 20_000;
 /// The target is at least this percentage of the latency of a minimal window.
 const FLOOR_PERCENT: u64 = 150;
 /// The smallest window holds eight requests of one block, which can still share a commit.
@@ -17,7 +22,37 @@ const SAMPLES_MIN: u64 = 8;
 /// The number of periods after which the lowest latency is measured again.
 const PERIODS_PER_PROBE: u64 = 500;
 
+/// The two windows of a store. Each adapts while it is in use.
+pub(super) struct Windows {
+    light: Window,
+    busy: Window,
+    light_until_us: u64,
+}
+
+impl Default for Windows {
+    fn default() -> Self {
+        Self::new(SIZE_MAX)
+    }
+}
+
+impl Windows {
+    pub fn new(size_max: u64) -> Self {
+        let [light, busy] = [LIGHT_TARGET_US, BUSY_TARGET_US].map(|us| Window::new(us, size_max));
+        Self { light, busy, light_until_us: 0 }
+    }
+
+    pub fn on_light_volume(&mut self, now_us: u64) {
+        self.light_until_us = now_us + LIGHT_US;
+    }
+
+    pub fn current(&mut self, now_us: u64) -> &mut Window {
+        if now_us < self.light_until_us { &mut self.light } else { &mut self.busy }
+    }
+}
+
 pub(super) struct Window {
+    /// The latency at which the window aims, unless the disk is too slow for it.
+    target_us: u64,
     /// In the scheduler's unit of cost.
     size: u64,
     size_max: u64,
@@ -37,16 +72,17 @@ struct Period {
     was_full: bool,
 }
 
-impl Default for Window {
-    fn default() -> Self {
-        Self::new(SIZE_MAX)
-    }
-}
-
 impl Window {
-    pub fn new(size_max: u64) -> Self {
+    fn new(target_us: u64, size_max: u64) -> Self {
         let size = SIZE_MIN.min(size_max);
-        Self { size, size_max, floor_us: u64::MAX, periods: 0, period: Period::default() }
+        Self {
+            target_us,
+            size,
+            size_max,
+            floor_us: u64::MAX,
+            periods: 0,
+            period: Period::default(),
+        }
     }
 
     pub fn size(&self) -> u64 {
@@ -75,11 +111,12 @@ impl Window {
     fn adjust(&mut self, mean_us: u64) {
         self.periods += 1;
         if self.periods == PERIODS_PER_PROBE {
-            *self = Self { period: std::mem::take(&mut self.period), ..Self::new(self.size_max) };
+            let period = std::mem::take(&mut self.period);
+            *self = Self { period, ..Self::new(self.target_us, self.size_max) };
             return;
         }
         self.floor_us = self.floor_us.min(mean_us);
-        let target_us = TARGET_US.max(self.floor_us * FLOOR_PERCENT / 100);
+        let target_us = self.target_us.max(self.floor_us * FLOOR_PERCENT / 100);
         let size = match mean_us {
             _ if mean_us * 2 < target_us => self.size * 2,
             _ if mean_us < target_us => self.size + self.size / 8,
