@@ -17,6 +17,7 @@ use slab::Slab;
 
 use super::conns::{ConnEvent, Forwarded};
 use super::established::{EarlyFrame, Established};
+use super::send_queue::{Addressed, Message, SendQueue};
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
 
@@ -37,6 +38,7 @@ pub struct PeerConn {
     socket: OwnedFd,
     link: Link,
     pub greeting: Greeting,
+    queue: SendQueue,
     outgoing: Outgoing,
     /// Earlier frames, of which the first `sealed_bytes` have been encrypted.
     sealing: Outgoing,
@@ -58,6 +60,7 @@ impl PeerConn {
             socket: established.socket,
             link: established.link,
             greeting: established.greeting,
+            queue: SendQueue::default(),
             outgoing: Outgoing::new(),
             sealing: Outgoing::new(),
             sealed_bytes: 0,
@@ -71,21 +74,21 @@ impl PeerConn {
         }
     }
 
-    /// Queues a request to the store on `disk`. Its reply carries `owner` and `request_id`.
-    pub fn request(&mut self, disk: DiskId, owner: u64, request_id: u64, request: &Request) {
+    /// Queues a request to the store on `disk`. Its reply carries `owner` and `request_id`. The
+    /// requests of one owner are sent in order.
+    pub fn request(&mut self, disk: DiskId, owner: u64, request_id: u64, request: Request) {
         self.serial = self.serial.wrapping_add(1);
         let key = self.outstanding.insert(Outstanding { owner, request_id, serial: self.serial });
         let wire_id = key as u64 | u64::from(self.serial) << 32;
-        if let Err(error) = codec::encode_request(&mut self.outgoing, wire_id, disk, request) {
-            panic!("an outgoing request exceeds the frame limits: {error}");
-        }
+        let message = Message::Request(request);
+        self.queue.push(owner, Addressed { disk, wire_id, message }, &mut self.outgoing);
     }
 
-    /// Queues the reply to the request that arrived with `wire_id`.
-    pub fn reply(&mut self, disk: DiskId, wire_id: u64, reply: &Reply) {
-        if let Err(error) = codec::encode_reply(&mut self.outgoing, wire_id, disk, reply) {
-            panic!("an outgoing reply exceeds the frame limits: {error}");
-        }
+    /// Queues the reply to the request that arrived with `wire_id`. The replies of one `flow` are sent
+    /// in order.
+    pub fn reply(&mut self, disk: DiskId, flow: u64, wire_id: u64, reply: Reply) {
+        let message = Message::Reply(reply);
+        self.queue.push(flow, Addressed { disk, wire_id, message }, &mut self.outgoing);
     }
 
     /// Returns the output queue, for frames other than store requests and replies.
@@ -124,12 +127,13 @@ impl PeerConn {
     }
 
     fn has_unsealed(&self) -> bool {
-        !self.sealing.is_empty() || !self.outgoing.is_empty()
+        !self.sealing.is_empty() || !self.outgoing.is_empty() || !self.queue.is_empty()
     }
 
     fn seal_ahead(&mut self) -> Result<(), LinkError> {
         while self.has_unsealed() && self.filling.filled().len() < SEAL_AHEAD_BYTES {
             if self.sealing.is_empty() {
+                self.queue.refill(&mut self.outgoing);
                 std::mem::swap(&mut self.sealing, &mut self.outgoing);
             }
             let start = self.sealed_bytes;

@@ -88,16 +88,17 @@ impl PeerConns {
         disk: DiskId,
         owner: u64,
         request_id: u64,
-        request: &Request,
+        request: Request,
     ) {
         self.conns[conn].request(disk, owner, request_id, request);
         self.touched.push(conn);
     }
 
     /// Queues a reply. It is dropped if the connection has closed, which the requester detects.
-    pub fn send_reply(&mut self, conn: usize, disk: DiskId, wire_id: u64, reply: &Reply) {
+    /// It may overtake the replies of another `flow`.
+    pub fn send_reply(&mut self, conn: usize, disk: DiskId, flow: u64, wire_id: u64, reply: Reply) {
         if let Some(to) = self.conns.get_mut(conn) {
-            to.reply(disk, wire_id, reply);
+            to.reply(disk, flow, wire_id, reply);
             self.touched.push(conn);
         }
     }

@@ -17,7 +17,7 @@ use shoal_wire::trust::Dial;
 
 use super::established::{EarlyFrame, Established};
 use super::protocol_levels::outdated_by;
-use super::socket_options::set_options;
+use super::socket_options::{limit_unsent, set_options};
 use super::trust_root::{Membership, TrustRoot};
 use crate::os::clock;
 
@@ -125,6 +125,7 @@ impl Handshake {
         let pool = trust.pool.clone();
         let greeter = membership.greeter;
         let link = Link::dial(&trust.endpoint, dial, greeter, purpose, pool, now_ns());
+        limit_unsent(&socket)?;
         Self::new(socket, link)?.open(&mut |_| Err(HelloRefusal::NotServed))
     }
 

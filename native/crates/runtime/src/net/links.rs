@@ -119,7 +119,7 @@ impl Links {
                 queued.push(LocalRequest { owner, request_id, request });
             }
             State::Dialling { waiting } => waiting.push((owner, request_id, request)),
-            State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, &request),
+            State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, request),
             State::Down { .. } => events.push(LinkEvent::Disconnected { disk }),
         }
     }

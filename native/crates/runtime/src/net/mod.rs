@@ -15,6 +15,7 @@ mod links;
 mod listener;
 mod local_store;
 mod protocol_levels;
+mod send_queue;
 mod socket_options;
 mod trust_root;
 

@@ -12,6 +12,8 @@ const UNACKNOWLEDGED_MAX_MS: libc::c_int = 5_000;
 const KEEPALIVE_IDLE_S: libc::c_int = 5;
 const KEEPALIVE_INTERVAL_S: libc::c_int = 2;
 const KEEPALIVE_TRIES: libc::c_int = 3;
+/// With [`limit_unsent`], the kernel accepts no more data while this much is unsent.
+const UNSENT_BYTES_MAX: libc::c_int = 128 << 10;
 
 /// Disables Nagle's algorithm, and enables the detection of a dead host.
 ///
@@ -25,6 +27,15 @@ pub fn set_options(socket: &TcpStream) -> io::Result<()> {
     tcp(libc::TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)?;
     tcp(libc::TCP_KEEPCNT, KEEPALIVE_TRIES)?;
     tcp(libc::TCP_USER_TIMEOUT, UNACKNOWLEDGED_MAX_MS)
+}
+
+/// Keeps a backlog out of the socket's buffer, where a light volume could not overtake it. This is for the
+/// side that sends requests: on the other side it slows large reads down (docs/internals/performance.md).
+///
+/// # Errors
+/// The error of `setsockopt`.
+pub fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
+    set(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
 }
 
 /// Like [`set_options`], for a client that may not reconnect. It may stop reading for any time, and its

@@ -442,7 +442,8 @@ impl StoreThread {
         for event in events.drain(..) {
             match self.links.on_conn(self.now_us, event, &mut self.link_events) {
                 Some(ConnEvent::Request { conn, wire_id, request }) => {
-                    let to = self.routes.insert(Route::Remote { conn, wire_id });
+                    let flow = request.volume().map_or(0, |volume| volume.0);
+                    let to = self.routes.insert(Route::Remote { conn, wire_id, flow });
                     self.on_request(to, request);
                 }
                 Some(ConnEvent::Closed { conn, .. }) => self.routes.forget(conn),
@@ -581,8 +582,8 @@ impl StoreThread {
             Route::Local { port, owner, request_id } => {
                 self.routes.queue_local(port, LocalReply { owner, request_id, reply });
             }
-            Route::Remote { conn, wire_id } => {
-                self.conns.send_reply(conn, self.disk, wire_id, &reply);
+            Route::Remote { conn, wire_id, flow } => {
+                self.conns.send_reply(conn, self.disk, flow, wire_id, reply);
             }
             Route::Closed => {}
         }

@@ -19,6 +19,8 @@ pub enum Route {
     Remote {
         conn: usize,
         wire_id: u64,
+        /// The request's volume, or 0 if it has none. These share the connection fairly.
+        flow: u64,
     },
     /// The requester's connection has closed.
     Closed,
