@@ -13,6 +13,8 @@ pub mod volumes;
 
 use std::time::Duration;
 
+use shoal_engine::scheduler::Intake;
+
 use context::IoContext;
 use fronts::{FrontParts, Fronts, Submission, VolumeChange};
 pub use message::{IoMessage, PortReport};
@@ -29,6 +31,7 @@ pub struct IoThread {
     context: IoContext,
     inbox: Mailbox<IoMessage>,
     fronts: Fronts,
+    intake: Intake<Submission>,
     volumes: Volumes,
     is_stopping: bool,
 }
@@ -51,6 +54,7 @@ impl IoThread {
             context: IoContext { now_us: clock::now_us(), reactor: parts.reactor, busy_poll },
             inbox: parts.inbox,
             fronts: Fronts::new(&parts.fronts),
+            intake: Intake::default(),
             volumes: Volumes::new(parts.volumes),
             is_stopping: false,
         }
@@ -108,6 +112,9 @@ impl IoThread {
                 let fronts_us = self.fronts.flush(&mut self.context, self.volumes.ports());
                 let volumes_us = self.volumes.flush(&mut self.context.reactor);
                 if self.is_settled() {
+                    if self.intake.end_iteration() {
+                        self.context.reactor.stay_awake();
+                    }
                     return fronts_us.into_iter().chain(volumes_us).min();
                 }
             }
@@ -118,14 +125,27 @@ impl IoThread {
         self.fronts.is_settled() && self.volumes.is_settled()
     }
 
-    /// Passes the requests that the front ends have queued to their ports.
+    /// Passes the requests that the front ends have queued to their ports, as far as it is their turn.
     fn submit_requests(&mut self) {
-        let requests = self.fronts.take_requests(&mut self.context, self.volumes.ports());
-        for Submission { port, id, op } in requests {
+        let now_us = self.context.now_us;
+        for request in self.fronts.take_requests(&mut self.context, self.volumes.ports()) {
+            let (flow, bytes) = (request.port.0, request.op.data_bytes());
+            if let Some(request) = self.intake.submit(flow, bytes, request, now_us) {
+                self.volumes.submit(request.port, request.id.into(), request.op, &mut self.context);
+            }
+        }
+        while let Some(Submission { port, id, op }) = self.intake.pop() {
             self.volumes.submit(port, id.into(), op, &mut self.context);
         }
         for (port, request) in self.fronts.take_forwarded() {
             self.volumes.forward(port, request, &mut self.context);
+        }
+    }
+
+    /// Passes the requests that are waiting for their turn to their ports.
+    fn empty_intake(&mut self) {
+        while let Some(Submission { port, id, op }) = self.intake.force_pop() {
+            self.volumes.submit(port, id.into(), op, &mut self.context);
         }
     }
 
@@ -147,6 +167,10 @@ impl IoThread {
     }
 
     fn on_message(&mut self, message: IoMessage) {
+        // A change of a volume or of its clients must not overtake requests that arrived before it.
+        if !matches!(message, IoMessage::Link(_)) {
+            self.empty_intake();
+        }
         match message {
             IoMessage::AddPort(new) => self.add_port(*new),
             IoMessage::RemovePort { port } => self.remove_port(port),
@@ -189,6 +213,7 @@ impl IoThread {
     /// requests that were still queued, so that they can resubmit the others without duplicates.
     fn remove_port(&mut self, port: PortKey) {
         self.submit_requests();
+        self.empty_intake();
         self.volumes.close(port, self.context.now_us);
         self.complete_requests();
         self.volumes.remove(port);

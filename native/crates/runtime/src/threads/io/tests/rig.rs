@@ -7,6 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use shoal_engine::client::ClientOp;
 use shoal_engine::head::{Chain, HeadConfig, HeadEvent, HeadTiming, ReadMode};
 use shoal_engine::shared::{ForwarderId, Roster, SharedEvent, SharedTiming, SharedVolume};
 use shoal_nbd::{BlockSizes, Export};
@@ -26,7 +27,7 @@ use crate::net::{
 };
 use crate::ring::{Completion, FrontTag, Reactor, Tag, mailbox};
 use crate::threads::io::fronts::nbd::{ExportDirectory, ExportTarget};
-use crate::threads::io::fronts::{FrontEnd, FrontParts};
+use crate::threads::io::fronts::{FrontEnd, FrontParts, Submission};
 use crate::threads::io::volumes::{
     HeadKey, NewHead, NewPort, NewRoute, NewShared, PortKey, SharedMessage, VolumeMessage,
     VolumeParts,
@@ -293,6 +294,18 @@ impl Rig {
     /// Returns the front end of type `F` on the volume's thread.
     pub fn front<F: FrontEnd>(&mut self) -> &mut F {
         self.threads[HOME].fronts.get_mut()
+    }
+
+    /// Lets other volumes use up this iteration, so that the requests that have arrived must wait.
+    pub fn postpone_requests(&mut self) {
+        let thread = &mut self.threads[HOME];
+        for other in [u64::MAX - 1, u64::MAX] {
+            let request = Submission { port: PortKey(other), id: 0.into(), op: ClientOp::Flush };
+            thread.intake.submit(other, 1 << 20, request, thread.context.now_us);
+        }
+        while thread.intake.pop().is_some() {}
+        thread.submit_requests();
+        assert!(thread.intake.end_iteration(), "a request is waiting");
     }
 
     // The store's part.

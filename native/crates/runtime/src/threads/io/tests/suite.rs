@@ -21,6 +21,15 @@ pub enum Outcome {
     Disconnected,
 }
 
+/// How far a write has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Received,
+    /// It waits for its turn on the I/O thread.
+    Postponed,
+    Stored,
+}
+
 /// A client of one front end, which has at most one write in flight.
 pub trait TestClient {
     /// Whether the client outlives its port, and continues on the volume's next one.
@@ -112,15 +121,18 @@ pub fn a_write_is_acknowledged_after_the_store_and_measured_once<C: TestClient>(
 
 pub fn the_removal_of_a_port_neither_fails_nor_acknowledges_a_write<C: TestClient>() {
     for route in ROUTES {
-        for has_reached_store in [true, false] {
-            let case = format!("{route:?}, has_reached_store: {has_reached_store}");
+        for stage in [Stage::Received, Stage::Postponed, Stage::Stored] {
+            let case = format!("{route:?}, {stage:?}");
             let (mut rig, mut client) = connect::<C>(route);
-            if has_reached_store {
+            if stage == Stage::Stored {
                 write_and_hold(&mut rig, &mut client, 2);
             } else {
                 rig.hold_writes();
                 client.start_write(&mut rig, 2);
                 rig.receive();
+            }
+            if stage == Stage::Postponed {
+                rig.postpone_requests();
             }
             rig.remove();
             rig.run();
