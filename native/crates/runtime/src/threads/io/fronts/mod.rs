@@ -203,7 +203,7 @@ impl FrontIo<'_> {
         self.forwarded.push((port, request));
     }
 
-    /// Drops the requests of this front end that have not reached their ports yet, and returns their
+    /// Drops the requests of this front end that the event loop has not taken yet, and returns their
     /// number. They get no result.
     pub fn withdraw(&mut self) -> usize {
         let queued = self.requests.len();
