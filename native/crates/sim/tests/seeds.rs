@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 97] = [
+const REGRESSION_SEEDS: [u64; 100] = [
     0,
     2,
     10,
@@ -208,6 +208,12 @@ const REGRESSION_SEEDS: [u64; 97] = [
     FIRST_QOS_SEED + 5,
     // A parent that was purged from the recycle bin never merged its deleted snapshots.
     FIRST_QOS_SEED + 731,
+    // A fenced attachment wrote to an evicted replica, and a recovery counted that replica as in sync.
+    9700050535,
+    // The former voters purged a volume after a second recovery had begun.
+    9700051415,
+    // The last replica crashed before it had recorded the end of its resync, and a recovery followed.
+    9700056738,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -94,7 +94,12 @@ impl SimCluster {
         let services = self.meta.services().expect("the run has metadata services");
         let (index, known_epoch) = (services.index, services.map_epoch);
         let state = services.sim_peers[peer as usize].state();
-        let Some(state) = state.filter(|state| state.index() > index) else { return };
+        let Some(state) = state.filter(|state| state.index() != index) else { return };
+        if state.index() < index {
+            let services = self.services();
+            let state = services.sim_peers[peer as usize].state().expect("it was read above");
+            return services.recovery.review.observe_superseded(state);
+        }
         let summary = StateSummary::of(state, known_epoch);
         let services = self.services();
         if let Some(state) = services.sim_peers[peer as usize].state() {
@@ -145,6 +150,7 @@ impl SimCluster {
         self.note(|| format!("view {:?}", record.view()));
         self.services().guarantees.note_record(&record);
         self.end_if_shards_are_in_doubt(&record);
+        self.end_if_last_replica_is_partial(&record);
         if let Some(old) = self.committed.records.insert(pg, record) {
             let new = &self.committed.records[&pg];
             let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::insync::{PgRecord, RECOVERY_JUMP};
+use shoal_engine::insync::{PgRecord, RECOVERY_JUMP, ReplicaState};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, HeadEpoch, PgId, PolicyId, VolumeId};
 
@@ -164,6 +164,22 @@ impl SimCluster {
             record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
         let stays_blocked = if is_undecided { has_lost_member } else { is_at_risk };
         if stays_blocked {
+            self.needs_operator = true;
+            self.early_end_us = self.early_end_us.min(self.now_us);
+        }
+    }
+
+    /// Ends the run if a recovery has blocked a replicated PG because its last in-sync member crashed before
+    /// it had recorded the end of its resync. A later resync would look the same (rule 32).
+    pub fn end_if_last_replica_is_partial(&mut self, record: &PgRecord) {
+        if record.layout.is_some() || record.is_served_by(|_| true) {
+            return;
+        }
+        let is_partial = |state: &ClusterState| {
+            let of = |disk: &DiskId| state.inventory().replica_state(*disk, record.pg);
+            record.in_sync.iter().map(of).all(|replica| replica == ReplicaState::Partial)
+        };
+        if self.newest(is_partial) == Some(true) {
             self.needs_operator = true;
             self.early_end_us = self.early_end_us.min(self.now_us);
         }

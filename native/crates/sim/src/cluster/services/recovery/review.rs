@@ -19,6 +19,8 @@ type Shape = (u64, LineageId, Option<VolumeId>, bool);
 #[derive(Debug, Default)]
 pub struct Review {
     shapes: BTreeMap<VolumeId, Shape>,
+    /// For each incarnation, the log index and the shapes of its newest state.
+    newest_of: BTreeMap<u32, (u64, BTreeMap<VolumeId, Shape>)>,
     /// The volumes whose shape changed or that were rolled back, each with a log index at or after that.
     changes: Vec<(u64, VolumeId)>,
     /// The parent that each clone has had.
@@ -39,6 +41,11 @@ fn shape_of(volume: &Volume) -> (VolumeId, Shape) {
     (volume.id, (volume.size_bytes, volume.lineage, parent, volume.is_active()))
 }
 
+fn shapes_of(state: &ClusterState) -> BTreeMap<VolumeId, Shape> {
+    let has_data = |volume: &&Volume| volume.reader.is_none() && !volume.is_tombstone();
+    state.volumes().values().filter(has_data).map(shape_of).collect()
+}
+
 /// Returns the volumes that descend from one that is deleted, and has vanished.
 fn clones_of_vanished(state: &ClusterState) -> Vec<VolumeId> {
     let has_vanished = |id| {
@@ -52,14 +59,24 @@ fn clones_of_vanished(state: &ClusterState) -> Vec<VolumeId> {
 impl Review {
     /// Records how the volumes of a newly committed state differ from those of the previous one.
     pub fn observe(&mut self, state: &ClusterState, is_recovery: bool) {
-        let has_data = |volume: &&Volume| volume.reader.is_none() && !volume.is_tombstone();
-        let shapes: BTreeMap<_, _> =
-            state.volumes().values().filter(has_data).map(shape_of).collect();
+        let shapes = shapes_of(state);
+        self.newest_of.insert(state.incarnation(), (state.index(), shapes.clone()));
         self.parents.extend(shapes.iter().filter_map(|(id, shape)| Some((*id, shape.2?))));
         let ids = shapes.keys().chain(self.shapes.keys());
         let changed = ids.filter(|id| !is_recovery && shapes.get(id) != self.shapes.get(id));
         self.changes.extend(changed.map(|id| (state.index(), *id)).collect::<Vec<_>>());
         self.shapes = shapes;
+    }
+
+    /// Records the changes that the former voters have committed after a recovery, before they learned of it.
+    pub fn observe_superseded(&mut self, state: &ClusterState) {
+        let newest = self.newest_of.get_mut(&state.incarnation());
+        let Some((index, before)) = newest.filter(|(index, _)| *index < state.index()) else {
+            return;
+        };
+        let shapes = shapes_of(state);
+        self.missed.extend(before.keys().filter(|id| shapes.get(id) != before.get(id)));
+        (*index, *before) = (state.index(), shapes);
     }
 
     pub fn note_rollback(&mut self, index: u64, volume: VolumeId) {
