@@ -71,7 +71,12 @@ impl Units {
                     keys.insert(*op_id, key);
                     *op_id = key as u64;
                 }
-                GatewayRequest::Cancel { op_id } => *op_id = keys[op_id] as u64,
+                GatewayRequest::Cancel { op_id } => {
+                    // A verdict that leaves the outcome unknown ends the session, which cancels
+                    // that write too. The forwarder has forgotten it, and its key may be reused.
+                    let Some(&key) = keys.get(op_id) else { continue };
+                    *op_id = key as u64;
+                }
                 GatewayRequest::Renew { .. } => {}
             }
             io.forward(port, request);
@@ -126,4 +131,56 @@ fn measured(op: &GuardedOp) -> Option<Completed> {
         GuardedOp::Change(_) => return None,
     };
     Some(Completed { kind, offset: range.start, length: range.end - range.start })
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_engine::client::ClientError;
+    use shoal_engine::shared::ForwarderId;
+    use shoal_scsi::{AbortMark, Command, UnitRecord};
+
+    use super::*;
+    use crate::threads::io::fronts::tests::{Host, PORT};
+
+    #[test]
+    fn a_write_that_ends_with_its_forwarder_is_not_cancelled() {
+        let forwarder = ForwarderId { generation: 1, epoch: 1 };
+        let unit = shoal_scsi::Unit {
+            designator: [0; 16],
+            target_name: String::new(),
+            size_bytes: 4096,
+            block_bytes: 512,
+            tag: 1,
+            tags: vec![1],
+            optimized: None,
+        };
+        let (record, forwarders) = (UnitRecord::default(), vec![forwarder]);
+        let view = UnitView { unit, revision: 0, record, forwarder, forwarders, has_leader: true };
+        let (mut host, mut units) = (Host::new(), Units::default());
+        units.set_view(PORT, view, 0);
+        let gateway = units.gateway(PORT).unwrap();
+        gateway.open(0, 1, "iqn.2026-01.example:host", [0; 6], false);
+        // WRITE(10) of one block. The first one receives the unit attention.
+        let cdb = [0x2a, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
+        for tag in [1, 2] {
+            let (data, mark) = (vec![1; 512].into(), AbortMark::default());
+            gateway.on_command(0, 1, Command { tag, lun: 0, cdb, data, mark });
+        }
+        while let Some(action) = units.next_action(PORT, &mut host.io()) {
+            if let Action::Ping { session, token } = action {
+                units.gateway(PORT).unwrap().on_pong(0, session, token);
+            }
+        }
+        let submitted = host.forwarded.drain(..).find_map(|(_, request)| match request {
+            GatewayRequest::Submit { op_id, .. } => Some(op_id),
+            _ => None,
+        });
+
+        units.on_verdict(submitted.unwrap(), Verdict::Done(Err(ClientError::Fenced)), 1);
+        let actions: Vec<_> =
+            std::iter::from_fn(|| units.next_action(PORT, &mut host.io())).collect();
+        assert!(actions.iter().any(|action| matches!(action, Action::Dropped { tag: 2, .. })));
+        let is_cancel = |(_, request): &(_, _)| matches!(request, GatewayRequest::Cancel { .. });
+        assert!(!host.forwarded.iter().any(is_cancel));
+    }
 }
