@@ -1,10 +1,12 @@
 // Entry point of the test runner. It runs the stages of one tier, prints one line per test file or
 // crate, and ends with the line `N passed, N failed` (followed by `, N skipped` if any were).
+import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Background } from './testing/background.ts'
+import { Journal, journalPath, outputPath, tablePath } from './testing/journal.ts'
 import { detailTail, line, type Result, summary, withoutSkips } from './testing/result.ts'
-import { allStages, type Stage } from './testing/stages.ts'
+import { allStages, longTests, type Stage } from './testing/stages.ts'
 import { includesTier, type Tier } from './testing/tiers.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -14,14 +16,28 @@ interface Selection {
   filter: string | undefined
 }
 
+interface Options {
+  only?: string
+  addon?: string
+  fast: boolean
+  long: boolean
+  record: boolean
+  resume: boolean
+  help: boolean
+}
+
 function usage(stages: Stage[]): string {
   return `Runs the tests. The exit status is 1 if any test fails.
 
-  scripts/test [--fast | --long] [--only STAGE[:FILTER],...]
+  scripts/test [--fast | --long] [--only STAGE[:FILTER],...] [--record | --resume] [--addon BUILD]
 
-  --fast  skip simulations, real clusters and guests (npm run test:fast)
-  --long  add the tests that depend on timing or take hours (npm run test:long)
-  --only  run these stages; a filter selects files or crates by name: e2e:scrub, rust:store
+  --fast    skip simulations, real clusters and guests (npm run test:fast)
+  --long    add the tests that depend on timing or take hours (npm run test:long)
+  --only    run these stages; a filter selects files or crates by name: e2e:scrub, rust:store
+  --record  with --long: write each result to ${journalPath} and ${tablePath},
+            and keep the output of failed tests in ${outputPath}
+  --resume  like --record, but run only the long tests that have not passed yet
+  --addon   test native/shoal.node without building it; BUILD is its kind, release or checked
 
 Stages: ${stages.map(stage => stage.name).join(', ')}`
 }
@@ -31,18 +47,47 @@ function exitWithUsageError(message: string, next: string): never {
   process.exit(2)
 }
 
-function parseOptions(): { only?: string; fast: boolean; long: boolean; help: boolean } {
+function parseOptions(): Options {
   try {
     return parseArgs({
       options: {
         only: { type: 'string' },
         fast: { type: 'boolean', default: false },
         long: { type: 'boolean', default: false },
+        record: { type: 'boolean', default: false },
+        resume: { type: 'boolean', default: false },
+        addon: { type: 'string' },
         help: { type: 'boolean', short: 'h', default: false },
       },
     }).values
   } catch (error) {
     exitWithUsageError((error as Error).message, 'scripts/test --help')
+  }
+}
+
+function checkOptions({ fast, long, record, resume, addon }: Options): void {
+  const next = 'scripts/test --help'
+  if (fast && long) exitWithUsageError('--fast and --long exclude each other', next)
+  if ((record || resume) && !long) exitWithUsageError('--record and --resume need --long', next)
+  if (addon !== undefined && addon !== 'release' && addon !== 'checked')
+    exitWithUsageError(`--addon must be release or checked, not "${addon}"`, next)
+}
+
+/** Names the commit under test. Changes to the recorded results do not count as changes. */
+function currentCommit(): string {
+  const git = (...args: string[]) =>
+    execFileSync('git', args, { cwd: root, encoding: 'utf8' }).trim()
+  const changes = git('status', '--porcelain', '--', `:!${journalPath}`, `:!${tablePath}`)
+  return `${git('rev-parse', '--short=8', 'HEAD')}${changes === '' ? '' : '+'}`
+}
+
+/** Returns a function that records results in `journal`. */
+function recorder(journal: Journal, addon: string | undefined): (result: Result) => void {
+  const commit = currentCommit()
+  const build = addon === 'checked' ? 'checked' : 'release'
+  return result => {
+    const date = new Date().toISOString().slice(0, 10)
+    journal.record(result, { commit, build: result.build ?? build, date })
   }
 }
 
@@ -69,17 +114,22 @@ function print(result: Result): void {
 
 async function main(): Promise<void> {
   const options = parseOptions()
-  if (options.fast && options.long)
-    exitWithUsageError('--fast and --long exclude each other', 'scripts/test --help')
+  checkOptions(options)
   const tier = options.fast ? 'fast' : options.long ? 'long' : 'standard'
+  const journal = new Journal(root, longTests(root))
+  const record = options.record || options.resume ? recorder(journal, options.addon) : undefined
   const results: Result[] = []
   const report = (outcome: Result) => {
     const result = process.env.CI ? withoutSkips(outcome) : outcome
     results.push(result)
     print(result)
+    record?.(result)
   }
   const background = new Background(report)
-  const stages = allStages(root, tier, background)
+  const stages = allStages(root, tier, background, {
+    isWanted: name => !options.resume || journal.isPending(name),
+    keepsAddon: options.addon !== undefined,
+  })
   if (options.help) return console.log(usage(stages))
 
   process.env.PATH += `:${process.env.CARGO_HOME ?? `${process.env.HOME}/.cargo`}/bin`
@@ -87,10 +137,14 @@ async function main(): Promise<void> {
     for await (const outcome of stage.run(filter)) report(outcome)
   await background.finish()
   const ranAny = results.some(result => result.passed + result.failed + result.skipped.length > 0)
-  if (!ranAny) console.log('no test matches the filter; *.long.test.ts files need --long')
+  const whyNone = options.resume
+    ? 'no selected long test is pending'
+    : 'no test matches the filter; *.long.test.ts files need --long'
+  if (!ranAny) console.log(whyNone)
   console.log(`elapsed: ${Math.round(process.uptime())} s`)
   console.log(summary(results))
-  process.exitCode = ranAny && results.every(result => result.failed === 0) ? 0 : 1
+  process.exitCode =
+    (ranAny || options.resume) && results.every(result => result.failed === 0) ? 0 : 1
 }
 
 await main()

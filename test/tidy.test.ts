@@ -11,7 +11,8 @@ import {
 } from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
 import { Background } from '../scripts/testing/background.ts'
-import { allStages } from '../scripts/testing/stages.ts'
+import { Journal, tablePath } from '../scripts/testing/journal.ts'
+import { allStages, longTests } from '../scripts/testing/stages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
@@ -280,6 +281,11 @@ tidy('the nightly workflow runs every stage and every folder of the long tier', 
   const whole = stages.filter(one => one.tier !== null && one.name !== 'e2e').map(one => one.name)
   const folders = readdirSync(join(root, 'test/e2e')).map(name => `e2e:e2e/${name}/`)
   assert.equal(parts.sort(), [...whole, ...folders].sort())
+})
+
+tidy('the table of the long tests matches their journal', () => {
+  const table = new Journal(root, longTests(root)).table()
+  assert.ok(readFileSync(join(root, tablePath), 'utf8') === table, 'run npm run fix')
 })
 
 tidy('every package is pinned to one version', () => {

@@ -17,16 +17,18 @@ interface TestProgram {
 }
 
 /**
- * Yields one result per crate whose name contains `filter`, or one failure if the build or a lint
+ * Yields one result per crate that `isSelected` accepts, or one failure if the build or a lint
  * fails. The workspace is built as a whole, because building crate by crate would recompile
  * dependencies with different features. `background` runs and reports the crates that only compute.
  */
 export async function* runCargo(
   root: string,
   tier: Tier,
-  filter: string | undefined,
+  isSelected: (crate: string) => boolean,
   background: Background,
 ): AsyncGenerator<Result> {
+  const selected = crates(root).filter(isSelected)
+  if (selected.length === 0) return
   const cwd = join(root, 'native')
   // Without --quiet, a progress message could land in the middle of a JSON line.
   const format = ['--quiet', '--message-format=json-render-diagnostics']
@@ -41,15 +43,25 @@ export async function* runCargo(
   if (programs.length === 0) {
     return yield failedOne('rust build', build.ms, 'there is no test program')
   }
-  for (const crate of readdirSync(join(cwd, 'crates')).sort()) {
+  for (const crate of selected) {
     const testArgs = rustTestArgs(tier, crate)
-    if (!testArgs || (filter && !crate.includes(filter))) continue
+    if (!testArgs) continue
     const paths = programs.filter(one => one.crate === crate).map(one => one.path)
     const job = (run: typeof runLimited) =>
       runCrate(run, join(cwd, 'crates', crate), crate, paths, testArgs)
     if (runsInBackground(tier, crate)) background.add(job)
     else yield await job(runLimited)
   }
+}
+
+/** Lists the folder names of the workspace's crates. */
+export function crates(root: string): string[] {
+  return readdirSync(join(root, 'native/crates')).sort()
+}
+
+/** The name of a crate's result. */
+export function crateResultName(crate: string): string {
+  return `rust ${crate}`
 }
 
 /** Extracts the test executables from the JSON messages of `cargo build`. */
@@ -73,9 +85,17 @@ async function runCrate(
   programs: string[],
   args: string[],
 ): Promise<Result> {
-  const name = `rust ${crate}`
+  const name = crateResultName(crate)
   const env = { ...process.env, CARGO_MANIFEST_DIR: cwd }
-  const result: Result = { name, passed: 0, failed: 0, skipped: [], ms: 0, detail: '' }
+  const result: Result = {
+    name,
+    passed: 0,
+    failed: 0,
+    skipped: [],
+    ms: 0,
+    detail: '',
+    build: 'checked',
+  }
   for (const program of programs) {
     const run = await runProgram(program, args, { limitMs: programLimitMs, cwd, env })
     const { passed, failed, ignored } = countTests(run.output)

@@ -6,6 +6,9 @@ export interface Skip {
   reason: string
 }
 
+/** A kind of Rust build. A checked build has debug assertions and little optimization. */
+export type Build = 'release' | 'checked'
+
 /** The outcome of one test file, crate or tool. `ms` is its elapsed time. */
 export interface Result {
   name: string
@@ -15,6 +18,10 @@ export interface Result {
   ms: number
   /** Printed when something failed. */
   detail: string
+  /** What a search covered, such as `120000 crash states`. */
+  coverage?: string
+  /** Set by the tests that build their own programs. The others test the addon. */
+  build?: Build
 }
 
 const detailLinesMax = 120
@@ -33,7 +40,8 @@ export function failedOne(name: string, ms: number, detail: string): Result {
 export function line(result: Result): string {
   const mark = result.failed > 0 ? 'FAIL' : result.skipped.length > 0 ? 'skip' : 'ok  '
   const counts = `${result.passed} passed${result.failed > 0 ? `, ${result.failed} failed` : ''}`
-  return `${mark}  ${result.name}  ${counts}  ${(result.ms / 1000).toFixed(1)} s`
+  const name = result.coverage ? `${result.name} (${result.coverage})` : result.name
+  return `${mark}  ${name}  ${counts}  ${(result.ms / 1000).toFixed(1)} s`
 }
 
 /** Formats the last lines of a failed result's output. */

@@ -4,12 +4,12 @@ import { spawnSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import type { Background } from './background.ts'
-import { runCargo } from './cargo.ts'
+import { crateResultName, crates, runCargo } from './cargo.ts'
 import { buildChecker } from './checker.ts'
 import { clippyEnv } from './clippy.ts'
 import { type Finished, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
-import { crashEnumerations, runStateSpaces, searches } from './state-space.ts'
+import { crashEnumerations, runStateSpaces, type Subject, searches } from './state-space.ts'
 import { runLints, runStyle } from './style.ts'
 import { includesFile, type Tier } from './tiers.ts'
 import { runUvuFile } from './uvu-file.ts'
@@ -37,21 +37,37 @@ interface UvuStage {
   usesPorts?: boolean
 }
 
+/** Lets a run omit work that has been done before. */
+export interface Reuse {
+  /** Receives the name of a test's result. The test runs only if this returns true. */
+  isWanted: (name: string) => boolean
+  /** Test native/shoal.node as it is, without building it. */
+  keepsAddon: boolean
+}
+
+const noReuse: Reuse = { isWanted: () => true, keepsAddon: false }
 const minuteMs = 60_000
 const buildLimitMs = 30 * minuteMs
 const inProcess = { tier: 'fast', limitMs: 3 * minuteMs, concurrency: 2, needsAddon: true } as const
 const realPeers = { tier: 'standard', limitMs: 10 * minuteMs, needsAddon: true } as const
 
 /** Returns all stages, configured for `tier`. `root` is the repository's top directory. */
-export function allStages(root: string, tier: Tier, background: Background): Stage[] {
+export function allStages(
+  root: string,
+  tier: Tier,
+  background: Background,
+  { isWanted, keepsAddon } = noReuse,
+): Stage[] {
   let addon: Promise<Finished> | undefined
   const uvu = (stage: UvuStage): Stage => ({
     name: stage.name,
     tier: stage.tier,
     async *run(filter) {
-      const paths = testFiles(root, stage.path, tier).filter(path => path.includes(filter ?? ''))
+      const paths = testFiles(root, stage.path, tier).filter(
+        path => path.includes(filter ?? '') && isWanted(fileResultName(path)),
+      )
       if (paths.length === 0) return
-      if (stage.needsAddon) {
+      if (stage.needsAddon && !keepsAddon) {
         addon ??= buildAddon(root, tier)
         const build = await addon
         if (build.code !== 0) return yield failedOne(`${stage.name} build`, build.ms, build.output)
@@ -59,19 +75,46 @@ export function allStages(root: string, tier: Tier, background: Background): Sta
       yield* runUvuStage(root, stage, tier, paths)
     },
   })
+  const rust: Stage['run'] = filter => {
+    const isSelected = (crate: string) =>
+      crate.includes(filter ?? '') && isWanted(crateResultName(crate))
+    return runCargo(root, tier, isSelected, background)
+  }
+  const stateSpaces =
+    (subjects: Subject[]): Stage['run'] =>
+    filter =>
+      runStateSpaces(
+        root,
+        subjects.filter(subject => isWanted(subject.name)),
+        filter,
+      )
   return [
     uvu({ ...inProcess, name: 'tidy', path: 'test/tidy.test.ts', needsAddon: false }),
     { name: 'style', tier: 'fast', run: filter => runStyle(root, filter) },
     { name: 'lint', tier: null, run: () => runLints(root) },
-    { name: 'rust', tier: 'fast', run: filter => runCargo(root, tier, filter, background) },
+    { name: 'rust', tier: 'fast', run: rust },
     uvu({ ...inProcess, name: 'unit', path: 'test/unit' }),
     uvu({ ...inProcess, name: 'golden', path: 'test/golden' }),
-    { name: 'crash', tier: 'long', run: filter => runStateSpaces(root, crashEnumerations, filter) },
-    { name: 'search', tier: 'long', run: filter => runStateSpaces(root, searches, filter) },
+    { name: 'crash', tier: 'long', run: stateSpaces(crashEnumerations) },
+    { name: 'search', tier: 'long', run: stateSpaces(searches) },
     uvu({ ...realPeers, name: 'binding', path: 'test/binding', concurrency: 1 }),
     uvu({ ...realPeers, name: 'e2e', path: 'test/e2e', concurrency: 2, usesPorts: true }),
     uvu({ ...realPeers, name: 'vm', path: 'test/vm', concurrency: 1 }),
   ]
+}
+
+/** Names the results of the tests that only the long tier runs, or runs in full. */
+export function longTests(root: string): string[] {
+  const files = testFiles(root, 'test', 'long').filter(path => !includesFile('standard', path))
+  return [
+    ...crates(root).map(crateResultName),
+    ...[...crashEnumerations, ...searches].map(subject => subject.name),
+    ...files.map(fileResultName),
+  ]
+}
+
+function fileResultName(path: string): string {
+  return relative('test', path)
 }
 
 async function* runUvuStage(
@@ -88,7 +131,7 @@ async function* runUvuStage(
   yield* runConcurrently(paths, concurrency, path =>
     runUvuFile({
       prefix,
-      name: relative('test', path),
+      name: fileResultName(path),
       path: join(root, path),
       limitMs: stage.limitMs * (tier === 'long' ? 10 : 1),
       root,

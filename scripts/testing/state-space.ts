@@ -8,7 +8,8 @@ import { failedOne, type Result } from './result.ts'
 
 const storeEffort = 20
 
-interface Subject {
+/** One state space, with the tests that cover it. */
+export interface Subject {
   name: string
   /** Arguments that select the tests for `cargo test`, starting with `-p CRATE`. */
   tests: string[]
@@ -21,14 +22,14 @@ interface Subject {
 const crashed = { unit: 'crash states', statesMin: 100_000, limitMs: 40 * 60_000 }
 /** The subjects of the `crash` stage. */
 export const crashEnumerations: Subject[] = [
-  { name: 'store', tests: ['-p', 'shoal-store', 'tests::'], ...crashed },
-  { name: 'consensus log', tests: ['-p', 'shoal-meta', 'crash_states'], ...crashed },
+  { name: 'crash store', tests: ['-p', 'shoal-store', 'tests::'], ...crashed },
+  { name: 'crash consensus log', tests: ['-p', 'shoal-meta', 'crash_states'], ...crashed },
 ]
 
 /** The subjects of the `search` stage. */
 export const searches: Subject[] = [
   {
-    name: 'replication',
+    name: 'search replication',
     tests: ['-p', 'shoal-sim', '--tests'],
     unit: 'states in all orders',
     statesMin: 1_000_000,
@@ -62,10 +63,13 @@ async function runSubject(
   })
   const counts = [...run.output.matchAll(new RegExp(`(\\d+) ${unit}`, 'g'))]
   const states = counts.reduce((sum, [, count]) => sum + Number(count), 0)
-  const name = `${subject.name} (${states} ${unit})`
+  // A filtered run has another name, so that it is not recorded as a run of the whole subject.
+  const name = filter ? `${subject.name}: ${filter}` : subject.name
   const { passed, failed } = countTests(run.output)
   if (run.timedOut || (run.code !== 0 && failed === 0)) return failedOne(name, run.ms, run.output)
   const tooFew = !filter && states < statesMin ? 1 : 0
   const detail = tooFew ? `${run.output}\nfewer than ${statesMin} ${unit}` : run.output
-  return { name, passed, failed: failed + tooFew, skipped: [], ms: run.ms, detail }
+  const coverage = `${states} ${unit}`
+  const tally = { passed, failed: failed + tooFew, skipped: [] }
+  return { name, ...tally, ms: run.ms, detail, coverage, build: 'release' }
 }
