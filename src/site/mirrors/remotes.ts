@@ -37,11 +37,18 @@ export class Remotes {
 
   /**
    * Checks the credentials at the other cluster, and stores them.
-   * @throws ShoalError `exists`; `usage` for this cluster itself; the error of the connection.
+   * @throws ShoalError `exists`; `usage` for an invalid address or this cluster itself; the error of
+   * the connection.
    */
   async add({ name, urls, token, ca, replace }: NewRemote): Promise<RemoteView> {
     const { cluster, secrets } = this.#context
     checkName('remote', name)
+    const invalid = urls.find(url => !URL.canParse(url))
+    if (invalid !== undefined) {
+      throw new ShoalError('usage', `${invalid} is not a valid address`, {
+        next: 'give https://HOST:PORT, with an IPv6 address in brackets',
+      })
+    }
     const state = await cluster.state()
     const existing = state.sites.remotes.find(one => one.name === name)
     if (existing && !replace) {

@@ -59,6 +59,11 @@ test('a wrong token, certificate or address is refused, and the token is stored 
     await a.run(add('https://127.0.0.1:1', good, ca_file), exitCode.unreachable),
     'cannot be reached',
   )
+  // The CLI checks addresses itself, so only another client can send these.
+  for (const invalid of ['https://[0]:1', 'https://host:99999']) {
+    const body = { name: 'far', urls: [url, invalid], token, ca: null, replace: true }
+    assert.is(await a.api.call('remote.add', { body }).catch(error => error.code), 'usage')
+  }
   assert.not.match(await a.run('history'), token)
   for (const file of filesIn(a.peer('p1').dir).filter(path => !path.includes('/disks/')))
     assert.not(readFileSync(file).includes(token), file)
