@@ -23,8 +23,26 @@ const excluded = [
   // These run for up to an hour, or forever.
   ...['volume.bench', 'event.watch'],
 ]
-/** 501 is the correct reply to an attach on a kernel that has no driver. */
-const settings = '[checks.not_a_server_error]\nexpected-statuses = ["2xx", "4xx", "501"]\n'
+const settings = `
+# 501 is the correct reply to an attach on a kernel that has no driver.
+[checks.not_a_server_error]
+expected-statuses = ["2xx", "4xx", "501"]
+
+# An unknown ticket is a temporary failure: the client retries with a new channel.
+[[operations]]
+include-operation-id = "channel.wait"
+checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
+
+# A generated volume can be larger than the disks, so that its space cannot be reserved.
+[[operations]]
+include-path = "/v1/volumes/{name}/provisioning"
+checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "507"]
+
+# A raw digest hashes every byte of such a volume, which takes hours.
+[[operations]]
+include-operation-id = "snapshot.digest"
+parameters = { "query.raw" = "false" }
+`
 
 async function installSchemathesis(): Promise<string> {
   const venv = join(packageRoot, '.cache', `schemathesis-${version}`)
@@ -58,7 +76,9 @@ test('schemathesis finds no server error and no undocumented reply', async () =>
     ...['--request-timeout', '120', '--suppress-health-check', 'all', '--warnings', 'off'],
     ...excluded.flatMap(name => ['--exclude-operation-id', name]),
   ]
-  const { status, stdout, stderr } = spawnSync(program, args, { cwd: dir, encoding: 'utf8' })
+  // With FORCE_COLOR, even if it is 0, the program prints megabytes of progress animation.
+  const env = { ...process.env, FORCE_COLOR: undefined }
+  const { status, stdout, stderr } = spawnSync(program, args, { cwd: dir, env, encoding: 'utf8' })
   console.log(stdout + stderr)
   assert.is(status, 0)
 })
