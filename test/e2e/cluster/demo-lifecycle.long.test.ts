@@ -1,10 +1,11 @@
 // Takes one `shoal demo` cluster through its life cycle: start, restarts, signals, an address
 // change, the removal of a peer, and teardown. Each test continues from the previous one.
-import { existsSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { identifyProcess } from '../../../src/common/os/process-identity.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { readDemo, writeDemo } from '../../../src/demo/demo-file.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
@@ -89,6 +90,8 @@ test('a peer that restarts with new addresses is reached at them', async () => {
   const [data_port, gossip_port] = await findFreePorts(2, systemRandom)
   Object.assign(plan.peers[2]!, { data_port, gossip_port })
   writeDemo(plan)
+  // The demo writes the configuration only if there is none.
+  rmSync(peerPaths(demo.peer('p3').dir).config)
   await demo.act('start', 'p3')
   const updated = await poll(hangGuardMs, 200, async () => {
     const { addresses } = await demo.json<{ addresses: string[] }>('p1', 'peer', 'show', 'p3')
