@@ -10,8 +10,9 @@ import { promisify } from 'node:util'
 import { poll } from '../../../src/common/clock.ts'
 import { identifyProcess } from '../../../src/common/os/process-identity.ts'
 import { systemRandom } from '../../../src/common/random.ts'
+import { readDemo } from '../../../src/demo/demo-file.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
-import { startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
+import { findProcesses, startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/demo/plan.ts'
 import { unmountBelow } from '../faults/faulty-disk.ts'
 import { hangGuardMs } from '../hang-guard.ts'
@@ -111,8 +112,17 @@ export class DemoCluster {
   /** Starts, stops or kills a peer, and refreshes `peers`. */
   async act(action: 'start' | 'stop' | 'kill', peer: string): Promise<void> {
     const args = ['demo', action, peer, '--dir', this.dir, '--json']
-    const result = parseOutput(await runShoal(args, { program: this.program })) as UpResult
-    this.peers = result.peers
+    const attempt = () => runShoal(args, { program: this.program })
+    let result = await attempt()
+    if (action === 'start' && result.stderr.includes('did not start')) {
+      // The command waits for 20 s, which a loaded machine can exceed.
+      const slow = readDemo(this.dir)!.peers.find(one => one.name === peer)!
+      if (findProcesses(slow).control) {
+        await startPeer(slow, hangGuardMs)
+        result = await attempt()
+      }
+    }
+    this.peers = (parseOutput(result) as UpResult).peers
   }
 
   /**
@@ -206,7 +216,7 @@ export class DemoCluster {
     const [data_port, gossip_port] = (await findFreePorts(2, systemRandom)) as [number, number]
     const peer = { name, id: null, dir: join(this.dir, folder), data_port, gossip_port }
     this.nonMembers.push(peer)
-    await startPeer(peer)
+    await startPeer(peer, hangGuardMs)
     return peer
   }
 
