@@ -15,9 +15,19 @@ export function filesWith(dir: string, ...needles: (Buffer | string)[]): string[
   return files
     .map(file => join(file.parentPath, file.name))
     .filter(path => {
-      const content = readFileSync(path)
+      const content = contentOf(path)
       return needles.some(needle => content.includes(needle))
     })
+}
+
+/** A running peer may delete a file after it was listed, such as the old key after a rotation. */
+function contentOf(path: string): Buffer {
+  try {
+    return readFileSync(path)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return Buffer.alloc(0)
+    throw error
+  }
 }
 
 /** Returns the key of a recovery file in the forms in which it could leak. */
