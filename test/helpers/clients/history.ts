@@ -111,12 +111,13 @@ function now(): number {
   return Math.round(performance.now() * 1e6)
 }
 
-function encodeBlock(value: number): Buffer {
+/** Returns a block that is filled with `value`. The value 0 gives a block of zeros. */
+export function encodeBlock(value: number): Buffer {
   return Buffer.from(new Float64Array(blockBytes / 8).fill(value).buffer)
 }
 
 /** Returns the value that fills a block. Block writes are atomic, so a mixture is an error. */
-function decodeBlock(data: Buffer): number {
+export function decodeBlock(data: Buffer): number {
   const words = new Float64Array(new Uint8Array(data).buffer)
   const torn = words.find(word => word !== words[0])
   if (torn !== undefined) throw new Error(`a block is torn: it holds ${words[0]} and ${torn}`)

@@ -38,9 +38,12 @@ export class Initiator {
     return new Initiator(socket)
   }
 
-  /** Logs in without authentication. Throws with the status if that is refused. */
-  static async login(uri: string, name: string): Promise<Initiator> {
-    const session = await Initiator.connect(uri)
+  /**
+   * Logs in without authentication, over `socket` if the caller has connected already. Throws with the
+   * status if that is refused.
+   */
+  static async login(uri: string, name: string, socket?: Socket): Promise<Initiator> {
+    const session = socket ? new Initiator(socket) : await Initiator.connect(uri)
     const target = new URL(uri).pathname.split('/')[1]
     const text = Buffer.from(`InitiatorName=${name}\0TargetName=${target}\0`)
     session.#send(Buffer.from([0x43, 0x87]), text)
@@ -73,26 +76,27 @@ export class Initiator {
     }
   }
 
-  /** Sends a command that writes `data`, or else reads up to one block, without waiting for it. */
-  start(cdb: number[], data?: Buffer): void {
-    const header = Buffer.concat([Buffer.from([0x01, data ? 0xa1 : 0xc1])], headerBytes)
+  /** Sends a command that writes `transfer`, or reads up to that many bytes, without waiting for it. */
+  start(cdb: number[], transfer: Buffer | number = blockBytes): void {
+    const isRead = typeof transfer === 'number'
+    const header = Buffer.concat([Buffer.from([0x01, isRead ? 0xc1 : 0xa1])], headerBytes)
     header.writeUInt32BE(this.#commandSn, 16)
-    header.writeUInt32BE(data?.length ?? blockBytes, 20)
+    header.writeUInt32BE(isRead ? transfer : transfer.length, 20)
     header.set(cdb, 32)
-    this.#send(header, data)
+    this.#send(header, isRead ? undefined : transfer)
     this.#commandSn++
   }
 
   /** Runs a command, answers pings meanwhile, and repeats it after a unit attention. */
-  async run(cdb: number[], data?: Buffer): Promise<{ status: number; data: Buffer }> {
-    this.start(cdb, data)
+  async run(cdb: number[], transfer?: Buffer | number): Promise<{ status: number; data: Buffer }> {
+    this.start(cdb, transfer)
     for (;;) {
       const pdu = await this.receive()
       if (!pdu) throw new Error('the connection has ended')
       const status = pdu.header[3]!
       if (pdu.opcode === opcodes.ping)
         this.#send(Buffer.concat([Buffer.from([0x40, 0x80]), pdu.header.subarray(2, 24)]))
-      else if (status === statuses.checkCondition && pdu.data[4] === 6) this.start(cdb, data)
+      else if (status === statuses.checkCondition && pdu.data[4] === 6) this.start(cdb, transfer)
       else return { status, data: pdu.data }
     }
   }
