@@ -39,7 +39,7 @@ systemctl daemon-reload || true
 udevadm control --reload 2>/dev/null || true
 if systemctl is-active --quiet shoal; then
   echo "Shoal is still running the previous version. To restart it, one peer at a time:"
-  echo "  shoal peer ok-to-stop PEER && systemctl restart shoal"
+  echo "  shoal peer ok-to-stop PEER --restart && systemctl restart shoal"
 elif [ "$1" -eq 1 ]; then
   systemctl start shoal.service || true
 fi

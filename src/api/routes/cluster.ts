@@ -343,9 +343,16 @@ export const clusterRoutes = {
       endpoint: 'GET /v1/peers/:name/ok-to-stop',
       summary: 'Check whether a peer can be stopped temporarily, and list the consequences',
       params: ByName,
+      query: Type.Object({
+        restart: Type.Optional(
+          Type.Boolean({
+            description: 'accept that the volumes on the peer wait for a restart of its daemon',
+          }),
+        ),
+      }),
       reply: Type.Object({ ok: Type.Boolean(), reasons: Type.Array(Type.String()) }),
     },
-    ({ services, params }) => services.peers.okToStop(params.name),
+    ({ services, params, query }) => services.peers.okToStop(params.name, query.restart === true),
   ),
   'peer.remove': define(
     {

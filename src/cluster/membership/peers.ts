@@ -117,9 +117,9 @@ export class Peers {
   }
 
   /** Checks whether the peer can be stopped without affecting I/O or the quorum. */
-  async okToStop(name: string): Promise<StopCheck> {
+  async okToStop(name: string, isRestart: boolean): Promise<StopCheck> {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
-    return okToStop(state, findPeer(state, name), seen)
+    return okToStop(state, findPeer(state, name), seen, isRestart)
   }
 
   #view(state: ClusterState, peer: PeerRecord): PeerView {

@@ -21,8 +21,16 @@ export interface StopCheck {
   reasons: string[]
 }
 
-/** Checks what stopping `peer` would affect. `seen` adds failures that are not yet committed. */
-export function okToStop(state: ClusterState, peer: PeerRecord, seen: Observations): StopCheck {
+/**
+ * Checks what stopping `peer` would affect. `seen` adds failures that are not yet committed. With
+ * `isRestart`, the peer's own volumes are no obstacle, because they survive a restart of the daemon.
+ */
+export function okToStop(
+  state: ClusterState,
+  peer: PeerRecord,
+  seen: Observations,
+  isRestart = false,
+): StopCheck {
   const quorumLoss = quorumReasons(state, peer, seen)
   // Without a quorum the peer's replicas cannot be evicted, and every in-sync replica must confirm
   // reads.
@@ -30,7 +38,7 @@ export function okToStop(state: ClusterState, peer: PeerRecord, seen: Observatio
   const reasons = [
     ...quorumLoss,
     ...replicaReasons(state, peer, availableDisks(state, seen), blockedIo),
-    ...headReasons(state, peer),
+    ...(isRestart ? [] : headReasons(state, peer)),
   ]
   return { ok: reasons.length === 0, reasons }
 }

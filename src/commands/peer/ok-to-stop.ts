@@ -1,4 +1,4 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { exitCode } from '../../common/exit-code.ts'
 
@@ -6,17 +6,29 @@ export default class PeerOkToStop extends ShoalCommand {
   static override summary = 'Check whether a peer can be stopped without disruption'
   static override description =
     'Exits with status 0 if stopping the peer temporarily would disrupt nothing. Otherwise ' +
-    'it lists the reasons and exits with status 5.'
-  static override examples = ['<%= config.bin %> peer ok-to-stop p2']
+    'it lists the reasons and exits with status 5. A volume that is attached or exported on ' +
+    'the peer is such a reason, unless --restart is given: during a restart of the daemon, ' +
+    'block devices wait, and NBD clients must reconnect.'
+  static override examples = [
+    '<%= config.bin %> peer ok-to-stop p2',
+    '<%= config.bin %> peer ok-to-stop p2 --restart',
+  ]
   static override args = { peer: Args.string({ required: true, description: 'peer name' }) }
+  static override flags = {
+    restart: Flags.boolean({
+      description: "check a restart of the daemon, which the peer's volumes survive",
+    }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerOkToStop)
-    const check = await this.client(flags).call('peer.ok_to_stop', { params: { name: args.peer } })
+    const input = { params: { name: args.peer }, query: { restart: flags.restart } }
+    const check = await this.client(flags).call('peer.ok_to_stop', input)
+    const action = flags.restart ? 'restart' : 'stop'
     this.print(flags.json, check, () =>
       check.ok
-        ? `${args.peer} is safe to stop`
-        : [`${args.peer} is not safe to stop:`, ...check.reasons].join('\n  '),
+        ? `${args.peer} is safe to ${action}`
+        : [`${args.peer} is not safe to ${action}:`, ...check.reasons].join('\n  '),
     )
     if (!check.ok) process.exitCode = exitCode.conflict
   }

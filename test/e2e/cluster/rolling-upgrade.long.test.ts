@@ -74,6 +74,11 @@ async function resume(peer: string, version: string): Promise<void> {
 
 /** Follows the procedure of docs/operating/upgrading.md. */
 async function restartWith(peer: string, version: string): Promise<void> {
+  await until(`ok-to-stop ${peer}`, async () => {
+    const { code, stdout } = await demo.shoal(peer, 'peer', 'ok-to-stop', peer, '--restart')
+    if (code !== 0) throw new Error(stdout)
+    return true
+  })
   install(version, join(roots, peer))
   await demo.act('stop', peer)
   await resume(peer, version)

@@ -101,6 +101,16 @@ stop('lists the volumes that are attached on the peer', () => {
   assert.equal(check.reasons, ['volumes attached on it would become unavailable: db'])
 })
 
+stop('a restart accepts the attached volumes, but no other consequence', () => {
+  const state = threePeers()
+  const attachment = { peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 } as const
+  state.volumes.push({ ...makeVolume(1, 'db'), attachments: [attachment] })
+  const check = () => okToStop(state, state.peers[1]!, noObservations, true)
+  assert.equal(check(), { ok: true, reasons: [] })
+  state.peers[2]!.state = 'down'
+  assert.match(check().reasons.join(), /quorum would be lost.*blocks reads and writes/)
+})
+
 stop('objects if no leader is reachable', () => {
   const check = of(2, state => {
     state.reachable = false
