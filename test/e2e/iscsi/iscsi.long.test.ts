@@ -4,10 +4,12 @@ import { createServer } from 'node:net'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
+import { identifyProcess } from '../../../src/common/os/process-identity.ts'
 import { before } from '../../helpers/before.ts'
-import { Initiator, statuses } from '../../helpers/clients/iscsi-initiator.ts'
+import { Initiator, statuses, writeCommand } from '../../helpers/clients/iscsi-initiator.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { IscsiCluster, initiators } from '../../helpers/cluster/iscsi-cluster.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('iSCSI operations')
@@ -93,6 +95,26 @@ test('a fenced gateway closes its sessions, and returns by itself', async () => 
   const next = await cluster.login(other.uri, initiators.a)
   assert.is(await next.write(1, 1), good)
   next.socket.destroy()
+})
+
+test('a gateway survives being fenced while it is paused with writes in flight', async () => {
+  await cluster.export('slow', 512)
+  const { other, head } = await cluster.paths('slow')
+  const session = await cluster.login(other.uri, initiators.a)
+  assert.is(await session.write(0, 1), good)
+  // The limit keeps the writes waiting at the head.
+  await cluster.api().call('volume.limit', { params: { name: 'slow' }, body: { iops_max: 1 } })
+  for (let block = 0; block < 32; block++) session.start(...writeCommand(block, 2))
+  await session.receive()
+  const pid = demo.peer(other.peer).data_pid!
+  await pause([pid])
+  await demo
+    .json(head.peer, 'volume', 'fence', 'slow', '--peer', other.peer)
+    .finally(() => resume([pid]))
+  while (await session.receive());
+  const next = await cluster.login(other.uri, initiators.a)
+  next.socket.destroy()
+  assert.ok(identifyProcess(pid), 'the data process has crashed')
 })
 
 test('a preempted host stays fenced when the gateway with the head is killed', async () => {
