@@ -76,7 +76,8 @@ impl Review {
         };
         let shapes = shapes_of(state);
         self.missed.extend(before.keys().filter(|id| shapes.get(id) != before.get(id)));
-        (*index, *before) = (state.index(), shapes);
+        *index = state.index();
+        *before = shapes;
     }
 
     pub fn note_rollback(&mut self, index: u64, volume: VolumeId) {
