@@ -1,4 +1,4 @@
-// The administration that goes on beside the clients and the faults. Each chore verifies the data that
+// The administration that runs beside the clients and the faults. Each chore verifies the data that
 // it produces and deletes it again, so the size of the cluster state stays bounded.
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
