@@ -45,7 +45,7 @@ TEMPORARY_MS = 600_000
 class ShoalDriver(driver.VolumeDriver):
     """Provides Cinder's volumes, snapshots and groups from a Shoal cluster."""
 
-    VERSION = '0.1.0'
+    VERSION = '1.0.0'
     SUPPORTS_ACTIVE_ACTIVE = True
 
     def __init__(self, *args, **kwargs):
