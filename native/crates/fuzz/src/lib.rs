@@ -9,7 +9,9 @@
 mod clients;
 mod cluster_state;
 mod peers;
+mod scsi;
 mod stored;
+mod tls;
 
 /// Checks the parsers of one group with one input.
 pub type Target = fn(&[u8]);
@@ -19,12 +21,15 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("wire-frames", peers::frames),
     ("wire-messages", peers::messages),
     ("wire-hello", peers::hello),
+    ("tls", tls::connection),
     ("keys", peers::keys),
     ("meta-state", cluster_state::snapshot),
     ("meta-messages", cluster_state::messages),
     ("meta-log", cluster_state::log),
     ("store", stored::store),
     ("stream", stored::stream),
+    ("backup-object", stored::backup_object),
+    ("scsi-commands", scsi::commands),
     ("scsi-unit", stored::unit_record),
     ("nbd", clients::nbd),
     ("iscsi", clients::iscsi),

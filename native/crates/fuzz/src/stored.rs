@@ -1,6 +1,7 @@
 //! The targets for what is read from a disk or a stream.
 
 use shoal_backup::stream::{Reader, StreamError};
+use shoal_backup::{Identity, Job};
 use shoal_scsi::UnitRecord;
 
 /// The input is a superblock, an index page or a sequence of records.
@@ -23,6 +24,14 @@ pub fn stream(input: &[u8]) {
         Ok(())
     };
     let _ = read_all();
+}
+
+/// The input is an object in a backup target: an age file, or a part that may be compressed.
+pub fn backup_object(input: &[u8]) {
+    let identity = Identity::new(&[7; 32]).expect("it has 32 bytes");
+    let decrypted = identity.decrypt(input);
+    let part = decrypted.as_deref().unwrap_or(input);
+    let _ = shoal_backup::unpack(&Job::default(), part, (1, 0..4096), None);
 }
 
 /// The input is the record of a logical unit.
