@@ -310,6 +310,13 @@ class DoomedVolume {
     assert.is(`${blocks.filter((_, at) => !acks[at])}`, '', 'writes failed')
   }
 
+  /** Overwrites the first `count` blocks of each extent at once, which a row with lost blocks requires. */
+  async replaceRows(count: number): Promise<void> {
+    const writes = range(extents).flatMap(at => ['-c', `write -P 1 ${at * 4}M ${count * 4}k`])
+    const output = await tool('qemu-io', '-f', 'raw', ...writes, await uriOf(this.#name))
+    assert.not.match(output, /failed/)
+  }
+
   /** Returns the blocks that fail to read, and asserts that all others have their latest data. */
   async unreadable(): Promise<number[]> {
     const uri = await uriOf(this.#name)
@@ -355,9 +362,7 @@ test('a recovery with a stale shard loses only rows that changed since it left',
   await volume.recover('degraded')
   const unreadable = await volume.unreadable()
   assert.ok(unreadable.length > 0 && unreadable.every(isChanged), `${unreadable}`)
-  // While the PG is degraded, a row with a lost block accepts only a write of the whole row.
-  const wholeRows = range(extents).flatMap(extent => ['-c', `write -P 1 ${extent * 4}M 16k`])
-  assert.not.match(await tool('qemu-io', '-f', 'raw', ...wholeRows, await uriOf('stale')), /failed/)
+  await volume.replaceRows(4)
   await volume.write(isChanged)
   assert.equal(await volume.unreadable(), [])
   await demo.act('start', lost)
@@ -376,6 +381,7 @@ test('after the loss of more than m shards, a recovery gives EIO but never wrong
     ranges.some(({ offset, length }) => block * 4096 >= offset && block * 4096 < offset + length)
   const unreadable = await volume.unreadable()
   assert.ok(unreadable.length > 0 && unreadable.every(isListed))
+  await volume.replaceRows(12)
   await volume.write()
   assert.equal(await volume.unreadable(), [])
   await verify()
