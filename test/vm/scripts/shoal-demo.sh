@@ -76,7 +76,7 @@ device=$(readlink $links/demo) || die "no link"
 [ "$device" = /dev/ublkb0 ] || die "the link leads to $device"
 [ "$(blockdev --getsize64 $links/demo)" = 1073741824 ] || die "size"
 ok device list
-grep -q '/dev/shoal/demo *ublk *active' /run/out || die "not listed"
+grep -q '/dev/shoal/demo *1GiB *ublk *active' /run/out || die "not listed"
 
 step "ext4, verified I/O, a detach that is refused while it is mounted"
 mkfs.ext4 -q -F -E nodiscard $links/demo
@@ -96,7 +96,7 @@ up
 [ "$(pid_of data)" = "$data" ] || die "data was started again"
 stop_load
 ok device list
-grep -q '/dev/shoal/demo *ublk *active' /run/out || die "not listed by the next control"
+grep -q '/dev/shoal/demo *1GiB *ublk *active' /run/out || die "not listed by the next control"
 
 step "kill -9 of data under verified I/O: it is restarted and recovers the device"
 load /mnt/v/file
