@@ -11,8 +11,13 @@ lease_ms=10000
 
 show_failure() { show_peers; }
 show_peers() {
-  for peer in $peers; do echo "-- $peer"; tail -n 30 "$cluster/$peer.log"; done
+  set +e
   cat /run/call.err
+  for peer in $peers; do
+    echo "-- $peer at $(date +%T), CPU: $(cpu_of "$peer")"
+    grep -v 'must start over' "$cluster/$peer.log" | tail -n 30
+    timeout 20 "$peer_program" call "$cluster/$peer/run/data.sock" device.list '{}'
+  done
   dmesg | tail -n 20
 }
 
