@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { clusterCpuSeconds } from '../../bench/io/costs.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
-import { DemoCluster, type PeerInfo } from '../../helpers/cluster/demo-cluster.ts'
+import { DemoCluster, type PeerInfo, type StatusResult } from '../../helpers/cluster/demo-cluster.ts'
 import { isHealthy } from '../../helpers/cluster/health.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { sleep } from '../../helpers/sleep.ts'
@@ -41,8 +41,11 @@ async function growTo(peers: number): Promise<void> {
   // Peers are added in steps, so that no command runs into its time limit on a busy machine.
   for (let size = demo.peers.length + 5; size <= peers; size += 5)
     await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--timeout', '110s')
-  const isSettled = (status: Awaited<ReturnType<DemoCluster['status']>>) =>
-    isHealthy(status) && status.tasks.length === 0
+  const isSettled = (status: StatusResult) => {
+    // Disks this small have 64 KiB for their backup of the state, which 30 peers exceed.
+    const reasons = status.reasons.filter(({ code }) => code !== 'state_backup_stale')
+    return isHealthy({ ...status, reasons }) && status.tasks.length === 0
+  }
   await demo.waitFor(`${peers} peers settle`, isSettled, settleMs)
   const [seconds, cpu] = [(Date.now() - startMs) / 1000, clusterCpuSeconds(demo.peers)]
   console.log(`${peers} peers settled after ${seconds} s; ${cpu.toFixed(0)} s of CPU so far`)
