@@ -80,12 +80,12 @@ test('the peers serve their fixtures', async () => {
 })
 
 test('verified writes continue across a checkpoint', async () => {
-  assert.equal(await checkpoints(), [0, 0, 0])
+  const earlier = await checkpoints()
   const range = ['--offset=1G', `--size=${gib - 1}G`]
   load = Load.verified(uri, untilStopped, ['--bs=4k', '--iodepth=16', ...range])
   const haveEnded = async () => {
     load!.assertRunning()
-    return (await checkpoints()).every(count => count > 0) || undefined
+    return (await checkpoints()).every((count, at) => count > earlier[at]!) || undefined
   }
   assert.ok(await poll(longMs, 1000, haveEnded), 'each store completes a checkpoint')
   await load.waitForProgress(api(), 'big')
