@@ -5,7 +5,11 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { clusterCpuSeconds } from '../../bench/io/costs.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
-import { DemoCluster, type PeerInfo, type StatusResult } from '../../helpers/cluster/demo-cluster.ts'
+import {
+  DemoCluster,
+  type PeerInfo,
+  type StatusResult,
+} from '../../helpers/cluster/demo-cluster.ts'
 import { isHealthy } from '../../helpers/cluster/health.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { sleep } from '../../helpers/sleep.ts'
