@@ -1,7 +1,7 @@
 // Caches the oclif command manifest for source checkouts. Without a manifest, oclif imports every
 // command at start-up, which takes longer than most commands run. A package ships a manifest; a
-// checkout keeps one beside Node's compile cache until a source file changes. Only metadata is
-// cached: a command always runs from its source.
+// checkout keeps one beside Node's compile cache until the version or a source file changes. Only
+// metadata is cached: a command always runs from its source.
 import { createHash } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
@@ -11,7 +11,7 @@ import { Config, type Interfaces } from '@oclif/core'
 const manifestName = 'oclif.manifest.json'
 
 interface CachedManifest {
-  /** Fingerprint of the sources from which the manifest was built. */
+  /** The version and the fingerprint of the sources from which the manifest was built. */
   sources: string
 }
 
@@ -19,7 +19,8 @@ interface CachedManifest {
 export async function loadCheckout(root: string, pjson: Interfaces.PJSON): Promise<Config> {
   const commands = join(root, 'src/commands')
   const dir = cacheDir(root)
-  const sources = fingerprint(join(root, 'src'))
+  // oclif ignores the manifest of another version, and would then look for the commands in the cache.
+  const sources = `${pjson.version} ${fingerprint(join(root, 'src'))}`
   const base = readCachedFingerprint(dir) === sources ? dir : root
   pjson.oclif.commands = { strategy: 'pattern', target: relative(base, commands) }
   const config = await Config.load({ root: base, pjson })
