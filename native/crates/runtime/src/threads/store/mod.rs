@@ -35,6 +35,7 @@ use shoal_engine::scheduler::Scheduler;
 use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PgView, Reply, Request};
+use tracing::warn;
 
 use compression::Compression;
 pub(crate) use direct_reads::DirectReads;
@@ -300,6 +301,10 @@ impl StoreThread {
         let slow_disk = &mut self.devices[device as usize].slow;
         if let Some(write) = port::write_to_repeat(&self.file, &op, result) {
             slow_disk.on_completed(write.id.0, self.now_us);
+            if self.held.is_empty() {
+                // A negative result is an errno; otherwise it is the length of a short write.
+                warn!(disk = %self.disk, result, "a write was incomplete and will be repeated");
+            }
             if self.held.hold(write, self.now_us) {
                 self.notify(StoreNotice::BackingFull(true));
             }
