@@ -309,6 +309,8 @@ pub enum Mutant {
     SweepWritesAsClient,
     /// A sweep does not copy a lost block, so the older data shows through.
     LostBlockSkipped,
+    /// A flatten writes zeros to the lost blocks of a row that extends beyond the lost range.
+    PartlyLostRowZeroed,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -359,7 +361,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 153] = [
+    pub const ALL: [Self; 154] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -495,6 +497,7 @@ impl Mutant {
         Self::PausedSweepContinues,
         Self::SweepWritesAsClient,
         Self::LostBlockSkipped,
+        Self::PartlyLostRowZeroed,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 100] = [
+const REGRESSION_SEEDS: [u64; 101] = [
     0,
     2,
     10,
@@ -214,6 +214,8 @@ const REGRESSION_SEEDS: [u64; 100] = [
     9700051415,
     // The last replica crashed before it had recorded the end of its resync, and a recovery followed.
     9700056738,
+    // A flatten wrote zeros to a lost block, in a row that extended beyond the lost range.
+    19754000004,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

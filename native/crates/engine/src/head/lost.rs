@@ -27,11 +27,15 @@ fn lost_end(pg_ref: PgRef, cx: &Context) -> u64 {
 /// [`ClientError::BadBlock`] if the sub-request needs the content of a lost block.
 pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientError> {
     mutant!(LostRangeReadsZeros => return Ok(()));
-    let count = lost_end(sub.pg, cx).saturating_sub(sub.block) as usize;
+    let end = lost_end(sub.pg, cx);
+    let count = end.saturating_sub(sub.block) as usize;
     // A merge moves only what its layer holds, so a lost block stays absent.
     if count == 0 || matches!(sub.work, Work::Sweep { is_flatten: false }) {
         return Ok(());
     }
+    let pg = &cx.pgs[sub.pg];
+    let whole_rows_end = pg.row_start(end);
+    mutant!(PartlyLostRowZeroed => let whole_rows_end = end);
     let presence = sub.fetch.presence.iter_mut().take(count);
     presence.filter(|state| **state == Presence::Absent).for_each(|state| *state = Presence::Data);
     for (index, state) in sub.fetch.found.iter_mut().enumerate().take(count) {
@@ -39,15 +43,15 @@ pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientErro
         if is_covered || !matches!(state, BlockState::Absent | BlockState::Pass) {
             continue;
         }
+        let block = sub.block + index as u64;
         *state = match sub.work {
             // A flatten copies nothing to a block that the volume itself has lost.
-            Work::Sweep { .. } if cx.pgs[sub.pg].level == 0 => BlockState::Zero,
+            Work::Sweep { .. } if pg.level == 0 && block < whole_rows_end => BlockState::Zero,
             // It writes a block that an ancestor has lost as lost, because the ancestor's record ends
-            // with the flatten (rule S19).
+            // with the flatten (rule S19). It does the same in a row that the volume has lost in
+            // part, because a copy of the row's other blocks would fill the lost ones with zeros.
             Work::Sweep { .. } => BlockState::Lost { crc: 0 },
-            _ => {
-                return Err(ClientError::BadBlock { offset: (sub.block + index as u64) * BLOCK });
-            }
+            _ => return Err(ClientError::BadBlock { offset: block * BLOCK }),
         };
     }
     Ok(())

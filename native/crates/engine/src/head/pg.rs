@@ -154,6 +154,11 @@ impl Pg {
         self.layout.expect("the PG is erasure-coded")
     }
 
+    /// Returns the first block of the row that holds `block`, or `block` if the PG is replicated.
+    pub(super) fn row_start(&self, block: u64) -> u64 {
+        self.layout.map_or(block, |layout| layout.first_block(layout.row_of(block)))
+    }
+
     /// Returns the shard of `row` that a member of this erasure-coded PG holds.
     pub(super) fn shard_on(&self, disk: DiskId, row: u64) -> u8 {
         let position = self.view.as_ref().and_then(|view| view.position(disk));
