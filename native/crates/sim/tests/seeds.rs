@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 101] = [
+const REGRESSION_SEEDS: [u64; 102] = [
     0,
     2,
     10,
@@ -216,6 +216,8 @@ const REGRESSION_SEEDS: [u64; 101] = [
     9700056738,
     // A flatten wrote zeros to a lost block, in a row that extended beyond the lost range.
     19754000004,
+    // The operator deleted a volume with a layer that the unfinished recovery had missed.
+    16054000149,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

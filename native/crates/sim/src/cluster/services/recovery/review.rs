@@ -32,8 +32,9 @@ pub struct Review {
     finishing: u32,
     /// Whether the operator has decided to adopt a newer state, and has not done so yet.
     is_adopting: bool,
-    /// The layers of the last committed state that the newest recovery does not know.
-    unknown_layers: BTreeSet<LayerId>,
+    /// The layers of the last committed state that the newest recovery does not know, each with its
+    /// volume. They are removed when the operator deletes that volume.
+    unknown_layers: BTreeMap<LayerId, VolumeId>,
 }
 
 fn shape_of(volume: &Volume) -> (VolumeId, Shape) {
@@ -66,6 +67,8 @@ impl Review {
         let changed = ids.filter(|id| !is_recovery && shapes.get(id) != self.shapes.get(id));
         self.changes.extend(changed.map(|id| (state.index(), *id)).collect::<Vec<_>>());
         self.shapes = shapes;
+        let is_deleted = |id: &VolumeId| state.volumes().get(id).is_some_and(Volume::is_tombstone);
+        self.unknown_layers.retain(|_, volume| !is_deleted(volume));
     }
 
     /// Records the changes that the former voters have committed after a recovery, before they learned of it.
@@ -116,9 +119,10 @@ impl SimCluster {
     pub(super) fn assess_missed_changes(&mut self, base: &ClusterState, applied: u64) {
         let is_adoption = base.incarnation() < self.services().recovery.incarnation;
         let has_served = self.newest(|state| state.inventory().is_open) != Some(true);
-        let live = self.committed.layers.values().flatten().copied();
+        let volumes = self.committed.layers.iter();
+        let live = volumes.flat_map(|(id, layers)| layers.iter().map(|layer| (*layer, *id)));
         let is_known = |layer: &LayerId| base.volumes().values().any(|v| v.tree.stores(*layer));
-        let unknown_layers = live.filter(|layer| !is_known(layer)).collect();
+        let unknown_layers = live.filter(|(layer, _)| !is_known(layer)).collect();
         let review = self.review();
         let earlier = std::mem::take(&mut review.missed);
         if !is_adoption {
@@ -138,7 +142,7 @@ impl SimCluster {
     /// Checks that a peer does not order its stores to drop a layer that the recovery merely missed.
     pub fn check_may_forget(&mut self, peer: u64, layer: LayerId) {
         let is_reviewing = self.read(peer, |state| state.review().is_some()) == Some(true);
-        if is_reviewing && self.review().unknown_layers.contains(&layer) {
+        if is_reviewing && self.review().unknown_layers.contains_key(&layer) {
             self.fail(format!("peer {peer} drops {layer} before the recovery is finished"));
         }
     }
