@@ -311,6 +311,8 @@ pub enum Mutant {
     LostBlockSkipped,
     /// A flatten writes zeros to the lost blocks of a row that extends beyond the lost range.
     PartlyLostRowZeroed,
+    /// Blocks beyond the end of the volume count as lost.
+    LostBeyondEnd,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -361,7 +363,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 154] = [
+    pub const ALL: [Self; 155] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -498,6 +500,7 @@ impl Mutant {
         Self::SweepWritesAsClient,
         Self::LostBlockSkipped,
         Self::PartlyLostRowZeroed,
+        Self::LostBeyondEnd,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

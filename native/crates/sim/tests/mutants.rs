@@ -116,8 +116,6 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::ReservationAfterView, FIRST_QOS_SEED),
     (Mutant::SchedulerReorders, FIRST_QOS_SEED + 11),
     (Mutant::PositionNotCompared, FIRST_OPTIONS_SEED + 1356),
-    // This needs the liveness check.
-    (Mutant::PartlyLostRowZeroed, 19_754_000_004),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -187,6 +185,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PausedSweepContinues,
     Mutant::SweepWritesAsClient,
     Mutant::LostBlockSkipped,
+    Mutant::PartlyLostRowZeroed,
+    Mutant::LostBeyondEnd,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 102] = [
+const REGRESSION_SEEDS: [u64; 103] = [
     0,
     2,
     10,
@@ -218,6 +218,8 @@ const REGRESSION_SEEDS: [u64; 102] = [
     19754000004,
     // The operator deleted a volume with a layer that the unfinished recovery had missed.
     16054000149,
+    // The last row of a clone could not be written, because its parent had lost blocks beyond it.
+    12054000151,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

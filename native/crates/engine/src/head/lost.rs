@@ -12,13 +12,18 @@ use super::sub_request::{SubRequest, SubRequests, Work};
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// Returns the block below which an absent block of this PG is lost.
+///
+/// A lost range can extend beyond the volume, for example that of an ancestor which has grown. No
+/// client can overwrite those blocks, so they would keep the volume's last row from being written.
 fn lost_end(pg_ref: PgRef, cx: &Context) -> u64 {
     let (pg, chain) = (&cx.pgs[pg_ref], cx.layers.chain());
     let lost = match usize::from(pg.level).checked_sub(1) {
         None => Some(&chain.lost),
         Some(index) => chain.ancestors.get(index).map(|ancestor| &ancestor.lost),
     };
-    lost.map_or(0, |lost| lost.end_in(pg.id.index))
+    let end = lost.map_or(0, |lost| lost.end_in(pg.id.index));
+    mutant!(LostBeyondEnd => return end);
+    end.min(cx.size_bytes / BLOCK)
 }
 
 /// Applies the losses of a PG to what a sub-request has just fetched from it.

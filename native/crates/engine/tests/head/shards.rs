@@ -7,7 +7,7 @@ use shoal_types::*;
 
 use super::harness::*;
 
-const LAYOUT: Layout = Layout { data: 2, parity: 1, blocks_per_extent: 32 };
+pub const LAYOUT: Layout = Layout { data: 2, parity: 1, blocks_per_extent: 32 };
 
 /// Returns an active head of a 2+1 volume. In the first extent, A and B hold the data and C the parity.
 fn head(in_sync: &[DiskId]) -> Harness {
@@ -37,7 +37,7 @@ fn sent_shards(head: &Harness) -> Vec<Option<BlockState>> {
     head.sent.iter().map(shard).collect()
 }
 
-fn coded_view(in_sync: &[DiskId]) -> PgView {
+pub fn coded_view(in_sync: &[DiskId]) -> PgView {
     PgView {
         shards: Some(ShardMap { layout: LAYOUT, positions: vec![0, 1, 2] }),
         ..view(1, in_sync, None)

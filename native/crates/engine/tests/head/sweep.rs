@@ -3,10 +3,12 @@
 use bytes::Bytes;
 use shoal_engine::head::*;
 use shoal_types::chain::ChainQuery;
+use shoal_types::erasure::ShardWrite;
 use shoal_types::message::WriteRequest;
 use shoal_types::*;
 
 use super::harness::{A, B, C, Harness, LAYER, config, installed, view, written};
+use super::shards::{LAYOUT, coded_view};
 
 const UPPER: LayerId = LayerId(11);
 const TOP: LayerId = LayerId(12);
@@ -24,14 +26,29 @@ struct Volume {
     corrupt: Option<u64>,
     /// The writes that member A has acknowledged.
     writes: Vec<WriteRequest>,
+    /// The writes of shards that any member has acknowledged.
+    shards: Vec<ShardWrite>,
 }
 
 impl Volume {
     fn new(chain: Chain, layer: LayerId, blocks: &[u64]) -> Self {
-        let mut head = Harness::of(HeadConfig { chain, ..config() }, ReadMode::Lease);
+        let config = HeadConfig { chain, ..config() };
+        Self::of(config, view(1, &[A, B, C], None), (layer, blocks.to_vec()))
+    }
+
+    /// Returns an empty 2+1 volume of so many blocks, whose ancestors have the same layout.
+    fn erasure_coded(mut chain: Chain, blocks: u64) -> Self {
+        let (layout, size_bytes) = (Some(LAYOUT), blocks * 4096);
+        chain.ancestors.iter_mut().for_each(|ancestor| ancestor.placement.layout = layout);
+        let config = HeadConfig { chain, layout, size_bytes, ..config() };
+        Self::of(config, coded_view(&[A, B, C]), (LAYER, Vec::new()))
+    }
+
+    fn of(config: HeadConfig, view: PgView, stored: (LayerId, Vec<u64>)) -> Self {
+        let mut head = Harness::of(config, ReadMode::Lease);
         head.event(HeadEvent::Lease { valid_until_us: 1 << 40 });
-        head.grant(vec![view(1, &[A, B, C], None)]);
-        Self { head, stored: (layer, blocks.to_vec()), corrupt: None, writes: Vec::new() }
+        head.grant(vec![view]);
+        Self { head, stored, corrupt: None, writes: Vec::new(), shards: Vec::new() }
     }
 
     fn order(&mut self, chain: Chain) {
@@ -50,8 +67,10 @@ impl Volume {
         while !self.head.sent.is_empty() && !is_done(self) {
             let (disk, request_id, request) = self.head.sent.remove(0);
             let reply = self.reply_to(&request);
-            if let (A, Request::Write(write)) = (disk, request) {
-                self.writes.push(write);
+            match request {
+                Request::Write(write) if disk == A => self.writes.push(write),
+                Request::WriteShard(write) => self.shards.push(write),
+                _ => {}
             }
             self.head.event(HeadEvent::Reply { disk, request_id, reply });
         }
@@ -65,6 +84,9 @@ impl Volume {
             Request::Install { .. } => installed(vec![]),
             Request::Settle { .. } => Reply::Settled,
             Request::Write(_) => written(request).unwrap(),
+            Request::WriteShard(ShardWrite { version, pg_epoch, .. }) => {
+                Reply::Written { version: *version, pg_epoch: *pg_epoch, free_blocks: 1000 }
+            }
             Request::Extents { .. } => self.extents(),
             Request::Read { layer: wanted, block, blocks, .. } => self
                 .read(*wanted == layer, *block, *blocks)
@@ -204,6 +226,26 @@ fn a_flatten_carries_the_lost_range_of_an_ancestor_as_lost() {
     assert!(volume.has_finished(FLATTEN));
 }
 
+/// The clone had five blocks when it was lost, so the row of blocks 4 and 5 is lost in part.
+#[test]
+fn a_flatten_writes_no_zeros_to_a_partly_lost_row() {
+    let chain = Chain { lost: [(0, 5 * 4096)].into_iter().collect(), ..flattening(lost(1)) };
+    let mut volume = Volume::erasure_coded(chain, 8);
+    volume.run(40);
+    assert!(volume.has_finished(FLATTEN));
+    let row = volume.shards.iter().filter(|write| write.row == 2);
+    let are_lost: Vec<_> = row.map(|write| matches!(write.body, Some(Body::Lost { .. }))).collect();
+    assert_eq!(are_lost, [true; 3]);
+}
+
+#[test]
+fn the_last_row_is_writable_although_a_larger_parent_is_lost() {
+    let mut volume = Volume::erasure_coded(Chain { sweep: None, ..flattening(lost(1)) }, 5);
+    volume.head.write(1, 4, 7);
+    volume.run(1);
+    assert!(matches!(volume.head.done[..], [(1, Ok(_))]), "{:?}", volume.head.done);
+}
+
 #[test]
 fn a_lost_range_reads_only_where_it_was_written_since() {
     let mut volume = Volume::new(Chain { lost: lost(1), ..Chain::flat(LAYER) }, LAYER, &[3]);
@@ -233,7 +275,7 @@ fn each_restart_of_a_pg_resets_its_watermark() {
 #[test]
 fn these_tests_detect_the_mutants() {
     use shoal_engine::mutants::{Mutant, enable};
-    let tests: [(Mutant, fn()); 7] = [
+    let tests: [(Mutant, fn()); 9] = [
         (Mutant::PausedSweepContinues, a_paused_merge_starts_no_further_step),
         (Mutant::SweepWritesAsClient, a_copy_names_its_origin),
         (Mutant::LostBlockSkipped, a_merge_carries_a_block_that_stays_corrupt_as_lost),
@@ -243,6 +285,8 @@ fn these_tests_detect_the_mutants() {
             a_merge_waits_for_a_member_that_may_have_a_corrupt_block,
         ),
         (Mutant::LostRangeReadsZeros, a_lost_range_reads_only_where_it_was_written_since),
+        (Mutant::PartlyLostRowZeroed, a_flatten_writes_no_zeros_to_a_partly_lost_row),
+        (Mutant::LostBeyondEnd, the_last_row_is_writable_although_a_larger_parent_is_lost),
         (Mutant::WatermarkOutlivesLoss, each_restart_of_a_pg_resets_its_watermark),
     ];
     for (mutant, test) in tests {
