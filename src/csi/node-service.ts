@@ -66,15 +66,7 @@ export class NodeService implements Methods {
     } else {
       const options = [...mountFlags, ...(isReadOnly ? ['ro'] : [])]
       const mkfs = options.includes('ro') ? null : fileSystem
-      await this.#mounter.mount({
-        volume,
-        dir,
-        mkfs,
-        options,
-        takeover: false,
-        attach,
-        mayShareUuid: true,
-      })
+      await this.#mounter.mount({ volume, dir, mkfs, options, takeover: false, attach })
     }
     return {}
   }

@@ -34,8 +34,6 @@ export interface MountRequest {
   takeover: boolean
   /** Further settings of the attachment. */
   attach?: { via: 'auto' | 'ublk' | 'nbd'; transient: boolean; no_probe: boolean }
-  /** A flattened clone still has the UUID of its origin. This lets XFS mount both. */
-  mayShareUuid?: boolean
   /**
    * Only the caller attaches and detaches the volume. A failure then leaves it attached, so that a
    * device that is slow to come up is ready for a later call.
@@ -342,16 +340,12 @@ function readOnlyIfSnapshot(request: MountRequest): MountRequest {
 
 /**
  * A read-only device cannot replay a journal. XFS also refuses a second file system with the UUID of
- * a mounted one, which snapshots and clones share with their origin.
+ * a mounted one. Any volume may be such a copy: a clone, a restored backup or an imported image.
  */
-function mountOptions(
-  { options, mayShareUuid }: MountRequest,
-  { name, parent }: Volume,
-  type: string,
-): string[] {
+function mountOptions({ options }: MountRequest, { name }: Volume, type: string): string[] {
   const all = new Set(options)
   if (isSnapshotName(name) && ['ext3', 'ext4', 'xfs'].includes(type)) all.add('norecovery')
-  if ((isSnapshotName(name) || parent || mayShareUuid) && type === 'xfs') all.add('nouuid')
+  if (type === 'xfs') all.add('nouuid')
   return [...all]
 }
 

@@ -95,7 +95,6 @@ export class ShareServer implements Server {
       options: mountOptions,
       takeover: false,
       attach: { via: 'ublk', transient: false, no_probe: true },
-      mayShareUuid: true,
       ownsAttachment: true,
     })
     await this.#volume.createDirs()

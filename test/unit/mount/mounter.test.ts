@@ -66,6 +66,12 @@ mounting('a volume is formatted once, even by concurrent calls, and keeps its fi
   await failure(mounter.mount({ ...(await create('other')), dir: request.dir }), 'conflict')
 })
 
+mounting('XFS is mounted with nouuid, because any volume may be a copy of another', async () => {
+  const request = await create('restored')
+  assert.equal(await mounter.optionsFor(request, 'xfs'), ['nouuid'])
+  assert.equal(await mounter.optionsFor(request, 'ext4'), [])
+})
+
 mounting('data without a signature is never formatted', async () => {
   const request = await create('raw')
   const file = await open(volumes.fileOf('raw'), 'r+')
