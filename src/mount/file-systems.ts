@@ -107,7 +107,18 @@ export async function mount(
   type: string,
   options: readonly string[],
 ): Promise<void> {
-  await run('mount', ['-t', type, '-o', [...options, markerOption].join(','), device, dir])
+  const args = ['-t', type, '-o', [...options, markerOption].join(','), device, dir]
+  await run('mount', args).catch((error: ShoalError) => {
+    if (error.code !== 'io') throw error
+    throw new ShoalError('io', error.message, { why: error.why, next: afterFailedMount(options) })
+  })
+}
+
+/** A copy of a mounted file system has a dirty journal, which a read-only device cannot replay. */
+function afterFailedMount(options: readonly string[]): string {
+  const advice = 'see the reason in dmesg'
+  if (!options.includes('ro') || options.includes('norecovery')) return advice
+  return `${advice}; if the journal needs recovery, mount once without ro, or skip it with -o ro,norecovery`
 }
 
 /** Returns the mount points that have the `markerOption`. */

@@ -16,6 +16,7 @@ import * as assert from 'uvu/assert'
 import { systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
 import type { LocalDisk } from '../../../src/data/protocol.ts'
+import * as fileSystems from '../../../src/mount/file-systems.ts'
 import { Fstab } from '../../../src/mount/fstab.ts'
 import { Grower } from '../../../src/mount/grower.ts'
 import { acquireMount, releaseMount } from '../../../src/mount/lxc-mounts.ts'
@@ -70,6 +71,18 @@ mounting('XFS is mounted with nouuid, because any volume may be a copy of anothe
   const request = await create('restored')
   assert.equal(await mounter.optionsFor(request, 'xfs'), ['nouuid'])
   assert.equal(await mounter.optionsFor(request, 'ext4'), [])
+})
+
+mounting('a read-only mount that fails for its journal names the next step', async () => {
+  const live = await create('live')
+  await mounter.mount(live)
+  const [image, dir] = [join(volumes.fixture.dir, 'copy.img'), join(volumes.fixture.dir, 'copy')]
+  writeFileSync(image, readFileSync(volumes.fileOf('live')))
+  mkdirSync(dir)
+  const error = await failure(fileSystems.mount(image, dir, 'ext4', ['ro']), 'io')
+  assert.match(error.next ?? '', /dmesg.*journal.*ro,norecovery/)
+  await fileSystems.mount(image, dir, 'ext4', ['ro', 'norecovery'])
+  await fileSystems.unmount(dir)
 })
 
 mounting('data without a signature is never formatted', async () => {
