@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { ShoalError, toShoalError } from '../common/errors.ts'
+import { redact } from '../common/text/redact.ts'
 import { programVersion } from '../common/version.ts'
 import type { Part } from './parts.ts'
-import { redact } from './redact.ts'
 
 /** A bundle that has been written. */
 export interface Bundle {

@@ -5,6 +5,7 @@ import type { FastifyRequest } from 'fastify'
 import type { AuditedRequest } from '../../cluster/history.ts'
 import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
+import { redact } from '../../common/text/redact.ts'
 import type { Services } from '../services.ts'
 
 declare module 'fastify' {
@@ -15,7 +16,6 @@ declare module 'fastify' {
 }
 
 const secretField = /token|secret|key|pass|webhook|smtp/i
-const secretValue = /shoal(_|1-|-cluster-key-1 )[\w-]{32,}/g
 /** These errors have a status of 500 or more, but are raised before anything is changed. */
 const harmlessCodes: ReadonlySet<string> = new Set(['no_space', 'unsupported'])
 
@@ -91,13 +91,10 @@ function describeInput(parts: unknown[]): string {
       return '[too deeply nested]'
     }
   }
-  return parts
-    .map(toJson)
-    .filter(text => text !== '{}')
-    .join(' ')
-    .replace(secretValue, '[removed]')
+  const texts = parts.map(toJson).filter(text => text !== '{}')
+  return redact(texts.join(' '))
 }
 
 function describeError({ code, message }: ShoalError): string {
-  return `${code}: ${message}`.replace(secretValue, '[removed]')
+  return redact(`${code}: ${message}`)
 }

@@ -9,6 +9,7 @@ import { before } from '../../helpers/before.ts'
 import { filesWith, formsOfKey } from '../../helpers/cluster/plaintext.ts'
 import { Site } from '../../helpers/cluster/site.ts'
 import { unpackedBundle } from '../../helpers/cluster/support-bundle.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { until } from '../../helpers/until.ts'
 
 process.env.SHOAL_LOG_MAX_SIZE = '64KiB'
@@ -40,6 +41,26 @@ test('a bundle has the state and the logs, and no secret that was pasted into th
   assert.match(read('logs/data.log.1'), 'a line that fills the log')
   assert.match(read('peer/shoal.toml'), '# shoal-cluster-key-1 [removed]')
   assert.equal(filesWith(dir, token, ...formsOfKey(keyFile)), [])
+})
+
+test('the secrets in a refused request reach neither the history nor the log', async () => {
+  const body = { name: 't', endpoint: null, region: null, ca: null, key: null, replace: false }
+  const account = { access_key_id: null, secret_access_key: null }
+  const ca = '-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n'
+  for (const mistake of [
+    { url: 's3://AKIA:with/hunter2@bucket/prefix' },
+    { url: 's3://bucket', endpoint: 'https://me@example.com:hunter2@host' },
+    { url: 's3://bucket', ca },
+  ]) {
+    const call = demo.api.call('backup_target.add', { body: { ...body, ...account, ...mistake } })
+    await failure(call, 'usage')
+  }
+  const entries = async () =>
+    (await demo.api.call('history.list')).filter(one => one.operation === 'backup_target.add')
+  await until('the history', async () => (await entries()).length === 3)
+  const recorded = JSON.stringify(await entries())
+  assert.match(recorded, 's3://[removed]@bucket/prefix')
+  assert.not.match(recorded + readFileSync(paths.controlLog, 'utf8'), 'hunter2')
 })
 
 test('without a daemon, a bundle has the logs, and names what it lacks', async () => {
