@@ -1,3 +1,4 @@
+import { stat } from 'node:fs/promises'
 import { Flags } from '@oclif/core'
 import { jsonFlag, PrintingCommand } from '../../cli/base-command.ts'
 import { formatReport, isIncomplete } from '../../cli/format/rescue.ts'
@@ -36,12 +37,9 @@ export default class RescueExtract extends PrintingCommand {
   async run(): Promise<void> {
     const { argv, flags } = await this.parse(RescueExtract)
     const to = flags['dry-run'] ? null : flags.to
-    if (to === undefined || to === '' || to === '-') {
-      throw new ShoalError('usage', '--to must name a file', {
-        next: 'add --to FILE, or --dry-run to see what is missing',
-      })
-    }
+    if (to === undefined) throw notFileError()
     const input = await rescueInput(argv, flags)
+    if (to !== null) await checkOutput(to, input.disks)
     const report = await extractVolume(input, flags.volume, to, !flags.json)
     this.print(flags.json, report, () => formatReport(report, to))
     if (!isIncomplete(report)) return
@@ -49,4 +47,25 @@ export default class RescueExtract extends PrintingCommand {
     if (!flags.json)
       this.note('next: repeat this with more disks, or check the file system in the image')
   }
+}
+
+/** Refuses the outputs that can never be created, and those that the operator must not delete. */
+async function checkOutput(to: string, disks: string[]): Promise<void> {
+  if (to === '' || to === '-' || to.endsWith('/')) throw notFileError()
+  const inspect = (path: string) => stat(path, { bigint: true }).catch(() => null)
+  const existing = await inspect(to)
+  if (existing === null) return
+  const inputs = await Promise.all(disks.map(inspect))
+  if (inputs.some(one => one?.dev === existing.dev && one.ino === existing.ino)) {
+    throw new ShoalError('exists', `${to} is one of the disks to read`, {
+      next: 'keep it, and name a new file with --to',
+    })
+  }
+  if (!existing.isFile()) throw notFileError()
+}
+
+function notFileError(): ShoalError {
+  return new ShoalError('usage', '--to must name a file', {
+    next: 'name a new file with --to FILE, or use --dry-run to see what is missing',
+  })
 }

@@ -59,7 +59,12 @@ test('a failed extraction leaves no file, and no disk has changed', async () => 
   const extract = (...args: string[]) => demo.rescue(disks, 'extract', '--volume', 'db', ...args)
   assert.match((await extract('--to', to)).stderr, 'needs the recovery file of the key')
   assert.not(existsSync(to) || existsSync(`${to}.partial`))
-  assert.match((await extract('--to', disks[1]!)).stderr, 'already exists')
+  const ontoDisk = await extract('--to', disks[1]!)
+  assert.match(ontoDisk.stderr, 'is one of the disks')
+  assert.not.match(ontoDisk.stderr, 'delete')
+  assert.match((await extract('--to', demo.recoveryFile)).stderr, 'already exists')
+  for (const notFile of [`${to}/`, demo.dir, '/dev/null'])
+    assert.match((await extract('--to', notFile)).stderr, '--to must name a file')
   assert.equal(disks.map(hashOf), hashes)
 })
 
