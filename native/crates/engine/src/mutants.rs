@@ -313,6 +313,8 @@ pub enum Mutant {
     PartlyLostRowZeroed,
     /// Blocks beyond the end of the volume count as lost.
     LostBeyondEnd,
+    /// A late report after a recovery adds a layer that has been purged since.
+    PurgedLayerAdopted,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -363,7 +365,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 155] = [
+    pub const ALL: [Self; 156] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -501,6 +503,7 @@ impl Mutant {
         Self::LostBlockSkipped,
         Self::PartlyLostRowZeroed,
         Self::LostBeyondEnd,
+        Self::PurgedLayerAdopted,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

@@ -187,6 +187,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::LostBlockSkipped,
     Mutant::PartlyLostRowZeroed,
     Mutant::LostBeyondEnd,
+    Mutant::PurgedLayerAdopted,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 103] = [
+const REGRESSION_SEEDS: [u64; 104] = [
     0,
     2,
     10,
@@ -220,6 +220,8 @@ const REGRESSION_SEEDS: [u64; 103] = [
     16054000149,
     // The last row of a clone could not be written, because its parent had lost blocks beyond it.
     12054000151,
+    // A late disk brought back a layer that had been adopted, merged and purged since a recovery.
+    16054000329,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -36,7 +36,8 @@ pub struct RecoveryInventory {
     pub resumed: BTreeSet<VolumeId>,
     /// The volumes that have had a head, and of which no disk has reported a known layer (rule 39).
     pub unseen: BTreeSet<VolumeId>,
-    /// The layers that were adopted from reports. They do not count as known.
+    /// The layers that were adopted from reports, or purged since the recovery. They do not count as
+    /// known, and no later report adds them.
     pub adopted: BTreeSet<LayerId>,
     /// The disks that have purged the root of each volume, until the replicas have been chosen.
     pub purged: BTreeMap<VolumeId, BTreeSet<DiskId>>,

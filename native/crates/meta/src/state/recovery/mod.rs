@@ -119,6 +119,11 @@ impl ClusterState {
         }
     }
 
+    /// Returns whether the layer's ID is from before the most recent jump of the IDs.
+    pub(in crate::state) fn predates_recovery(&self, layer: LayerId) -> bool {
+        layer.0 + JUMP / 2 < self.counters.layer
+    }
+
     /// Prepares a recovery from a state that includes uncommitted commands. The lost voters may
     /// have assigned the layer IDs above `committed` differently (rule S15).
     pub(crate) fn distrust_layers_after(&mut self, committed: LayerId) {

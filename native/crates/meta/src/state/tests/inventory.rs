@@ -230,13 +230,40 @@ fn a_missed_layer_that_one_late_disk_has_deleted_is_not_adopted_from_another() {
 }
 
 #[test]
-fn the_mutant_of_rule_s16_is_detected() {
+fn a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, top) = held.deleted[0];
+    let layer = LayerId(top.0 + 1);
+    let missed = vec![(volume, layer)];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.state.history.inventory.unreported.insert(DiskId(2));
+    cluster.ok(report_layers(3, &HeldLayers { deleted: missed.clone(), ..HeldLayers::default() }));
+    cluster.ok(Command::LayerPurged { volume, layer, disks: (1..=3).map(DiskId).collect() });
+    assert!(!record(&cluster, volume).tree.stores(layer));
+    cluster.ok(report_layers(2, &HeldLayers { live: missed, ..HeldLayers::default() }));
+    assert!(!record(&cluster, volume).tree.stores(layer), "its members would refuse to open it");
+}
+
+#[test]
+fn the_mutants_of_rule_s16_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    enable(Some(Mutant::LateDiskDropsLayer));
-    let test = a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery;
-    let result = std::panic::catch_unwind(test);
-    enable(None);
-    assert!(result.is_err());
+    let tests: [(Mutant, fn()); 2] = [
+        (
+            Mutant::LateDiskDropsLayer,
+            a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery,
+        ),
+        (
+            Mutant::PurgedLayerAdopted,
+            a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk,
+        ),
+    ];
+    for (mutant, test) in tests {
+        enable(Some(mutant));
+        let result = std::panic::catch_unwind(test);
+        enable(None);
+        assert!(result.is_err(), "{mutant:?} is not detected");
+    }
 }
 
 /// Rule 47. Disk 2 was down during the split, and has missed the writes that followed.

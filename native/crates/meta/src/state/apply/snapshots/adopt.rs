@@ -40,8 +40,19 @@ impl ClusterState {
         layer > self.inventory().newest_layer && layer.0 <= self.counters.layer
     }
 
+    /// Keeps a late report from bringing back a layer that has left its tree permanently (rule S16). A
+    /// disk that is no longer a member was not asked to purge it, and may still hold it.
+    pub(super) fn retire_layer(&mut self, layer: LayerId) {
+        mutant!(PurgedLayerAdopted => return);
+        let awaits_reports = self.inventory().newest_layer != LayerId::default();
+        if awaits_reports && self.is_missed(layer) && self.predates_recovery(layer) {
+            self.history.inventory.adopted.insert(layer);
+        }
+    }
+
     fn adopt_layer(&mut self, id: VolumeId, layer: LayerId) {
-        if !self.is_missed(layer) || !self.take_from_other_volume(id, layer) {
+        let is_new = self.is_missed(layer) && !self.inventory().adopted.contains(&layer);
+        if !is_new || !self.take_from_other_volume(id, layer) {
             return;
         }
         if self

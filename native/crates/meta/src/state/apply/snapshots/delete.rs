@@ -210,6 +210,9 @@ impl ClusterState {
         if let Some(volume) = self.volumes.get_mut(&id) {
             let is_awaited = |of: LayerId, disk: &DiskId| of != layer || !disks.contains(disk);
             volume.tree.update_purges(|of, purge| purge.retain(|disk| is_awaited(of, disk)));
+            if !volume.tree.stores(layer) {
+                self.retire_layer(layer);
+            }
         }
         Ok(Applied::Done)
     }
