@@ -16,6 +16,8 @@ const STATE: &str = "state";
 const STATE_KIND: Envelope = Envelope { magic: *b"SHSN", version: 1, body_max: 1 << 31 };
 /// The format version in the log's first record.
 const LOG_VERSION: u16 = 1;
+/// No log starts beyond this index, so counting its entries cannot overflow.
+const START_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// The body of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,6 +197,9 @@ impl<D: Dir> DirLog<D> {
                 if (cluster_id, peer) != (self.cluster_id, self.peer) =>
             {
                 Err(LogError::Foreign { cluster_id, peer })
+            }
+            Body::Start { at, .. } if at.index > START_INDEX_MAX => {
+                Err(damaged(offset, "the first index is out of range"))
             }
             Body::Start { at, .. } if sequence == 0 => {
                 recovered.start = at;
