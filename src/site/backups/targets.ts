@@ -1,4 +1,5 @@
 // Manages the buckets and directories that store backups, and opens them.
+
 import { normalize } from 'node:path'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
@@ -9,6 +10,7 @@ import {
   type ClusterState,
   isEncrypted,
 } from '../../data/state.ts'
+import { checkCertificates } from '../certificates.ts'
 import type { SiteContext } from '../job.ts'
 import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
@@ -166,6 +168,7 @@ function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {
     throw new ShoalError('usage', 'invalid endpoint', {
       next: 'use https://HOST or https://HOST:PORT',
     })
+  checkCertificates(ca)
   return {
     type: 's3',
     bucket,

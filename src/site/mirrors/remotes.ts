@@ -1,7 +1,9 @@
 // Manages the other clusters to which mirrors send, and connects to them.
+
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterState, MirrorRecord, RemoteRecord } from '../../data/state.ts'
+import { checkCertificates } from '../certificates.ts'
 import type { SiteContext } from '../job.ts'
 import type { Partner, PartnerAddress } from './partner.ts'
 
@@ -43,6 +45,7 @@ export class Remotes {
   async add({ name, urls, token, ca, replace }: NewRemote): Promise<RemoteView> {
     const { cluster, secrets } = this.#context
     checkName('remote', name)
+    checkCertificates(ca)
     const invalid = urls.find(url => !URL.canParse(url))
     if (invalid !== undefined) {
       throw new ShoalError('usage', `${invalid} is not a valid address`, {

@@ -60,6 +60,7 @@ test('the secrets in a refused request reach neither the history nor the log', a
   await until('the history', async () => (await entries()).length === 3)
   const recorded = JSON.stringify(await entries())
   assert.match(recorded, 's3://[removed]@bucket/prefix')
+  assert.match(recorded, 'include a private key')
   assert.not.match(recorded + readFileSync(paths.controlLog, 'utf8'), 'hunter2')
 })
 
