@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 104] = [
+const REGRESSION_SEEDS: [u64; 105] = [
     0,
     2,
     10,
@@ -222,6 +222,8 @@ const REGRESSION_SEEDS: [u64; 104] = [
     12054000151,
     // A late disk brought back a layer that had been adopted, merged and purged since a recovery.
     16054000329,
+    // The oracle restarted a failed resync without backoff, so no comparison could complete.
+    12055000215,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

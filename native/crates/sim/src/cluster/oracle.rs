@@ -26,6 +26,8 @@ pub struct CommittedState {
     reports: Vec<Report>,
     /// The earliest time at which a disk may join again, after it was full, failed or stalled.
     join_not_before_us: BTreeMap<DiskId, u64>,
+    /// The earliest time at which a failed resync is restarted again, once the faults have ended.
+    restart_not_before_us: BTreeMap<(DiskId, PgId), u64>,
     /// The log position of each disk when its store last started.
     pub positions: BTreeMap<DiskId, u64>,
     pub deleted: Deleted,
@@ -76,6 +78,7 @@ impl CommittedState {
             volumes: (1..=volumes).map(volume).collect(),
             granter: Granter::new(0, plan.lease_ms),
             sessions: BTreeMap::new(),
+            restart_not_before_us: BTreeMap::new(),
             reports: Vec::new(),
             join_not_before_us: BTreeMap::new(),
             positions: BTreeMap::new(),
@@ -193,6 +196,15 @@ impl SimCluster {
             record.cancel_join(disk, Some(epoch)).expect("the disk is joining");
             self.committed.join_not_before_us.insert(disk, self.now_us + 2_000_000);
         } else {
+            // A supervisor backs off. Without that, the new views could keep the members from ever
+            // completing their comparisons (rule 34). The peer repeats its report.
+            let due_us = self.committed.restart_not_before_us.entry((disk, pg)).or_default();
+            if self.now_us < *due_us {
+                return;
+            }
+            if self.healing {
+                *due_us = self.now_us + 1_000_000;
+            }
             record.join(disk, epoch).expect("the disk is joining");
         }
         self.publish_view(pg);
