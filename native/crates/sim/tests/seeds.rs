@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 105] = [
+const REGRESSION_SEEDS: [u64; 106] = [
     0,
     2,
     10,
@@ -224,6 +224,8 @@ const REGRESSION_SEEDS: [u64; 105] = [
     16054000329,
     // The oracle restarted a failed resync without backoff, so no comparison could complete.
     12055000215,
+    // A recovery from an old state listed a merged layer again, and the next one did not.
+    6055010042,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -35,6 +35,8 @@ pub struct Review {
     /// The layers of the last committed state that the newest recovery does not know, each with its
     /// volume. They are removed when the operator deletes that volume.
     unknown_layers: BTreeMap<LayerId, VolumeId>,
+    /// The layers that were dropped outside a review. A recovery from an older state may list them again.
+    dropped: BTreeSet<LayerId>,
 }
 
 fn shape_of(volume: &Volume) -> (VolumeId, Shape) {
@@ -69,6 +71,10 @@ impl Review {
         self.shapes = shapes;
         let is_deleted = |id: &VolumeId| state.volumes().get(id).is_some_and(Volume::is_tombstone);
         self.unknown_layers.retain(|_, volume| !is_deleted(volume));
+        if state.review().is_none() {
+            let dropped = state.volumes().values().flat_map(|volume| &volume.tree.dropped);
+            self.dropped.extend(dropped.map(|layer| layer.id));
+        }
     }
 
     /// Records the changes that the former voters have committed after a recovery, before they learned of it.
@@ -134,6 +140,7 @@ impl SimCluster {
         let later = review.changes.iter().filter(|(index, _)| *index > applied);
         review.missed = later.map(|(_, volume)| *volume).collect();
         review.unknown_layers = unknown_layers;
+        review.unknown_layers.retain(|layer, _| !review.dropped.contains(layer));
         review.is_adopting = false;
         let text = format!("missed {:?}, forfeited {:?}", review.missed, review.forfeited);
         self.note(|| text);
