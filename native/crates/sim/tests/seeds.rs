@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 106] = [
+const REGRESSION_SEEDS: [u64; 107] = [
     0,
     2,
     10,
@@ -226,6 +226,8 @@ const REGRESSION_SEEDS: [u64; 106] = [
     12055000215,
     // A recovery from an old state listed a merged layer again, and the next one did not.
     6055010042,
+    // A lost voter returned, found a quorum, and evicted the replica that the recovery had chosen.
+    6055010960,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

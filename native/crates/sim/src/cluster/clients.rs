@@ -329,10 +329,11 @@ impl SimCluster {
         let in_outage = result.is_ok() && pending.kind != OpKind::Flush && self.is_meta_outage();
         self.counts.ops_in_meta_outage += u64::from(in_outage);
         self.note(|| format!("op {op_id} ends: {:?}", result.as_ref().map(|_| ())));
-        // A head serves each PG as soon as it has taken it over, before it is active in all.
+        // A head serves each PG as soon as it has taken it over, before it is active in all. The old
+        // cluster may also have evicted the replicas that the recovered one has chosen.
         if result.is_ok()
             && pending.kind != OpKind::Flush
-            && self.is_fenced(&pending)
+            && (self.is_fenced(&pending) || self.is_inventory_closed())
             && self.end_if_old_cluster_serves(pending.head_epoch)
         {
             return;

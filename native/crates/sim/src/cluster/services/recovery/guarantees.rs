@@ -204,6 +204,11 @@ impl SimCluster {
         serves
     }
 
+    /// Returns whether the newest recovery, if there was one, has chosen its replicas.
+    pub fn is_inventory_closed(&self) -> bool {
+        self.meta.services().is_some_and(|services| !services.guarantees.is_inventory_open)
+    }
+
     /// Returns whether a recovery is pending or some PG is at risk. No disk may be wiped then.
     pub fn is_recovery_unresolved(&self) -> bool {
         self.meta.services().is_some_and(|services| {
