@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 107] = [
+const REGRESSION_SEEDS: [u64; 108] = [
     0,
     2,
     10,
@@ -228,6 +228,8 @@ const REGRESSION_SEEDS: [u64; 107] = [
     6055010042,
     // A lost voter returned, found a quorum, and evicted the replica that the recovery had chosen.
     6055010960,
+    // The quorum survived a second loss, so the operator never finished the first recovery.
+    6055011845,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

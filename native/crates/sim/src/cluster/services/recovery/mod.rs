@@ -201,16 +201,20 @@ impl SimCluster {
         }
     }
 
-    /// Starts the peer that was kept off if the quorum has survived, because a change of the voters
-    /// was in flight at the loss. No recovery is possible or needed then.
+    /// Ends a loss that the quorum has survived, because a change of the voters was in flight, and
+    /// starts the peer that was kept off. No recovery is possible or needed then.
     fn end_harmless_loss(&mut self) {
-        let Some(peer) = self.services().recovery.returning else { return };
+        // Only a review waits for the end of a loss.
+        if !self.plan.reviews_recoveries || self.services().recovery.lost.is_empty() {
+            return;
+        }
         let voters = self.voters();
         let recovery = &mut self.services().recovery;
         if voters.iter().all(|voter| !recovery.lost.contains(voter)) {
             recovery.lost.clear();
-            recovery.returning = None;
-            self.schedule(0, Event::Restart { peer });
+            if let Some(peer) = recovery.returning.take() {
+                self.schedule(0, Event::Restart { peer });
+            }
         }
     }
 
