@@ -1,5 +1,6 @@
 // Runs three peers on dense, aged stores in sparse files. They must serve verified writes across a
-// checkpoint and a restart without an eviction. SHOAL_FIXTURE_GIB sets the data on each disk.
+// checkpoint and a restart without an eviction. SHOAL_FIXTURE_GIB sets the data on each disk. At the
+// default size, the files take 23 GB.
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { suite } from 'uvu'
