@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 108] = [
+const REGRESSION_SEEDS: [u64; 109] = [
     0,
     2,
     10,
@@ -230,6 +230,8 @@ const REGRESSION_SEEDS: [u64; 108] = [
     6055010960,
     // The quorum survived a second loss, so the operator never finished the first recovery.
     6055011845,
+    // A disk was removed while a repeated command to add it was still in flight.
+    1055010650,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

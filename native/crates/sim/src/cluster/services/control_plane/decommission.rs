@@ -71,7 +71,8 @@ impl SimCluster {
     pub fn remove_unused_disks(&mut self, peer: u64) {
         let unused = |state: &ClusterState| unused(state).map(|disk| disk.id).collect::<Vec<_>>();
         for disk in self.read(peer, unused).unwrap_or_default() {
-            if self.plan.peer_of(disk) == peer && self.disks[&disk].member.is_some() {
+            let is_open = self.plan.peer_of(disk) == peer && self.disks[&disk].member.is_some();
+            if is_open && !self.may_be_added_again(disk) {
                 self.propose(
                     peer,
                     Command::RemoveDisk { disk },

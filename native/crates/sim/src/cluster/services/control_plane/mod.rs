@@ -74,7 +74,11 @@ impl SimCluster {
             if !self.plan.can_run_full() || self.rng.percent(FULL_JOIN_PERCENT) {
                 commands.extend(joins(&state, &presence.serving));
             }
-            commands.extend(removals(&state, &presence));
+            let is_due = |command: &Command| match command {
+                Command::RemoveDisk { disk } => !self.may_be_added_again(*disk),
+                _ => true,
+            };
+            commands.extend(removals(&state, &presence).into_iter().filter(is_due));
         }
         for command in commands {
             self.propose(peer, command, Continuation::Nothing);

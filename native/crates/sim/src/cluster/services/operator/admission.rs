@@ -72,6 +72,12 @@ impl SimCluster {
         waiting.any(|after| matches!(after, Continuation::Admitted))
     }
 
+    /// Returns whether a repeated `AddDisk` may still commit. If the disk were removed before that, it
+    /// would return under an ID that the plan does not have.
+    pub fn may_be_added_again(&mut self, disk: DiskId) -> bool {
+        self.plan.peer_of(disk) >= self.plan.founders() && self.is_admitting()
+    }
+
     fn next_step_of(&mut self, peer: u64) -> Option<Command> {
         let disks: Vec<DiskId> = self.plan.disks_of(peer);
         // The counter also covers disks that were added and have been removed again.
