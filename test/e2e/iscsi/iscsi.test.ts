@@ -66,6 +66,15 @@ test('QEMU reads and writes through the URIs of the export', async () => {
   await qemuIo(head.uri, 'read -P 9 8M 64k')
 })
 
+test('a write that sends a partial block is refused', async () => {
+  const session = await Initiator.login((await cluster.paths()).head.uri, initiators.a)
+  assert.is(await session.write(7, 1), statuses.good)
+  const [cdb, data] = writeCommand(7, 2)
+  assert.is((await session.run(cdb, data.subarray(0, 200))).status, statuses.checkCondition)
+  assert.is(await session.read(7), 1)
+  session.socket.destroy()
+})
+
 test('an unknown initiator and a malformed PDU end their own connections only', async () => {
   const { head } = await cluster.paths()
   const session = await Initiator.login(head.uri, initiators.a)

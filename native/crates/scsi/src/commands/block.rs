@@ -79,12 +79,15 @@ pub(crate) fn conclude_read(segments: Vec<Segment>) -> Response {
     response
 }
 
-/// If the initiator has sent too little, the whole blocks are written, and the transport reports an
-/// overflow (RFC 7143, 11.4.5.1).
+/// If the initiator has sent too little, those blocks are written, and the transport reports an
+/// overflow (RFC 7143, 11.4.5.1). A partial block is refused, because it would count as written.
 pub(super) fn write(context: &Context) -> Outcome {
     let (offset, length) = transfer_of(context)?;
-    let sent = context.data.len() - context.data.len() % context.unit.block_bytes as usize;
-    let data = context.data.slice(..sent.min(length as usize));
+    let data = context.data.slice(..context.data.len().min(length as usize));
+    if !data.len().is_multiple_of(context.unit.block_bytes as usize) {
+        let refusal = Response::from(Sense::INVALID_FIELD_IN_INFORMATION_UNIT);
+        return Ok(Step::Finish(Response { transfer_bytes: length, ..refusal }));
+    }
     if data.is_empty() {
         return Ok(Step::Validate(Response::good(length)));
     }
