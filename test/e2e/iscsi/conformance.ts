@@ -11,6 +11,7 @@ const allowedSkips: [RegExp, string][] = [
   [/^(ORWRITE|WRITEATOMIC16) is not implemented/, 'these optional commands are not supported'],
   [/^(Logical unit|Media) is not removable/, 'a volume is a fixed disk'],
   [/^WRITESAME1[06] does not support 0-blocks/, 'the block limits demand a length (WSNZ)'],
+  [/^This test requires an iSCSI session with CHAP/, 'QEMU and the unit tests cover CHAP'],
 ]
 
 /** The tests that cannot run with the others, each with the reason. */
@@ -22,6 +23,8 @@ const specialTests: Record<string, string> = {
     'it assumes equal logical and physical blocks, and with those of 4096 bytes it exceeds the ' +
     'maximum transfer length (findings/libiscsi-unmap-single-test.sh); volume-kinds.long.test.ts ' +
     'checks the map with QEMU instead',
+  'iSCSISendTargets.Invalid':
+    'in libiscsi 1.20 it expects errors where RFC 7143 prescribes NotUnderstood or an empty list',
 }
 
 /** Returns the names of all other tests, such as `Read16.Simple`. */

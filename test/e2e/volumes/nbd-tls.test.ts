@@ -16,7 +16,8 @@ const test = suite('NBD with TLS')
 const cluster = new TlsCluster()
 const { demo } = cluster
 const params = { name: 'img' }
-const failure = (uri: string) => tool('nbdinfo', '--size', uri).then(String, String)
+// nbdinfo 1.22 would hide the reason (findings/nbdinfo-size-hides-refusal.sh).
+const failure = (uri: string) => tool('nbdcopy', uri, 'null:').then(String, String)
 
 before(test, () => cluster.start(1))
 test.after(() => demo.down())
