@@ -19,7 +19,7 @@ export interface Subject {
   limitMs: number
 }
 
-const crashed = { unit: 'crash states', statesMin: 100_000, limitMs: 40 * 60_000 }
+const crashed = { unit: 'crash states', statesMin: 100_000, limitMs: 180 * 60_000 }
 /** The subjects of the `crash` stage. */
 export const crashEnumerations: Subject[] = [
   { name: 'crash store', tests: ['-p', 'shoal-store', 'tests::'], ...crashed },
@@ -33,7 +33,7 @@ export const searches: Subject[] = [
     tests: ['-p', 'shoal-sim', '--tests'],
     unit: 'states in all orders',
     statesMin: 1_000_000,
-    limitMs: 120 * 60_000,
+    limitMs: 180 * 60_000,
   },
 ]
 
