@@ -34,7 +34,7 @@ export async function writeBundle(
   })
   let work: string | undefined
   try {
-    work = await mkdtemp(join(tmpdir(), 'shoal-support-'))
+    work = await mkdtemp(join(tmpdir(), 'shoal-support-')).catch(throwTemporaryError)
     const { names, omitted } = await collect(parts, join(work, name))
     const manifest = { version: programVersion(), time, files: names, omitted }
     await save(join(work, name, 'manifest.json'), `${JSON.stringify(manifest, null, 2)}\n`)
@@ -65,8 +65,16 @@ async function collect(parts: Part[], dir: string) {
 }
 
 async function save(path: string, content: string): Promise<void> {
-  await mkdir(dirname(path), { recursive: true })
-  await writeFile(path, redact(content))
+  await mkdir(dirname(path), { recursive: true }).catch(throwTemporaryError)
+  await writeFile(path, redact(content)).catch(throwTemporaryError)
+}
+
+function throwTemporaryError(thrown: unknown): never {
+  const { code, message } = toShoalError(thrown)
+  throw new ShoalError(code, `the files cannot be collected in ${tmpdir()}`, {
+    why: message,
+    next: 'set TMPDIR to a writable directory with free space',
+  })
 }
 
 async function pack(dir: string, name: string, fd: number): Promise<void> {

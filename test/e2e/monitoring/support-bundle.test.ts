@@ -10,6 +10,7 @@ import { filesWith, formsOfKey } from '../../helpers/cluster/plaintext.ts'
 import { Site } from '../../helpers/cluster/site.ts'
 import { unpackedBundle } from '../../helpers/cluster/support-bundle.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
 process.env.SHOAL_LOG_MAX_SIZE = '64KiB'
@@ -70,6 +71,15 @@ test('without a daemon, a bundle has the logs, and names what it lacks', async (
   assert.ok(omitted.some(one => one.name === 'cluster/status.show.json'))
   assert.match(read('logs/control.log'), /^\{.*"stopped"/s, 'it continued in the emptied file')
   assert.match(await demo.run(`support-bundle --to ${keyFile}`, 5), 'already exists')
+})
+
+test('an unusable temporary directory is named, and no archive is left', async () => {
+  const [to, TMPDIR] = [join(demo.dir, 'none.tar.gz'), join(demo.dir, 'absent')]
+  const args = ['support-bundle', '--to', to, '--server', paths.apiSocket]
+  const { stderr } = await runShoal(args, { env: { TMPDIR } })
+  assert.match(stderr, `cannot be collected in ${TMPDIR}`)
+  assert.match(stderr, 'set TMPDIR')
+  assert.not.ok(existsSync(to))
 })
 
 test.run()
