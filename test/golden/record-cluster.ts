@@ -3,7 +3,7 @@
 //
 // The first writes are folded, and a disk check writes the index pages. The last ones are only in the
 // data logs.
-import { mkdirSync, truncateSync, writeFileSync } from 'node:fs'
+import { truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Reply } from '../../src/api/contract.ts'
 import { systemRandom } from '../../src/common/random.ts'
@@ -12,10 +12,12 @@ import { findFreePorts } from '../../src/demo/free-port.ts'
 import { blockBytes } from '../helpers/clients/nbd-socket.ts'
 import { askData, propose } from '../helpers/cluster/data-socket.ts'
 import { packCluster, sha256 } from '../helpers/cluster/frozen-cluster.ts'
+import { readRecords } from '../helpers/cluster/frozen-records.ts'
 import { ModelledCluster } from '../helpers/cluster/rescue.ts'
 import { noise } from '../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../helpers/cluster/state-backups.ts'
 import { until } from '../helpers/until.ts'
+import { createMirrors, createSchedules, createServices } from './record-services.ts'
 
 const MiB = 2 ** 20
 const peers = ['p1', 'p2', 'p3']
@@ -48,17 +50,22 @@ export async function recordCluster(name: string): Promise<void> {
     await createVolumes(demo)
     await createHistory(demo)
     const iscsi = await createAccess(demo)
+    const backup = await createSchedules(demo)
+    await createMirrors(demo)
     await restart(demo)
+    // A disabled service is a warning, so the cluster is not healthy from here on.
+    await createServices(demo)
     await waitForStateBackups(demo)
     for (const volume of ['plain', 'coded', 'secret', 'packed', 'copy']) {
       await demo.put(volume, 3, pattern(1))
       await demo.put(volume, 5, blockBytes)
     }
     const { level } = await demo.api.call('cluster.show')
+    const records = await readRecords(demo.api, demo.peer('p1').dir)
     await demo.put('plain', 4, pattern(2))
     await demo.killAtOnce(...peers)
     const images = Object.fromEntries([...demo.images].map(([id, image]) => [id, sha256(image)]))
-    packCluster(name, { level, dir: demo.dir, images, shown, iscsi })
+    packCluster(name, { level, dir: demo.dir, images, shown, iscsi, backup, records })
   } finally {
     await demo.down()
   }
@@ -162,8 +169,6 @@ async function createAccess(demo: ModelledCluster) {
   const [port] = await findFreePorts(1, systemRandom)
   await demo.run(`export create shared --nbd --listen 127.0.0.1:${port} --host tls`)
   await demo.run('token create frozen --role viewer')
-  mkdirSync(join(demo.dir, 'backups'))
-  await demo.run(`backup target add nas file://${join(demo.dir, 'backups')}`)
   await demo.run('alert target add hook --webhook http://127.0.0.1:9/ --severity error')
   return { volume: 'lun', host: 'frozen', initiator, secret }
 }

@@ -18,6 +18,7 @@ import {
   sha256,
   unpackCluster,
 } from '../../helpers/cluster/frozen-cluster.ts'
+import { readRecords } from '../../helpers/cluster/frozen-records.ts'
 import { crc32c } from '../../helpers/crc32c.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
@@ -141,6 +142,24 @@ for (const name of frozenClusters()) {
       assert.equal({ ...view, ...values }, view)
     }
     assert.is((await cluster.api().call('cluster.show')).level, level)
+  })
+
+  test('the schedules, mirrors, shares and NVMe exports have their settings', async () => {
+    const found = await readRecords(cluster.api(), pathOf('p1'))
+    assert.equal({ ...found, ...cluster.contents.records }, found)
+  })
+
+  test('the backup is restored', async () => {
+    const { backup, images } = cluster.contents
+    const { target, directory, volume, snapshot } = backup
+    const server = peerPaths(pathOf('p1')).apiSocket
+    const shoal = async (line: string) => {
+      const { code, stderr } = await runShoal([...line.split(' '), '--server', server])
+      assert.is(code, 0, stderr)
+    }
+    await shoal(`backup target add ${target} file://${pathOf(directory)} --replace`)
+    await shoal(`backup restore ${target}/${volume}@${snapshot} restored --policy three --wait`)
+    assert.is(await cluster.hashOf('restored'), images[volume])
   })
 
   test('every disk is intact, and none was rebuilt', async () => {

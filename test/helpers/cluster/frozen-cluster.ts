@@ -18,6 +18,10 @@ export interface FrozenContents {
   /** Some of the values that the API shows for each of these volumes. */
   shown: Record<string, object>
   iscsi: { volume: string; host: string; initiator: string; secret: string }
+  /** A backup of a volume of `images`. Its directory is relative to `dir`. */
+  backup: { target: string; directory: string; volume: string; snapshot: string }
+  /** What `readRecords` returned. */
+  records: Record<string, unknown>
 }
 
 /** Returns the names of the frozen clusters. */

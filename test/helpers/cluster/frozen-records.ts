@@ -1,0 +1,47 @@
+// Reads the records of a frozen cluster that are not volumes, once when it is frozen and again in
+// every later version.
+import type { ApiClient } from '../../../src/api/client.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { askData } from './data-socket.ts'
+
+/** Returns the values that do not change with time. `dir` is the directory of the shares' peer. */
+export async function readRecords(api: ApiClient, dir: string): Promise<Record<string, unknown>> {
+  const snapshots = await api.call('snapshot.list')
+  const { backups } = await api.call('backup.status')
+  const nvme = await api.call('nvme.show', { params: { name: 'nvme' } })
+  return {
+    // A lock is extended while expiry is suspended, so its end is not compared.
+    locked_snapshots: pick(
+      snapshots.filter(one => one.locked_until !== null),
+      'name identity group created_at',
+    ),
+    schedules: pick(await api.call('schedule.list'), 'volume every_ms keep'),
+    backups: pick(backups, 'volume target schedule last'),
+    remotes: pick(await api.call('remote.list'), 'name cluster_id urls mirrors'),
+    mirrors: pick(await api.call('mirror.list'), 'name role volumes every_ms paused last_point'),
+    shares: pick(
+      await api.call('share.list'),
+      'volume protocol address networks root_squash users',
+    ),
+    nvme: pick([nvme], 'nqn uuid transports hosts'),
+    password_hashes: await openPasswordHashes(dir),
+  }
+}
+
+function pick(rows: object[], fields: string): object[] {
+  const entryOf = (row: object, field: string) => {
+    if (!(field in row)) throw new Error(`no field ${field} in ${JSON.stringify(row)}`)
+    return [field, Reflect.get(row, field)]
+  }
+  return rows.map(row => Object.fromEntries(fields.split(' ').map(field => entryOf(row, field))))
+}
+
+/** Returns the NT hashes of the SMB users, which only the key of their peer opens. */
+async function openPasswordHashes(dir: string): Promise<(string | null)[]> {
+  const { services } = await askData<ClusterState>(dir, 'state.get')
+  const users = services.flatMap(({ settings: { protocol } }) =>
+    protocol.type === 'smb' ? protocol.users : [],
+  )
+  const sealed = users.flatMap(user => user.copies.map(copy => copy.sealed))
+  return (await askData<{ secrets: (string | null)[] }>(dir, 'secret.open', { sealed })).secrets
+}
