@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 109] = [
+const REGRESSION_SEEDS: [u64; 110] = [
     0,
     2,
     10,
@@ -232,6 +232,8 @@ const REGRESSION_SEEDS: [u64; 109] = [
     6055011845,
     // A disk was removed while a repeated command to add it was still in flight.
     1055010650,
+    // The former voters dropped a layer after a recovery had missed it.
+    16056000155,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

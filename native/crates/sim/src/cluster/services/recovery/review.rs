@@ -87,6 +87,8 @@ impl Review {
         self.missed.extend(before.keys().filter(|id| shapes.get(id) != before.get(id)));
         *index = state.index();
         *before = shapes;
+        let dropped = state.volumes().values().flat_map(|volume| &volume.tree.dropped);
+        dropped.for_each(|layer| _ = self.unknown_layers.remove(&layer.id));
     }
 
     pub fn note_rollback(&mut self, index: u64, volume: VolumeId) {
