@@ -315,6 +315,10 @@ pub enum Mutant {
     LostBeyondEnd,
     /// A late report after a recovery adds a layer that has been purged since.
     PurgedLayerAdopted,
+    /// A recovered cluster continues a conversion from an old layer that a disk has purged.
+    PurgedSourceCopied,
+    /// A stale replica that has purged a layer in use gets only the writes since its eviction.
+    PurgedReplicaResynced,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -365,7 +369,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 156] = [
+    pub const ALL: [Self; 158] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -504,6 +508,8 @@ impl Mutant {
         Self::PartlyLostRowZeroed,
         Self::LostBeyondEnd,
         Self::PurgedLayerAdopted,
+        Self::PurgedSourceCopied,
+        Self::PurgedReplicaResynced,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

@@ -188,6 +188,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PartlyLostRowZeroed,
     Mutant::LostBeyondEnd,
     Mutant::PurgedLayerAdopted,
+    Mutant::PurgedSourceCopied,
+    Mutant::PurgedReplicaResynced,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 110] = [
+const REGRESSION_SEEDS: [u64; 111] = [
     0,
     2,
     10,
@@ -234,6 +234,8 @@ const REGRESSION_SEEDS: [u64; 110] = [
     1055010650,
     // The former voters dropped a layer after a recovery had missed it.
     16056000155,
+    // A recovery missed the end of a conversion, and rows were decoded from a shard that had purged them.
+    16056000392,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -131,15 +131,16 @@ impl ChainCache {
 /// Returns the layers that a store must reset before it serves, because the cluster uses them although
 /// the store has deleted them or holds them for another volume (rule S16).
 ///
-/// `state` must include the store's announcement. A replica that has purged a root is either resynced, or
+/// `state` must include the store's announcement. A replica that has purged a root is either rebuilt, or
 /// its volume is marked as lost (`docs/internals/protocol.md`, rule 39).
 pub fn layers_to_reset(state: &ClusterState, store: &HeldLayers) -> Vec<LayerId> {
     if state.incarnation() == 1 {
         return Vec::new();
     }
     let trees = state.volumes().values().filter(|volume| !volume.is_tombstone());
-    let owners: BTreeMap<LayerId, &Volume> =
-        trees.flat_map(|volume| volume.tree.live().map(move |layer| (layer, volume))).collect();
+    let owners: BTreeMap<LayerId, &Volume> = trees
+        .flat_map(|volume| volume.layers_in_use().map(move |(layer, _)| (layer, volume)))
+        .collect();
     let live = store.live.iter().map(|held| (held, false));
     let held = live.chain(store.deleted.iter().map(|held| (held, true)));
     held.filter_map(|(&(volume, layer), is_deleted)| {

@@ -59,6 +59,7 @@ impl ClusterState {
         if !self.inventory().is_open {
             self.mark_vanished_volumes();
         }
+        self.adopt_conversions(id, layers);
         self.history.inventory.end_adoption();
         Ok(Applied::Done)
     }
@@ -187,6 +188,7 @@ impl ClusterState {
         self.move_disk(id, peer, path);
         changed.extend(self.evict_stale_members());
         self.mark_vanished_volumes();
+        self.adopt_conversions(id, layers);
         self.touch_pgs(changed.into_iter());
         for gone in self.forget_lost_peers() {
             self.touch(Touched::Peer(gone));

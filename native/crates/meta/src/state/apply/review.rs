@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use shoal_engine::insync::PgRecord;
 use shoal_types::pg::HeldReplica;
 use shoal_types::placement_hash::pg_index;
-use shoal_types::{BLOCK_BYTES, DiskId, LayerId, VolumeId, mutant};
+use shoal_types::{BLOCK_BYTES, DiskId, LayerId, PolicyId, VolumeId, mutant};
 
 use crate::state::recovery::review::NAMES_MAX;
 use crate::state::{
@@ -129,6 +129,11 @@ impl ClusterState {
     /// lost voters deleted or moved them, and they must not read as zeros (rule 39).
     pub(super) fn mark_vanished_volumes(&mut self) {
         let purged = std::mem::take(&mut self.history.inventory.purged);
+        for (id, disks) in &purged {
+            // The volume may have been deleted while the inventory was open.
+            let Some(policy) = self.volumes.get(id).map(|volume| volume.policy) else { continue };
+            disks.iter().for_each(|disk| self.require_rebuild(policy, *disk));
+        }
         mutant!(VanishedVolumeReadsZeros => return);
         let inventory = self.inventory();
         let has_reported = |disk: &DiskId| {
@@ -158,6 +163,22 @@ impl ClusterState {
                 format!("volume {}", id.0),
             );
         }
+    }
+
+    /// Marks the stale replicas of a disk `full`, because it has purged a layer that is in use. A resync
+    /// would omit the blocks from before its eviction. A PG that no other member serves keeps the
+    /// replica, which may have the last data of other volumes (rule S21).
+    pub(super) fn require_rebuild(&mut self, policy: PolicyId, disk: DiskId) {
+        mutant!(PurgedReplicaResynced => return);
+        let mut changed = Vec::new();
+        for record in self.tables.get_mut(&policy).into_iter().flat_map(|one| one.records_mut()) {
+            let is_stale = record.member(disk).is_some() && !record.is_in_sync(disk);
+            if is_stale && record.is_served_by(|_| true) {
+                record.mark_full(disk).expect("it is a member");
+                changed.push(record.pg);
+            }
+        }
+        self.touch_pgs(changed.into_iter());
     }
 
     /// Returns whether one of the selected disks has a valid in-sync replica of one of the first

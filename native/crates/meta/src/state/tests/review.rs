@@ -2,11 +2,11 @@
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
-use super::snapshots::{record, serve};
+use super::snapshots::{self, record, serve};
 use crate::hex::Hex;
-use crate::local::{DeletedVolumes, chain_of};
+use crate::local::{DeletedVolumes, chain_of, invalid_replicas, layers_to_reset};
 use crate::state::fixture::{self, Cluster, POLICY};
 use crate::state::*;
 
@@ -114,14 +114,79 @@ fn a_volume_that_no_disk_holds_any_more_is_lost() {
     assert!(lost_pgs(recover_with_layers(&[ROOT])).is_empty());
 
     let mut cluster = recover(&served().state);
-    let mut purged = report(2, 1, &[]);
-    if let Command::ReportReplicas { layers, .. } = &mut purged {
-        layers.deleted.push(ROOT);
-    }
     cluster.ok(report(1, 1, &[ROOT]));
-    cluster.ok(purged);
+    cluster.ok(report_purged(2, &[]));
     cluster.ok(Command::CloseInventory {});
     assert!(!lost_pgs(cluster).is_empty(), "one in-sync replica has purged it");
+}
+
+/// Like `report`, for a disk that has purged the first layer.
+fn report_purged(disk: u64, live: &[(VolumeId, LayerId)]) -> Command {
+    let mut command = report(disk, 1, live);
+    if let Command::ReportReplicas { layers, .. } = &mut command {
+        layers.deleted.push(ROOT);
+    }
+    command
+}
+
+/// Recovers from a state in which the volume is being copied from `ROOT` to the returned layer.
+fn recover_during_conversion() -> (Cluster, (VolumeId, LayerId)) {
+    let mut cluster = served();
+    cluster.ok(Command::CreatePolicy { policy: fixture::new_policy("other", 3, 1) });
+    let policy = PolicyId(2);
+    let members = PgMembers { index: 0, members: (1..=3).map(DiskId).collect(), leaving: vec![] };
+    cluster.ok(Command::SetPgTable {
+        policy,
+        expected_map_epoch: cluster.state.map_epoch(),
+        algorithm_version: 1,
+        changes: TableDelta(vec![members]),
+    });
+    cluster.ok(Command::ConvertVolume { volume: VOLUME, policy });
+    let epoch = record(&cluster, VOLUME).tree.epoch;
+    snapshots::report(&mut cluster, VOLUME, LayerReport::Drained { epoch });
+    assert_eq!(record(&cluster, VOLUME).conversion.and_then(Conversion::old_layer), Some(ROOT.1));
+    (recover(&cluster.state), (VOLUME, record(&cluster, VOLUME).tree.top))
+}
+
+#[test]
+fn a_conversion_is_complete_if_a_disk_has_purged_its_old_layer() {
+    let recovered = || {
+        let (mut cluster, new) = recover_during_conversion();
+        cluster.ok(report(1, 1, &[ROOT, new]));
+        cluster.ok(report_purged(2, &[new]));
+        cluster.ok(Command::CloseInventory {});
+        cluster
+    };
+    let is_complete = || record(&recovered(), VOLUME).conversion.is_none();
+    assert!(needs_rule(Mutant::PurgedSourceCopied, is_complete));
+    assert_eq!(recovered().state.review().unwrap().held, [VOLUME].into());
+}
+
+#[test]
+fn a_conversion_that_has_resumed_rebuilds_a_late_disk_without_its_old_layer() {
+    let (mut cluster, new) = recover_during_conversion();
+    (1..=2).for_each(|disk| _ = cluster.ok(report(disk, 1, &[ROOT, new])));
+    cluster.ok(Command::CloseInventory {});
+    finish(&mut cluster);
+    serve(&mut cluster, VOLUME);
+    cluster.ok(report_purged(3, &[new]));
+    assert!(record(&cluster, VOLUME).conversion.is_some());
+    assert!(invalid_replicas(&cluster.state, DiskId(3)).contains(&PG));
+    let held = HeldLayers { deleted: vec![ROOT], ..HeldLayers::default() };
+    assert_eq!(layers_to_reset(&cluster.state, &held), [ROOT.1]);
+}
+
+#[test]
+fn a_late_disk_that_has_purged_a_root_is_rebuilt() {
+    let is_rebuilt = |late: Command| {
+        let mut cluster = recover(&served().state);
+        (1..=2).for_each(|disk| _ = cluster.ok(report(disk, 1, &[ROOT])));
+        cluster.ok(Command::CloseInventory {});
+        cluster.ok(late);
+        invalid_replicas(&cluster.state, DiskId(3)).len() == 8
+    };
+    assert!(needs_rule(Mutant::PurgedReplicaResynced, || is_rebuilt(report_purged(3, &[]))));
+    assert!(!is_rebuilt(report(3, 1, &[ROOT])));
 }
 
 #[test]

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, LayerId, VolumeId, mutant};
 
 use crate::state::{
-    ClusterState, Counters, DroppedLayer, Encryption, HeldLayers, Rejection, Severity,
+    ClusterState, Counters, DroppedLayer, Encryption, HeldLayers, Rejection, Severity, Volume,
 };
 
 impl ClusterState {
@@ -32,6 +33,30 @@ impl ClusterState {
             self.adopt_layer(volume, layer);
         }
         held.deleted.iter().for_each(|&(volume, layer)| self.drop_deleted_layer(volume, layer));
+    }
+
+    /// Stops reading the old layer of a conversion from a disk that has purged it (rule S21). Call it
+    /// after the disk's replicas have been compared, unless the inventory is still open.
+    pub(in crate::state::apply) fn adopt_conversions(&mut self, disk: DiskId, held: &HeldLayers) {
+        mutant!(PurgedSourceCopied => return);
+        for &(id, layer) in &held.deleted {
+            let conversion = self.volumes.get(&id).and_then(|volume| volume.conversion);
+            let Some(conversion) = conversion.filter(|one| one.old_layer() == Some(layer)) else {
+                continue;
+            };
+            let needs_disk = |record: &PgRecord| {
+                record.member(disk).is_some()
+                    && (record.is_in_sync(disk) || !record.is_served_by(|_| true))
+            };
+            let is_needed = self.tables[&conversion.policy()].records().any(needs_disk);
+            if self.has_resumed(id) && !is_needed {
+                self.require_rebuild(conversion.policy(), disk);
+            } else {
+                self.finish_conversion(id);
+                self.update_job(id);
+                self.record_missed_change(id);
+            }
+        }
     }
 
     /// Returns whether the lost voters may have assigned this ID without the survivor's knowledge.
@@ -121,7 +146,8 @@ impl ClusterState {
     /// Has all disks purge a missed layer that no volume knows. A later report could otherwise add it
     /// to the tree, and the disk that has deleted it would refuse every merge into it (rule S16).
     fn drop_unknown_layer(&mut self, id: VolumeId, layer: LayerId) {
-        let is_known = self.volumes.values().any(|volume| volume.tree.stores(layer));
+        let is_known =
+            self.volumes.values().flat_map(Volume::stored_layers).any(|one| one == layer);
         if is_known || !self.is_missed(layer) || self.with_layers(id).is_err() {
             return;
         }
