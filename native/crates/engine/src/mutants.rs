@@ -319,6 +319,8 @@ pub enum Mutant {
     PurgedSourceCopied,
     /// A stale replica that has purged a layer in use gets only the writes since its eviction.
     PurgedReplicaResynced,
+    /// A head continues to merge two layers after a late report has put a third between them.
+    MergeAcrossAdoptedLayer,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -369,7 +371,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 158] = [
+    pub const ALL: [Self; 159] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -510,6 +512,7 @@ impl Mutant {
         Self::PurgedLayerAdopted,
         Self::PurgedSourceCopied,
         Self::PurgedReplicaResynced,
+        Self::MergeAcrossAdoptedLayer,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

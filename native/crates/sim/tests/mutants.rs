@@ -190,6 +190,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PurgedLayerAdopted,
     Mutant::PurgedSourceCopied,
     Mutant::PurgedReplicaResynced,
+    Mutant::MergeAcrossAdoptedLayer,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 111] = [
+const REGRESSION_SEEDS: [u64; 112] = [
     0,
     2,
     10,
@@ -236,6 +236,8 @@ const REGRESSION_SEEDS: [u64; 111] = [
     16056000155,
     // A recovery missed the end of a conversion, and rows were decoded from a shard that had purged them.
     16056000392,
+    // A late disk put a layer between the two of a running merge.
+    6056010010,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -209,10 +209,21 @@ impl ChainTracker {
             let is_same = old.live == chain.live && has_same_pgs && old.lost == chain.lost;
             return (!is_same).then_some(HeadEvent::Revoked);
         }
+        if state.review().is_none() && inserts_layer(&old, &chain) {
+            return Some(HeadEvent::Revoked);
+        }
         self.policies.insert(volume.policy);
         // While a recovery withholds views, no head has been granted that could use an old one.
         let needs_views = !has_same_pgs && !state.inventory().is_open;
         let views = if needs_views { self.views(state) } else { Vec::new() };
         Some(HeadEvent::Chain { chain: Box::new(chain), views })
     }
+}
+
+/// Returns whether a late report has added a layer beneath others. A merge that has begun would move
+/// newer blocks below that layer, so a new head has to begin again (rule S22).
+fn inserts_layer(old: &Chain, new: &Chain) -> bool {
+    mutant!(MergeAcrossAdoptedLayer => return false);
+    let Some(highest) = old.live.last() else { return false };
+    new.live.iter().any(|layer| layer < highest && old.live.binary_search(layer).is_err())
 }

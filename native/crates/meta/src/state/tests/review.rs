@@ -1,12 +1,13 @@
 //! Tests of the review after a cluster recovery (rules 37 to 39).
 
+use shoal_engine::head::HeadEvent;
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
 use super::snapshots::{self, record, serve};
 use crate::hex::Hex;
-use crate::local::{DeletedVolumes, chain_of, invalid_replicas, layers_to_reset};
+use crate::local::{ChainTracker, DeletedVolumes, chain_of, invalid_replicas, layers_to_reset};
 use crate::state::fixture::{self, Cluster, POLICY};
 use crate::state::*;
 
@@ -187,6 +188,24 @@ fn a_late_disk_that_has_purged_a_root_is_rebuilt() {
     };
     assert!(needs_rule(Mutant::PurgedReplicaResynced, || is_rebuilt(report_purged(3, &[]))));
     assert!(!is_rebuilt(report(3, 1, &[ROOT])));
+}
+
+#[test]
+fn a_head_is_revoked_if_a_late_disk_adds_a_layer_beneath_its_top() {
+    let is_revoked = || {
+        let mut cluster = recover(&served().state);
+        (1..=2).for_each(|disk| _ = cluster.ok(report(disk, 1, &[ROOT])));
+        cluster.ok(Command::CloseInventory {});
+        finish(&mut cluster);
+        serve(&mut cluster, VOLUME);
+        cluster.begin_snapshot(&[VOLUME], "a");
+        let volume = record(&cluster, VOLUME);
+        let chain = chain_of(&cluster.state, volume).unwrap();
+        let mut tracker = ChainTracker::new(volume, volume.generation, chain);
+        cluster.ok(report(3, 1, &[ROOT, (VOLUME, LayerId(2))]));
+        matches!(tracker.update(&cluster.state, None).unwrap(), HeadEvent::Revoked)
+    };
+    assert!(needs_rule(Mutant::MergeAcrossAdoptedLayer, is_revoked));
 }
 
 #[test]
