@@ -321,6 +321,8 @@ pub enum Mutant {
     PurgedReplicaResynced,
     /// A head continues to merge two layers after a late report has put a third between them.
     MergeAcrossAdoptedLayer,
+    /// A Raft member without a leader keeps polling a peer that has none either.
+    LeaderlessPeersPollEachOther,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -371,7 +373,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 159] = [
+    pub const ALL: [Self; 160] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -513,6 +515,7 @@ impl Mutant {
         Self::PurgedSourceCopied,
         Self::PurgedReplicaResynced,
         Self::MergeAcrossAdoptedLayer,
+        Self::LeaderlessPeersPollEachOther,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

@@ -191,6 +191,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PurgedSourceCopied,
     Mutant::PurgedReplicaResynced,
     Mutant::MergeAcrossAdoptedLayer,
+    Mutant::LeaderlessPeersPollEachOther,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

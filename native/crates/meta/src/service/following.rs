@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::PeerId;
+use shoal_types::{PeerId, mutant};
 
 use crate::follow::{FollowReply, FollowRequest, Follower, build_reply};
 use crate::log_store::LogStore;
@@ -13,6 +13,8 @@ use crate::service::{MetaService, ServiceMessage};
 
 /// The number of requests that one voter holds.
 const HELD_MAX: usize = 10_000;
+/// After this many polling periods without a leader, a Raft member asks another peer each time.
+const LEADERLESS_POLLS_MAX: u64 = 4;
 
 /// The long-polling state of this peer, as a follower and as a voter.
 #[derive(Debug)]
@@ -99,6 +101,15 @@ impl<S: LogStore> MetaService<S> {
             self.follower = Follower::new(Some(state.clone()));
         }
         true
+    }
+
+    /// Returns whether this Raft member has had no leader for long. The peer that replies to its polls
+    /// may have none either. Such members renew no lease, so only a poll can find a recovered cluster.
+    fn is_long_leaderless(&self) -> bool {
+        mutant!(LeaderlessPeersPollEachOther => return false);
+        let limit_ms = LEADERLESS_POLLS_MAX * self.config.follow_hold_ms;
+        let is_long = |since_ms| self.now.boot_ms - since_ms >= limit_ms;
+        self.node.is_some() && self.following.leaderless_since.is_some_and(is_long)
     }
 
     /// Returns whether a restart would find the current state in the Raft log. The log can lag
@@ -247,6 +258,10 @@ impl<S: LogStore> MetaService<S> {
         if self.declines_recovery(from, &reply) {
             self.following.asked = Some((from, self.now.boot_ms + self.config.follow_hold_ms));
             return Ok(());
+        }
+        let is_empty = matches!(&reply, FollowReply::Entries { entries } if entries.is_empty());
+        if is_empty && self.is_long_leaderless() {
+            self.following.attempt += 1;
         }
         match self.follower.receive(reply)? {
             Ok(followed) => {
