@@ -323,6 +323,8 @@ pub enum Mutant {
     MergeAcrossAdoptedLayer,
     /// A Raft member without a leader keeps polling a peer that has none either.
     LeaderlessPeersPollEachOther,
+    /// A recovered cluster purges deleted volumes and dropped layers before the recovery is finished.
+    PurgeDuringReview,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -373,7 +375,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 160] = [
+    pub const ALL: [Self; 161] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -516,6 +518,7 @@ impl Mutant {
         Self::PurgedReplicaResynced,
         Self::MergeAcrossAdoptedLayer,
         Self::LeaderlessPeersPollEachOther,
+        Self::PurgeDuringReview,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

@@ -192,6 +192,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::PurgedReplicaResynced,
     Mutant::MergeAcrossAdoptedLayer,
     Mutant::LeaderlessPeersPollEachOther,
+    Mutant::PurgeDuringReview,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

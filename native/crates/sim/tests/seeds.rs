@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 113] = [
+const REGRESSION_SEEDS: [u64; 114] = [
     0,
     2,
     10,
@@ -238,6 +238,8 @@ const REGRESSION_SEEDS: [u64; 113] = [
     16056000392,
     // A late disk put a layer between the two of a running merge.
     6056010010,
+    // An unfinished recovery purged a deleted volume, whose clone only a newer state knew.
+    6056010547,
     // Two learners of an old incarnation polled only each other, and never found the recovery.
     6056010720,
 ];

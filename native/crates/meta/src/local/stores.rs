@@ -181,11 +181,14 @@ pub fn set_peer_state(peer: PeerId, state: MemberState) -> Command {
 /// Iterates over the dropped layers, and the layers of deleted volumes, that `disk` has yet to purge.
 ///
 /// The root of a deleted volume comes last. A store deletes in order, so one report covers them all.
+/// There are none during a review, because a clone that the survivor missed may depend on them (rule 37).
 pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    state.busy_volumes().filter(|volume| !state.is_held(volume)).flat_map(move |volume| {
+    let may_purge = state.review().is_none();
+    mutant!(PurgeDuringReview => let may_purge = true);
+    state.busy_volumes().filter(move |_| may_purge).flat_map(move |volume| {
         let whole = awaits_purge_on(volume, disk).then(|| volume.tree.stored().rev());
         let dropped = volume
             .tree

@@ -7,7 +7,9 @@ use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
 use super::snapshots::{self, record, serve};
 use crate::hex::Hex;
-use crate::local::{ChainTracker, DeletedVolumes, chain_of, invalid_replicas, layers_to_reset};
+use crate::local::{
+    ChainTracker, DeletedVolumes, chain_of, invalid_replicas, layers_to_reset, must_purge_layer,
+};
 use crate::state::fixture::{self, Cluster, POLICY};
 use crate::state::*;
 
@@ -105,6 +107,16 @@ fn an_unknown_volume_is_purged_only_when_the_recovery_is_finished() {
     finish(&mut cluster);
     let gone = tracker.take_deleted(&cluster.state, DeletedVolumes::default(), []);
     assert_eq!(gone.into_parts(), (vec![layer], vec![volume]));
+}
+
+#[test]
+fn a_deleted_volume_is_purged_only_when_the_recovery_is_finished() {
+    let mut cluster = recover(&Cluster::new(3).state);
+    cluster.ok(Command::DeleteVolume { volume: VOLUME });
+    let is_purged = |cluster: &Cluster| must_purge_layer(&cluster.state, DiskId(1), ROOT.1);
+    assert!(needs_rule(Mutant::PurgeDuringReview, || !is_purged(&cluster)));
+    finish(&mut cluster);
+    assert!(is_purged(&cluster));
 }
 
 #[test]
