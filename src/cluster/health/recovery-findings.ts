@@ -21,7 +21,7 @@ export function recoveryFindings(state: ClusterState): Finding[] {
   }
   const kept =
     unknown.length > 0 ? `, and the data of ${unknown.length} unknown volumes is kept` : ''
-  const message = `the cluster recovery is not finished: layers are not merged, moved replicas are not freed${kept}`
+  const message = `the cluster recovery is not finished: layers are not merged, moved replicas and deleted volumes are not freed${kept}`
   const next = `when no further peer will return: ${finish}`
   return [...findings, { health: 'warn', code: 'recovery_unfinished', message, next }]
 }
