@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::message::BlockState;
 use shoal_types::rng::SeededRng;
-use shoal_types::split::PgMapping;
+use shoal_types::split::{PgMapping, PgSplit};
 use shoal_types::{
     LayerId, PgEpoch, PgId, PolicyId, Raise, StoreOp, StoreReply, Version, VolumeId,
 };
@@ -58,10 +58,7 @@ impl Content {
             }
             1..4 if splits < 4 => {
                 let split = mapping(splits + 1).next_split(pg, splits).expect("one is due");
-                let moved = content.blocks.extract_if(.., |at, _| split.is_upper(VOLUME, *at));
-                let upper = PgContent { splits: splits + 1, blocks: moved.collect() };
-                content.splits += 1;
-                self.pgs.insert(split.upper(), upper);
+                self.split(split);
                 StoreOp::SplitPg(split)
             }
             _ => {
@@ -69,6 +66,14 @@ impl Content {
                 write(pg, splits, block, seq)
             }
         }
+    }
+
+    fn split(&mut self, split: PgSplit) {
+        let lower = self.pgs.get_mut(&split.pg).expect("only a stored PG is split");
+        lower.splits += 1;
+        let moved = lower.blocks.extract_if(.., |at, _| split.is_upper(VOLUME, *at)).collect();
+        let upper = PgContent { splits: lower.splits, blocks: moved };
+        self.pgs.insert(split.upper(), upper);
     }
 
     /// Reads what a store holds, and checks that each PG lists exactly its own blocks.
@@ -158,7 +163,18 @@ fn cut_power(rig: &Rig, history: &[Content], rng: &mut SeededRng) -> (Rig, Conte
     let dropped = dropped.collect();
     let mut after = restart(rig, rng);
     let found = Content::of(&mut after, rng);
-    let allowed = &history[acknowledged..];
+    let mut allowed = Vec::new();
+    for (prefix, content) in history.iter().enumerate().skip(acknowledged) {
+        let mut content = content.clone();
+        allowed.push(content.clone());
+        // The tables may be ahead of the blocks, so a split can outlast an unacknowledged write before it.
+        for (op, _) in &rig.ops[prefix..] {
+            if let StoreOp::SplitPg(split) = op {
+                content.split(*split);
+                allowed.push(content.clone());
+            }
+        }
+    }
     assert!(
         allowed.iter().any(|one| found.matches(one, &dropped)),
         "{found:?}\nnot in {allowed:?}"
