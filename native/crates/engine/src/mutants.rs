@@ -325,6 +325,8 @@ pub enum Mutant {
     LeaderlessPeersPollEachOther,
     /// A recovered cluster purges deleted volumes and dropped layers before the recovery is finished.
     PurgeDuringReview,
+    /// A write is repeated without end if a full member holds the same data in compressed form.
+    RefusedSameDataRepeated,
     /// A shard without a checksum is repaired from a row that is being written.
     RepairFromChangingRow,
     /// A sweep gives up a block at its first read error.
@@ -375,7 +377,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 161] = [
+    pub const ALL: [Self; 162] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -519,6 +521,7 @@ impl Mutant {
         Self::MergeAcrossAdoptedLayer,
         Self::LeaderlessPeersPollEachOther,
         Self::PurgeDuringReview,
+        Self::RefusedSameDataRepeated,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,
         Self::BlockGivenUpWhileDegraded,

@@ -193,6 +193,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::MergeAcrossAdoptedLayer,
     Mutant::LeaderlessPeersPollEachOther,
     Mutant::PurgeDuringReview,
+    Mutant::RefusedSameDataRepeated,
     Mutant::BadFallsThrough,
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,

@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 114] = [
+const REGRESSION_SEEDS: [u64; 115] = [
     0,
     2,
     10,
@@ -242,6 +242,8 @@ const REGRESSION_SEEDS: [u64; 114] = [
     6056010547,
     // Two learners of an old incarnation polled only each other, and never found the recovery.
     6056010720,
+    // A roll-forward was repeated without end, because a full member held its data compressed.
+    7056010813,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

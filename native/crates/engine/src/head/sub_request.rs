@@ -233,6 +233,8 @@ pub(super) struct Writing {
     pub(super) withdraw_seqs: bool,
     /// Whether zeros are sent as `Clear`, because a member has no space for a tombstone (rule 31).
     pub(super) skip_tombstones: bool,
+    /// The members that have refused the write under this stamp, and were found to hold its data.
+    pub(super) same_data: Vec<DiskId>,
 }
 
 /// The outstanding request to each target. The usual number of targets needs no allocation.

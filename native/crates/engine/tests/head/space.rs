@@ -2,6 +2,7 @@
 //! refused write must remain on no replica, and writes that need no space must continue.
 
 use shoal_engine::head::*;
+use shoal_engine::mutants::{Mutant, enable};
 use shoal_types::*;
 
 use super::harness::*;
@@ -122,6 +123,31 @@ fn a_write_that_another_member_refuses_is_undone() {
     let crc = checksum::block_crc(LAYER, 1, &data);
     let data = undone_at_the_second_try(BlockState::Data { data, crc });
     assert_eq!(data, (vec![A, B, C], Version::new(4, 4)), "data needs a new version");
+}
+
+/// Returns a head whose write A has refused twice, although it holds the same data.
+fn refused_with_same_data() -> Harness {
+    let mut harness = refused_by(A);
+    let data = bytes::Bytes::from(vec![9; 4096]);
+    let crc = checksum::block_crc(LAYER, 1, &data);
+    let held = BlockState::Data { data, crc };
+    harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![held.clone()] }));
+    assert_eq!(harness.sent_to(), [A, B, C], "a duplicate may have found space");
+    harness.answer_by_disk(|disk, r| if disk == A { no_space(r) } else { written_with_free(r, 0) });
+    harness
+}
+
+#[test]
+fn a_write_completes_if_the_refusing_member_holds_the_same_data() {
+    let mut harness = refused_with_same_data();
+    assert_eq!(harness.done, [(2, Ok(ClientReply::Written))]);
+    zero(&mut harness, 3, 0);
+    assert_eq!(sent_watermark(&harness), Version::new(4, 1), "A never had the refused numbers");
+
+    enable(Some(Mutant::RefusedSameDataRepeated));
+    let repeated = refused_with_same_data();
+    enable(None);
+    assert!(repeated.done.is_empty());
 }
 
 /// The other members may have overwritten the old data. If the refusing member cannot read it, the

@@ -321,6 +321,9 @@ fn stamp(sub: &mut SubRequest, cx: &mut Context) {
     assert!(sub.active_index.is_some(), "a view change would miss this write");
     sub.cancel_writes(cx);
     let pg = &cx.pgs[sub.pg];
+    if sub.write.stamp != pg.epoch() {
+        sub.write.same_data.clear();
+    }
     sub.write.stamp = pg.epoch();
     sub.write.pending = (1 << pg.targets().len()) - 1;
     sub.write.space_probe = None;

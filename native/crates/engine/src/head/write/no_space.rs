@@ -65,6 +65,9 @@ pub(super) fn on_write_refused(
         }
         return resend_as_clear(sub, writer, cx);
     }
+    if holds_same_data(sub, target.disk) {
+        return accept_refusal(sub, target, writer, cx);
+    }
     if sub.write.space_probe == Some(SpaceProbe::SentOnce) {
         cover!("no space: probe refused");
         sub.write.withdraw_seqs = true;
@@ -146,6 +149,22 @@ pub(super) fn accept_refused_zeros(
     cx: &mut Context,
 ) -> Next {
     cover!("no space: refused zeros count as acknowledged");
+    accept_refusal(sub, target, writer, cx)
+}
+
+/// Returns whether a member was found to hold the data that it refuses again. Its blocks are then
+/// compressed, so they are settled, and it would refuse every further attempt too.
+fn holds_same_data(sub: &SubRequest, disk: DiskId) -> bool {
+    mutant!(RefusedSameDataRepeated => return false);
+    matches!(sub.work, Work::Write(Body::Data { .. })) && sub.write.same_data.contains(&disk)
+}
+
+fn accept_refusal(
+    sub: &mut SubRequest,
+    target: Target,
+    writer: &mut Writer,
+    cx: &mut Context,
+) -> Next {
     sub.write.pending &= !(1 << target.index);
     sub.write.withdraw_seqs = true;
     writer.try_complete(sub, cx)
@@ -193,6 +212,7 @@ pub(super) fn write_back(
     assert!(old.len() == sub.blocks as usize, "an undo restores every block");
     let Work::Undo(undo) = &mut sub.work else { unreachable!("fetched for an undo") };
     if holds_new_data(&undo.new_body, &old, sub.is_bottom) {
+        sub.write.same_data.push(undo.holder);
         return writer.resume(sub, cx);
     }
     for (block, state) in (sub.block..).zip(old) {
@@ -220,7 +240,7 @@ fn reads_as_absent(body: &Body, is_bottom: bool) -> bool {
 }
 
 /// Returns whether the holder already has the data that it refused, because a resent or duplicated
-/// request found space. The old data is then gone, and resuming the write needs no more space.
+/// request found space, or because the write changes nothing. There is then nothing to restore.
 fn holds_new_data(new_body: &Body, states: &[BlockState], is_bottom: bool) -> bool {
     let bytes = |i: usize| match new_body {
         Body::Data { data, .. } => data.get(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES),
