@@ -15,7 +15,7 @@ use shoal_sim::{
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 115] = [
+const REGRESSION_SEEDS: [u64; 116] = [
     0,
     2,
     10,
@@ -244,6 +244,8 @@ const REGRESSION_SEEDS: [u64; 115] = [
     6056010720,
     // A roll-forward was repeated without end, because a full member held its data compressed.
     7056010813,
+    // Thick volumes left a flatten no space, in a plan that does not otherwise run full.
+    9756011887,
 ];
 
 /// Returns the seeds of the sampling tests. The range starts at an even seed.

@@ -244,6 +244,7 @@ impl SimCluster {
             if self.now_us > deadline {
                 self.end_if_reverted_too_late();
                 self.end_if_damaged_replica_is_needed();
+                self.end_if_reservations_stall_a_flatten();
                 if self.has_ended_early() {
                     break;
                 }

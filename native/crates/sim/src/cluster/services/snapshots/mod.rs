@@ -10,7 +10,7 @@ mod reads;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{ClusterState, Conversion, MemberState, SnapshotState, Volume};
+use shoal_meta::state::{ClusterState, Conversion, MemberState, SnapshotState, SweepStall, Volume};
 use shoal_types::{LayerId, SnapshotId, VolumeId};
 
 use crate::check::Action;
@@ -176,6 +176,20 @@ impl SimCluster {
         let mut remaining =
             snapshots.taken.values().filter(|taken| taken.exists && taken.is_trusted);
         snapshots.is_idle && snapshots.reads.is_empty() && remaining.all(is_verified)
+    }
+
+    /// Ends the run if only flattens are left, and they wait for space beside thick volumes. Their
+    /// reservations can fill a production store in a plan that does not otherwise run full (rule S18).
+    pub fn end_if_reservations_stall_a_flatten(&mut self) {
+        let is_stalled = |state: &ClusterState| {
+            let volumes = || state.volumes().values();
+            is_idle(state, true)
+                && volumes().any(|one| one.is_thick && one.is_active())
+                && volumes().any(|one| one.sweeps.copy.progress.stall == Some(SweepStall::NoSpace))
+        };
+        if self.has_services() && self.clients.is_idle() && self.newest(is_stalled) == Some(true) {
+            self.early_end_us = self.early_end_us.min(self.now_us);
+        }
     }
 
     /// Describes the layers and the unfinished reads, for a failure message.
