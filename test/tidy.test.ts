@@ -16,7 +16,10 @@ import { allStages, longTests } from '../scripts/testing/stages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
+import { newCircles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
+import { countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
+import { productModules, RustNames } from './tidy/rust-modules.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
 import { invalidCommands } from './tidy/suggested-commands.ts'
 
@@ -27,15 +30,29 @@ const functionLinesMax = 70
 /** At most `longFunctionShareMax` of all functions may be longer than this. */
 const functionLinesUsual = 40
 const longFunctionShareMax = 0.05
+const methodsMax = 100
+/** The types that are still to be split. Delete each one when it is, and add none. */
+const oversizedTypes = ['ClusterState', 'MetaService', 'SimCluster', 'Store']
 const tidy = suite('tidy')
 
 const typescript = sourceFiles(/^(src|scripts|test)\/.*\.tsx?$/)
 const product = typescript.filter(file => file.path.startsWith('src/'))
 const rust = sourceFiles(/^native\/crates\/.*\.rs$/)
+const rustModules = productModules(rust)
 const documents = sourceFiles(/\.md$/)
 
 function none(faults: string[]): void {
   assert.is(faults.join('\n'), '')
+}
+
+/** Turns texts by path into source files. */
+function filesOf(texts: Record<string, string[]>) {
+  return Object.entries(texts).map(([path, lines]) => ({ path, lines, text: lines.join('\n') }))
+}
+
+function rustImports(modules: typeof rustModules) {
+  const names = new RustNames(modules)
+  return modules.flatMap(module => names.importsOf(module))
 }
 
 tidy('imports run one way', () => {
@@ -47,6 +64,63 @@ tidy('a forbidden import is detected', () => {
   assert.match(forbidden(wrong) ?? '', 'placement may import common')
   assert.match(forbidden({ from: 'src/new/x.ts', to: 'src/data/state.ts' }) ?? '', 'not listed')
   assert.is(forbidden({ from: 'src/cli/main.ts', to: 'src/common/errors.ts' }), undefined)
+})
+
+tidy('folders form no new import circle', () => {
+  none(newCircles([...product.flatMap(importsOf), ...rustImports(rustModules)]))
+})
+
+tidy('a circle is detected, also through a re-export, but not through a test', () => {
+  const circlesWith = (lines: string[]) => {
+    const files = filesOf({
+      'native/crates/x/src/lib.rs': ['pub use a::{inner::{Deep as Exported}, Other};'],
+      'native/crates/x/src/a/mod.rs': [],
+      'native/crates/x/src/a/inner.rs': ['fn f() { super::super::b::g() }'],
+      'native/crates/x/src/b/mod.rs': ['use crate::{', '    c::{self, C},', '};'],
+      'native/crates/x/src/c/mod.rs': lines,
+      'native/crates/x/src/c/checks.rs': ['use crate::a::Other;'],
+    })
+    return newCircles(rustImports(productModules(files))).length
+  }
+  const testModule = ['#[cfg(test)]', 'mod checks;']
+  assert.is(circlesWith([...testModule, '// See crate::a.']), 0)
+  assert.is(circlesWith(['mod checks;']), 3)
+  assert.is(circlesWith([...testModule, 'use crate::Exported;']), 3)
+  const there = { from: 'src/volume/a/x.ts', to: 'src/volume/b/c/y.ts' }
+  assert.is(newCircles([there, { from: there.to, to: 'src/volume/z.ts' }]).length, 0)
+  assert.is(newCircles([there, { from: there.to, to: there.from }]).length, 2)
+})
+
+tidy('no type has too many methods', () => {
+  const counts = [...countRustMethods(rustModules), ...countTypescriptMethods(typescript)]
+  none(
+    counts
+      .filter(([key, count]) => count > methodsMax && !oversizedTypes.includes(key.split('#')[1]!))
+      .map(([key, count]) => `${key} has ${count} methods: split it by responsibility`),
+  )
+})
+
+tidy('methods are counted across files, with the functions that stand in for them', () => {
+  const block = (head: string) => [`${head} {`, '    pub(crate) fn a(&self) {}', '}']
+  const crate = filesOf({
+    'native/crates/x/src/big.rs': ['pub struct Big<T>(T);', ...block('impl<T: Fn() -> u8> Big<T>')],
+    'native/crates/x/src/more.rs': [
+      'use crate::big::Big;',
+      ...block('impl<T> From<u8> for Big<T>'),
+      "pub fn b<'a>(\n    big: &'a mut Big<u8>,\n) {}",
+      'fn c(first: u8, big: &Big<u8>) {}',
+      '#[cfg(test)]',
+      ...block('impl Big<u8>'),
+    ],
+    'native/crates/x/src/other.rs': ['struct Big;', ...block('impl Big')],
+  })
+  assert.equal([...countRustMethods(productModules(crate)).values()], [3, 1])
+  const members = ['  #size = 0', '  async #a() {}', '  get b() {}', '  readonly c = () => 1']
+  const sources = filesOf({
+    'src/big.ts': ['export class Big {', ...members, '}'],
+    'src/more.ts': [`import type { Big } from '${'./big.ts'}'`, 'export function d(big: Big) {}'],
+  })
+  assert.equal([...countTypescriptMethods(sources)], [['src/big.ts#Big', 4]])
 })
 
 tidy('files and functions stay within their line limits', () => {

@@ -1,0 +1,88 @@
+// Finds the import circles between sibling folders, each taken with all that is below it. A folder
+// and its own subfolders form one unit, so imports between them are free.
+import { basename } from 'node:path'
+import type { Import } from './imports.ts'
+
+/**
+ * The circles that predate the test: for each folder, the siblings that it imports. Delete an entry
+ * when its import has gone, and add none.
+ */
+const knownCircles: Record<string, readonly string[]> = {
+  'native/crates/engine/src/head/layers': ['read', 'write'],
+  'native/crates/engine/src/head/read': ['layers'],
+  'native/crates/engine/src/head/write': ['read'],
+  'native/crates/engine/src/member/resync': ['shards', 'state'],
+  'native/crates/engine/src/member/shards': ['resync', 'state'],
+  'native/crates/engine/src/member/state': ['shards'],
+  'native/crates/meta/src/local': ['service'],
+  'native/crates/meta/src/service': ['local'],
+  'native/crates/runtime/src/supervisor/disks': ['membership'],
+  'native/crates/runtime/src/supervisor/membership': ['disks'],
+  'native/crates/store/src/index': ['ondisk', 'state'],
+  'native/crates/store/src/integrity': ['read'],
+  'native/crates/store/src/ondisk': ['index', 'state'],
+  'native/crates/store/src/read': ['integrity'],
+  'native/crates/store/src/space': ['index', 'ondisk'],
+  'native/crates/store/src/state': ['index', 'ondisk', 'space', 'write'],
+  'native/crates/store/src/write': ['index', 'ondisk', 'space', 'state'],
+  'src/api': ['doctor', 'failover', 'ublk'],
+  'src/cluster/capacity': ['planning', 'policies'],
+  'src/cluster/health': ['capacity', 'membership', 'planning', 'tasks'],
+  'src/cluster/membership': ['health'],
+  'src/cluster/planning': ['capacity', 'membership', 'policies'],
+  'src/cluster/policies': ['health', 'membership', 'planning', 'tasks'],
+  'src/cluster/tasks': ['capacity', 'planning'],
+  'src/doctor': ['failover'],
+  'src/failover': ['mount', 'ublk'],
+  'src/gossip/anti-entropy': ['records'],
+  'src/gossip/membership': ['network'],
+  'src/gossip/network': ['anti-entropy', 'membership'],
+  'src/gossip/records': ['anti-entropy', 'membership', 'network'],
+  'src/mount': ['api'],
+  'src/placement/input': ['tree'],
+  'src/placement/tree': ['input'],
+  'src/ublk': ['mount'],
+  'src/web/actions': ['components', 'data'],
+  'src/web/components': ['actions', 'data', 'pages'],
+  'src/web/data': ['actions'],
+  'src/web/pages': ['actions', 'components', 'data'],
+}
+
+/** An import between two sibling folders, with one pair of files that causes it. */
+interface FolderImport extends Import {
+  example: Import
+}
+
+/** Describes each import between folders that closes a circle, and is not a known one. */
+export function newCircles(imports: Import[]): string[] {
+  return circularImports(imports)
+    .filter(({ from, to }) => !knownCircles[from]?.includes(basename(to)))
+    .map(
+      ({ from, to, example }) =>
+        `${from} and ${to} are in a circle: ${example.from} imports ${example.to}`,
+    )
+}
+
+/** Returns the imports between sibling folders that are part of a circle. */
+function circularImports(imports: Import[]): FolderImport[] {
+  const edges = new Map<string, FolderImport>()
+  for (const example of imports) {
+    const edge = betweenSiblings(example)
+    if (edge) edges.set(`${edge.from} ${edge.to}`, { ...edge, example })
+  }
+  const outgoing = Map.groupBy(edges.values(), edge => edge.from)
+  return [...edges.values()].filter(({ from, to }) => {
+    const reached = new Set([to])
+    for (const folder of reached)
+      for (const edge of outgoing.get(folder) ?? []) reached.add(edge.to)
+    return reached.has(from)
+  })
+}
+
+/** Returns the two folders at which the paths of an import part, unless one holds the other file. */
+function betweenSiblings({ from, to }: Import): Import | undefined {
+  const [own, other] = [from.split('/').slice(0, -1), to.split('/').slice(0, -1)]
+  const depth = own.findIndex((name, index) => name !== other[index])
+  if (depth < 0 || depth >= other.length) return undefined
+  return { from: own.slice(0, depth + 1).join('/'), to: other.slice(0, depth + 1).join('/') }
+}
