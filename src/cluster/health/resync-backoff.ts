@@ -2,6 +2,8 @@
 // and for disks on which joins fail. Every failure of an in-sync member stalls clients, so it is
 // better not to readmit a flapping one at once. All functions are pure functions of the incidents in
 // the cluster state; the reconciler and `clusterStatus` call them.
+
+import { Backoff } from '../../common/backoff.ts'
 import { type ClusterState, type Incident, peerName } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
@@ -29,7 +31,7 @@ export function flapBackoffs(state: ClusterState, nowMs: number, maxMs: number):
   for (const kind of ['peer', 'disk'] as const) {
     for (const [id, { count, lastMs }] of countIncidents(evictions[kind], nowMs)) {
       if (count <= toleratedLosses) continue
-      const backoffMs = Math.min(flapBackoffFirstMs * 2 ** (count - toleratedLosses - 1), maxMs)
+      const backoffMs = new Backoff(flapBackoffFirstMs, maxMs).delayMs(count - toleratedLosses)
       const untilMs = lastMs + backoffMs
       if (nowMs < untilMs) backoffs.push({ kind, id, losses: count, untilMs })
     }
@@ -96,12 +98,12 @@ export function disksInJoinBackoff(
   nowMs: number,
   maxMs: number,
 ): ReadonlySet<number> {
-  const longestMs = Math.max(maxMs, joinBackoffFirstMs)
+  const backoff = new Backoff(joinBackoffFirstMs, Math.max(maxMs, joinBackoffFirstMs))
   const times = countIncidents(state.faults.failed_joins, nowMs)
   const waits = state.disks.filter(disk => {
     const found = times.get(disk.id)
     if (found === undefined) return false
-    return nowMs < found.lastMs + Math.min(joinBackoffFirstMs * 2 ** (found.count - 1), longestMs)
+    return nowMs < found.lastMs + backoff.delayMs(found.count)
   })
   return new Set(waits.map(disk => disk.id))
 }

@@ -2,12 +2,13 @@
 // running data process, starts one if there is none, and repeats this whenever it exits. All
 // requests of the services go through its connection. If the two processes have different protocol
 // versions, it has the one replaced that is not of the installed version.
+
+import { Backoff } from '../../common/backoff.ts'
 import { type Clock, poll, sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import { DataClient, type DataPort } from '../../data/client.ts'
 import type { DataEvent, DataMethods, Hello, MethodName } from '../../data/protocol.ts'
-import { Backoff, dataBackoff } from './backoff.ts'
 
 /** Delay between attempts to connect to a data process that is starting. */
 const retryMs = 25
@@ -18,6 +19,10 @@ const killedMs = 400
 const replaceMs = 5_000
 /** Several heartbeats fit into the timeout after which the data process presumes us dead. */
 const heartbeatMs = 5_000
+/** I/O stalls until the restart, so only a process in a crash loop is delayed. */
+const restartBackoff = new Backoff(100, 10_000)
+/** A run of at least this length resets the backoff. */
+const healthyRunMs = 2_000
 
 /** Starts and signals the data process. `DataProcess` implements it; tests use a fake. */
 export interface DataRunner {
@@ -47,10 +52,11 @@ export interface DataLinkInit {
 /** Owns the connection to the data process. Requests fail as `unavailable` while there is none. */
 export class DataLink implements DataPort {
   readonly #init: DataLinkInit
-  readonly #backoff = new Backoff(dataBackoff)
   readonly #stopping = new AbortController()
   #client: DataClient | undefined
   #hasStarted = false
+  /** The number of starts since the last healthy run. */
+  #starts = 0
   /**
    * How long the last process was connected. One that never connected counts as a failed start,
    * however long it ran.
@@ -185,7 +191,8 @@ export class DataLink implements DataPort {
       this.#lastLogLine = process.lastLogLine()
       log.warn({ last_log_line: this.#lastLogLine }, 'the data process exited')
     }
-    await sleep(this.#backoff.ended(this.#servedMs), this.#stopping.signal)
+    if (this.#servedMs >= healthyRunMs) this.#starts = 0
+    await sleep(restartBackoff.delayMs(this.#starts++), this.#stopping.signal)
     if (this.#stopping.signal.aborted) return
     this.#hasStarted = true
     this.#servedMs = 0
@@ -195,7 +202,7 @@ export class DataLink implements DataPort {
       log.info('started the data process')
     } catch (thrown) {
       log.error({ err: thrown }, 'failed to start the data process')
-      await sleep(dataBackoff.maxMs, this.#stopping.signal)
+      await sleep(restartBackoff.maxMs, this.#stopping.signal)
     }
   }
 }

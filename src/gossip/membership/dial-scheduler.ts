@@ -1,13 +1,13 @@
 // Decides which members to dial and when, with exponential backoff. A small cluster is fully
 // connected, and in a large one each peer dials a random subset. It does no I/O; `ClusterGossip`
 // dials and reports the results.
+
+import { Backoff } from '../../common/backoff.ts'
 import type { Random } from '../../common/random.ts'
 import { concurrentDialsMax, fullMeshMax, sparseConnections } from '../limits.ts'
 
-/** The initial backoff. It doubles with each attempt, up to `retryMsMax`. */
-export const firstRetryMs = 500
-/** The longest backoff between two attempts to dial a peer. */
-export const retryMsMax = 15_000
+/** The time between two attempts to dial a peer. */
+export const dialBackoff = new Backoff(500, 15_000)
 /** The peer with the higher ID waits this long, so that the two do not dial each other at once. */
 export const higherIdDelayMs = 1_500
 
@@ -78,8 +78,8 @@ export class DialScheduler {
   }
 
   #backOff(attempt: Attempt, nowMs: number): void {
-    const waitMs = Math.min(firstRetryMs * 2 ** attempt.failures, retryMsMax)
     attempt.failures++
+    const waitMs = dialBackoff.delayMs(attempt.failures)
     // Add jitter, so that peers that started together do not dial in lockstep.
     attempt.nextMs = nowMs + waitMs * (0.75 + this.#random.fraction() / 2)
   }

@@ -2,6 +2,7 @@
 // and retries; the addon sends them, so the objects stay out of JavaScript.
 import { getCACertificates } from 'node:tls'
 import { AwsV4Signer } from 'aws4fetch'
+import { Backoff } from '../../common/backoff.ts'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { BackupPlace } from '../../data/state.ts'
@@ -17,7 +18,7 @@ export interface S3Credentials {
 type Place = Extract<BackupPlace, { type: 's3' }>
 
 const attemptsMax = 4
-const firstBackoffMs = 100
+const backoff = new Backoff(200, 5_000)
 const emptySha256 = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855'
 
 /** Owns the connections to one bucket. */
@@ -134,7 +135,7 @@ export class S3Bucket implements Bucket {
           next: 'check the endpoint, the link, and for https the CA certificate of the target',
         })
       }
-      await sleep(firstBackoffMs * 3 ** (attempt - 1))
+      await sleep(backoff.delayMs(attempt))
     }
   }
 

@@ -1,5 +1,7 @@
 // Drives one group of snapshots until it is sealed. The heads cut by themselves; this module begins
 // the group, begins it again if the cluster aborts it, and aborts it when the caller stops waiting.
+
+import { Backoff } from '../../common/backoff.ts'
 import { type Clock, sleep } from '../../common/clock.ts'
 import { formatDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -11,8 +13,7 @@ import { type ClusterState, headPeer, peerName } from '../../data/state.ts'
 /** Reading the state is free until an event has invalidated the cached one. */
 const pollMs = 5
 /** Each attempt adds a layer that must be merged later, so attempts become ever less frequent. */
-const firstBackoffMs = 50
-const backoffMsMax = 2_000
+const backoff = new Backoff(50, 2_000)
 
 /** Limits the wait for a group. `signal` aborts when the client has disconnected. */
 export interface CutLimits {
@@ -40,7 +41,7 @@ export async function cutGroup(
   const endMs = clock.monotonicMs() + timeoutMs
   const mayWait = () => !signal.aborted && clock.monotonicMs() < endMs
   let why = 'another snapshot of one of the volumes is being taken'
-  for (let backoffMs = firstBackoffMs; mayWait(); backoffMs *= 2) {
+  for (let attempt = 1; mayWait(); attempt++) {
     const group = await begin(cluster, command)
     if (group !== null) {
       while (isPending(await cluster.state(), group) && mayWait()) await sleep(pollMs)
@@ -50,7 +51,7 @@ export async function cutGroup(
       // The group may have been sealed just before the abort.
       if (isSealed(await cluster.state(), command, group)) return group
     }
-    if (mayWait()) await sleep(Math.min(backoffMs, backoffMsMax))
+    if (mayWait()) await sleep(backoff.delayMs(attempt))
   }
   throw new ShoalError('unavailable', `no snapshot was taken within ${formatDuration(timeoutMs)}`, {
     why,

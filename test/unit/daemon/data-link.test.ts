@@ -7,7 +7,6 @@ import * as assert from 'uvu/assert'
 import { type Clock, poll, systemClock } from '../../../src/common/clock.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { createLog } from '../../../src/common/log.ts'
-import { Backoff } from '../../../src/daemon/data-process/backoff.ts'
 import { DataLink, type DataRunner } from '../../../src/daemon/data-process/link.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { PretendData } from '../../helpers/pretend-data.ts'
@@ -195,14 +194,6 @@ link('kills a data process that does not exit', async () => {
   runner.data!.overrides.set('shutdown', () => null)
   await dataLink.stop(50)
   assert.equal(runner.signals, ['SIGKILL'])
-})
-
-link('the backoff doubles after short runs and resets after a healthy one', () => {
-  const backoff = new Backoff({ firstMs: 100, maxMs: 1_000, healthyMs: 10_000 })
-  const waits = [0, 1, 2, 3, 4, 5, 6].map(() => backoff.ended(5))
-  assert.equal(waits, [0, 100, 200, 400, 800, 1_000, 1_000])
-  assert.is(backoff.ended(10_000), 0)
-  assert.is(backoff.ended(5), 100)
 })
 
 link.run()

@@ -5,9 +5,8 @@ import { seededRandom } from '../../../src/common/random.ts'
 import { concurrentDialsMax, sparseConnections } from '../../../src/gossip/limits.ts'
 import {
   DialScheduler,
-  firstRetryMs,
+  dialBackoff,
   higherIdDelayMs,
-  retryMsMax,
   stableConnectionMs,
 } from '../../../src/gossip/membership/dial-scheduler.ts'
 import {
@@ -37,9 +36,9 @@ test('an unreachable peer is redialled indefinitely, with bounded backoff', () =
     scheduler.dialled(2, nowMs)
   }
   const gaps = dials.slice(1).map((at, index) => at - dials[index]!)
-  assert.ok(gaps[0]! <= firstRetryMs * 1.25 + 100)
-  assert.ok(gaps.every(gap => gap <= retryMsMax * 1.25 + 100))
-  assert.ok(gaps.at(-1)! >= retryMsMax * 0.75)
+  assert.ok(gaps[0]! <= dialBackoff.firstMs * 1.25 + 100)
+  assert.ok(gaps.every(gap => gap <= dialBackoff.maxMs * 1.25 + 100))
+  assert.ok(gaps.at(-1)! >= dialBackoff.maxMs * 0.75)
   scheduler.resetBackoff(2, 300_000)
   assert.equal(scheduler.due([1, 2], none, 300_000), [2])
 })
