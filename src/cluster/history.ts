@@ -2,6 +2,7 @@
 // that the cluster has not accepted yet, and sends them in batches until it has. The API's audit
 // hooks and the expiry of the recycle bin write; `shoal history` reads.
 import type { Clock } from '../common/clock.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import type { Random } from '../common/random.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { RequestOutcome, RequestReport } from '../data/command.ts'
@@ -51,15 +52,23 @@ export class History {
   #unsent: RequestReport[] = []
   /** The batch that is being sent. A retry keeps its ID, so that it is recorded once. */
   #batch: { requests: RequestReport[]; proposal_id: string } | undefined
-  #sending: Promise<boolean> | undefined
-  #cancelPause: (() => void) | undefined
-  #isClosed = false
+  #sending: Promise<void> | undefined
+  readonly #loop: Loop
 
-  constructor(cluster: ClusterPort, init: { clock: Clock; random: Random; peerName: string }) {
+  constructor(
+    cluster: ClusterPort,
+    init: { clock: Clock; loops: Loops; random: Random; peerName: string },
+  ) {
     this.#cluster = cluster
     this.#clock = init.clock
     this.#random = init.random
     this.#peerName = init.peerName
+    this.#loop = init.loops.create({
+      task: 'record the history',
+      pass: () => this.#send().then(() => (this.#hasUnsent() ? 0 : Infinity)),
+      retryMs,
+      gapMs: hasFailed => (hasFailed ? retryMs : batchGapMs),
+    })
   }
 
   /** Gives a request the key that links its reports. */
@@ -82,7 +91,7 @@ export class History {
       (one.outcome === 'refused') === (outcome === 'refused')
     if (this.#unsent.filter(isSameKind).length >= unsentMax) return
     this.#unsent.push(this.#reportOf(request, outcome, error))
-    if (!this.#cancelPause) void this.#send()
+    this.#loop.wake()
   }
 
   /** Returns the selected entries, oldest first. */
@@ -102,8 +111,7 @@ export class History {
   /** Makes a last attempt to send the unsent reports. */
   async close(): Promise<void> {
     await this.#flush()
-    this.#isClosed = true
-    this.#cancelPause?.()
+    this.#loop.stop()
   }
 
   #reportOf(request: AuditedRequest, outcome: RequestOutcome, error: string): RequestReport {
@@ -127,50 +135,35 @@ export class History {
   #flush(): Promise<void> {
     const endMs = this.#clock.monotonicMs() + flushMs
     const sendAll = async () => {
-      while (this.#hasUnsent() && this.#clock.monotonicMs() < endMs) {
-        if (!(await this.#send())) return
-      }
+      while (this.#hasUnsent() && this.#clock.monotonicMs() < endMs) await this.#send()
     }
     return new Promise(resolve => {
       const cancel = this.#clock.after(flushMs, resolve)
-      void sendAll().then(resolve).finally(cancel)
+      // The loop repeats a batch that has failed, and reports it.
+      void sendAll()
+        .then(resolve, () => resolve())
+        .finally(cancel)
     })
   }
 
-  /** Sends one batch unless one is in flight, and returns whether it was committed. */
-  #send(): Promise<boolean> {
-    this.#cancelPause?.()
-    this.#cancelPause = undefined
-    this.#sending ??= this.#proposeBatch().then(isCommitted => {
+  /** Sends one batch, unless one is in flight. */
+  #send(): Promise<void> {
+    this.#sending ??= this.#proposeBatch().finally(() => {
       this.#sending = undefined
-      if (!this.#isClosed) this.#pause(isCommitted ? batchGapMs : retryMs)
-      return isCommitted
     })
     return this.#sending
   }
 
-  #pause(ms: number): void {
-    this.#cancelPause = this.#clock.after(ms, () => {
-      this.#cancelPause = undefined
-      if (this.#hasUnsent()) void this.#send()
-    })
-  }
-
-  async #proposeBatch(): Promise<boolean> {
+  async #proposeBatch(): Promise<void> {
+    if (!this.#hasUnsent()) return
     this.#batch ??= {
       requests: this.#unsent.splice(0, batchReportsMax),
       proposal_id: this.#random.hex(16),
     }
     const { requests, proposal_id } = this.#batch
     const command = { type: 'record_requests', requests } as const
-    try {
-      await this.#cluster.data.request('propose', { command, proposal_id })
-    } catch {
-      // This is expected while there is no cluster, no quorum or no data process.
-      return false
-    }
+    await this.#cluster.data.request('propose', { command, proposal_id })
     this.#batch = undefined
-    return true
   }
 }
 

@@ -102,6 +102,14 @@ export function toShoalError(thrown: unknown): ShoalError {
   })
 }
 
+/** The codes of the errors that end when the cluster and the data process answer again. */
+export const outageCodes: ErrorCode[] = ['unavailable', 'unreachable', 'not_leader', 'timeout']
+
+/** Whether `thrown` only means that the cluster, its leader or the data process does not answer. */
+export function isOutage(thrown: unknown): boolean {
+  return thrown instanceof ShoalError && outageCodes.includes(thrown.code)
+}
+
 type SystemError = Error & { errno: number; syscall: string; path?: string; address?: string }
 
 function isSystemError(thrown: unknown): thrown is SystemError {

@@ -43,6 +43,7 @@ export const healthCodes: readonly string[] = [
   'iscsi_secret_missing',
   'key_missing',
   'last_copy_lost_writes',
+  'loop_failed',
   'mirror_diverged',
   'mirror_failed',
   'mirror_late',

@@ -12,6 +12,7 @@ import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import { writePidFile } from '../common/os/process-identity.ts'
 import type { PeerPaths } from '../common/paths.ts'
@@ -55,6 +56,7 @@ export interface ControlInit {
   clock: Clock
   random: Random
   log: Log
+  loops: Loops
   process: DataRunner
   gossip: Gossip
   /** See `DataLinkInit`. */
@@ -80,6 +82,7 @@ export class Control {
   #diskHealth: DiskHealthMonitor | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
+  #maintenance: Loop | undefined
   #scheduler: SnapshotScheduler | undefined
   #binExpiry: BinExpiry | undefined
   #history: Services['history'] | undefined
@@ -88,7 +91,7 @@ export class Control {
   #relay: LogRelay | undefined
   #stopMonitoring: (() => Promise<void>) | undefined
   #stopFloatingServices: (() => Promise<void>) | undefined
-  #stopAddressWatch: () => void = () => undefined
+  #addressWatch: Loop | undefined
 
   constructor(init: ControlInit) {
     this.#init = init
@@ -102,7 +105,7 @@ export class Control {
    *   either is not writable.
    */
   async start(): Promise<void> {
-    const { config, paths, clock, random, log, gossip } = this.#init
+    const { config, paths, clock, random, log, loops, gossip } = this.#init
     makeDirectories(paths)
     // The lock and the socket come first, so that a second daemon fails before it changes anything.
     this.#lock = lockDirectory(paths.dir)
@@ -130,15 +133,20 @@ export class Control {
       onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random })
-    const self = selfOf(config)
-    const services = buildServices({ cluster, config, paths, self, peer: this.peer, gossip, clock })
+    const services = buildServices({
+      ...this.#init,
+      cluster,
+      self: selfOf(config),
+      peer: this.peer,
+    })
     gossip.onMeasureIo(windowMs => services.stats.measureLocal(windowMs))
     this.#link = link
     this.#devices = services.devices
-    this.#grower = new Grower({ listDevices: () => services.devices.list(), clock, log })
-    this.#loop = this.#makeLoop(cluster, services)
-    this.#scheduler = new SnapshotScheduler(cluster, { clock, log })
-    this.#binExpiry = new BinExpiry(cluster, { clock, log, history: services.history })
+    this.#grower = new Grower({ listDevices: () => services.devices.list(), loops, log })
+    this.#loop = this.#makeReconciler(cluster)
+    this.#maintenance = this.#makeMaintenance(cluster, services)
+    this.#scheduler = new SnapshotScheduler(cluster, { clock, log, loops })
+    this.#binExpiry = new BinExpiry(cluster, { loops, log, history: services.history })
     this.#history = services.history
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
@@ -158,20 +166,18 @@ export class Control {
     this.#remote = services.remote
     this.#remote.start(this.#app.routing, log, (...all) => services.sites.channels.accept(...all))
     this.#sites = services.sites
-    this.#sites.start(log)
+    this.#sites.start(log, loops)
     this.#diskHealth = services.diskHealth
-    this.#diskHealth.start(log)
+    this.#diskHealth.start(log, loops)
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
     this.peer.onChange(() => this.#wakeAll())
-    this.#stopAddressWatch = watchAddresses({
-      clock,
-      addresses: () => addressesOf(config),
-      onChange: () => this.#loop?.wake(),
-    })
+    const onChange = () => this.#maintenance?.wake()
+    this.#addressWatch = watchAddresses({ loops, addresses: () => addressesOf(config), onChange })
   }
 
   #wakeAll(): void {
     this.#loop?.wake()
+    this.#maintenance?.wake()
     this.#scheduler?.wake()
     this.#binExpiry?.wake()
     this.#feed?.wake()
@@ -206,11 +212,12 @@ export class Control {
     await this.#stopFloatingServices?.()
     if (isSystemShutdown) await this.#unmountDevices()
     this.#loop?.stop()
+    this.#maintenance?.stop()
     this.#scheduler?.stop()
     this.#binExpiry?.stop()
     this.#feed?.stop()
     this.#grower?.stop()
-    this.#stopAddressWatch()
+    this.#addressWatch?.stop()
     this.#remote?.stop()
     this.#sites?.stop()
     await this.#plugin?.close()
@@ -242,13 +249,14 @@ export class Control {
 
   /** Starts the alerts and the recording of trends, and returns the function that stops both. */
   #startMonitoring(cluster: ClusterPort, services: Services): () => Promise<void> {
-    const { config, clock, random, log } = this.#init
-    const stopTrends = services.trends.start(log)
-    const stopAlerts = new AlertDispatcher({
+    const { config, clock, random, log, loops } = this.#init
+    const stopTrends = services.trends.start(loops)
+    const alerts = new AlertDispatcher({
       cluster,
       clock,
       random,
       log,
+      loops,
       settleMs: config['alert.settle_time'],
       selfId: () => this.peer.peerId,
       presenceOf: id => this.peer.presenceOf(id),
@@ -256,13 +264,14 @@ export class Control {
       deliver,
     }).start()
     return () => {
-      stopAlerts()
+      alerts.stop()
       return stopTrends()
     }
   }
 
-  #makeLoop(cluster: ClusterPort, services: Services): ReconcileLoop {
-    const { config, paths, clock, log } = this.#init
+  /** Returns the loop that brings this peer in line with the cluster state after each change. */
+  #makeMaintenance(cluster: ClusterPort, services: Services): Loop {
+    const { config, paths, clock, log, loops } = this.#init
     const { devices } = services
     const addresses = () => addressesOf(config)
     const diskList = new DiskListRepair({ dir: paths.dir, cluster, clock, log })
@@ -274,9 +283,29 @@ export class Control {
       addresses,
       diskList,
     })
+    const pass = async () => {
+      // This fails, and is thus retried, until the peer is a member and has the state.
+      await cluster.state()
+      this.#grower?.wake()
+      // This waits for a quorum, which the other steps do not need.
+      void loops.attempt('end the transient attachments', () =>
+        services.releases.endTransientAttachments(),
+      )
+      await loops.attempt('share the NBD sockets', () => services.exports.shareSockets())
+      await this.#plugin?.refresh()
+      await maintenance.run().finally(() => services.transfers.sessions.sweep())
+      return Infinity
+    }
+    const gapMs = config['reconcile.interval']
+    return loops.create({ task: 'apply the cluster state locally', pass, retryMs: gapMs, gapMs })
+  }
+
+  #makeReconciler(cluster: ClusterPort): ReconcileLoop {
+    const { config, clock, log, loops } = this.#init
     return new ReconcileLoop(cluster, {
       clock,
       log,
+      loops,
       limits: {
         ...tableLimits,
         joinsMax: config['reconcile.joins_max'],
@@ -286,25 +315,13 @@ export class Control {
       spaces: () => readSpaces(cluster, this.peer),
       queues: () => readQueues(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
-      local: async () => {
-        this.#grower?.wake()
-        // This waits for a quorum, which the other steps do not need.
-        void services.releases
-          .endTransientAttachments()
-          .catch(err => log.debug({ err }, 'failed to end the transient attachments'))
-        await services.exports
-          .shareSockets()
-          .catch(err => log.debug({ err }, 'failed to share a socket'))
-        await this.#plugin?.refresh()
-        await maintenance.run().finally(() => services.transfers.sessions.sweep())
-      },
     })
   }
 
   #feedGossip(cluster: ClusterPort): GossipFeed {
-    const { config, clock, log, gossip } = this.#init
+    const { config, clock, log, loops, gossip } = this.#init
     gossip.onDigest((peer, digest) => this.peer.recordDigest(peer, digest))
-    this.#relay = new LogRelay({ gossip, data: cluster.data, clock, log })
+    this.#relay = new LogRelay({ gossip, data: cluster.data, loops })
     gossip.onEvent((peer, event) => log.info({ ...event, peer }, event.message))
     gossip.onPresence(() => {
       this.peer.presences = new Map(gossip.peers().map(one => [one.peer, one.presence]))
@@ -312,7 +329,7 @@ export class Control {
     })
     const digestMs = config['gossip.digest_interval']
     const health = () => this.#diskHealth?.readings() ?? []
-    return new GossipFeed({ gossip, cluster, peer: this.peer, clock, log, digestMs, health })
+    return new GossipFeed({ gossip, cluster, peer: this.peer, clock, loops, digestMs, health })
   }
 
   #onEvent(cluster: ClusterPort, event: DataEvent): void {

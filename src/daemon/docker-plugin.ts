@@ -6,6 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
+import type { Loops } from '../common/loop.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { VolumeDriver } from '../docker/driver.ts'
@@ -20,6 +21,7 @@ export interface DockerPluginInit {
   apiSocket: string
   clock: Clock
   log: Log
+  loops: Loops
 }
 
 /** A running plugin. */
@@ -34,7 +36,7 @@ export interface DockerPlugin {
  * root. The socket is accessible only to the daemon's user.
  */
 export async function startDockerPlugin(init: DockerPluginInit): Promise<DockerPlugin | undefined> {
-  const { config, paths, cluster, clock, log } = init
+  const { config, paths, cluster, clock, log, loops } = init
   if (!config['docker.enabled']) return undefined
   const driver = new VolumeDriver({
     api: new ApiClient(init.apiSocket),
@@ -45,6 +47,7 @@ export async function startDockerPlugin(init: DockerPluginInit): Promise<DockerP
     defaultSize: config['docker.default_size'],
     clock,
     log,
+    loops,
   })
   const app = createPluginServer(driver, log)
   const socket = config['docker.socket']

@@ -4,12 +4,12 @@ import { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import type { Log } from '../common/log.ts'
+import type { Loops } from '../common/loop.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { ServiceAgent } from '../failover/agent.ts'
+import { ServiceAgent, serviceLoop } from '../failover/agent.ts'
 import { Coordinator } from '../failover/coordinator.ts'
 import { holdTimeMs } from '../failover/plan.ts'
-import { Ticker } from '../failover/ticker.ts'
 import { Mounter } from '../mount/mounter.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { PeerState } from './peer-state.ts'
@@ -24,6 +24,7 @@ export interface FloatingServicesInit {
   apiSocket: string
   clock: Clock
   log: Log
+  loops: Loops
 }
 
 /** `TimeoutStopSec` in the systemd unit must exceed this, plus the time for unmounting devices. */
@@ -37,18 +38,15 @@ export function startFloatingServices(init: FloatingServicesInit): () => Promise
   const agent = new ServiceAgent({ ...init, mounter, holdMs, selfId: () => peer.peerId })
   const isSilent = (id: number) => peer.presenceOf(id) === 'down'
   const coordinator = new Coordinator({ cluster, clock, log, holdMs, isSilent })
-  const ticker = new Ticker(
-    init,
-    holdMs / 20,
-    async () => peer.peerId !== null && coordinator.pass(),
-  )
+  const assign = async () => peer.peerId !== null && coordinator.pass()
+  const loop = serviceLoop(init.loops, 'assign the services', holdMs / 20, assign)
   const unsubscribe = peer.onChange(() => {
     agent.wake()
-    ticker.wake()
+    loop.wake()
   })
   return async () => {
     await agent.stop(handOverMs)
     unsubscribe()
-    ticker.stop()
+    loop.stop()
   }
 }

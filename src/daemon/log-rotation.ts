@@ -2,8 +2,8 @@
 // process must never wait for this one. So a log is copied and then truncated, instead of renamed.
 import { appendFileSync, closeSync, ftruncateSync, openSync, readSync } from 'node:fs'
 import { copyFile, rename, rm, stat } from 'node:fs/promises'
-import type { Clock } from '../common/clock.ts'
-import type { Log } from '../common/log.ts'
+import { basename } from 'node:path'
+import type { Loops } from '../common/loop.ts'
 
 const checkEveryMs = 5_000
 
@@ -13,22 +13,10 @@ export interface LogLimits {
   keep: number
 }
 
-/** Checks these logs now, and then for as long as the process runs. A failure is logged once. */
-export function startLogRotation(paths: string[], limits: LogLimits, clock: Clock, log: Log): void {
-  const failing = new Set<string>()
-  const check = async () => {
-    for (const path of paths) {
-      try {
-        await rotateIfLarge(path, limits)
-        failing.delete(path)
-      } catch (thrown) {
-        if (!failing.has(path)) log.warn({ path, why: String(thrown) }, 'failed to rotate a log')
-        failing.add(path)
-      }
-    }
-    clock.after(checkEveryMs, check)
-  }
-  void check()
+/** Checks these logs now, and then for as long as the process runs. */
+export function startLogRotation(paths: string[], limits: LogLimits, loops: Loops): void {
+  for (const path of paths)
+    loops.repeat(`rotate ${basename(path)}`, checkEveryMs, () => rotateIfLarge(path, limits)).wake()
 }
 
 /**

@@ -4,6 +4,7 @@ import { flushCompileCache } from 'node:module'
 import { systemClock } from '../common/clock.ts'
 import { type ConfigOverrides, loadConfig } from '../common/config.ts'
 import { createLog, type Log } from '../common/log.ts'
+import { Loops } from '../common/loop.ts'
 import { peerPaths } from '../common/paths.ts'
 import { systemRandom } from '../common/random.ts'
 import { programVersion } from '../common/version.ts'
@@ -42,12 +43,14 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   })
   const config = await resolveListenAddresses(loaded, hosts)
   const log = createLog(config['log.level'])
+  const loops = new Loops(systemClock, log)
   const control = new Control({
     config,
     paths,
     clock: systemClock,
     random: systemRandom,
     log,
+    loops,
     onOutdated: () => process.exit(exitOutdated),
     process: new DataProcess(paths, config['log.level']),
     gossip: makeGossip(config['gossip.enabled'], {
@@ -62,6 +65,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
       clock: systemClock,
       random: systemRandom,
       log,
+      loops,
     }),
   })
   // Load the addon now, so that a missing one fails the start instead of only showing in the log.
@@ -78,7 +82,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   await control.start()
   // The start has locked the directory, so no other daemon rotates these files.
   const limits = { bytes: config['log.max_size'], keep: config['log.keep'] }
-  startLogRotation([paths.dataLog, paths.controlLog], limits, systemClock, log)
+  startLogRotation([paths.dataLog, paths.controlLog], limits, loops)
   const signal = await ended
   log.info({ signal }, 'stopping')
   notify('STOPPING=1', log)

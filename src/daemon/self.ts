@@ -3,11 +3,11 @@
 // cluster.
 import { hostname, networkInterfaces } from 'node:os'
 import type { Self } from '../cluster/membership/membership.ts'
-import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { floatingAddressLabel } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isWildcard, parseHostPort } from '../common/host-port.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import { isName } from '../common/names.ts'
 import type { Address } from '../data/state.ts'
 
@@ -142,7 +142,7 @@ export function ownHosts(interfaces = networkInterfaces()): string[] {
 
 /** Dependencies of `watchAddresses`. */
 export interface AddressWatchInit {
-  clock: Clock
+  loops: Loops
   addresses: () => readonly Address[]
   onChange: () => void
 }
@@ -151,18 +151,15 @@ const addressPollMs = 10_000
 
 /**
  * Polls the host's addresses and calls `onChange` when they differ, for example after a late
- * network start or a new DHCP lease. Returns a function that stops the polling.
+ * network start or a new DHCP lease.
  */
-export function watchAddresses(init: AddressWatchInit): () => void {
+export function watchAddresses(init: AddressWatchInit): Loop {
   let known = readAddresses(init)
-  let cancel = init.clock.after(addressPollMs, check)
-  function check(): void {
-    cancel = init.clock.after(addressPollMs, check)
+  return init.loops.repeat('watch the addresses', addressPollMs, () => {
     const now = readAddresses(init) ?? known
     if (now !== known) init.onChange()
     known = now
-  }
-  return () => cancel()
+  })
 }
 
 /**

@@ -3,6 +3,7 @@
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import { peerName } from '../data/state.ts'
@@ -41,23 +42,21 @@ const tickMs = 10_000
 export class DiskHealthMonitor {
   readonly #init: DiskHealthMonitorInit
   readonly #disks = new Map<number, Watched>()
-  #cancel: () => void = () => undefined
+  #loop: Loop | undefined
 
   constructor(init: DiskHealthMonitorInit) {
     this.#init = init
   }
 
-  start(log: Log): void {
+  start(log: Log, loops: Loops): void {
     if (this.#init.intervalMs === 0) return
-    this.#cancel = this.#init.clock.after(tickMs, () => {
-      this.start(log)
-      // This fails while the data process is down.
-      this.check(log).catch(err => log.debug({ err }, 'failed to check the health of the disks'))
+    this.#loop = loops.repeat('poll the disks', tickMs, () => {
+      void loops.attempt('check the health of the disks', () => this.check(log))
     })
   }
 
   stop(): void {
-    this.#cancel()
+    this.#loop?.stop()
   }
 
   /** Yields the ID and health of each disk that has been read. */

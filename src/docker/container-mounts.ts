@@ -5,12 +5,13 @@
 import { rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../common/clock.ts'
-import { ShoalError, toShoalError } from '../common/errors.ts'
+import { outageCodes, ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import * as fileSystems from '../mount/file-systems.ts'
 import { allMounts, type MountEntry, mountAt } from '../mount/mount-table.ts'
-import { canonicalDir, type Mounter, outageCodes } from '../mount/mounter.ts'
+import { canonicalDir, type Mounter } from '../mount/mounter.ts'
 import { type DockerVolume, hashedName } from './options.ts'
 import type { Claim, PluginFile } from './plugin-file.ts'
 
@@ -21,6 +22,7 @@ export interface ContainerMountsInit {
   file: PluginFile
   clock: Clock
   log: Log
+  loops: Loops
 }
 
 /**
@@ -40,19 +42,19 @@ export class ContainerMounts {
   readonly #queues = new Map<string, Promise<unknown>>()
   /** The volumes that had no user at the last sweep. */
   #idle = new Set<string>()
-  #cancelSweep: (() => void) | undefined
-  #isStopped = false
+  readonly #loop: Loop
 
   constructor(init: ContainerMountsInit) {
     this.#init = init
     this.#claims = init.file.claims
-    this.#scheduleSweep()
+    const pass = () => this.sweep().then(() => this.#nextSweepMs())
+    this.#loop = init.loops.create({ task: 'check the container mounts', pass, retryMs: sweepMs })
+    this.#loop.wake(this.#nextSweepMs())
   }
 
   /** Stops the sweeps. Volumes stay mounted, so that containers outlive the daemon. */
   stop(): void {
-    this.#isStopped = true
-    this.#cancelSweep?.()
+    this.#loop.stop()
   }
 
   /** Returns the directory for containers, or null if the volume is not mounted on this peer. */
@@ -73,7 +75,7 @@ export class ContainerMounts {
       const requests = this.#claims.get(name)?.requests ?? new Map<string, number>()
       // The claim is saved first, so that a crash cannot leave the volume attached forever.
       this.#claims.set(name, { volume, requests })
-      this.#scheduleSweep()
+      this.#loop.wake(sweepMs)
       await file.save()
       if (!isReady) await this.#mountClaimed(wanted)
       const path = join(await canonicalDir(this.#dirOf(name)), dataDir)
@@ -224,12 +226,7 @@ export class ContainerMounts {
   }
 
   /** No timer runs while nothing is claimed. */
-  #scheduleSweep(): void {
-    if (this.#cancelSweep || this.#isStopped || this.#claims.size === 0) return
-    this.#cancelSweep = this.#init.clock.after(sweepMs, async () => {
-      await this.sweep().catch(err => this.#init.log.warn({ err }, 'failed to check the mounts'))
-      this.#cancelSweep = undefined
-      this.#scheduleSweep()
-    })
+  #nextSweepMs(): number {
+    return this.#claims.size > 0 ? sweepMs : Infinity
   }
 }

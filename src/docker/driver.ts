@@ -7,6 +7,7 @@ import { checkCompressible } from '../common/compressible.ts'
 import { ShoalError } from '../common/errors.ts'
 import { type LimitChanges, parseLimits } from '../common/io-limits.ts'
 import type { Log } from '../common/log.ts'
+import type { Loops } from '../common/loop.ts'
 import { formatSize } from '../common/units.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
 import type { ClusterState } from '../data/state.ts'
@@ -40,6 +41,7 @@ export interface VolumeDriverInit {
   defaultSize: number
   clock: Clock
   log: Log
+  loops: Loops
 }
 
 /** How long a lookup waits for the cluster state. Podman gives up on a request after 5 s. */
@@ -52,11 +54,11 @@ export class VolumeDriver {
   readonly #file: PluginFile
 
   constructor(init: VolumeDriverInit) {
-    const { api, filePath, mountDir, clock, log } = init
+    const { api, filePath, mountDir, clock, log, loops } = init
     this.#init = init
     this.#file = new PluginFile(filePath, log)
     const mounter = new Mounter(api, message => log.warn(message))
-    this.mounts = new ContainerMounts({ mountDir, mounter, file: this.#file, clock, log })
+    this.mounts = new ContainerMounts({ mountDir, mounter, file: this.#file, clock, log, loops })
   }
 
   /**

@@ -3,6 +3,7 @@
 // never wait for the data process or the leader, because it withdraws the services in time.
 import { isDeepStrictEqual } from 'node:util'
 import { poll } from '../common/clock.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { volumeWithId } from '../data/lookups.ts'
 import type { ServedDevice } from '../data/protocol.ts'
@@ -17,11 +18,11 @@ import {
 import { HashStore, usersOf } from './passwords.ts'
 import { type RunnerFacts, ServiceRunner } from './runner.ts'
 import type { Server } from './servers/server.ts'
-import { Ticker } from './ticker.ts'
 
 /** Dependencies of `ServiceAgent`. */
 export interface AgentInit extends LocalServicesInit {
   cluster: ClusterPort
+  loops: Loops
   selfId: () => number | null
 }
 
@@ -42,6 +43,18 @@ interface Reading {
 }
 
 const stopPollMs = 50
+const passGapMs = 50
+
+/** Creates a loop that repeats every `intervalMs` while `work` returns true, and when it is woken. */
+export function serviceLoop(
+  loops: Loops,
+  task: string,
+  intervalMs: number,
+  work: () => Promise<boolean>,
+): Loop {
+  const pass = async () => ((await work()) ? intervalMs : Infinity)
+  return loops.create({ task, pass, retryMs: intervalMs, gapMs: passGapMs })
+}
 
 /** Owns a runner for each service of this peer, and the time of the leader's last confirmation. */
 export class ServiceAgent {
@@ -49,9 +62,9 @@ export class ServiceAgent {
   readonly #locals: LocalServices
   readonly #hashes: HashStore
   readonly #entries = new Map<number, Entry>()
-  readonly #reader: Ticker
-  readonly #stepper: Ticker
-  readonly #reporter: Ticker
+  readonly #reader: Loop
+  readonly #stepper: Loop
+  readonly #reporter: Loop
   readonly #startedMs: number
   #reading: Reading | undefined
   /** The reading includes every change that was committed before this monotonic time. */
@@ -66,9 +79,10 @@ export class ServiceAgent {
     this.#locals = new LocalServices(init)
     this.#hashes = new HashStore(init.cluster)
     this.#startedMs = init.clock.monotonicMs()
-    this.#reader = new Ticker(init, init.holdMs / 10, () => this.#read())
-    this.#stepper = new Ticker(init, init.holdMs / 20, () => this.#step())
-    this.#reporter = new Ticker(init, init.holdMs / 10, () => this.#report())
+    const { loops, holdMs } = init
+    this.#reader = serviceLoop(loops, 'read the services', holdMs / 10, () => this.#read())
+    this.#stepper = serviceLoop(loops, 'run the services', holdMs / 20, () => this.#step())
+    this.#reporter = serviceLoop(loops, 'report the services', holdMs / 10, () => this.#report())
     for (const local of this.#locals.leftovers()) this.#open(local)
     this.#stepper.wake()
   }
@@ -85,7 +99,7 @@ export class ServiceAgent {
     const isDone = ({ runner, local, report }: Entry) =>
       runner.isClean && (!report || (report.phase === 'unfit' && this.#isReported(local, report)))
     await poll(limitMs, stopPollMs, () => [...this.#entries.values()].every(isDone) || undefined)
-    for (const ticker of [this.#reader, this.#stepper, this.#reporter]) ticker.stop()
+    for (const loop of [this.#reader, this.#stepper, this.#reporter]) loop.stop()
   }
 
   async #read(): Promise<boolean> {

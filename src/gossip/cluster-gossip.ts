@@ -3,6 +3,7 @@
 // starts and stops it.
 import type { Clock } from '../common/clock.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import type { Random } from '../common/random.ts'
 import { fullMeshMax } from './limits.ts'
 import { DialScheduler } from './membership/dial-scheduler.ts'
@@ -34,6 +35,7 @@ export interface ClusterGossipInit {
   clock: Clock
   random: Random
   log: Log
+  loops: Loops
   onDigest: (peer: number, digest: DigestBody) => void
   onDelta: OnDelta
   onEvent: (peer: number, event: EventBody) => void
@@ -56,7 +58,7 @@ const idleTickMs = 5_000
 /** Maximum number of refused non-members that are remembered and logged. */
 const refusedPeersMax = 1_024
 
-/** Owns the libp2p node, the member table, the records, the failure detector and their timer. */
+/** Owns the libp2p node, the member table, the records, the failure detector and their loop. */
 export class ClusterGossip {
   readonly #init: ClusterGossipInit
   readonly #members = new MemberTable()
@@ -65,8 +67,7 @@ export class ClusterGossip {
   readonly #dials: DialScheduler
   readonly #probing = new Set<string>()
   #node: GossipNode | undefined
-  #cancelTick: () => void = () => undefined
-  #tickDueMs = Number.POSITIVE_INFINITY
+  readonly #loop: Loop
   #nextSyncMs = 0
   #lastPresence = ''
   readonly #refusedPeers = new Set<string>()
@@ -74,6 +75,8 @@ export class ClusterGossip {
   constructor(init: ClusterGossipInit) {
     const { clusterId, self, identity, clock, log } = init
     this.#init = init
+    const pass = () => this.#tick()
+    this.#loop = init.loops.create({ task: 'watch the gossip peers', pass, retryMs: tickMs })
     this.#detector = new FailureDetector(clock.monotonicMs())
     this.#dials = new DialScheduler(self, init.random)
     this.#records = new RecordExchange({
@@ -113,7 +116,7 @@ export class ClusterGossip {
       shouldForward: kind => kind !== 'digest' || this.#members.size > fullMeshMax,
     })
     log.info({ peer_id: this.#node.peerId, listen }, 'gossip is listening')
-    this.#tick()
+    this.#loop.wake()
   }
 
   /** Logs each non-member only once, so that its retries cannot flood the log. */
@@ -125,8 +128,7 @@ export class ClusterGossip {
 
   /** Publishes a `leaving` digest, so that other peers need not wait for a timeout, and stops. */
   async stop(): Promise<void> {
-    this.#cancelTick()
-    this.#cancelTick = () => undefined
+    this.#loop.stop()
     const node = this.#node
     this.#node = undefined
     const last = this.#records.newest('digest', this.#init.self)?.body
@@ -148,7 +150,7 @@ export class ClusterGossip {
     for (const peer of changed) this.#dials.resetBackoff(peer, nowMs)
     this.#node?.disconnectNonMembers()
     this.#dial()
-    if (changed.length > 0) this.#tickIn(tickMs)
+    if (changed.length > 0) this.#loop.wake(tickMs)
   }
 
   publishDigest(digest: DigestBody): void {
@@ -227,35 +229,20 @@ export class ClusterGossip {
     this.#dials.disconnected(peer, nowMs)
     this.#detector.disconnected(peer, nowMs)
     this.#reportPresenceChange()
-    this.#tickIn(tickMs)
+    this.#loop.wake(tickMs)
   }
 
-  #tick(): void {
-    this.#tickDueMs = Number.POSITIVE_INFINITY
+  /** Returns the time until the next tick. */
+  #tick(): number {
+    if (!this.#node) return Infinity
     this.#detectClosedConnections()
     this.#probeSilent()
     this.#dial()
     this.#reportPresenceChange()
     this.#syncIfDue()
-    if (this.#isIdle()) this.#scheduleIdleTick()
-    else this.#tickIn(tickMs)
-  }
-
-  #scheduleIdleTick(): void {
+    if (!this.#isIdle()) return tickMs
     const untilSyncMs = this.#nextSyncMs - this.#init.clock.monotonicMs()
-    this.#tickIn(Math.min(idleTickMs, Math.max(tickMs, untilSyncMs)))
-  }
-
-  /**
-   * Schedules a tick unless one is due sooner, so that a flapping peer cannot postpone it forever.
-   */
-  #tickIn(ms: number): void {
-    const { clock } = this.#init
-    const dueMs = clock.monotonicMs() + ms
-    if (!this.#node || dueMs >= this.#tickDueMs) return
-    this.#cancelTick()
-    this.#tickDueMs = dueMs
-    this.#cancelTick = clock.after(ms, () => this.#tick())
+    return Math.min(idleTickMs, Math.max(tickMs, untilSyncMs))
   }
 
   #isIdle(): boolean {

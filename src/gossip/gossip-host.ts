@@ -3,6 +3,7 @@
 import type { Clock } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
+import type { Loops } from '../common/loop.ts'
 import type { Random } from '../common/random.ts'
 import type { ClusterGossip, GossipTimes, PeerPresence } from './cluster-gossip.ts'
 import { loadIdentity } from './membership/identity.ts'
@@ -31,6 +32,7 @@ export interface GossipHostInit {
   clock: Clock
   random: Random
   log: Log
+  loops: Loops
 }
 
 const retryMs = 5_000
@@ -148,7 +150,7 @@ export class GossipHost {
   }
 
   async #startGossip(view: GossipView): Promise<void> {
-    const { identityPath, version, times, clock, random, log } = this.#init
+    const { identityPath, version, times, clock, random, log, loops } = this.#init
     const identity = await loadIdentity(identityPath)
     const listen = toMultiaddr(this.#init.listen)
     if (!identity) throw new Error(`there is no identity in ${identityPath}`)
@@ -166,6 +168,7 @@ export class GossipHost {
       clock,
       random,
       log,
+      loops,
       onDigest: (peer, digest) => this.#onDigest(peer, digest),
       onDelta: bytes => this.#onDelta(bytes),
       onEvent: (peer, event) => this.#onEvent(peer, event),

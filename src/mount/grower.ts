@@ -2,9 +2,9 @@
 // requested on any peer, so the daemon of the peer with the mount runs a `Grower`. File systems
 // that the operator mounted by hand are left alone.
 import type { Reply } from '../api/contract.ts'
-import type { Clock } from '../common/clock.ts'
 import { toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import * as fileSystems from './file-systems.ts'
 import { withLock } from './lock.ts'
 import { deviceBytes, deviceNumber, type MountEntry, ownMounts } from './mount-table.ts'
@@ -14,37 +14,39 @@ type Device = Reply<'device.attach'>
 /** Dependencies of `Grower`. */
 export interface GrowerInit {
   listDevices: () => Promise<readonly Device[]>
-  clock: Clock
+  loops: Loops
   log: Log
 }
 
 /**
- * The pauses before the checks that follow a change of the cluster state. A device grows some time
+ * The pauses between the checks that follow a change of the cluster state. A device grows some time
  * after its volume, and at boot it is mounted some time after it appears.
  */
-const pausesMs = [0, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000]
+const pausesMs = [1_000, 2_000, 4_000, 8_000, 16_000, 32_000]
 
-/** Owns the timer of the checks, and the device sizes to which file systems have been grown. */
+/** Owns the loop of the checks, and the device sizes to which file systems have been grown. */
 export class Grower {
   readonly #init: GrowerInit
   /** The size of each device in bytes at the last attempt, by `keyOf`. */
   #attempts = new Map<string, number>()
-  #cancel: () => void = () => undefined
-  #isChecking = false
-  #isStopped = false
+  readonly #loop: Loop
+  /** The number of checks since the last change. */
+  #checks = 0
 
   constructor(init: GrowerInit) {
     this.#init = init
+    const pass = () => this.#pass()
+    this.#loop = init.loops.create({ task: 'grow the file systems', pass, retryMs: 2_000 })
   }
 
   /** Starts a series of checks. Call it after each change of the cluster state. */
   wake(): void {
-    this.#schedule(0)
+    this.#checks = 0
+    this.#loop.wake()
   }
 
   stop(): void {
-    this.#isStopped = true
-    this.#cancel()
+    this.#loop.stop()
   }
 
   /**
@@ -70,19 +72,10 @@ export class Grower {
     return devices.length > 0
   }
 
-  #schedule(step: number): void {
-    this.#cancel()
-    const pauseMs = pausesMs[step]
-    if (this.#isStopped || pauseMs === undefined) return
-    this.#cancel = this.#init.clock.after(pauseMs, async () => {
-      this.#schedule(step + 1)
-      if (this.#isChecking) return
-      this.#isChecking = true
-      // A new device changes the cluster state, which starts another series.
-      const cancel = this.#cancel
-      if (!(await this.check().catch(() => true))) cancel()
-      this.#isChecking = false
-    })
+  async #pass(): Promise<number> {
+    // A new device changes the cluster state, which starts another series.
+    if (!(await this.check())) return Infinity
+    return pausesMs[this.#checks++] ?? Infinity
   }
 }
 

@@ -6,7 +6,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
-import { type ErrorCode, ShoalError } from '../common/errors.ts'
+import { type ErrorCode, outageCodes, ShoalError } from '../common/errors.ts'
 import { checkName, isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
@@ -56,9 +56,6 @@ const retryMs = 200
 /** How long a container waits for the cluster. Docker gives up on a mount after 120 s. */
 const clusterWaitMs = 60_000
 const clusterRetryMs = 1_000
-
-/** The errors of a cluster that is still starting or has no quorum. */
-export const outageCodes: ErrorCode[] = ['unavailable', 'unreachable', 'not_leader', 'timeout']
 
 /** Mounts and unmounts the volumes of the local peer. All methods that change anything need root. */
 export class Mounter {

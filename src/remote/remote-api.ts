@@ -5,10 +5,10 @@ import { readFile } from 'node:fs/promises'
 import type { RequestListener } from 'node:http'
 import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import { parseHostPort } from '../common/host-port.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -23,7 +23,7 @@ import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
 export interface RemoteApiInit {
   cluster: ClusterPort
   paths: PeerPaths
-  clock: Clock
+  loops: Loops
   selfId: () => number | null
   /** HOST:PORT, or null if this peer does not serve the remote API. */
   listen: string | null
@@ -50,14 +50,11 @@ const retryMs = 5_000
 /** Addresses, certificate files and expiry dates change without an event. */
 const refreshMs = 60_000
 
-/** Owns the TLS listener and the timer that keeps it up to date. */
+/** Owns the TLS listener and the loop that keeps it up to date. */
 export class RemoteApi {
   readonly #init: RemoteApiInit
   #running: { listener: TlsListener; log: Log } | undefined
-  #cancel: () => void = () => undefined
-  #isBusy = false
-  #isWoken = false
-  #lastPassMs = Number.NEGATIVE_INFINITY
+  readonly #loop: Loop
   #key: { pem: string; publicKey: string } | undefined
   #installed: Credentials[] = []
   #savedCa: string | null = null
@@ -65,6 +62,12 @@ export class RemoteApi {
 
   constructor(init: RemoteApiInit) {
     this.#init = init
+    this.#loop = init.loops.create({
+      task: 'update the remote API',
+      pass: async () => ((await this.#update()) ? refreshMs : retryMs),
+      retryMs,
+      gapMs: () => (this.#isServing() || this.#fault ? passGapMs.serving : passGapMs.starting),
+    })
   }
 
   /** Why the API is not served as configured, if the operator has to act. */
@@ -87,39 +90,17 @@ export class RemoteApi {
 
   /** Schedules a pass. Call it after every change of the cluster state. */
   wake(): void {
-    this.#isWoken = true
-    if (this.#isBusy) return
-    const gapMs = this.#isServing() || this.#fault ? passGapMs.serving : passGapMs.starting
-    this.#schedule(Math.max(0, this.#lastPassMs + gapMs - this.#init.clock.monotonicMs()))
+    if (this.#running) this.#loop.wake()
   }
 
   stop(): void {
-    this.#cancel()
+    this.#loop.stop()
     this.#running?.listener.close()
     this.#running = undefined
   }
 
   #isServing(): boolean {
     return (this.#running?.listener.port ?? null) !== null
-  }
-
-  #schedule(ms: number): void {
-    this.#cancel()
-    if (this.#running) this.#cancel = this.#init.clock.after(ms, () => void this.#runPass())
-  }
-
-  async #runPass(): Promise<void> {
-    this.#isBusy = true
-    this.#isWoken = false
-    const isSettled = await this.#update().catch(thrown => {
-      // This is expected while the data process is starting or the cluster has no leader.
-      this.#running?.log.debug({ err: thrown }, 'failed to update the remote API')
-      return false
-    })
-    this.#isBusy = false
-    this.#lastPassMs = this.#init.clock.monotonicMs()
-    if (this.#isWoken) this.wake()
-    else this.#schedule(isSettled ? refreshMs : retryMs)
   }
 
   /** Returns whether nothing is left to do. */

@@ -1,18 +1,21 @@
 // Runs the jobs that `runnerOf` gives to this peer. It starts those that are due, interrupts those
 // that have changed or moved, retries failures with a backoff, and records progress and errors in the
 // cluster state.
+
+import { Backoff } from '../common/backoff.ts'
 import type { Clock } from '../common/clock.ts'
 import { toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
+import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { restoreJobId, runnerOf } from '../data/sites.ts'
 import type { ClusterState, JobError, JobStatus } from '../data/state.ts'
 import { type Attempt, type Job, type SiteContext, whileTicking } from './job.ts'
 
 const passGapMs = { min: 200, max: 60_000 }
-const backoffMs = { first: 1_000, max: 30_000 }
+const mirrorBackoff = new Backoff(1_000, 30_000)
 /** A backup that keeps failing may download or upload a part each time, which a provider charges for. */
-const backupBackoffMsMax = 300_000
+const backupBackoff = new Backoff(1_000, 300_000)
 const reportMs = 3_000
 const runningMax = { mirror: 16, backup: 4, restore: 4 }
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
@@ -20,7 +23,7 @@ const stateAgeMsMax = 10_000
 /** The cluster state accepts 1,024 bytes, and a character has at most three. */
 const textLengthMax = 340
 
-/** Owns the running attempts of this peer, and their timer. */
+/** Owns the running attempts of this peer, and their loop. */
 export class JobRunner {
   readonly #cluster: ClusterPort
   readonly #clock: Clock
@@ -30,10 +33,7 @@ export class JobRunner {
   /** The consecutive failures of each job, and the monotonic time of the last. */
   readonly #failures = new Map<string, { count: number; atMs: number }>()
   #log: Log | undefined
-  #cancel: () => void = () => undefined
-  #isBusy = false
-  #isWoken = false
-  #lastPassMs = Number.NEGATIVE_INFINITY
+  #loop: Loop | undefined
 
   constructor(context: SiteContext, plan: (state: ClusterState) => Job[]) {
     this.#cluster = context.cluster
@@ -42,20 +42,25 @@ export class JobRunner {
     this.#plan = plan
   }
 
-  start(log: Log): void {
+  start(log: Log, loops: Loops): void {
     this.#log = log
+    this.#loop = loops.create({
+      task: 'plan the mirrors and backups',
+      pass: async () => Math.min(await this.#pass(), passGapMs.max),
+      retryMs: mirrorBackoff.maxMs,
+      gapMs: passGapMs.min,
+    })
   }
 
   /** Schedules a pass. Call it after every change of the cluster state. */
   wake(): void {
-    this.#isWoken = true
     this.#interruptRestores().catch(() => undefined)
-    if (!this.#isBusy) this.#schedule(0)
+    this.#loop?.wake()
   }
 
   stop(): void {
     this.#log = undefined
-    this.#cancel()
+    this.#loop?.stop()
     for (const { stop } of this.#running.values()) stop.abort()
   }
 
@@ -69,26 +74,6 @@ export class JobRunner {
     const { restores } = (await this.#cluster.state()).sites
     const wanted = new Set(restores.filter(one => !one.is_done).map(restoreJobId))
     for (const { job, stop } of running) if (!wanted.has(job.id)) stop.abort()
-  }
-
-  #schedule(wantedMs: number): void {
-    this.#cancel()
-    const earliestMs = this.#lastPassMs + passGapMs.min - this.#clock.monotonicMs()
-    const ms = Math.max(0, earliestMs, Math.min(wantedMs, passGapMs.max))
-    if (this.#log) this.#cancel = this.#clock.after(ms, () => void this.#runPass())
-  }
-
-  async #runPass(): Promise<void> {
-    this.#isBusy = true
-    this.#isWoken = false
-    const waitMs = await this.#pass().catch(err => {
-      // This is expected while there is no cluster or no data process.
-      this.#log?.debug({ err }, 'failed to plan the mirrors and backups')
-      return backoffMs.max
-    })
-    this.#isBusy = false
-    this.#lastPassMs = this.#clock.monotonicMs()
-    this.#schedule(this.#isWoken ? 0 : waitMs)
   }
 
   /** Returns the time until the next job is due. */
@@ -124,9 +109,9 @@ export class JobRunner {
   #backoffLeftMs({ id, kind, status }: Job): number {
     const failure = this.#failures.get(id)
     if (!failure) return 0
-    const maxMs = kind === 'mirror' ? backoffMs.max : backupBackoffMsMax
-    const ms = backoffMs.first * (status.error ? 2 ** (failure.count - 1) : 1)
-    return failure.atMs + Math.min(ms, maxMs) - this.#clock.monotonicMs()
+    const backoff = kind === 'mirror' ? mirrorBackoff : backupBackoff
+    const delayMs = backoff.delayMs(status.error ? failure.count : 1)
+    return failure.atMs + delayMs - this.#clock.monotonicMs()
   }
 
   async #attempt(job: Job): Promise<void> {

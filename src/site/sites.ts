@@ -1,6 +1,7 @@
 // Assembles the services and the jobs that copy volumes to a second site: mirrors to another cluster,
 // and backups to object storage.
 import type { Log } from '../common/log.ts'
+import type { Loops } from '../common/loop.ts'
 import { runnerOf } from '../data/sites.ts'
 import { peerName } from '../data/state.ts'
 import {
@@ -89,8 +90,8 @@ export class SiteServices {
   }
 
   /** Lets this peer run jobs. */
-  start(log: Log): void {
-    this.#runner.start(log)
+  start(log: Log, loops: Loops): void {
+    this.#runner.start(log, loops)
   }
 
   /** Call it after every change of the cluster state. */

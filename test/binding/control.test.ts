@@ -19,6 +19,7 @@ import { ApiClient } from '../../src/api/client.ts'
 import { poll, systemClock } from '../../src/common/clock.ts'
 import { loadConfig } from '../../src/common/config.ts'
 import { createLog } from '../../src/common/log.ts'
+import { Loops } from '../../src/common/loop.ts'
 import { peerPaths } from '../../src/common/paths.ts'
 import { seededRandom } from '../../src/common/random.ts'
 import { Control } from '../../src/daemon/control.ts'
@@ -49,6 +50,7 @@ function createDaemon(dir: string, flags: Record<string, string> = {}, hasData =
     clock: systemClock,
     random: seededRandom(1),
     log: createLog('error'),
+    loops: new Loops(systemClock, createLog('error')),
     process: hasData ? new DataProcess(paths) : noData,
     gossip: noGossip,
     onOutdated: () => undefined,

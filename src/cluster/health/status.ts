@@ -50,6 +50,7 @@ import {
 } from './disk-findings.ts'
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { iscsiFindings } from './iscsi-findings.ts'
+import { type LoopFailures, loopFindings } from './loop-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
@@ -133,6 +134,7 @@ export interface StatusInput {
   addresses?: readonly Address[]
   /** Findings about the local peer that do not derive from the cluster state. */
   ownFindings?: readonly Finding[]
+  loopFailures?: LoopFailures
   presenceOf: PresenceOf
   tasks: readonly TaskProgress[]
   /** Scrubs that are reported as running anywhere in the cluster. */
@@ -181,6 +183,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...blockedIoFindings(state, input.presenceOf),
     ...cutOffFindings(state),
     ...silentPeerFindings(input),
+    ...loopFindings(state, input.loopFailures ?? new Map(), input.presenceOf),
     ...clockFindings(state, input.time),
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),

@@ -30,6 +30,7 @@ import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Config } from '../../common/config.ts'
+import type { Loops } from '../../common/loop.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
 import { programVersion } from '../../common/version.ts'
@@ -94,6 +95,7 @@ export interface ServicesInit {
   peer: PeerState
   gossip: Gossip
   clock: Clock
+  loops: Loops
 }
 
 /** Creates all services. It performs no I/O. */
@@ -266,14 +268,14 @@ function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
 }
 
 /** Creates the services that authenticate and record requests. */
-function accessServices({ cluster, config, paths, self, peer, clock }: ServicesInit) {
+function accessServices({ cluster, config, paths, self, peer, clock, loops }: ServicesInit) {
   const selfId = () => peer.peerId
   const users = new LocalUsers()
   const localUser: Services['localUser'] = socket => users.describe(socket)
   return {
     clock,
     localUser,
-    history: new History(cluster, { clock, random: systemRandom, peerName: self.peerName }),
+    history: new History(cluster, { clock, loops, random: systemRandom, peerName: self.peerName }),
     joinTokens: new JoinTokens(cluster),
     allowsRemoteProvisioning: config['api.remote_provisioning'],
     tokens: new ApiTokens(cluster),
@@ -281,7 +283,7 @@ function accessServices({ cluster, config, paths, self, peer, clock }: ServicesI
     remote: new RemoteApi({
       cluster,
       paths,
-      clock,
+      loops,
       selfId,
       listen: apiListen(config),
       names: () => apiNames(config),
@@ -292,9 +294,11 @@ function accessServices({ cluster, config, paths, self, peer, clock }: ServicesI
 }
 
 function localFacts(init: ServicesInit, remote: RemoteApi, health: DiskHealthMonitor) {
-  const { config, paths } = init
+  const { config, paths, peer, loops } = init
+  const loopFailures = new Map([...peer.remoteLoopFailures(), [peer.peerId, loops.failures()]])
   const ownFindings = [...diskListFindings(paths.dir), ...remoteApiFindings(remote)]
-  return { addresses: addressesNow(config), ownFindings, smart: smartData(init, health) }
+  const smart = smartData(init, health)
+  return { addresses: addressesNow(config), ownFindings, loopFailures, smart }
 }
 
 function remoteApiFindings({ fault }: RemoteApi): Finding[] {

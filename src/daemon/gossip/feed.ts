@@ -6,7 +6,7 @@ import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
-import type { Log } from '../../common/log.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
@@ -22,7 +22,7 @@ export interface GossipFeedInit {
   cluster: ClusterPort
   peer: PeerState
   clock: Clock
-  log: Log
+  loops: Loops
   digestMs: number
   /** Yields the SMART data of the local disks. */
   health?: () => Iterable<[number, DiskHealth]>
@@ -39,61 +39,40 @@ const usedSteps = 100
 /** Scrub progress is compared in steps of 1/100 as well. */
 const scrubSteps = 100
 
-/** Owns the timer that updates gossip, and remembers the last published digest. */
+/** Owns the loop that updates gossip, and remembers the last published digest. */
 export class GossipFeed {
   readonly #init: GossipFeedInit
-  #cancel: () => void = () => undefined
-  #isRunning = false
-  #isStopped = false
+  readonly #loop: Loop
   #isWoken = false
-  #lastPassMs = Number.NEGATIVE_INFINITY
   #publishedMs = Number.NEGATIVE_INFINITY
   #updatedMs = Number.NEGATIVE_INFINITY
   #publishedKey = ''
 
   constructor(init: GossipFeedInit) {
     this.#init = init
+    this.#loop = init.loops.create({
+      task: 'update gossip',
+      pass: () => this.#feed(),
+      retryMs: init.digestMs,
+      gapMs: passGapMsMin,
+    })
   }
 
   /** Schedules a pass as soon as the rate limit allows. */
   wake(): void {
     this.#isWoken = true
-    if (this.#isRunning) return
-    const sinceMs = this.#init.clock.monotonicMs() - this.#lastPassMs
-    this.#schedule(Math.max(0, passGapMsMin - sinceMs))
+    this.#loop.wake()
   }
 
   stop(): void {
-    this.#isStopped = true
-    this.#cancel()
-  }
-
-  #schedule(ms: number): void {
-    this.#cancel()
-    if (this.#isStopped) return
-    this.#cancel = this.#init.clock.after(ms, () => void this.#runPass())
-  }
-
-  async #runPass(): Promise<void> {
-    this.#isRunning = true
-    const wasWoken = this.#isWoken
-    this.#isWoken = false
-    this.#lastPassMs = this.#init.clock.monotonicMs()
-    let nextMs = this.#init.digestMs
-    try {
-      nextMs = await this.#feed(wasWoken)
-    } catch (thrown) {
-      // This is expected while the data process is starting.
-      this.#init.log.debug({ err: thrown }, 'failed to update gossip')
-    } finally {
-      this.#isRunning = false
-      this.#schedule(this.#isWoken ? passGapMsMin : nextMs)
-    }
+    this.#loop.stop()
   }
 
   /** Runs one pass, and returns the delay until the next one if nothing changes. */
-  async #feed(wasWoken: boolean): Promise<number> {
+  async #feed(): Promise<number> {
     const { gossip, cluster, peer, clock, digestMs } = this.#init
+    const wasWoken = this.#isWoken
+    this.#isWoken = false
     const self = peer.peerId
     if (self === null) {
       if (peer.isConnected) gossip.update(null)
@@ -124,7 +103,8 @@ export class GossipFeed {
   }
 
   #digestOf(state: ClusterState, disks: readonly LocalDisk[]): Digest {
-    const { clock, peer } = this.#init
+    const { clock, peer, loops } = this.#init
+    const failures = loops.failures()
     const sizes = new Map(state.disks.map(disk => [disk.id, disk.size_bytes]))
     const health = [...(this.#init.health?.() ?? [])].filter(([, one]) => one.verdict !== 'unknown')
     return {
@@ -150,6 +130,7 @@ export class GossipFeed {
       })),
       scrubs: disks.flatMap(runningScrubOf),
       ...(health.length > 0 && { health }),
+      ...(failures.length > 0 && { failures }),
     }
   }
 }
@@ -183,5 +164,6 @@ function changeKeyOf(digest: Digest): string {
     return `${disk} ${order} ${Math.floor((scrubSteps * done) / Math.max(1, total))}`
   })
   const verdicts = (digest.health ?? []).map(([disk, { verdict }]) => `${disk} ${verdict}`)
-  return [digest.data_version, ...disks, ...verdicts, 'scrubs', ...scrubs].join('|')
+  const failures = (digest.failures ?? []).map(one => one.task)
+  return [digest.data_version, ...disks, ...verdicts, ...failures, 'scrubs', ...scrubs].join('|')
 }

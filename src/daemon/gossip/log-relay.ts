@@ -1,8 +1,8 @@
 // Carries the committed log between the data process and gossip, as opaque signed bytes
 // (docs/decisions/0017-the-log-spreads-by-gossip.md). The data process makes every decision, and
 // fetches from a voter whatever is lost here. `Control` wakes the relay when the state changes.
-import type { Clock } from '../../common/clock.ts'
-import type { Log } from '../../common/log.ts'
+
+import type { Loop, Loops } from '../../common/loop.ts'
 import type { DataPort } from '../../data/client.ts'
 import type { Gossip } from './port.ts'
 
@@ -10,47 +10,39 @@ import type { Gossip } from './port.ts'
 export interface LogRelayInit {
   gossip: Pick<Gossip, 'isLeader' | 'publishDelta' | 'onDelta'>
   data: DataPort
-  clock: Clock
-  log: Log
+  loops: Loops
 }
 
 /** Entries that are committed within this time of the previous delta share the next one. */
 const gapMs = 50
+const retryMs = 1_000
 /** Further deltas are dropped while this many wait for the data process. */
 const offersMax = 64
 
-/** Owns the timer that batches the leader's deltas. */
+/** Owns the loop that batches the leader's deltas. */
 export class LogRelay {
   readonly #init: LogRelayInit
-  #isBusy = false
-  #isWoken = false
+  readonly #loop: Loop
   #offers = 0
 
   constructor(init: LogRelayInit) {
     this.#init = init
+    const pass = () => this.#publish()
+    this.#loop = init.loops.create({ task: 'publish the log', pass, retryMs, gapMs })
     init.gossip.onDelta(bytes => this.#offer(bytes))
   }
 
   /** Publishes the new entries as soon as the rate limit allows, if this peer is the leader. */
   wake(): void {
-    this.#isWoken = true
-    if (!this.#isBusy && this.#init.gossip.isLeader()) void this.#publish()
+    if (this.#init.gossip.isLeader()) this.#loop.wake()
   }
 
-  async #publish(): Promise<void> {
-    const { gossip, data, clock, log } = this.#init
-    this.#isBusy = true
-    this.#isWoken = false
-    try {
-      const { deltas } = await data.request('log.take', {})
-      for (const delta of deltas) gossip.publishDelta(Buffer.from(delta, 'base64'))
-    } catch (err) {
-      log.debug({ err }, 'failed to publish the log')
-    }
-    clock.after(gapMs, () => {
-      this.#isBusy = false
-      if (this.#isWoken) this.wake()
-    })
+  async #publish(): Promise<number> {
+    const { gossip, data } = this.#init
+    if (!gossip.isLeader()) return Infinity
+    const { deltas } = await data.request('log.take', {})
+    for (const delta of deltas) gossip.publishDelta(Buffer.from(delta, 'base64'))
+    return Infinity
   }
 
   async #offer(bytes: Uint8Array) {

@@ -1,8 +1,8 @@
 // Purges the volumes whose time in the recycle bin has ended. It runs on the leader. This loop only
 // decides when to ask: the cluster rejects an expiry that its own time has not reached.
 import type { History } from '../../cluster/history.ts'
-import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isRecycled, type RecycledVolume } from '../../data/state.ts'
 
@@ -15,57 +15,35 @@ const retryMs = 10_000
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 
-/** Owns the timer of the recycle bin. */
+/** Owns the loop of the recycle bin. */
 export class BinExpiry {
   readonly #cluster: ClusterPort
-  readonly #clock: Clock
   readonly #log: Log
   readonly #history: History
-  #cancel: () => void = () => undefined
-  /** Only an `idle` timer may be brought forward by a change of the state. */
-  #phase: 'idle' | 'waiting' | 'running' | 'stopped' = 'idle'
-  #isWoken = false
+  readonly #loop: Loop
 
   constructor(
     cluster: ClusterPort,
-    { clock, log, history }: { clock: Clock; log: Log; history: History },
+    { loops, log, history }: { loops: Loops; log: Log; history: History },
   ) {
     this.#cluster = cluster
-    this.#clock = clock
     this.#log = log
     this.#history = history
+    this.#loop = loops.create({
+      task: 'expire the recycle bin',
+      pass: async () => Math.min(await this.#pass(), passGapMsMax),
+      retryMs,
+      gapMs: hasFailed => (hasFailed ? retryMs : passGapMsMin),
+    })
   }
 
   /** Signals a change of the cluster state. */
   wake(): void {
-    this.#isWoken = true
-    if (this.#phase === 'idle') this.#schedule('waiting', passGapMsMin)
+    this.#loop.wake(passGapMsMin)
   }
 
   stop(): void {
-    this.#phase = 'stopped'
-    this.#cancel()
-  }
-
-  #schedule(phase: 'idle' | 'waiting', ms: number): void {
-    if (this.#phase === 'stopped') return
-    this.#cancel()
-    this.#phase = phase
-    this.#cancel = this.#clock.after(ms, () => void this.#runPass())
-  }
-
-  async #runPass(): Promise<void> {
-    this.#phase = 'running'
-    this.#isWoken = false
-    try {
-      const waitMs = await this.#pass()
-      if (this.#isWoken || waitMs < passGapMsMin) this.#schedule('waiting', passGapMsMin)
-      else this.#schedule('idle', Math.min(waitMs, passGapMsMax))
-    } catch (thrown) {
-      // This is expected without a cluster or a leader.
-      this.#log.debug({ err: thrown }, 'failed to expire the recycle bin')
-      this.#schedule('waiting', retryMs)
-    }
+    this.#loop.stop()
   }
 
   /** Purges what is due, oldest first, and returns the time until the next expiry. */

@@ -1,6 +1,6 @@
 // The part of reconciliation that every peer performs for itself after a change of the cluster
 // state. It updates the device links and the registered addresses, repairs the disk list, and
-// releases removed disks. `ReconcileLoop` calls it.
+// releases removed disks. `Control` runs it in a loop.
 
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'

@@ -9,6 +9,7 @@ import { refuseOversizedSplit } from '../../cluster/policies/split-room.ts'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type Command, pgResults } from '../../data/command.ts'
 import { closedDisks, downDisks, isDrainingOrOut } from '../../data/presence.ts'
@@ -35,17 +36,16 @@ const stateAgeMsMax = 10_000
 export interface ReconcileInit {
   clock: Clock
   log: Log
+  loops: Loops
   limits: Limits
   intervalMs: number
   /** Returns the last reported space of the disks. */
   spaces: () => Promise<DiskSpaces>
   queues?: () => Promise<DiskQueues>
   storeStates: () => Promise<ReadonlyMap<number, string>>
-  /** Runs the local maintenance that follows a change; see `LocalMaintenance`. */
-  local: () => Promise<void>
 }
 
-/** Owns the reconciler's timer, its cached plan, and its liveness and absence tracking. */
+/** Owns the reconciler's loop, its cached plan, and its liveness and absence tracking. */
 export class ReconcileLoop {
   readonly #cluster: ClusterPort
   readonly #init: ReconcileInit
@@ -53,17 +53,15 @@ export class ReconcileLoop {
   readonly #absences = new AbsenceTracker()
   readonly #copies = new RecentCopies()
   readonly #planner = new Planner(byTopology)
-  #isRunning = false
-  #isStopped = false
+  readonly #loop: Loop
+  /** When the last pass started. */
   #lastMs = Number.NEGATIVE_INFINITY
-  /** Minimum time between the start of the last pass and the next. */
+  /** The time between the last pass and the next. */
   #pauseMs: number
   /** The same after a change. It is shorter while a finished join may make room for the next. */
   #changePauseMs = Number.POSITIVE_INFINITY
-  #cancel: () => void = () => undefined
   /** Summary of the last input that produced no commands. The same input is not planned again. */
   #settled = ''
-  #isChanged = true
   /** When disk usage was last checked; undefined while this peer is not the leader. */
   #fillCheckMs: number | undefined
 
@@ -71,51 +69,32 @@ export class ReconcileLoop {
     this.#cluster = cluster
     this.#init = init
     this.#pauseMs = init.intervalMs
+    this.#loop = init.loops.create({
+      task: 'reconcile the cluster',
+      pass: () => this.#pass(),
+      retryMs: init.intervalMs,
+      gapMs: () => Math.min(this.#pauseMs, this.#changePauseMs),
+    })
   }
 
   /** Signals a change, and schedules a pass as soon as the interval allows. */
   wake(): void {
-    this.#isChanged = true
-    const sinceMs = this.#init.clock.monotonicMs() - this.#lastMs
-    this.#schedule(Math.max(0, Math.min(this.#pauseMs, this.#changePauseMs) - sinceMs))
+    this.#loop.wake()
   }
 
   stop(): void {
-    this.#isStopped = true
-    this.#cancel()
+    this.#loop.stop()
   }
 
-  #schedule(ms: number): void {
-    this.#cancel()
-    if (this.#isStopped) return
-    this.#cancel = this.#init.clock.after(ms, () => void this.#runPass())
-  }
-
-  async #runPass(): Promise<void> {
-    if (this.#isRunning) return
-    this.#isRunning = true
+  async #pass(): Promise<number> {
     this.#lastMs = this.#init.clock.monotonicMs()
     this.#pauseMs = this.#init.intervalMs
     this.#changePauseMs = Number.POSITIVE_INFINITY
-    let isIdle = true
-    try {
-      const isChanged = this.#isChanged
-      this.#isChanged = false
-      isIdle = await this.#reconcile()
-      if (isChanged) await this.#init.local()
-    } catch (thrown) {
-      // This is expected while there is no leader or no data process. The next pass retries.
-      this.#isChanged = true
-      this.#changePauseMs = Number.POSITIVE_INFINITY
-      this.#init.log.debug({ err: thrown }, 'reconciliation pass failed')
-    } finally {
-      this.#isRunning = false
-      if (this.#isChanged) this.#schedule(Math.min(this.#pauseMs, this.#changePauseMs))
-      else this.#schedule(this.#pauseMs * (isIdle ? idleFactor : 1))
-    }
+    const isIdle = await this.#reconcile()
+    return this.#pauseMs * (isIdle ? idleFactor : 1)
   }
 
-  /** Runs the leader's part of a pass. Returns true if nothing depends on the passage of time. */
+  /** Returns true if nothing depends on the passage of time. */
   async #reconcile(): Promise<boolean> {
     const state = await this.#cluster.state(stateAgeMsMax)
     if (!state.is_leader) {

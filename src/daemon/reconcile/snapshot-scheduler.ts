@@ -4,6 +4,7 @@
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
@@ -23,58 +24,37 @@ const reportGapMs = 3_600_000
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 
-/** Owns the timer of the schedules, and remembers which volumes have recently failed. */
+/** Owns the loop of the schedules, and remembers which volumes have recently failed. */
 export class SnapshotScheduler {
   readonly #cluster: ClusterPort
   readonly #clock: Clock
   readonly #log: Log
   /** The monotonic times of the last failure and of its last report, by volume ID. */
   readonly #failures = new Map<number, { failedMs: number; reportedMs: number }>()
-  #cancel: () => void = () => undefined
-  #isRunning = false
-  #isStopped = false
-  #isWoken = false
-  #lastPassMs = Number.NEGATIVE_INFINITY
+  readonly #loop: Loop
 
-  constructor(cluster: ClusterPort, { clock, log }: { clock: Clock; log: Log }) {
+  constructor(
+    cluster: ClusterPort,
+    { clock, log, loops }: { clock: Clock; log: Log; loops: Loops },
+  ) {
     this.#cluster = cluster
     this.#clock = clock
     this.#log = log
+    this.#loop = loops.create({
+      task: 'run the snapshot schedules',
+      pass: async () => Math.min(await this.#pass(), passGapMsMax),
+      retryMs,
+      gapMs: passGapMsMin,
+    })
   }
 
   /** Signals a change, and schedules a pass as soon as the rate limit allows. */
   wake(): void {
-    this.#isWoken = true
-    if (!this.#isRunning) this.#schedule(0)
+    this.#loop.wake()
   }
 
   stop(): void {
-    this.#isStopped = true
-    this.#cancel()
-  }
-
-  #schedule(wantedMs: number): void {
-    this.#cancel()
-    if (this.#isStopped) return
-    const earliestMs = this.#lastPassMs + passGapMsMin - this.#clock.monotonicMs()
-    const ms = Math.max(0, earliestMs, Math.min(wantedMs, passGapMsMax))
-    this.#cancel = this.#clock.after(ms, () => void this.#runPass())
-  }
-
-  async #runPass(): Promise<void> {
-    this.#isRunning = true
-    this.#isWoken = false
-    let waitMs = retryMs
-    try {
-      waitMs = await this.#pass()
-    } catch (thrown) {
-      // This is expected while there is no cluster, no leader or no data process.
-      this.#log.debug({ err: thrown }, 'failed to run the snapshot schedules')
-    } finally {
-      this.#isRunning = false
-      this.#lastPassMs = this.#clock.monotonicMs()
-      this.#schedule(this.#isWoken ? 0 : waitMs)
-    }
+    this.#loop.stop()
   }
 
   /** Does the work that is due, and returns the time until the next pass if nothing changes. */
@@ -132,7 +112,7 @@ export class SnapshotScheduler {
         else if (!isRejection(thrown)) throw thrown
       }
     }
-    this.#isWoken ||= ready.length > volumesPerPassMax
+    if (ready.length > volumesPerPassMax) this.wake()
   }
 
   async #report({ id, name }: VolumeRecord, why: string): Promise<void> {

@@ -3,6 +3,7 @@
 // `record-codec.ts` adds the envelope and the signature.
 
 import { type DiskHealth, verdicts } from '../../common/disk-health.ts'
+import type { LoopFailure } from '../../common/loop.ts'
 import {
   codeBytesMax,
   disksPerDigestMax,
@@ -51,6 +52,9 @@ const healthFigures = [
 /** Encoded size of a disk's health: its ID, the verdict and the figures. */
 const healthBytes = 8 + 1 + 4 * healthFigures.length
 const noFigure = 2 ** 32 - 1
+const taskBytesMax = 64
+const failureTextBytesMax = 255
+const failureBytesMax = 2 + taskBytesMax + failureTextBytesMax
 const severities = ['info', 'warn', 'error'] as const
 
 /** Returns the wire number of a record kind. */
@@ -106,7 +110,26 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks) out.u64(disk.free_bytes)
   for (const disk of disks) out.u8(disk.queue ?? 0)
   writeScrubs(out, body.scrubs)
-  writeHealth(out, body.health ?? [])
+  const { health = [], failures = [] } = body
+  if (health.length + failures.length > 0) writeHealth(out, health)
+  if (failures.length > 0) writeFailures(out, failures)
+}
+
+/** Writes as many failures as fit in the record. */
+function writeFailures(out: ByteWriter, all: readonly LoopFailure[]): void {
+  const room = Math.floor((recordBytesMax - envelopeBytes - out.length - 1) / failureBytesMax)
+  if (room <= 0) return
+  const failures = all.slice(0, room)
+  out.u8(failures.length)
+  for (const { task, message } of failures)
+    out.text(task, taskBytesMax).text(message, failureTextBytesMax)
+}
+
+function readFailures(from: ByteReader): LoopFailure[] {
+  return Array.from({ length: from.u8() }, () => {
+    const task = from.text(taskBytesMax)
+    return { task, message: from.text(failureTextBytesMax) }
+  })
 }
 
 /** Writes as many scrubs as fit in the record. */
@@ -120,10 +143,10 @@ function writeScrubs(out: ByteWriter, all: readonly DigestScrub[]): void {
   }
 }
 
-/** Writes the health of as many disks as fit, the worst first, or nothing if there is none. */
+/** Writes the health of as many disks as fit, the worst first. */
 function writeHealth(out: ByteWriter, all: readonly [number, DiskHealth][]): void {
   const room = Math.floor((recordBytesMax - envelopeBytes - out.length - 2) / healthBytes)
-  if (room <= 0 || all.length === 0) return
+  if (room <= 0) return
   const rank = ([, health]: [number, DiskHealth]) => verdicts.indexOf(health.verdict)
   const disks = all.toSorted((a, b) => rank(b) - rank(a)).slice(0, room)
   out.u16(disks.length)
@@ -172,7 +195,8 @@ function readDigest(from: ByteReader): DigestBody {
     if (queue > 0) disk.queue = queue
   }
   const scrubs = readScrubs(from)
-  const health = from.left > 0 ? { health: readHealth(from) } : {}
+  const health = from.left > 0 ? readHealth(from) : []
+  const failures = from.left > 0 ? readFailures(from) : []
   const times = { sent_at_ms, map_epoch, load_percent }
   return {
     kind: 'digest',
@@ -182,7 +206,8 @@ function readDigest(from: ByteReader): DigestBody {
     data_version,
     disks,
     scrubs,
-    ...health,
+    ...(health.length > 0 && { health }),
+    ...(failures.length > 0 && { failures }),
   }
 }
 

@@ -1,6 +1,7 @@
 // The decoded form of gossip records. The daemon publishes and consumes these types; their encoding
 // is specified in docs/internals/formats/gossip.md, section 2.
 import type { DiskHealth } from '../../common/disk-health.ts'
+import type { LoopFailure } from '../../common/loop.ts'
 
 /** The publisher of a record, and the record's version. */
 export interface Origin {
@@ -77,6 +78,8 @@ export interface DigestBody {
   scrubs: DigestScrub[]
   /** The SMART data by disk ID; absent if no disk has any. */
   health?: [number, DiskHealth][]
+  /** The background tasks that are failing; absent if there is none. */
+  failures?: LoopFailure[]
 }
 
 /** A cluster event. `time_ms` is Unix time. */

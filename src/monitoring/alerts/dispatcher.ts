@@ -3,8 +3,10 @@
 // quorum, one peer announces just that, and records it once it can.
 import type { StatusView } from '../../cluster/health/status.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
+import { Backoff } from '../../common/backoff.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import {
@@ -14,7 +16,6 @@ import {
   type ClusterState,
   peerName,
 } from '../../data/state.ts'
-import { runPeriodically } from '../periodic.ts'
 import { alertsOf, compareAlerts, recipientsOf, Settling } from './changes.ts'
 import type { Deliver } from './channels.ts'
 import { messageOf } from './message.ts'
@@ -25,6 +26,7 @@ export interface DispatcherInit {
   clock: Clock
   random: Random
   log: Log
+  loops: Loops
   /** How long the health must stay the same before a change is announced. */
   settleMs: number
   selfId: () => number | null
@@ -43,7 +45,7 @@ interface Attempts {
 }
 
 const passMs = 2_000
-const [retryMsMin, retryMsMax] = [5_000, 300_000]
+const deliveryBackoff = new Backoff(5_000, 300_000)
 /** Events invalidate the cached state earlier on any change. */
 const stateAgeMsMax = 60_000
 /** The codes by which a peer reports that it reaches no leader. */
@@ -61,9 +63,8 @@ export class AlertDispatcher {
     this.#settling = new Settling(init.settleMs)
   }
 
-  /** Returns the function that stops it. */
-  start(): () => void {
-    return runPeriodically(this.#init, 'evaluate the alerts', passMs, () => this.pass())
+  start(): Loop {
+    return this.#init.loops.repeat('evaluate the alerts', passMs, () => this.pass())
   }
 
   /** Evaluates the health once, and starts the deliveries that are due. It does not await them. */
@@ -143,7 +144,7 @@ export class AlertDispatcher {
 
   /** Each target receives its notifications in order, and one that hangs delays no other. */
   #startDeliveries(state: ClusterState, notifications: readonly AlertNotification[]): void {
-    const { clock, log } = this.#init
+    const { clock, loops } = this.#init
     const { targets } = state.alerts
     for (const name of this.#attempts.keys())
       if (targets.every(one => one.name !== name)) this.#attempts.delete(name)
@@ -154,8 +155,8 @@ export class AlertDispatcher {
       const oldest = notifications.find(one => one.pending.includes(target.name))
       if (!oldest || attempts.isBusy || clock.monotonicMs() < attempts.retryAtMs) continue
       attempts.isBusy = true
-      void this.#deliver(state, target, oldest, attempts)
-        .catch(err => log.debug({ err }, 'failed to record the delivery of an alert'))
+      void loops
+        .attempt('deliver the alerts', () => this.#deliver(state, target, oldest, attempts))
         .finally(() => {
           attempts.isBusy = false
         })
@@ -177,8 +178,8 @@ export class AlertDispatcher {
       Object.assign(attempts, { failures: 0, delivered: id })
     } else {
       log.warn({ target, failure }, 'failed to deliver an alert')
-      const backoffMs = Math.min(retryMsMin * 2 ** attempts.failures++, retryMsMax)
-      attempts.retryAtMs = clock.monotonicMs() + backoffMs
+      attempts.failures++
+      attempts.retryAtMs = clock.monotonicMs() + deliveryBackoff.delayMs(attempts.failures)
     }
     if (notification === this.#outage) {
       if (failure === null)

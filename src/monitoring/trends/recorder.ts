@@ -6,12 +6,11 @@ import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
 import type { StatsView } from '../../cluster/stats/stats-view.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import type { Clock } from '../../common/clock.ts'
-import type { Log } from '../../common/log.ts'
+import type { Loops } from '../../common/loop.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { findIntactVolume } from '../../data/lookups.ts'
 import type { ClusterState, PeerRecord } from '../../data/state.ts'
-import { runPeriodically } from '../periodic.ts'
 import {
   addSample,
   forecast,
@@ -69,17 +68,15 @@ export class TrendRecorder {
   }
 
   /** Returns the function that stops the recording and saves it. */
-  start(log: Log): () => Promise<void> {
-    const init = { clock: this.#init.clock, log }
-    const save = () => this.#save().catch(err => log.warn({ err }, 'failed to save the trends'))
-    const stops = [
-      runPeriodically(init, 'record the I/O', ranges.hour.stepMs, () => this.#sample()),
-      runPeriodically(init, 'record the tasks', tasksMs, () => this.#observeTasks()),
-      runPeriodically(init, 'save the trends', saveMs, save),
+  start(loops: Loops): () => Promise<void> {
+    const started = [
+      loops.repeat('record the I/O', ranges.hour.stepMs, () => this.#sample()),
+      loops.repeat('record the tasks', tasksMs, () => this.#observeTasks()),
+      loops.repeat('save the trends', saveMs, () => this.#save()),
     ]
     return () => {
-      for (const stop of stops) stop()
-      return save()
+      for (const loop of started) loop.stop()
+      return loops.attempt('save the trends', () => this.#save())
     }
   }
 

@@ -1,5 +1,5 @@
 // Tests in a real cluster that commands and the status report only what is true at that moment.
-import { appendFileSync, readFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync, readFileSync, rmdirSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -71,6 +71,20 @@ test('the status warns for as long as the cluster state is too large for the dis
   await demo.waitFor('the warning for the disks of all peers', namesAll)
   await api().call('snapshot.delete', { body: { snapshots, force: false, dry_run: false } })
   await demo.waitFor('the end of the warning', status => !has('state_backup_stale')(status))
+})
+
+test('every peer reports a background task that fails, until it works again', async () => {
+  const logs = join(demo.peer('p2').dir, 'log')
+  mkdirSync(join(logs, 'data.log.4'))
+  truncateSync(join(logs, 'data.log'), 2 ** 24)
+  for (const peer of ['p1', 'p2']) {
+    const { reasons } = await demo.waitFor('the warning', has('loop_failed'), undefined, peer)
+    assert.match(JSON.stringify(reasons), 'peer p2 fails to rotate data.log')
+  }
+  const logged = readFileSync(join(logs, 'control.log'), 'utf8')
+  assert.match(logged, /"level":"error".*"failed to rotate data.log"/)
+  rmdirSync(join(logs, 'data.log.4'))
+  await demo.waitFor('the end of the warning', status => !has('loop_failed')(status))
 })
 
 test("a dead peer's disk is not counted as in, and its settings survive the start", async () => {

@@ -1,7 +1,9 @@
 // Tests what a peer publishes by gossip, and when.
+
+import { pino } from 'pino'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { GossipFeed, gossipViewOf } from '../../../src/daemon/gossip/feed.ts'
 import { type Digest, type Gossip, noGossip } from '../../../src/daemon/gossip/port.ts'
@@ -34,11 +36,11 @@ function makeFeed(used: { bytes: number; scrub?: LocalDisk['scrub'] }) {
     update: view => views.push(view),
     publishDigest: digest => digests.push(digest),
   }
-  const log = createLog('error')
-  const gossipFeed = new GossipFeed({ gossip, cluster, peer, clock, log, digestMs: 5_000 })
+  const loops = new Loops(clock, pino({ level: 'silent' }))
+  const gossipFeed = new GossipFeed({ gossip, cluster, peer, clock, loops, digestMs: 5_000 })
   peer.onChange(() => gossipFeed.wake())
   const hello = { protocol: 1, version: '0.1.0', pid: 1, started_at_ms: 1, cluster_id: 'x' }
-  return { clock, state, cluster, peer, digests, views, gossipFeed, hello }
+  return { clock, state, cluster, peer, digests, views, gossipFeed, hello, loops }
 }
 
 feed('publishes nothing before joining, and a digest per interval afterwards', async () => {
@@ -122,6 +124,19 @@ feed('publishes the start of a scrub, each percent of progress, and its end', as
   assert.is(await published(9), null)
   assert.equal(await published(10), [{ ...line, done: 10 }])
   assert.equal(await published(null), [])
+  gossipFeed.stop()
+})
+
+feed('publishes the failure of a background task, and its end', async () => {
+  const { clock, peer, digests, gossipFeed, hello, loops } = makeFeed({ bytes: 10 })
+  peer.connected({ ...hello, peer_id: 1 })
+  await clock.pass(500)
+  await loops.attempt('work', () => Promise.reject(new Error('a bug')))
+  await clock.pass(2_000)
+  assert.equal(digests.at(-1)!.failures, [{ task: 'work', message: 'a bug' }])
+  await loops.attempt('work', () => null)
+  await clock.pass(2_000)
+  assert.is(digests.at(-1)!.failures, undefined)
   gossipFeed.stop()
 })
 

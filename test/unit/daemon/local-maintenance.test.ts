@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { loadConfig } from '../../../src/common/config.ts'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { PeerState } from '../../../src/daemon/peer-state.ts'
 import { LocalMaintenance } from '../../../src/daemon/reconcile/local-maintenance.ts'
@@ -74,13 +75,14 @@ maintenance("a change of the host's address is reported once", async () => {
   const hosts = ['10.0.0.3']
   const { clock, addresses } = thirdPeer({}, hosts)
   let changes = 0
-  const end = watchAddresses({ clock, addresses, onChange: () => changes++ })
+  const loops = new Loops(clock, createLog('error'))
+  const watch = watchAddresses({ loops, addresses, onChange: () => changes++ })
   await clock.pass(30_000)
   assert.is(changes, 0)
   hosts[0] = '10.0.0.4'
   await clock.pass(30_000)
   assert.is(changes, 1)
-  end()
+  watch.stop()
   hosts.pop()
   await clock.pass(30_000)
   assert.is(changes, 1)

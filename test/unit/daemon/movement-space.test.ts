@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert'
 import { movementBudget } from '../../../src/cluster/capacity/movement-budget.ts'
 import { Movement } from '../../../src/cluster/tasks/movement.ts'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { ReconcileLoop } from '../../../src/daemon/reconcile/loop.ts'
 import { tableLimits } from '../../../src/daemon/reconcile/tables.ts'
@@ -52,7 +53,7 @@ class Model {
       intervalMs: 1_000,
       spaces: async () => this.#reported,
       storeStates: async () => new Map(),
-      local: async () => undefined,
+      loops: new Loops(clock, createLog('error')),
     })
     this.#loop.wake()
   }

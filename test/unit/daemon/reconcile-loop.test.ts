@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { planInput } from '../../../src/cluster/planning/placement-input.ts'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { ReconcileLoop } from '../../../src/daemon/reconcile/loop.ts'
 import type { DataPort } from '../../../src/data/client.ts'
@@ -70,7 +71,7 @@ function lagging(accepts: boolean, joinMs = 0) {
     intervalMs: 1_000,
     spaces: async () => new Map(),
     storeStates: async () => new Map(),
-    local: async () => undefined,
+    loops: new Loops(clock, createLog('error')),
   })
   return { clock, proposed, reconciler }
 }
@@ -132,7 +133,7 @@ async function growing(accepts: boolean, root_bytes = 0): Promise<string[]> {
     intervalMs: 1_000,
     spaces: async () => new Map(),
     storeStates: async () => new Map(),
-    local: async () => undefined,
+    loops: new Loops(clock, createLog('error')),
   })
   reconciler.wake()
   await clock.pass(10_000)
@@ -161,6 +162,7 @@ function leading() {
     request: async (method: string) => {
       if (method === 'state.get') return state
       if (method === 'time.get') return { time_ms: clock.nowMs() }
+      if (method === 'propose') return { outcome: { applied: {} } }
       passes.push(clock.nowMs())
       return { sessions }
     },
@@ -172,7 +174,7 @@ function leading() {
     intervalMs: 1_000,
     spaces: async () => new Map(),
     storeStates: async () => new Map(),
-    local: async () => undefined,
+    loops: new Loops(clock, createLog('error')),
   })
   return { clock, state, sessions, passes, reconciler }
 }

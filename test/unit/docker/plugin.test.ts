@@ -18,6 +18,7 @@ import { pino } from 'pino'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ShoalError } from '../../../src/common/errors.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { startGraceMs } from '../../../src/docker/container-mounts.ts'
 import { VolumeDriver } from '../../../src/docker/driver.ts'
@@ -55,7 +56,12 @@ function startPlugin(): void {
   const { api, dir } = volumes.fixture
   const paths = { filePath: join(dir, 'docker.json'), mountDir: join(dir, 'mounts') }
   const init = { api, readState: () => readState(), defaultSize: 2 ** 25, clock, log }
-  driver = new VolumeDriver({ ...init, ...paths, catchUp: async () => catchUp() })
+  driver = new VolumeDriver({
+    ...init,
+    ...paths,
+    loops: new Loops(clock, log),
+    catchUp: async () => catchUp(),
+  })
   app = createPluginServer(driver, log)
 }
 

@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto'
 import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { ClusterGossip, type GossipTimes } from '../../../src/gossip/cluster-gossip.ts'
 import type { Identity } from '../../../src/gossip/membership/identity.ts'
@@ -78,6 +79,7 @@ export class TestPeer {
       times: { digestMs: 5_000, syncMs: 500, downAfterMs: 10_000, ...times },
       clock: systemClock,
       random: seededRandom(number),
+      loops: new Loops(systemClock, createLog('error')),
       log: Object.assign(createLog('error'), {
         warn: (_: object, message: string) => void this.warnings.push(message),
       }),

@@ -7,6 +7,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Clock, systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom, systemRandom } from '../../../src/common/random.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { GossipHost, type GossipView } from '../../../src/gossip/gossip-host.ts'
@@ -41,7 +42,7 @@ function makeHost(dir: string, number: number, port: number): Hosted {
     listen: `127.0.0.1:${port}`,
     version: '0.1.0',
     times: { digestMs: 5_000, syncMs: 600_000, downAfterMs: 600_000 },
-    ...{ clock, random: seededRandom(number), log },
+    ...{ clock, random: seededRandom(number), log, loops: new Loops(clock, log) },
   })
   const received: number[] = []
   found.onDigest((_, digest) => received.push(digest.sent_at_ms))

@@ -55,6 +55,14 @@ records('the encoding matches the golden file', () => {
   checkGolden('gossip-records.txt', lines.join(''))
 })
 
+records('a digest carries as many failing tasks as fit', () => {
+  const failure = { task: 'reconcile the cluster', message: 'x'.repeat(255) }
+  const sent = (failures: (typeof failure)[]) =>
+    decode(encodeRecord(clusterId, origin, digestOf(1, { failures }), sign)).body as DigestBody
+  assert.equal(sent([failure]), digestOf(1, { failures: [failure] }))
+  assert.is(sent(Array(100).fill(failure)).failures!.length, 50)
+})
+
 records('a digest that lacks any of its fields is rejected', () => {
   const bytes = encodeRecord(clusterId, origin, bodies[1]!, sign)
   const body = bytes.subarray(48, bytes.length - 64)

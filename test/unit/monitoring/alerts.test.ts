@@ -2,6 +2,7 @@
 import { pino } from 'pino'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
@@ -61,6 +62,7 @@ class Scene {
       clock: this.clock,
       random: seededRandom(id),
       log: pino({ level: 'silent' }),
+      loops: new Loops(this.clock, pino({ level: 'silent' })),
       settleMs: 15_000,
       selfId: () => id,
       presenceOf: peer => (this.up.includes(peer) ? 'up' : 'down'),

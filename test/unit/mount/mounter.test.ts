@@ -15,6 +15,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import type { LocalDisk } from '../../../src/data/protocol.ts'
 import * as fileSystems from '../../../src/mount/file-systems.ts'
 import { Fstab } from '../../../src/mount/fstab.ts'
@@ -282,7 +283,8 @@ mounting('a file system that Shoal mounted grows with its device, and no other d
   const { api } = volumes.fixture
   const listDevices = async () =>
     (await api.call('device.list')).filter(one => one.volume === 'growing')
-  const grower = new Grower({ listDevices, clock: systemClock, log: createLog('warn') })
+  const log = createLog('warn')
+  const grower = new Grower({ listDevices, loops: new Loops(systemClock, log), log })
   const { path } = await mounter.mount(request).then(() => volumes.devices.get('growing')!)
   const addedBlocks = async (size: number) => {
     const { blocks } = statfsSync(request.dir)

@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import type { Job, SiteContext } from '../../../src/site/job.ts'
 import { JobRunner } from '../../../src/site/job-runner.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -36,7 +37,8 @@ test('a job that finishes during a pass is not started again from the earlier st
     runner.wake()
     await clock.pass(1_000)
   }
-  runner.start(createLog('error'))
+  const log = createLog('error')
+  runner.start(log, new Loops(clock, log))
   time.resolve(0)
   await beginPass()
   assert.is(attempts, 1)

@@ -1,0 +1,162 @@
+// Runs the recurring background work of the control process. A `Loop` owns the timer of one task.
+// `Loops` creates them, and owns their failures, which it logs and `shoal status` reports.
+import type { Clock } from './clock.ts'
+import { isOutage, ShoalError, toShoalError } from './errors.ts'
+import type { Log } from './log.ts'
+
+/** Describes a loop. All times are in milliseconds. */
+export interface LoopSpec {
+  /** Completes "failed to", and identifies the loop. */
+  task: string
+  /** Does the work once, and returns the delay of the next pass: `Infinity` to wait for `wake`. */
+  pass: () => Promise<number> | number
+  /** The delay of the next pass after one that has thrown. */
+  retryMs: number
+  /** The shortest time between two passes, so that a burst of changes costs few. The default is 0. */
+  gapMs?: number | ((hasFailed: boolean) => number)
+}
+
+/** A task whose last attempt has failed. */
+export interface LoopFailure {
+  task: string
+  message: string
+}
+
+interface Streak {
+  message: string
+  firstMs: number
+  lastMs: number
+  isReported: boolean
+}
+
+/** A refusal usually means that another peer was faster, so it counts only if it lasts this long. */
+const refusalGraceMs = 60_000
+/** A failure that is not repeated within this time belongs to work that is no longer needed. */
+const failureLifetimeMs = 600_000
+
+/** The loops of one process, and their failures. */
+export class Loops {
+  readonly #clock: Clock
+  readonly #log: Log
+  readonly #streaks = new Map<string, Streak>()
+
+  constructor(clock: Clock, log: Log) {
+    this.#clock = clock
+    this.#log = log
+  }
+
+  /** Returns a loop whose first pass runs when it is woken. */
+  create(spec: LoopSpec): Loop {
+    return new Loop(this.#clock, this, spec)
+  }
+
+  /** Starts a loop whose passes begin every `intervalMs`, or as often as their duration allows. */
+  repeat(task: string, intervalMs: number, work: () => unknown): Loop {
+    const pass = async () => {
+      const dueMs = this.#clock.monotonicMs() + intervalMs
+      await work()
+      return dueMs - this.#clock.monotonicMs()
+    }
+    const loop = this.create({ task, pass, retryMs: intervalMs })
+    loop.wake(intervalMs)
+    return loop
+  }
+
+  /**
+   * Runs `work`, and records whether `task` succeeds. A pass uses it for work that it does not await.
+   * @returns The result of `work`, or undefined if that has thrown.
+   */
+  async attempt<T>(task: string, work: () => Promise<T> | T): Promise<T | undefined> {
+    try {
+      const result = await work()
+      if (this.#streaks.get(task)?.isReported) this.#log.info({ task }, 'a failed task works again')
+      this.#streaks.delete(task)
+      return result
+    } catch (thrown) {
+      this.#recordFailure(task, thrown)
+      return undefined
+    }
+  }
+
+  /** Returns the tasks that are failing, other than through an outage. */
+  failures(): LoopFailure[] {
+    this.#expire()
+    return [...this.#streaks]
+      .filter(([, streak]) => streak.isReported)
+      .map(([task, { message }]) => ({ task, message }))
+  }
+
+  #recordFailure(task: string, err: unknown): void {
+    this.#log.debug({ err }, `failed to ${task}`)
+    // An outage has a finding of its own, and does not show whether an earlier failure is over.
+    if (isOutage(err)) return
+    this.#expire()
+    const { code, message } = toShoalError(err)
+    const lastMs = this.#clock.monotonicMs()
+    const before = this.#streaks.get(task)
+    const firstMs = before?.firstMs ?? lastMs
+    const isUnexpected = !(err instanceof ShoalError) || code === 'internal'
+    const isReported =
+      isUnexpected || before?.isReported === true || lastMs - firstMs >= refusalGraceMs
+    const isLogged = before?.isReported === true && before.message === message
+    if (isReported && !isLogged) this.#log.error({ err }, `failed to ${task}`)
+    this.#streaks.set(task, { message, firstMs, lastMs, isReported })
+  }
+
+  #expire(): void {
+    for (const [task, { lastMs }] of this.#streaks)
+      if (this.#clock.monotonicMs() - lastMs > failureLifetimeMs) this.#streaks.delete(task)
+  }
+}
+
+/** Owns the timer of one task. Its passes never overlap, and it continues after an exception. */
+export class Loop {
+  readonly #clock: Clock
+  readonly #loops: Loops
+  readonly #spec: LoopSpec
+  #cancel: () => void = () => undefined
+  #isRunning = false
+  #isStopped = false
+  #hasFailed = false
+  /** The monotonic times at which the last pass ended, and at which the next one is wanted. */
+  #endedMs = Number.NEGATIVE_INFINITY
+  #wantedMs = Number.POSITIVE_INFINITY
+
+  constructor(clock: Clock, loops: Loops, spec: LoopSpec) {
+    this.#clock = clock
+    this.#loops = loops
+    this.#spec = spec
+  }
+
+  /** Requests a pass that starts within `withinMs`, or else as soon as the gap allows. */
+  wake(withinMs = 0): void {
+    this.#wantedMs = Math.min(this.#wantedMs, this.#clock.monotonicMs() + withinMs)
+    this.#cancel()
+    if (this.#isRunning || this.#isStopped || this.#wantedMs === Number.POSITIVE_INFINITY) return
+    const dueMs = Math.max(this.#wantedMs, this.#endedMs + this.#gapMs())
+    const delayMs = Math.max(0, dueMs - this.#clock.monotonicMs())
+    this.#cancel = this.#clock.after(delayMs, () => void this.#runPass())
+  }
+
+  /** Starts no further pass. One that is running continues. */
+  stop(): void {
+    this.#isStopped = true
+    this.#cancel()
+  }
+
+  #gapMs(): number {
+    const { gapMs = 0 } = this.#spec
+    return typeof gapMs === 'number' ? gapMs : gapMs(this.#hasFailed)
+  }
+
+  async #runPass(): Promise<void> {
+    const { task, pass, retryMs } = this.#spec
+    this.#isRunning = true
+    this.#wantedMs = Number.POSITIVE_INFINITY
+    const delayMs = await this.#loops.attempt(task, pass)
+    this.#isRunning = false
+    this.#hasFailed = delayMs === undefined
+    this.#endedMs = this.#clock.monotonicMs()
+    this.wake(delayMs ?? retryMs)
+  }
+}
