@@ -140,7 +140,7 @@ export class PretendData {
 
   readonly #handlers: Handlers = {
     hello: () => ({
-      protocol: 1,
+      protocol: 2,
       version: '0.1.0',
       pid: process.pid,
       started_at_ms: 1,

@@ -93,7 +93,7 @@ function credentials(keyFile: string): { key: string; cert: string } {
 }
 
 function encodeHello({ clusterId, incarnation, peerId, volumeId }: ForwardingHello): Buffer {
-  const [protocol, forwarding, nonce] = [3, 8, 1]
+  const [protocol, forwarding, nonce] = [4, 8, 1]
   const meta = Buffer.alloc(77)
   meta.write('SHOAL\x01')
   for (const at of [6, 8]) meta.writeUInt16LE(protocol, at)

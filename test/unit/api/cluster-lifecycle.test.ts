@@ -154,12 +154,12 @@ lifecycle('a peer cannot leave while it is a member or has a device attached', a
 
 lifecycle('upgrade raises the cluster level to that of this peer, and is idempotent', async () => {
   const fixture = await startApi(data => {
-    data.state = { ...threePeers(), level: 0, level_newest: 1 }
+    data.state = { ...threePeers(), level: 1, level_newest: 2 }
     data.selfId = 1
   })
-  assert.equal(await fixture.api.call('cluster.upgrade'), { was: 0, level: 1 })
-  assert.equal(await fixture.api.call('cluster.upgrade'), { was: 1, level: 1 })
-  assert.is((await fixture.api.call('cluster.show')).level, 1)
+  assert.equal(await fixture.api.call('cluster.upgrade'), { was: 1, level: 2 })
+  assert.equal(await fixture.api.call('cluster.upgrade'), { was: 2, level: 2 })
+  assert.is((await fixture.api.call('cluster.show')).level, 2)
   await fixture.close()
 })
 
