@@ -8,9 +8,6 @@ import type { Import } from './imports.ts'
  * when its import has gone, and add none.
  */
 const knownCircles: Record<string, readonly string[]> = {
-  'native/crates/engine/src/head/layers': ['read', 'write'],
-  'native/crates/engine/src/head/read': ['layers'],
-  'native/crates/engine/src/head/write': ['read'],
   'native/crates/engine/src/member/resync': ['shards', 'state'],
   'native/crates/engine/src/member/shards': ['resync', 'state'],
   'native/crates/engine/src/member/state': ['shards'],

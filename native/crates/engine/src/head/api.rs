@@ -11,7 +11,8 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, Layout, LineageId, PgId, PgView, PolicyId, Reply, Request, VolumeId,
 };
 
-use super::{Chain, ChainReport};
+use super::chain::{Chain, ChainReport};
+
 pub use crate::client::{ClientError, ClientOp, ClientReply, Segment};
 
 /// Describes the volume that a head serves.

@@ -4,9 +4,8 @@
 use shoal_types::{BLOCK_BYTES, BlockState, Presence, mutant};
 
 use super::api::ClientError;
-use super::context::Context;
-use super::layers::{LostPgs, Scope};
-use super::pg::PgRef;
+use super::chain::LostPgs;
+use super::context::{Context, PgRef, Scope};
 use super::sub_request::{SubRequest, SubRequests, Work};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -41,9 +40,10 @@ pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientErro
     let pg = &cx.pgs[sub.pg];
     let whole_rows_end = pg.row_start(end);
     mutant!(PartlyLostRowZeroed => let whole_rows_end = end);
-    let presence = sub.fetch.presence.iter_mut().take(count);
+    let fetched = sub.stage.fetched().expect("the sub-request has fetched");
+    let presence = fetched.presence.iter_mut().take(count);
     presence.filter(|state| **state == Presence::Absent).for_each(|state| *state = Presence::Data);
-    for (index, state) in sub.fetch.found.iter_mut().enumerate().take(count) {
+    for (index, state) in fetched.found.iter_mut().enumerate().take(count) {
         let is_covered = sub.above.as_ref().is_some_and(|above| above.covers(index));
         if is_covered || !matches!(state, BlockState::Absent | BlockState::Pass) {
             continue;
@@ -62,7 +62,7 @@ pub(super) fn apply(sub: &mut SubRequest, cx: &Context) -> Result<(), ClientErro
     Ok(())
 }
 
-/// Like [`Extents::hole_end`](super::extents::Extents::hole_end), but a lost extent is no hole.
+/// Like `Extents::hole_end`, but a lost extent is no hole.
 pub(super) fn hole_end(scope: Scope, at: u64, end: u64, cx: &Context) -> u64 {
     let (end, chain) = (cx.extents.hole_end(scope, at, end), cx.layers.chain());
     let is_intact = chain.lost.is_empty() && chain.ancestors.iter().all(|one| one.lost.is_empty());
@@ -83,9 +83,8 @@ pub(super) fn forget_stored_blocks(subs: &mut SubRequests) {
     for key in subs.iter().map(|sub| sub.key).collect::<Vec<_>>() {
         let sub = &mut subs[key];
         sub.is_bottom = false;
-        sub.siblings = Default::default();
         match &mut sub.work {
-            Work::Rows(_, siblings) => *siblings = Default::default(),
+            Work::Merge(_, siblings) | Work::Rows(_, siblings) => *siblings = Default::default(),
             Work::Shards(write) => write.send_all_shards(),
             _ => {}
         }

@@ -12,24 +12,20 @@
 //! - `write` and `read` run one sub-request. Each of their steps returns a `Next`, which
 //!   `Head::advance` carries out, so no part calls back into another.
 //! - `takeover` resolves the writes of earlier heads in a PG before it serves clients.
-//! - `layers` holds the chain of layers, cuts snapshots, and merges layers in the background.
-//! - `keys` encrypts and decrypts blocks.
+//! - `layers` cuts snapshots, and merges layers in the background.
 //! - `splits` moves the work in flight to the halves of PGs that have split.
 //! - `timeouts` resends, fails over and reports after a broken connection or a tick.
-//! - `scheme` is the interface behind which replicated and erasure-coded PGs differ.
-//! - `context` holds what all parts consult: the grant, the chain, the PGs and the links.
+//!
+//! They share two kinds of state, neither of which imports them: the `sub_request`s and, beneath
+//! those, the `context` with the grant, the chain, the keys, the PGs and the links.
 
 mod admission;
 mod alarm;
 mod api;
+mod chain;
 mod context;
-mod extents;
-mod keys;
 mod layers;
-mod links;
 mod lost;
-mod open_layers;
-mod pg;
 mod read;
 mod scheme;
 mod splits;
@@ -45,12 +41,10 @@ use crate::common::Key;
 use crate::cover::cover;
 use admission::Admission;
 use alarm::Alarm;
-use context::{Context, Deposed};
+use context::{Context, Deposed, Pg, PgRef, Purpose};
 use layers::{Cutter, Drain, Sweeper};
-use links::Purpose;
-use pg::PgRef;
-use read::{FetchStep, Reader};
-use sub_request::{Next, Owner, Stage, SubRequests, Work};
+use read::Reader;
+use sub_request::{FetchStep, Next, Owner, Stage, SubRequests, Work};
 use takeover::Takeover;
 use throttle::Throttle;
 use write::{Target, Writer};
@@ -59,11 +53,10 @@ pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
     HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
-pub use keys::LayerKey;
-pub use layers::{
-    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LostPgs, Placement, Stall, SweepTask,
+pub use chain::{
+    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LayerKey, LostPgs, Placement, RateLimits,
+    Stall, SweepTask,
 };
-pub use throttle::RateLimits;
 
 /// The state machine that orders and replicates the I/O of one volume.
 ///
@@ -146,7 +139,7 @@ impl Head {
     /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
     pub fn status(&self) -> HeadStatus {
         let pgs = &self.cx.pgs;
-        let is_below_min = |pg: &&pg::Pg| pg.view().is_some() && !pgs.has_min_in_sync(pg);
+        let is_below_min = |pg: &&Pg| pg.view().is_some() && !pgs.has_min_in_sync(pg);
         HeadStatus {
             phase: self.phase,
             head_epoch: self.cx.grant.head_epoch,
@@ -252,14 +245,14 @@ impl Head {
         // The sub-request of a sweep may have been cancelled while it was queued.
         let Some(sub) = self.subs.get_mut(key) else { return Next::Wait };
         let cx = &mut self.cx;
-        if let Some(next) = cx.keys.hold(sub, cx.layers.chain()) {
+        if let Some(next) = sub.wait_for_key(cx) {
             return next;
         }
         if !sub.is_unsent_write() {
             return self.reader.start(sub, cx);
         }
         if !Writer::may_start(sub, cx) {
-            return cx.pgs.park(sub);
+            return sub.park(cx);
         }
         if matches!(sub.owner, Owner::Op { .. }) {
             if self.cutter.hold_write(key) {
@@ -268,7 +261,10 @@ impl Head {
             // This is the written layer, unless a merge has already emptied it here. The write keeps
             // it for its checksums, resends and undo (rule S4).
             sub.layer = self.sweeper.layer_for_write(sub.block, cx);
-            cx.keys.encrypt_write(sub, cx.layers.chain());
+        }
+        if let Work::Plaintext(data) = &mut sub.work {
+            let data = std::mem::take(data);
+            sub.work = Work::Raw(cx.keys.encrypt_write(sub.block, data, cx.layers.chain()));
         }
         self.writer.start(sub, cx)
     }
@@ -347,10 +343,12 @@ impl Head {
         let (sub, cx) = (&mut self.subs[key], &mut self.cx);
         let scheme = cx.pgs[sub.pg].scheme;
         match sub.work {
-            Work::Merge(_) => self.writer.merge(sub, cx),
+            Work::Merge(..) => self.writer.merge(sub, cx),
             Work::Undo(_) => self.writer.write_back(sub, cx),
             Work::Sweep { .. } => self.sweeper.on_unit_fetched(key, &mut self.subs, cx),
-            Work::RollForward(_) | Work::Complete(_) => scheme.rewrite(sub, &mut self.writer, cx),
+            Work::RollForward(_) | Work::Complete(_) => {
+                scheme.takeovers().rewrite(sub, &mut self.writer, cx)
+            }
             _ => unreachable!("this kind of work fetches nothing to write"),
         }
     }
@@ -361,10 +359,10 @@ impl Head {
         let (sub, cx) = (&mut self.subs[key], &mut self.cx);
         let next = match sub.work {
             Work::Undo(_) => write::on_old_data_unreadable(sub, cx),
-            _ => cx.pgs[sub.pg].scheme.on_unreadable(sub, &mut self.writer, cx),
+            _ => cx.pgs[sub.pg].scheme.takeovers().on_unreadable(sub, &mut self.writer, cx),
         };
         next.unwrap_or_else(|| {
-            sub.fetch.corrupt.clear();
+            sub.fetch_mut().corrupt.clear();
             Next::Fetch(FetchStep::Starved)
         })
     }
@@ -375,8 +373,8 @@ impl Head {
         let mut sub = subs.remove(key, cx);
         match sub.owner {
             Owner::Op { .. } => {
-                if result.is_ok() {
-                    cx.keys.decrypt_read(&mut sub, cx.layers.chain());
+                if result.is_ok() && matches!(sub.work, Work::Read) {
+                    cx.keys.decrypt_read(sub.block, &mut sub.fetched().found, cx.layers.chain());
                 }
                 subs.unlock(&sub, cx);
                 self.writer.on_finished(&sub, cx);
@@ -462,8 +460,10 @@ impl Head {
         for key in self.cx.pgs[pg_ref].active.clone() {
             let (sub, cx) = (&mut self.subs[key], &mut self.cx);
             let next = match sub.stage {
-                Stage::Writing => self.writer.restamp(sub, before, cx),
-                Stage::Fetching | Stage::Confirming => self.reader.on_new_view(sub, cx),
+                Stage::Writing(_) => self.writer.restamp(sub, before, cx),
+                Stage::Fetching(_) | Stage::Confirming(_) | Stage::Undoing(..) => {
+                    self.reader.on_new_view(sub, cx)
+                }
                 Stage::Locked | Stage::Parked => unreachable!("not in the active list"),
             };
             self.advance(key, next);
@@ -490,7 +490,8 @@ impl Head {
     fn continue_roll_forward(&mut self, pg_ref: PgRef) {
         while let Some(key) = self.takeover.next_write(pg_ref, &mut self.subs, &mut self.cx) {
             let scheme = self.cx.pgs[pg_ref].scheme;
-            let next = scheme.resolve(&mut self.subs[key], &mut self.writer, &mut self.cx);
+            let next =
+                scheme.takeovers().resolve(&mut self.subs[key], &mut self.writer, &mut self.cx);
             self.advance(key, next);
         }
         if self.takeover.try_finish(pg_ref, &mut self.cx.pgs) {

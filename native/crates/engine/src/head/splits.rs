@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use shoal_types::{BLOCK_BYTES, Seq};
 
-use super::context::Context;
-use super::pg::PgRef;
+use super::context::{Context, PgRef};
 use super::sub_request::{Owner, SubRequests, Work};
 use crate::common::Key;
 use crate::cover::cover;
@@ -48,7 +47,7 @@ fn reassign(subs: &mut SubRequests, cx: &mut Context) {
 fn divide_sequence_numbers(subs: &SubRequests, cx: &mut Context) {
     let mut owners = BTreeMap::<Seq, PgRef>::new();
     for sub in subs.iter().filter(|sub| sub.has_version()) {
-        let seqs = sub.write.earlier.iter().chain([&sub.write.version.seq]);
+        let seqs = sub.write().earlier.iter().chain([&sub.write().version.seq]);
         owners.extend(seqs.map(|seq| (*seq, sub.pg)));
     }
     for pg_ref in cx.pgs.refs() {

@@ -8,19 +8,11 @@ use std::collections::VecDeque;
 use std::num::NonZeroU64;
 
 use super::api::{ClientError, ClientOp};
+use super::chain::RateLimits;
 use super::context::Env;
 
 /// The time for which an idle volume saves up its rate, in nanoseconds.
 const BURST_NS: u64 = 100_000_000;
-
-/// The highest rates at which a head accepts requests. `None` is unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RateLimits {
-    /// Requests per second. A discard is one request, and a flush is free.
-    pub iops: Option<NonZeroU64>,
-    /// Bytes read and written per second.
-    pub bandwidth: Option<NonZeroU64>,
-}
 
 /// The requests that wait for their turn, each with its ID.
 #[derive(Clone, Debug, Default)]

@@ -2,10 +2,10 @@
 
 use shoal_types::DiskId;
 
-use super::links::{Purpose, Sent};
-use super::read::FetchStep;
-use super::sub_request::Next;
-use super::{Head, HeadPhase, ReportReason, takeover};
+use super::api::{HeadPhase, ReportReason};
+use super::context::{Purpose, Sent};
+use super::sub_request::{FetchStep, Next};
+use super::{Head, takeover};
 use crate::common::Key;
 
 /// After the takeover, the PGs are checked only once in this many ticks, because only a view can be
@@ -42,7 +42,7 @@ impl Head {
             let cx = &mut self.cx;
             let request = match purpose {
                 Purpose::Write { sub, target } => self.subs.get_mut(sub).and_then(|sub| {
-                    sub.write.mark_resent();
+                    sub.write_mut().mark_resent();
                     self.writer.request(sub, target, cx)
                 }),
                 Purpose::Install { pg, after } => Some(takeover::install(pg, disk, after, cx)),
@@ -63,7 +63,7 @@ impl Head {
     /// Retries a fetch on another member, because `disk` has not answered it.
     fn fail_over(&mut self, key: Key, disk: DiskId) {
         // The fetch may have finished when another of its requests failed over.
-        if self.subs.get(key).is_some() {
+        if self.subs.get(key).is_some_and(|sub| sub.stage.is_fetching()) {
             self.advance(key, Next::Fetch(FetchStep::Failed(disk)));
         }
     }

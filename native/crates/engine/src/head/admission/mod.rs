@@ -14,11 +14,10 @@ use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, Body, Presence, buffer};
 
 use super::api::{ClientError, ClientOp, HeadCommand};
-use super::context::{Context, Env};
-use super::layers::Scope;
+use super::context::{Context, Env, Scope};
 use super::lost;
 use super::read;
-use super::sub_request::{Owner, Patch, SubRequest, SubRequests, Work};
+use super::sub_request::{Owner, Patch, Siblings, SubRequest, SubRequests, Work};
 use crate::common::{Key, Slab};
 use crate::cover::cover;
 use flush_order::FlushOrder;
@@ -246,7 +245,7 @@ fn add_sub_request(
     subs: &mut SubRequests,
     cx: &mut Context,
 ) -> u64 {
-    let scheme = cx.pgs.own_scheme();
+    let scheme = cx.pgs.own_scheme().writes();
     let at = bytes.start;
     let limit = bytes.end.min(scheme.message_end(at / BLOCK, cx) * BLOCK);
     let (stop, blocks) = if effect.is_write() {
@@ -263,7 +262,6 @@ fn add_sub_request(
     // A write chooses its final layer only when it starts (`Head::start`).
     let mut sub = SubRequest::new(owner, pg, cx.layers.written(), blocks, work);
     sub.scope = effect.scope();
-    sub.is_plaintext = matches!(sub.work, Work::Raw(_));
     let key = subs.insert(sub);
     subs.lock(key, cx);
     stop
@@ -278,9 +276,11 @@ fn work_of(effect: &Effect, offset: u64, bytes: Range<u64>, blocks: &Range<u64>)
     match effect {
         Effect::Read => Work::Read,
         Effect::Allocation(_) => Work::Allocation,
-        Effect::Data(data) if is_whole => Work::Raw(buffer::slice_or_copy(data, in_request)),
-        Effect::Data(data) => Work::Merge(Patch::Data { at, data: data.slice(in_request) }),
+        Effect::Data(data) if is_whole => Work::Plaintext(buffer::slice_or_copy(data, in_request)),
+        Effect::Data(data) => {
+            Work::Merge(Patch::Data { at, data: data.slice(in_request) }, Siblings::default())
+        }
         Effect::Zero if is_whole => Work::Write(Body::Zero { blocks: (len / BLOCK_BYTES) as u32 }),
-        Effect::Zero => Work::Merge(Patch::Zeros { at, len }),
+        Effect::Zero => Work::Merge(Patch::Zeros { at, len }, Siblings::default()),
     }
 }

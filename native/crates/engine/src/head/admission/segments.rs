@@ -5,14 +5,16 @@ use std::ops::Range;
 use shoal_types::{BLOCK_BYTES, BlockState, Presence};
 
 use crate::head::api::Segment;
-use crate::head::layers::Scope;
-use crate::head::sub_request::{SubRequest, Work};
+use crate::head::context::Scope;
+use crate::head::sub_request::{Stage, SubRequest, Work};
 
 /// Returns the part of a read's result that lies within the volume's `bytes`. No data is copied.
 pub(super) fn of(sub: SubRequest, bytes: &Range<u64>) -> Vec<Segment> {
+    // The listing of an ancestor that a flatten has removed ends without a fetch.
+    let Stage::Confirming(fetched) = sub.stage else { return Vec::new() };
     match sub.work {
-        Work::Allocation => of_presence(&sub.fetch.presence, sub.scope, sub.block, bytes),
-        _ => of_blocks(sub.fetch.found, sub.block, bytes),
+        Work::Allocation => of_presence(&fetched.presence, sub.scope, sub.block, bytes),
+        _ => of_blocks(fetched.found, sub.block, bytes),
     }
 }
 

@@ -5,9 +5,10 @@
 
 use shoal_types::mutant;
 
-use super::{ChainReport, CutOrder, CutPhase, REPORT_INTERVAL_US, Sweeper};
+use super::{REPORT_INTERVAL_US, Sweeper};
 use crate::common::Key;
 use crate::cover::cover;
+use crate::head::chain::{ChainReport, CutOrder, CutPhase};
 use crate::head::context::Context;
 use crate::head::sub_request::SubRequests;
 
@@ -53,18 +54,18 @@ impl Cutter {
     /// Adopts the chain's order. Without one, writes go to the top layer: the snapshot was sealed
     /// or aborted.
     pub(in crate::head) fn follow_chain(&mut self, sweeper: &Sweeper, cx: &mut Context) {
-        let order = cx.layers.chain.cut;
+        let order = cx.layers.chain().cut;
         let is_over = |cut: &mut Cut| Some(cut.order.group) != order.map(|order| order.group);
         if let Some(mut cut) = self.cut.take_if(is_over) {
             cut.release_writes(cx);
         }
         let layers = &mut cx.layers;
         match (order, &mut self.cut) {
-            (None, _) => layers.written = layers.top(),
+            (None, _) => layers.write_to(layers.top()),
             (Some(order), Some(cut)) => {
                 if order.layer > cut.order.layer {
                     // A recovery has adopted a layer above the written one (rule S15).
-                    layers.written = layers.written.max(order.layer);
+                    layers.write_to(layers.written().max(order.layer));
                 }
                 cut.order = order;
             }
@@ -72,7 +73,7 @@ impl Cutter {
                 let stage = CutStage::Waiting;
                 self.cut = Some(Cut { order, stage, hold: None, report_at_us: 0 });
                 // An earlier snapshot may have been aborted before this head had cut for it.
-                layers.written = layers.written.max(order.layer.min(layers.top()));
+                layers.write_to(layers.written().max(order.layer.min(layers.top())));
                 sweeper.skip_merged_layer(layers);
             }
         }
@@ -130,7 +131,7 @@ impl Cut {
     }
 
     fn switch_to_top(&mut self, subs: &SubRequests, cx: &mut Context) {
-        cx.layers.written = cx.layers.top();
+        cx.layers.write_to(cx.layers.top());
         let started = subs.iter().filter(|sub| sub.is_started_client_write());
         self.stage = CutStage::Draining(started.map(|sub| sub.key).collect());
         if self.order.phase == CutPhase::Hold {

@@ -6,8 +6,9 @@
 
 use shoal_types::mutant;
 
-use super::{ChainReport, REPORT_INTERVAL_US};
+use super::REPORT_INTERVAL_US;
 use crate::head::api::{ClientError, ClientOp};
+use crate::head::chain::ChainReport;
 use crate::head::context::{Context, Env};
 use crate::head::write::Watermarks;
 
@@ -29,7 +30,7 @@ impl Drain {
         op: ClientOp,
         cx: &Context,
     ) -> Option<ClientOp> {
-        let is_draining = cx.layers.chain.is_draining;
+        let is_draining = cx.layers.chain().is_draining;
         mutant!(WritesDuringDrain => let is_draining = false);
         if is_draining {
             self.waiting.push((op_id, op));
@@ -52,7 +53,7 @@ impl Drain {
     /// Reports the end of a drain, when no request is in flight. The takeover must be complete too,
     /// because no later head resolves the writes in the old PGs.
     pub(in crate::head) fn advance(&mut self, watermarks: &mut Watermarks, cx: &mut Context) {
-        if !cx.layers.chain.is_draining || cx.env.now_us < self.report_at_us {
+        if !cx.layers.chain().is_draining || cx.env.now_us < self.report_at_us {
             return;
         }
         let is_ready = cx.has_taken_over();
@@ -60,7 +61,7 @@ impl Drain {
         if is_ready {
             watermarks.send_all(cx);
             self.report_at_us = cx.env.now_us + REPORT_INTERVAL_US;
-            cx.report_chain(ChainReport::Drained(cx.layers.chain.epoch));
+            cx.report_chain(ChainReport::Drained(cx.layers.chain().epoch));
         }
     }
 
@@ -81,7 +82,7 @@ impl Drain {
 
     /// Returns the held requests once the drain has ended, by a change of policy or a cancellation.
     pub(in crate::head) fn release(&mut self, cx: &Context) -> Vec<(u64, ClientOp)> {
-        if cx.layers.chain.is_draining {
+        if cx.layers.chain().is_draining {
             return Vec::new();
         }
         self.report_at_us = 0;

@@ -1,170 +1,17 @@
-//! The layers of the head's volume (`docs/internals/snapshots.md`).
+//! Carries out the orders of the volume's chain of layers (`docs/internals/snapshots.md`).
 //!
-//! [`Layers`] owns the current chain, and knows which layers a request reads and which one receives
-//! new writes. Three types carry out the chain's orders: [`Cutter`] seals a layer for a snapshot,
-//! [`Sweeper`] merges and flattens layers, and [`Drain`] prepares a change of policy.
+//! [`Cutter`] seals a layer for a snapshot, [`Sweeper`] merges and flattens layers, and [`Drain`]
+//! prepares a change of policy.
 
-mod api;
 mod cut;
 mod drain;
 mod runs;
 mod suspects;
 mod sweep;
 
-use shoal_types::{LayerId, LayerSet, SnapshotId, mutant};
-
-pub use api::{
-    Ancestor, Chain, ChainReport, CutOrder, CutPhase, LostPgs, Placement, Stall, SweepTask,
-};
 pub(super) use cut::Cutter;
 pub(super) use drain::Drain;
-pub(super) use sweep::{SweepPart, Sweeper};
+pub(super) use sweep::Sweeper;
 
 /// The interval at which a report is repeated until the chain shows its effect.
 const REPORT_INTERVAL_US: u64 = 500_000;
-
-/// The layers that a sub-request or an extent list covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scope {
-    /// Everything that a client sees, including the ancestors.
-    All,
-    /// The layers above a snapshot.
-    Since(SnapshotId),
-    /// One layer of the volume itself.
-    Layer(LayerId),
-}
-
-/// The head's chain of layers.
-#[derive(Clone, Debug)]
-pub(super) struct Layers {
-    chain: Chain,
-    /// The layer that receives new writes. It is below the top only until the head has cut.
-    written: LayerId,
-    /// How often the ancestors or the PGs have changed. An extent list must not span such a change.
-    list_epoch: u32,
-}
-
-impl Layers {
-    pub(super) fn new(chain: Chain) -> Self {
-        Self { written: first_written(&chain), chain, list_epoch: 0 }
-    }
-
-    /// Adopts a new chain and returns the old one. Writes stay in their layer until the cut moves them.
-    pub(super) fn replace_chain(&mut self, chain: Chain) -> Chain {
-        if chain.ancestors.len() != self.chain.ancestors.len() {
-            self.invalidate_lists();
-        }
-        std::mem::replace(&mut self.chain, chain)
-    }
-
-    /// Selects the layer in which a head begins, for one that has not written yet.
-    pub(super) fn write_to_first_layer(&mut self) {
-        self.written = first_written(&self.chain);
-    }
-
-    pub(super) fn chain(&self) -> &Chain {
-        &self.chain
-    }
-
-    pub(super) fn written(&self) -> LayerId {
-        self.written
-    }
-
-    pub(super) fn list_epoch(&self) -> u32 {
-        self.list_epoch
-    }
-
-    /// Makes the requests that are listing extents begin again.
-    pub(super) fn invalidate_lists(&mut self) {
-        self.list_epoch += 1;
-    }
-
-    /// Returns the layer if the volume consists of only that one.
-    pub(super) fn flat(&self) -> Option<LayerId> {
-        let is_alone = self.chain.ancestors.is_empty() && self.chain.live.len() == 1;
-        is_alone.then_some(self.written)
-    }
-
-    /// Returns whether the head serves a snapshot, and therefore has no layer of its own.
-    pub(super) fn is_read_only(&self) -> bool {
-        self.chain.live.is_empty()
-    }
-
-    /// Returns the level at which reads begin. Level 0 is the volume itself, and level n is its
-    /// n-th ancestor.
-    pub(super) fn first_level(&self) -> u8 {
-        self.is_read_only().into()
-    }
-
-    pub(super) fn last_level(&self) -> u8 {
-        self.chain.ancestors.len() as u8
-    }
-
-    pub(super) fn is_live(&self, layer: LayerId) -> bool {
-        self.chain.live.binary_search(&layer).is_ok()
-    }
-
-    /// Returns whether nothing lies beneath `layer`, so that an absent block reads as zeros (rule
-    /// S3).
-    pub(super) fn is_bottom(&self, layer: LayerId) -> bool {
-        mutant!(ClearOverBase => return true);
-        let has_losses = !self.chain.lost.is_empty();
-        !has_losses && self.chain.ancestors.is_empty() && self.chain.live.first() == Some(&layer)
-    }
-
-    /// Returns whether the snapshot or layer that `scope` refers to still exists.
-    pub(super) fn has_scope(&self, scope: Scope) -> bool {
-        match scope {
-            Scope::All => true,
-            Scope::Since(snapshot) => self.base(snapshot).is_some(),
-            Scope::Layer(layer) => self.is_live(layer),
-        }
-    }
-
-    /// Returns the layers of `scope` at one level, or `None` if its snapshot was deleted.
-    pub(super) fn set(&self, scope: Scope, level: u8) -> Option<LayerSet> {
-        let all = match level {
-            0 => &self.chain.readable,
-            _ => &self.chain.ancestors[usize::from(level) - 1].layers,
-        };
-        match scope {
-            Scope::Layer(layer) if level == 0 => Some(LayerSet::single(layer)),
-            Scope::All | Scope::Layer(_) => Some(all.clone()),
-            Scope::Since(snapshot) => self.base(snapshot).map(|layer| all.above(layer)),
-        }
-    }
-
-    fn base(&self, snapshot: SnapshotId) -> Option<LayerId> {
-        self.chain.bases.iter().find(|(id, _)| *id == snapshot).map(|(_, layer)| *layer)
-    }
-
-    /// Returns whether the chain orders a sweep or a drain, which need the head's timer.
-    pub(super) fn has_orders(&self) -> bool {
-        self.chain.sweep.is_some() || self.chain.is_draining
-    }
-
-    /// Drops those orders, because the head has stopped.
-    pub(super) fn drop_orders(&mut self) {
-        self.chain.sweep = None;
-        self.chain.is_draining = false;
-    }
-
-    pub(super) fn top(&self) -> LayerId {
-        self.chain.readable.highest().unwrap_or_default()
-    }
-
-    /// Stops using `upper`, which has been merged into `lower` completely.
-    fn skip_merged(&mut self, upper: LayerId, lower: LayerId) {
-        if self.top() == upper {
-            self.chain.readable = self.chain.readable.up_to(lower);
-        }
-        if self.written == upper {
-            self.written = lower;
-        }
-    }
-}
-
-/// Returns the layer to which a head writes before it has cut.
-fn first_written(chain: &Chain) -> LayerId {
-    chain.cut.map(|order| order.layer).or(chain.readable.highest()).unwrap_or_default()
-}

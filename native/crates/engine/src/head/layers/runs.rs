@@ -6,10 +6,28 @@ use bytes::Bytes;
 use shoal_types::buffer::AlignedBuf;
 use shoal_types::{BLOCK_BYTES, BlockState, Body};
 
-use crate::head::pg::Pg;
-use crate::head::read::Siblings;
-use crate::head::scheme::{ErasureCoded, Replicated, SweepScheme};
-use crate::head::sub_request::Work;
+use crate::head::context::Pg;
+use crate::head::scheme::{ErasureCoded, Replicated, Scheme};
+use crate::head::sub_request::{Siblings, Work};
+
+/// How a scheme divides a unit. A *run* is a range of blocks that one request writes.
+pub(in crate::head) trait SweepScheme {
+    /// Returns the runs that a sweep writes in the unit that starts at block `unit` and holds
+    /// `blocks`. It may replace absent blocks by zeros.
+    fn runs(&self, unit: u64, blocks: &mut [BlockState], pg: &Pg) -> Vec<Range<u64>>;
+
+    /// Divides a run into the shortest ones that can be written.
+    fn smallest_runs(&self, run: Range<u64>, pg: &Pg) -> Vec<Range<u64>>;
+
+    /// Returns the work that writes one run.
+    fn copy_work(&self, blocks: &[BlockState]) -> Work;
+}
+
+impl Scheme {
+    pub(in crate::head) fn sweeps(self) -> &'static dyn SweepScheme {
+        if self == Self::Replicated { &Replicated } else { &ErasureCoded }
+    }
+}
 
 impl SweepScheme for Replicated {
     /// A run consists of data, of zeros, or of one lost block.

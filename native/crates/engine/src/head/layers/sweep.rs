@@ -10,15 +10,16 @@ use std::ops::Range;
 
 use shoal_types::{BLOCK_BYTES, BlockState, Body, LayerId, WriteOrigin, mutant};
 
+use super::REPORT_INTERVAL_US;
 use super::suspects::Suspects;
-use super::{ChainReport, Layers, REPORT_INTERVAL_US, Scope, Stall, SweepTask};
 use crate::common::Key;
 use crate::cover::cover;
 use crate::head::api::ClientError;
-use crate::head::context::{Context, Env};
+use crate::head::chain::{ChainReport, Stall, SweepTask};
+use crate::head::context::{Context, Env, Layers, Scope};
 use crate::head::lost;
 use crate::head::read;
-use crate::head::sub_request::{Next, Owner, Stage, SubRequest, SubRequests, Work};
+use crate::head::sub_request::{Next, Owner, Stage, SubRequest, SubRequests, SweepPart, Work};
 use crate::head::write::Writer;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -26,19 +27,6 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 const IDLE_STEPS_MAX: usize = 4;
 /// The shortest interval between two progress reports, each of which costs a commit.
 const PROGRESS_INTERVAL_US: u64 = 2_000_000;
-
-/// The role of a sub-request in a sweep. `unit` is the first block of its step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::head) enum SweepPart {
-    /// Lists the extents of one PG.
-    List,
-    /// Reads the unit, and holds its lock until the step ends.
-    Lock { unit: u64 },
-    /// Writes a run to the target layer.
-    Copy { unit: u64 },
-    /// Frees a run in the upper layer of a merge.
-    Release { unit: u64 },
-}
 
 /// Carries out the chain's [`SweepTask`].
 #[derive(Clone, Debug, Default)]
@@ -118,7 +106,7 @@ impl Sweeper {
     ) {
         let is_obsolete = |sweep: &mut Sweep| match sweep.task {
             SweepTask::Merge { upper, .. } => !cx.layers.is_live(upper),
-            SweepTask::Flatten { .. } => cx.layers.chain.ancestors.is_empty(),
+            SweepTask::Flatten { .. } => cx.layers.chain().ancestors.is_empty(),
         };
         if self.sweep.take_if(is_obsolete).is_none() {
             return;
@@ -128,7 +116,7 @@ impl Sweeper {
             cover!("sweep cancelled");
             let sub = &mut subs[key];
             if sub.has_version() {
-                sub.write.withdraw_seqs = true;
+                sub.write_mut().withdraw_seqs = true;
                 writer.watermarks.finish(sub, cx);
             }
             let sub = subs.remove(key, cx);
@@ -152,7 +140,7 @@ impl Sweeper {
         subs: &mut SubRequests,
         cx: &mut Context,
     ) {
-        let order = cx.layers.chain.sweep;
+        let order = cx.layers.chain().sweep;
         mutant!(PausedSweepContinues => let order = order.or(self.sweep.as_ref().map(|sweep| sweep.task)));
         self.follow(order, subs, cx);
         if let Some(sweep) = &mut self.sweep
@@ -195,14 +183,14 @@ impl Sweeper {
         let sub = &mut subs[lock];
         if is_flatten && cx.pgs[sub.pg].level == 0 {
             // What the root layer holds stays, and hides the ancestors' blocks.
-            let held = sub.fetch.found.iter_mut().filter(|state| **state != BlockState::Absent);
+            let held = sub.fetched().found.iter_mut().filter(|state| **state != BlockState::Absent);
             held.for_each(|state| *state = BlockState::Zero);
         }
         if let Some(next) = read::descend(sub, cx) {
             return next;
         }
         let unit = sub.block;
-        let mut blocks = std::mem::take(&mut sub.fetch.found);
+        let mut blocks = std::mem::take(&mut sub.fetched().found);
         if is_flatten {
             let zeros = blocks.iter_mut().filter(|state| **state == BlockState::Zero);
             zeros.for_each(|state| *state = BlockState::Absent);
@@ -217,7 +205,7 @@ impl Sweeper {
             }
         });
         let pg = &cx.pgs[subs[lock].pg];
-        let runs = pg.scheme.runs(unit, &mut blocks, pg);
+        let runs = pg.scheme.sweeps().runs(unit, &mut blocks, pg);
         if runs.is_empty() {
             return Next::Finish(Ok(()));
         }
@@ -322,7 +310,7 @@ impl Sweep {
     fn target(&self, cx: &Context) -> LayerId {
         match self.task {
             SweepTask::Merge { lower, .. } => lower,
-            SweepTask::Flatten { .. } => cx.layers.chain.live[0],
+            SweepTask::Flatten { .. } => cx.layers.chain().live[0],
         }
     }
 
@@ -399,7 +387,7 @@ impl Sweep {
 
     fn copy_run(&mut self, unit: u64, run: Range<u64>, subs: &mut SubRequests, cx: &mut Context) {
         let in_unit = (run.start - unit) as usize..(run.end - unit) as usize;
-        let work = cx.pgs.own_scheme().copy_work(&self.step(unit).blocks[in_unit]);
+        let work = cx.pgs.own_scheme().sweeps().copy_work(&self.step(unit).blocks[in_unit]);
         mutant!(PassBeforeCopy => self.release_run(unit, run.clone(), subs, cx));
         let owner = Owner::Sweep(SweepPart::Copy { unit });
         let mut write =
@@ -450,7 +438,7 @@ impl Sweep {
         }
         // Each block that a merge can copy frees one in the upper layer, and so makes room for the next.
         let pg = &cx.pgs[copy.pg];
-        let runs = pg.scheme.smallest_runs(copy.range(), pg);
+        let runs = pg.scheme.sweeps().smallest_runs(copy.range(), pg);
         if runs.len() > 1 && !self.is_flatten() {
             cover!("sweep copies block by block");
             runs.into_iter().for_each(|run| self.copy_run(unit, run, subs, cx));
@@ -462,7 +450,10 @@ impl Sweep {
     /// Counts the end of a step's write. Returns the step's lock if no other write is open.
     fn on_write_done(&mut self, unit: u64, subs: &SubRequests) -> Option<Key> {
         let step = self.step(unit);
-        assert!(subs[step.lock].stage == Stage::Locked, "a step holds its lock while it writes");
+        assert!(
+            matches!(subs[step.lock].stage, Stage::Locked),
+            "a step holds its lock while it writes"
+        );
         step.open_writes -= 1;
         (step.open_writes == 0).then_some(step.lock)
     }

@@ -8,36 +8,10 @@ use shoal_types::{BlockState, Presence};
 
 use crate::common::Key;
 use crate::cover::cover;
-use crate::head::context::Context;
-use crate::head::layers::{Chain, Scope};
+use crate::head::chain::Chain;
+use crate::head::context::{Context, Scope};
 use crate::head::lost;
-use crate::head::sub_request::{Fetch, Next, SubRequest, SubRequests, Work};
-
-/// The result of the levels that a sub-request has already read, with one element per block.
-#[derive(Clone, Debug, Default)]
-pub(in crate::head) struct Above {
-    blocks: Vec<BlockState>,
-    presence: Vec<Presence>,
-}
-
-impl Above {
-    /// Returns whether a higher level has supplied the block with this index.
-    pub(in crate::head) fn covers(&self, index: usize) -> bool {
-        self.blocks.get(index).is_some_and(|state| *state != BlockState::Absent)
-    }
-
-    /// Lays these results over those of the next level.
-    fn cover(self, fetch: &mut Fetch) {
-        let blocks = fetch.found.iter_mut().zip(self.blocks);
-        blocks
-            .filter(|(_, above)| *above != BlockState::Absent)
-            .for_each(|(at, above)| *at = above);
-        let presence = fetch.presence.iter_mut().zip(self.presence);
-        presence
-            .filter(|(_, above)| *above != Presence::Absent)
-            .for_each(|(at, above)| *at = above);
-    }
-}
+use crate::head::sub_request::{Above, Next, SubRequest, SubRequests, Work};
 
 /// Returns the step that continues a completed fetch in the next ancestor, if it has absent blocks.
 /// Otherwise the fetch holds the combined result of all levels, or fails on a lost block.
@@ -46,20 +20,17 @@ pub(in crate::head) fn descend(sub: &mut SubRequest, cx: &Context) -> Option<Nex
         return Some(Next::Finish(Err(error)));
     }
     let level = cx.pgs[sub.pg].level;
-    if !sub.fetch.found.is_empty() {
-        cx.keys.adopt_blocks(sub, level, cx.layers.chain());
+    if !sub.fetched().found.is_empty() {
+        cx.keys.adopt_blocks(sub.block, &mut sub.fetched().found, level, cx.layers.chain());
     }
     if let Some(above) = sub.above.take() {
-        above.cover(&mut sub.fetch);
+        above.cover(sub.fetched());
     }
     if level >= cx.layers.last_level() || !wants_ancestors(sub) {
         return None;
     }
     cover!("read continues in an ancestor");
-    sub.above = Some(Box::new(Above {
-        blocks: std::mem::take(&mut sub.fetch.found),
-        presence: std::mem::take(&mut sub.fetch.presence),
-    }));
+    sub.above = Some(Box::new(Above(std::mem::take(sub.fetched()))));
     Some(Next::Restart { level: level + 1 })
 }
 
@@ -92,12 +63,12 @@ pub(in crate::head) fn interrupt_ancestor_reads(
     keys
 }
 
-fn wants_ancestors(sub: &SubRequest) -> bool {
+fn wants_ancestors(sub: &mut SubRequest) -> bool {
     let reaches_ancestors = match sub.work {
         Work::Sweep { is_flatten } => is_flatten,
         _ => sub.scope == Scope::All,
     };
-    let fetch = &sub.fetch;
+    let fetch = sub.fetched();
     reaches_ancestors
         && (fetch.found.contains(&BlockState::Absent) || fetch.presence.contains(&Presence::Absent))
 }

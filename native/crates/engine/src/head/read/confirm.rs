@@ -10,9 +10,7 @@ use shoal_types::{DiskId, Refusal, Reply, Request, mutant};
 
 use crate::common::Key;
 use crate::cover::cover;
-use crate::head::context::{Context, Deposed, Grant};
-use crate::head::links::{Purpose, Sent};
-use crate::head::pg::PgRef;
+use crate::head::context::{Context, Deposed, Grant, PgRef, Purpose, Sent};
 use crate::head::sub_request::{Confirmation, SubRequest, SubRequests};
 
 #[derive(Clone, Debug, Default)]
@@ -41,7 +39,7 @@ struct Round {
 impl Confirm {
     /// Adds a read to the next round.
     pub(super) fn enqueue(&mut self, sub: &mut SubRequest) {
-        sub.confirm = Confirmation::Waiting;
+        sub.fetched().confirm = Confirmation::Waiting;
         self.waiting.push(sub.key);
     }
 
@@ -183,7 +181,7 @@ impl Confirm {
         let pg_refs = round.requests[index as usize].as_ref().expect("the request is outstanding");
         for key in &round.reads {
             if let Some(sub) = subs.get_mut(*key)
-                && sub.confirm == Confirmation::Requested
+                && sub.stage.fetched().is_some_and(|read| read.confirm == Confirmation::Requested)
                 && pg_refs.contains(&sub.pg)
             {
                 sub.times.record_wait(sent, now_us);
@@ -194,9 +192,9 @@ impl Confirm {
 
 /// Changes the state of a read if it still exists and is in state `from`. Returns whether it did.
 fn advance(key: Key, from: Confirmation, to: Confirmation, subs: &mut SubRequests) -> bool {
-    match subs.get_mut(key) {
-        Some(sub) if sub.confirm == from => {
-            sub.confirm = to;
+    match subs.get_mut(key).and_then(|sub| sub.stage.fetched()) {
+        Some(read) if read.confirm == from => {
+            read.confirm = to;
             true
         }
         _ => false,

@@ -4,14 +4,10 @@ use std::ops::Range;
 
 use shoal_types::{BLOCK_BYTES, DiskId, LayerId, mutant};
 
-use super::FetchStep;
 use crate::common::FastSet;
 use crate::cover::cover;
-use crate::head::context::Context;
-use crate::head::extents::Listing;
-use crate::head::layers::Scope;
-use crate::head::pg::PgRef;
-use crate::head::sub_request::{Owner, SubRequest, SubRequests, Work};
+use crate::head::context::{Context, Listing, PgRef, Scope};
+use crate::head::sub_request::{FetchStep, Owner, SubRequest, SubRequests, Work};
 
 /// One reply to a listing.
 pub(super) struct Page {
@@ -85,9 +81,8 @@ pub(super) fn on_page(
 }
 
 /// Marks the PG's list as complete, after the last page that it needs.
-pub(super) fn complete(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
+pub(super) fn complete(sub: &SubRequest, cx: &mut Context) -> FetchStep {
     let map = cx.extents.map(sub.scope).expect("the last page has just been recorded");
     map.listings.insert(sub.pg, Listing::Complete);
-    sub.fetch.done = true;
     FetchStep::Listed
 }

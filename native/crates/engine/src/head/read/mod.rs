@@ -12,47 +12,47 @@ mod replicas;
 mod request;
 mod shards;
 
-use shoal_types::{
-    BLOCK_BYTES, BlockState, DiskId, LayerId, Presence, Refusal, Reply, checksum, mutant,
-};
+use shoal_types::{BLOCK_BYTES, BlockState, DiskId, LayerId, Refusal, Reply, checksum, mutant};
 
 use super::api::{ClientError, HeadCommand};
-use super::context::{Context, Deposed};
-use super::extents::Listing;
-use super::sub_request::{Confirmation, Next, Stage, SubRequest, Work};
+use super::context::{Context, Deposed, Listing, Pg};
+use super::scheme::{ErasureCoded, Replicated, Scheme};
+use super::sub_request::{Confirmation, Fetch, FetchStep, Fetched, Next, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
 use confirm::Confirm;
 
-pub(super) use ancestors::{Above, descend, interrupt_ancestor_reads};
+pub(super) use ancestors::{descend, interrupt_ancestor_reads};
 pub(super) use listing::start_lists;
-pub(super) use shards::{ShardFetch, Siblings};
 
-/// The state of a fetch after one step.
-#[derive(Debug)]
-pub(super) enum FetchStep {
-    /// The scheme has to request what the fetch still lacks.
-    Send,
-    /// Requests are outstanding.
-    Sent,
-    /// The next blocks have arrived and are verified.
-    Blocks(Vec<BlockState>),
-    /// The status of all blocks has arrived.
-    Presence(Vec<Presence>),
-    /// The extent list is complete.
-    Listed,
-    /// This member has failed for a transient reason.
-    Failed(DiskId),
-    /// A member has returned a corrupt block. Its layer and address are unknown after a refusal.
-    Corrupt { disk: DiskId, block: Option<(LayerId, u64)> },
-    /// Too many members have returned a corrupt block.
-    AllCorrupt,
-    /// No member is left to try for now.
-    Starved,
-    /// The snapshot or layer that the fetch refers to has been deleted.
-    Deleted,
-    /// The only member with the old data of an undo has left the in-sync set.
-    HolderLeft,
+/// How a scheme reads. The implementations are in `replicas` and `shards`.
+pub(super) trait ReadScheme {
+    /// Sends the requests that the fetch needs, or returns its result.
+    fn fetch(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep;
+
+    /// Verifies a member's reply. The only refusal that arrives here is `BadBlock`.
+    fn on_reply(
+        &self,
+        sub: &mut SubRequest,
+        disk: DiskId,
+        reply: Reply,
+        cx: &mut Context,
+    ) -> FetchStep;
+
+    /// Continues a fetch under a new view, without the members that have left.
+    fn on_new_view(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep;
+
+    /// Returns the first address and the length of the next fetch, as the members number them.
+    fn stored_range(&self, sub: &SubRequest, pg: &Pg) -> (u64, u32);
+
+    /// Returns the size of the ranges that a member reports in an extent list, in its own numbering.
+    fn listed_size(&self, sub: &SubRequest, cx: &Context) -> u32;
+}
+
+impl Scheme {
+    pub(in crate::head) fn reads(self) -> &'static dyn ReadScheme {
+        if self == Self::Replicated { &Replicated } else { &ErasureCoded }
+    }
 }
 
 /// Runs the sub-requests that fetch.
@@ -73,14 +73,14 @@ impl Reader {
         }
         let will_write_here = !sub.is_read() && pg.level == 0;
         if !pg.is_active || (will_write_here && !cx.pgs.has_min_in_sync(pg)) {
-            return cx.pgs.park(sub);
+            return sub.park(cx);
         }
-        if cx.lacks_layer(sub) {
+        if sub.lacks_layer(cx) {
             cover!("no space: layer cannot be created");
             return Next::Finish(Err(ClientError::NoSpace));
         }
         match sub.work {
-            Work::Read | Work::Allocation | Work::Merge(_) | Work::Sweep { .. } => {
+            Work::Read | Work::Allocation | Work::Merge(..) | Work::Sweep { .. } => {
                 self.begin_fetch(sub, cx)
             }
             Work::List(_) => self.begin_list(sub, cx),
@@ -89,13 +89,13 @@ impl Reader {
     }
 
     fn begin_fetch(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
-        sub.stage = Stage::Fetching;
+        sub.stage = Stage::Fetching(Fetch::default());
         sub.times.sent_us = cx.env.now_us;
         if sub.is_read() && needs_confirmation(sub, cx) {
             // The confirmation round may run concurrently with the fetch (rule 29).
             self.confirm.enqueue(sub);
         }
-        cx.pgs.activate(sub);
+        sub.activate(cx);
         self.run(sub, FetchStep::Send, cx)
     }
 
@@ -106,12 +106,12 @@ impl Reader {
         };
         match map.listings.get(&sub.pg) {
             Some(Listing::Complete) => {
-                sub.fetch.done = true;
+                sub.stage = Stage::Confirming(Fetched::default());
                 sub.times.sent_us = cx.env.now_us;
-                cx.pgs.activate(sub);
+                sub.activate(cx);
                 self.try_finish(sub, cx)
             }
-            Some(Listing::Requested(other)) if *other != sub.key => cx.pgs.park(sub),
+            Some(Listing::Requested(other)) if *other != sub.key => sub.park(cx),
             Some(Listing::Requested(_)) | None => {
                 map.listings.insert(sub.pg, Listing::Requested(sub.key));
                 self.begin_fetch(sub, cx)
@@ -126,7 +126,7 @@ impl Reader {
         reply: Reply,
         cx: &mut Context,
     ) -> Result<Next, Deposed> {
-        sub.fetch.request = None;
+        sub.fetch_mut().request = None;
         let step = match reply {
             Reply::Refused(refusal) if refusal != Refusal::BadBlock => {
                 sub.record_reply(disk, cx.env.now_us);
@@ -137,7 +137,7 @@ impl Reader {
                 }
                 FetchStep::Failed(disk)
             }
-            reply => cx.pgs[sub.pg].scheme.on_reply(sub, disk, reply, cx),
+            reply => cx.pgs[sub.pg].scheme.reads().on_reply(sub, disk, reply, cx),
         };
         Ok(self.run(sub, step, cx))
     }
@@ -151,7 +151,7 @@ impl Reader {
     ) -> Next {
         loop {
             step = match step {
-                FetchStep::Send => cx.pgs[sub.pg].scheme.fetch(sub, cx),
+                FetchStep::Send => cx.pgs[sub.pg].scheme.reads().fetch(sub, cx),
                 FetchStep::Sent => return Next::Wait,
                 FetchStep::Blocks(blocks) => {
                     if append_blocks(sub, blocks) {
@@ -160,20 +160,23 @@ impl Reader {
                     FetchStep::Send
                 }
                 FetchStep::Presence(presence) => {
-                    sub.fetch.presence = presence;
+                    sub.fetched().presence = presence;
                     return self.on_fetched(sub, cx);
                 }
-                FetchStep::Listed => return Next::Listed,
+                FetchStep::Listed => {
+                    sub.stage.begin_confirming();
+                    return Next::Listed;
+                }
                 FetchStep::Failed(disk) => {
-                    sub.fetch.request = None;
-                    sub.fetch.avoid.push(disk);
+                    sub.fetch_mut().request = None;
+                    sub.fetch_mut().avoid.push(disk);
                     sub.times.resends += 1;
                     FetchStep::Send
                 }
                 FetchStep::Corrupt { disk, block } => on_corrupt_member(sub, disk, block, cx),
                 FetchStep::AllCorrupt => return on_all_corrupt(sub, cx),
                 FetchStep::Starved => {
-                    if !std::mem::replace(&mut sub.fetch.starved, true) {
+                    if !std::mem::replace(&mut sub.fetch_mut().starved, true) {
                         self.starved.push(sub.key);
                     }
                     return Next::Wait;
@@ -189,20 +192,20 @@ impl Reader {
     }
 
     fn on_fetched(&mut self, sub: &mut SubRequest, cx: &Context) -> Next {
-        sub.fetch.done = true;
-        if sub.is_read() { self.try_finish(sub, cx) } else { Next::Fetched }
+        if !sub.is_read() {
+            return Next::Fetched;
+        }
+        sub.stage.begin_confirming();
+        self.try_finish(sub, cx)
     }
 
     /// Completes a read if its data has arrived and the head is provably current. The lease is
     /// checked now, as the result leaves the head (rules 28, 29).
     pub(super) fn try_finish(&mut self, sub: &mut SubRequest, cx: &Context) -> Next {
         assert!(sub.is_read(), "only a read returns blocks to its owner");
-        if !sub.fetch.done {
-            return Next::Wait;
-        }
-        if sub.confirm != Confirmation::Done && needs_confirmation(sub, cx) {
-            sub.stage = Stage::Confirming;
-            if sub.confirm == Confirmation::None {
+        let Stage::Confirming(Fetched { confirm, .. }) = sub.stage else { return Next::Wait };
+        if confirm != Confirmation::Done && needs_confirmation(sub, cx) {
+            if confirm == Confirmation::None {
                 self.confirm.enqueue(sub);
             }
             return Next::Wait;
@@ -220,14 +223,18 @@ impl Reader {
         if matches!(sub.work, Work::List(_)) {
             return Next::Restart { level: pg.level };
         }
-        if sub.confirm != Confirmation::None {
+        if sub.fetched().confirm != Confirmation::None {
             self.confirm.enqueue(sub);
         }
-        sub.fetch.avoid.clear();
-        sub.fetch.corrupt.clear();
-        sub.fetch.second_pass = false;
-        sub.fetch.awaited_refresh = None;
-        let step = pg.scheme.on_new_view(sub, cx);
+        if !sub.stage.is_fetching() {
+            return Next::Wait;
+        }
+        let fetch = sub.fetch_mut();
+        fetch.avoid.clear();
+        fetch.corrupt.clear();
+        fetch.second_pass = false;
+        fetch.awaited_refresh = None;
+        let step = pg.scheme.reads().on_new_view(sub, cx);
         self.run(sub, step, cx)
     }
 
@@ -237,13 +244,14 @@ impl Reader {
     }
 
     pub(super) fn wake(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
-        sub.fetch.starved = false;
-        sub.fetch.avoid.clear();
-        if sub.stage == Stage::Fetching && sub.fetch.request.is_none() {
-            self.run(sub, FetchStep::Send, cx)
-        } else {
-            Next::Wait
+        // A new view may have continued or restarted the fetch meanwhile.
+        if !sub.stage.is_fetching() {
+            return Next::Wait;
         }
+        let fetch = sub.fetch_mut();
+        fetch.starved = false;
+        fetch.avoid.clear();
+        if fetch.request.is_none() { self.run(sub, FetchStep::Send, cx) } else { Next::Wait }
     }
 
     /// Returns whether any read waits for a timer.
@@ -260,9 +268,10 @@ fn needs_confirmation(sub: &SubRequest, cx: &Context) -> bool {
 
 /// Appends verified blocks to the result. Returns whether it is complete.
 fn append_blocks(sub: &mut SubRequest, blocks: Vec<BlockState>) -> bool {
-    let fetch = &mut sub.fetch;
-    fetch.found.extend(blocks);
-    if fetch.found.len() >= sub.blocks as usize {
+    let count = sub.blocks as usize;
+    let fetch = sub.fetch_mut();
+    fetch.result.found.extend(blocks);
+    if fetch.result.found.len() >= count {
         return true;
     }
     fetch.corrupt.clear();
@@ -281,11 +290,11 @@ fn on_corrupt_member(
     cx: &mut Context,
 ) -> FetchStep {
     cover!("read fails over from a corrupt replica");
-    sub.fetch.corrupt.push(disk);
+    sub.fetch_mut().corrupt.push(disk);
     sub.times.resends += 1;
     // A refusal names neither the block nor its layer. The member has started the repair itself.
     let pg = &cx.pgs[sub.pg];
-    let (first, count) = pg.scheme.stored_range(sub, pg);
+    let (first, count) = pg.scheme.reads().stored_range(sub, pg);
     let is_one_layer = cx.layers.flat().is_some() || sub.has_fixed_layer();
     let only_block = (is_one_layer && count == 1).then_some((sub.layer, first));
     if let Some((layer, block)) = block.or(only_block) {
@@ -307,13 +316,13 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
     let (block, count) = sub.fetch_range();
     if count > 1 {
         cover!("read retried block by block");
-        sub.fetch.block_by_block = true;
-        sub.fetch.corrupt.clear();
+        sub.fetch_mut().block_by_block = true;
+        sub.fetch_mut().corrupt.clear();
         return Next::Fetch(FetchStep::Send);
     }
-    if !std::mem::replace(&mut sub.fetch.second_pass, true) {
+    if !std::mem::replace(&mut sub.fetch_mut().second_pass, true) {
         cover!("block corrupt on all replicas");
-        sub.fetch.corrupt.clear();
+        sub.fetch_mut().corrupt.clear();
         return Next::Fetch(FetchStep::Send);
     }
     if sub.has_fixed_layer() {
@@ -321,7 +330,7 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
     }
     if sub.is_index_query() {
         // A member's index may become readable again, and no block can be named as lost.
-        sub.fetch.corrupt.clear();
+        sub.fetch_mut().corrupt.clear();
         return Next::Fetch(FetchStep::Starved);
     }
     let has_joiner = cx.pgs[sub.pg].view().is_some_and(|view| view.joining.is_some());
@@ -347,7 +356,7 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
 /// earlier.
 fn is_view_confirmed(sub: &mut SubRequest, cx: &mut Context) -> bool {
     let pg = &cx.pgs[sub.pg];
-    let awaited = *sub.fetch.awaited_refresh.get_or_insert(pg.next_refresh_id());
+    let awaited = *sub.fetch_mut().awaited_refresh.get_or_insert(pg.next_refresh_id());
     if pg.is_confirmed_by(awaited) {
         return true;
     }
@@ -359,8 +368,8 @@ fn is_view_confirmed(sub: &mut SubRequest, cx: &mut Context) -> bool {
 
 /// Returns whether the fetch may still send a request to this member.
 fn is_usable(disk: DiskId, sub: &SubRequest, cx: &Context) -> bool {
-    !sub.fetch.corrupt.contains(&disk)
-        && !sub.fetch.avoid.contains(&disk)
+    !sub.fetch().corrupt.contains(&disk)
+        && !sub.fetch().avoid.contains(&disk)
         && cx.links.is_connected(disk)
 }
 

@@ -8,11 +8,10 @@ use std::borrow::Cow;
 use shoal_types::{BlockState, DiskId, LayerId, Refusal, Reply, mutant};
 
 use super::listing::{self, Page};
-use super::{FetchStep, is_usable, passes_checksum, request};
-use crate::head::context::Context;
-use crate::head::pg::Pg;
-use crate::head::scheme::{ReadScheme, Replicated};
-use crate::head::sub_request::{SubRequest, Work};
+use super::{ReadScheme, is_usable, passes_checksum, request};
+use crate::head::context::{Context, Pg};
+use crate::head::scheme::Replicated;
+use crate::head::sub_request::{FetchStep, SubRequest, Work};
 
 /// Reads move on to the next remote replica after this many blocks, which spreads their load.
 const ROTATION_BLOCKS: u64 = 32;
@@ -25,19 +24,19 @@ impl ReadScheme for Replicated {
         {
             return FetchStep::HolderLeft;
         }
-        if sub.fetch.block_by_block
-            && sub.above.as_ref().is_some_and(|above| above.covers(sub.fetch.found.len()))
+        if sub.fetch().block_by_block
+            && sub.above.as_ref().is_some_and(|above| above.covers(sub.fetch().result.found.len()))
         {
             // The clone has its own block, so corruption in the ancestor does not matter.
             return FetchStep::Blocks(vec![BlockState::Absent]);
         }
         let replicas = replicas(sub, pg);
         let Some(disk) = choose(&replicas, sub, cx) else {
-            let are_corrupt = replicas.iter().all(|disk| sub.fetch.corrupt.contains(disk));
+            let are_corrupt = replicas.iter().all(|disk| sub.fetch().corrupt.contains(disk));
             return if are_corrupt { FetchStep::AllCorrupt } else { FetchStep::Starved };
         };
         let Some(request) = request::send(sub, disk, cx) else { return FetchStep::Deleted };
-        sub.fetch.request = Some(request);
+        sub.fetch_mut().request = Some(request);
         FetchStep::Sent
     }
 
@@ -78,9 +77,9 @@ impl ReadScheme for Replicated {
 
     fn on_new_view(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
         let in_sync = cx.pgs[sub.pg].in_sync();
-        let source = sub.fetch.request.and_then(|request| cx.links.get(request));
+        let source = sub.fetch().request.and_then(|request| cx.links.get(request));
         if source.is_some_and(|sent| !in_sync.contains(&sent.disk)) {
-            sub.cancel_reads(cx);
+            sub.cancel_requests(cx);
             return FetchStep::Send;
         }
         FetchStep::Sent
@@ -99,7 +98,7 @@ impl ReadScheme for Replicated {
 fn replicas<'a>(sub: &SubRequest, pg: &'a Pg) -> Cow<'a, [DiskId]> {
     match &sub.work {
         Work::Undo(undo) => vec![undo.holder].into(),
-        Work::RollForward(candidates) => candidates.replicas(pg, &sub.fetch.corrupt).into(),
+        Work::RollForward(candidates) => candidates.replicas(pg, &sub.fetch().corrupt).into(),
         Work::Read => {
             mutant!(JoinerServesReads => return pg.targets().iter().rev().copied().collect());
             pg.in_sync().into()
@@ -136,7 +135,7 @@ fn verify(
     if let [BlockState::Lost { crc }] = blocks[..]
         && crc != 0
     {
-        sub.fetch.lost_crc = crc;
+        sub.fetch_mut().lost_crc = crc;
     }
     let is_corrupt =
         |(i, state): (usize, &BlockState)| !passes_checksum(layer_of(i), first + i as u64, state);

@@ -7,9 +7,7 @@ use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::{DiskId, Request};
 
 use crate::common::Key;
-use crate::head::context::{Context, Grant};
-use crate::head::layers::Scope;
-use crate::head::links::Purpose;
+use crate::head::context::{Context, Grant, Purpose, Scope};
 use crate::head::sub_request::{SubRequest, Work};
 
 /// Sends a fetch to one member and returns its request ID, or `None` if the snapshot of its scope
@@ -38,7 +36,7 @@ fn layer_request(sub: &SubRequest, disk: DiskId, cx: &Context) -> Request {
         return Request::ReadEntry { volume, pg, head_epoch, entry };
     }
     if let Work::List(after) = sub.work {
-        let blocks_per_extent = state.scheme.listed_size(sub, cx);
+        let blocks_per_extent = state.scheme.reads().listed_size(sub, cx);
         return Request::Extents {
             volume,
             pg,
@@ -49,7 +47,7 @@ fn layer_request(sub: &SubRequest, disk: DiskId, cx: &Context) -> Request {
             after,
         };
     }
-    let (block, blocks) = state.scheme.stored_range(sub, state);
+    let (block, blocks) = state.scheme.reads().stored_range(sub, state);
     Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
 }
 
@@ -63,10 +61,10 @@ fn chain_request(sub: &SubRequest, cx: &Context) -> Option<Request> {
             (ancestor.volume, Access::Snapshot(ancestor.epoch))
         }
     };
-    let (block, blocks) = pg.scheme.stored_range(sub, pg);
+    let (block, blocks) = pg.scheme.reads().stored_range(sub, pg);
     let query = match sub.work {
         Work::List(after) => {
-            ChainQuery::Extents { blocks_per_extent: pg.scheme.listed_size(sub, cx), after }
+            ChainQuery::Extents { blocks_per_extent: pg.scheme.reads().listed_size(sub, cx), after }
         }
         Work::Allocation => ChainQuery::Allocation { block, blocks },
         _ => ChainQuery::Read { block, blocks },

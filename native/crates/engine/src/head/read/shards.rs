@@ -8,69 +8,22 @@ use shoal_types::{
 };
 
 use super::listing::{self, Page};
-use super::{FetchStep, is_usable, passes_checksum, request};
-use crate::common::Key;
+use super::{ReadScheme, is_usable, passes_checksum, request};
 use crate::cover::cover;
-use crate::head::context::Context;
-use crate::head::pg::Pg;
-use crate::head::scheme::{ErasureCoded, ReadScheme};
-use crate::head::sub_request::{Stage, SubRequest, Work};
-
-/// The progress of reading the shards of one range of rows.
-#[derive(Clone, Debug, Default)]
-pub(in crate::head) struct ShardFetch {
-    /// The outstanding requests, each with its disk and the shard that it asks for.
-    asked: Vec<(Key, DiskId, u8)>,
-    /// The verified replies by shard, each with the layer and the content of every row.
-    blocks: Vec<(u8, Vec<(LayerId, BlockState)>)>,
-    /// The replies to a query for allocated blocks, by shard.
-    presence: Vec<(u8, Vec<Presence>)>,
-    /// The members that have listed their extents completely, and the one that is doing so.
-    listed: Vec<DiskId>,
-    listing: Option<DiskId>,
-}
-
-/// The blocks of a partly written row that their members returned, as masks of shards. Such a shard
-/// need not be written again if it is already in the layer of the write (rule E2).
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::head) struct Siblings {
-    layer: LayerId,
-    in_layer: u16,
-    absent: u16,
-}
-
-impl Siblings {
-    pub(in crate::head) fn stored_in(self, layer: LayerId, is_bottom: bool) -> u16 {
-        mutant!(RowSpansLayers => return self.in_layer | self.absent);
-        (if layer == self.layer { self.in_layer } else { 0 })
-            | (if is_bottom { self.absent } else { 0 })
-    }
-
-    pub(in crate::head) fn remove(&mut self, shard: usize) {
-        self.in_layer &= !(1 << shard);
-        self.absent &= !(1 << shard);
-    }
-
-    fn add(&mut self, shard: u8, layer: LayerId, state: &BlockState) {
-        if *state == BlockState::Absent {
-            self.absent |= 1 << shard;
-        } else if self.in_layer == 0 || self.layer == layer {
-            self.layer = layer;
-            self.in_layer |= 1 << shard;
-        }
-    }
-}
+use crate::head::context::{Context, Pg};
+use crate::head::scheme::ErasureCoded;
+use crate::head::sub_request::{FetchStep, ShardFetch, Siblings, SubRequest, Work};
 
 impl ReadScheme for ErasureCoded {
     fn fetch(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
-        sub.fetch.shards.asked.retain(|(request, ..)| cx.links.get(*request).is_some());
+        sub.fetch_mut().shards.asked.retain(|(request, ..)| cx.links.get(*request).is_some());
         if matches!(sub.work, Work::List(_)) {
             return request_page(sub, cx);
         }
         let layout = cx.pgs[sub.pg].layout();
         let wanted = fetched_blocks(sub).filter(|(_, is_wanted)| *is_wanted);
         let wanted = wanted.fold(0u16, |mask, (block, _)| mask | 1 << layout.shard_of(block));
-        let received = sub.fetch.shards.received();
+        let received = sub.fetch().shards.received();
         if wanted & !received == 0 || received.count_ones() >= layout.data.into() {
             return assemble(sub, cx);
         }
@@ -79,7 +32,7 @@ impl ReadScheme for ErasureCoded {
         };
         for (disk, shard) in requests {
             let Some(request) = request::send(sub, disk, cx) else { return FetchStep::Deleted };
-            sub.fetch.shards.asked.push((request, disk, shard));
+            sub.fetch_mut().shards.asked.push((request, disk, shard));
         }
         FetchStep::Sent
     }
@@ -104,7 +57,7 @@ impl ReadScheme for ErasureCoded {
                     .unwrap_or_else(|| on_member_listed(sub, disk, cx));
             }
             Reply::Allocation { blocks } if is_allocation && blocks.len() == rows as usize => {
-                sub.fetch.shards.presence.push((shard, blocks));
+                sub.fetch_mut().shards.presence.push((shard, blocks));
                 return FetchStep::Send;
             }
             Reply::Refused(Refusal::BadBlock) => return FetchStep::Corrupt { disk, block: None },
@@ -123,18 +76,15 @@ impl ReadScheme for ErasureCoded {
         if let Some((at, (layer, _))) = (row..).zip(&blocks).find(is_corrupt) {
             return FetchStep::Corrupt { disk, block: Some((*layer, at)) };
         }
-        sub.fetch.shards.blocks.push((shard, blocks));
+        sub.fetch_mut().shards.blocks.push((shard, blocks));
         FetchStep::Send
     }
 
     /// The shards that have arrived stay valid, because no write can change their rows.
     fn on_new_view(&self, sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
-        if sub.stage != Stage::Fetching || sub.fetch.done {
-            return FetchStep::Sent;
-        }
         let in_sync = cx.pgs[sub.pg].in_sync();
-        for request in sub.fetch.shards.take_requests(|disk| !in_sync.contains(&disk)) {
-            sub.cancel(request, cx);
+        for request in sub.fetch_mut().shards.take_requests(|disk| !in_sync.contains(&disk)) {
+            sub.times.cancel(request, cx);
         }
         FetchStep::Send
     }
@@ -158,7 +108,7 @@ impl ReadScheme for ErasureCoded {
 /// supplied it, or if the write replaces all of it.
 fn wants(sub: &SubRequest, index: usize) -> bool {
     let is_replaced = match &sub.work {
-        Work::Merge(patch) => {
+        Work::Merge(patch, _) => {
             let patched = patch.range();
             patched.start <= index * BLOCK_BYTES && (index + 1) * BLOCK_BYTES <= patched.end
         }
@@ -176,7 +126,7 @@ fn fetched_blocks(sub: &SubRequest) -> impl Iterator<Item = (u64, bool)> + '_ {
 /// Returns the members that hold shards of what the sub-request reads.
 fn sources<'a>(sub: &'a SubRequest, pg: &'a Pg) -> &'a [DiskId] {
     match &sub.work {
-        Work::Complete(write) => write.holders(),
+        Work::Complete(write) => &write.holders,
         _ => pg.in_sync(),
     }
 }
@@ -194,7 +144,7 @@ fn usable_members(sub: &SubRequest, cx: &Context) -> Vec<DiskId> {
 fn choose_shards(sub: &SubRequest, wanted: u16, cx: &Context) -> Option<Vec<(DiskId, u8)>> {
     let pg = &cx.pgs[sub.pg];
     let (row, _) = ErasureCoded.stored_range(sub, pg);
-    let fetch = &sub.fetch.shards;
+    let fetch = &sub.fetch().shards;
     let expected = fetch.asked.iter().fold(fetch.received(), |mask, (.., shard)| mask | 1 << shard);
     let mut candidates = Vec::new();
     let mut reachable = expected;
@@ -221,26 +171,26 @@ fn choose_shards(sub: &SubRequest, wanted: u16, cx: &Context) -> Option<Vec<(Dis
 
 /// Waits if some shard may still become readable, and otherwise treats the range as corrupt.
 fn on_too_few_shards(sub: &mut SubRequest, cx: &Context) -> FetchStep {
-    if !sub.fetch.shards.asked.is_empty() {
+    if !sub.fetch().shards.asked.is_empty() {
         return FetchStep::Sent;
     }
     let pg = &cx.pgs[sub.pg];
     let is_unavailable =
-        |disk: &DiskId| !sub.fetch.corrupt.contains(disk) && !is_usable(*disk, sub, cx);
+        |disk: &DiskId| !sub.fetch().corrupt.contains(disk) && !is_usable(*disk, sub, cx);
     let is_salvaged = pg.redundancy() < pg.layout().data.into();
     if is_salvaged || sources(sub, pg).iter().any(is_unavailable) {
         return FetchStep::Starved;
     }
-    sub.fetch.shards = ShardFetch::default();
+    sub.fetch_mut().shards = ShardFetch::default();
     FetchStep::AllCorrupt
 }
 
 /// Builds the blocks of the fetch from the shards that have arrived.
 fn assemble(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
-    sub.cancel_reads(cx);
+    sub.cancel_requests(cx);
     let pg = &cx.pgs[sub.pg];
     let layout = pg.layout();
-    let fetched = std::mem::take(&mut sub.fetch.shards);
+    let fetched = std::mem::take(&mut sub.fetch_mut().shards);
     let first_row = layout.row_of(sub.fetch_range().0);
     let place = |block| ((layout.row_of(block) - first_row) as usize, layout.shard_of(block));
     if matches!(sub.work, Work::Allocation) {
@@ -249,7 +199,10 @@ fn assemble(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
     }
     // Only the bottom layer has rows in which some shards are absent (rule E2).
     let has_ancestors = pg.level < cx.layers.last_level();
-    let mut siblings = if sub.fetch.found.is_empty() { Siblings::default() } else { sub.siblings };
+    let mut siblings = match sub.work {
+        Work::Merge(_, siblings) if !sub.fetch().result.found.is_empty() => siblings,
+        _ => Siblings::default(),
+    };
     let state_of = |(block, is_wanted): (u64, bool)| {
         let (row, shard) = place(block);
         match fetched.blocks.iter().find(|(of, _)| *of == shard).map(|(_, rows)| &rows[row]) {
@@ -262,8 +215,10 @@ fn assemble(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
         }
     };
     let blocks = fetched_blocks(sub).map(state_of).collect();
-    if pg.level == 0 && matches!(sub.work, Work::Merge(_)) {
-        sub.siblings = siblings;
+    if pg.level == 0
+        && let Work::Merge(_, known) = &mut sub.work
+    {
+        *known = siblings;
     }
     FetchStep::Blocks(blocks)
 }
@@ -271,7 +226,7 @@ fn assemble(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
 /// Requests the next page of an extent list. The members list one after another (rule E9).
 fn request_page(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
     let pg = &cx.pgs[sub.pg];
-    let fetch = &sub.fetch.shards;
+    let fetch = &sub.fetch().shards;
     if !fetch.asked.is_empty() {
         return FetchStep::Sent;
     }
@@ -283,20 +238,20 @@ fn request_page(sub: &mut SubRequest, cx: &mut Context) -> FetchStep {
     let Some(disk) = current.or_else(|| usable.into_iter().find(is_new)) else {
         return FetchStep::Starved;
     };
-    if sub.fetch.shards.listing.replace(disk) != Some(disk) {
+    if sub.fetch_mut().shards.listing.replace(disk) != Some(disk) {
         sub.work = Work::List(None);
     }
     let Some(request) = request::send(sub, disk, cx) else { return FetchStep::Deleted };
-    sub.fetch.shards.asked.push((request, disk, 0));
+    sub.fetch_mut().shards.asked.push((request, disk, 0));
     FetchStep::Sent
 }
 
 /// Records that `disk` has listed all of its extents. The list is complete when k members have.
 fn on_member_listed(sub: &mut SubRequest, disk: DiskId, cx: &mut Context) -> FetchStep {
-    sub.fetch.shards.listing = None;
-    sub.fetch.shards.listed.push(disk);
+    sub.fetch_mut().shards.listing = None;
+    sub.fetch_mut().shards.listed.push(disk);
     mutant!(ExtentsOfOneShard => return listing::complete(sub, cx));
-    if sub.fetch.shards.listed.len() >= cx.pgs[sub.pg].layout().data.into() {
+    if sub.fetch().shards.listed.len() >= cx.pgs[sub.pg].layout().data.into() {
         listing::complete(sub, cx)
     } else {
         FetchStep::Send
@@ -304,12 +259,6 @@ fn on_member_listed(sub: &mut SubRequest, disk: DiskId, cx: &mut Context) -> Fet
 }
 
 impl ShardFetch {
-    /// Forgets the outstanding requests to the disks that match, and returns them for cancellation.
-    pub(in crate::head) fn take_requests(&mut self, matches: impl Fn(DiskId) -> bool) -> Vec<Key> {
-        let taken = self.asked.extract_if(.., |(_, disk, _)| matches(*disk));
-        taken.map(|(request, ..)| request).collect()
-    }
-
     /// Returns the mask of the shards that have arrived.
     fn received(&self) -> u16 {
         let shards = self.blocks.iter().map(|(s, _)| s).chain(self.presence.iter().map(|(s, _)| s));

@@ -5,19 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::message::EntryInfo;
 use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version, mutant};
 
 use crate::common::Key;
 use crate::cover::cover;
 use crate::head::api::ReportReason;
-use crate::head::context::{Context, Deposed, RefusalAction};
-use crate::head::links::Purpose;
-use crate::head::pg::{Pg, PgRef};
+use crate::head::context::{Context, Deposed, Pg, PgRef, Purpose, RefusalAction};
+use crate::head::sub_request::Holders;
 use crate::insync::predates_recovery;
-
-/// The members that listed a block or a row as unsettled, each with its entry.
-pub(super) type Holders = Vec<(DiskId, EntryInfo)>;
 
 /// The result of a collect round.
 pub(in crate::head) struct Collected {

@@ -13,16 +13,15 @@ use std::ops::Range;
 
 use shoal_types::{DiskId, LayerId, Reply, Version, mutant};
 
-use super::context::{Context, Deposed};
-use super::pg::{PgRef, PgTable};
-use super::sub_request::{Confirmation, Fetch, Owner, Stage, SubRequest, SubRequests, Work};
+use super::context::{Context, Deposed, Pg, PgRef, PgTable};
+use super::scheme::{ErasureCoded, Replicated, Scheme};
+use super::sub_request::{Fetch, Next, Owner, Stage, SubRequest, SubRequests, Work};
+use super::write::Writer;
 use crate::common::Key;
 use crate::cover::cover;
-use collect::Collect;
+use collect::{Collect, Collected};
 
-pub(super) use collect::{Collected, install};
-pub(super) use replicas::Candidates;
-pub(super) use shards::InDoubt;
+pub(super) use collect::install;
 
 /// The maximum number of writes of one PG that are resolved concurrently.
 const ROLL_WINDOW: u32 = 32;
@@ -59,6 +58,32 @@ struct Unresolved {
 impl RollForward {
     fn new(queue: VecDeque<Unresolved>, floor: Version) -> Self {
         Self { queue, in_flight: 0, floor }
+    }
+}
+
+/// How a scheme resolves writes. The implementations are in `replicas` and `shards`.
+pub(super) trait TakeoverScheme {
+    /// Decides which writes the takeover has to resolve, from the result of its collect round.
+    fn plan(&self, collected: Collected, pg: &mut Pg) -> RollForward;
+
+    /// Starts resolving one write of the plan.
+    fn resolve(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next;
+
+    /// Sends the blocks that `resolve` has fetched to all targets.
+    fn rewrite(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next;
+
+    /// Handles a write that no member can read. Returns `None` if the takeover has to wait.
+    fn on_unreadable(
+        &self,
+        sub: &mut SubRequest,
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Option<Next>;
+}
+
+impl Scheme {
+    pub(in crate::head) fn takeovers(self) -> &'static dyn TakeoverScheme {
+        if self == Self::Replicated { &Replicated } else { &ErasureCoded }
     }
 }
 
@@ -126,7 +151,7 @@ impl Takeover {
     ) -> bool {
         let has_not_written = |key: &Key| {
             let sub = &subs[*key];
-            sub.is_read() || matches!(sub.work, Work::Merge(_) | Work::Sweep { .. })
+            sub.is_read() || matches!(sub.work, Work::Merge(..) | Work::Sweep { .. })
         };
         let active = cx.pgs[pg_ref].active.clone();
         if !cx.pgs[pg_ref].is_active || !active.iter().all(has_not_written) {
@@ -134,10 +159,7 @@ impl Takeover {
         }
         for key in active {
             subs.deactivate(key, cx);
-            let sub = &mut subs[key];
-            sub.fetch = Fetch::default();
-            sub.confirm = Confirmation::None;
-            _ = cx.pgs.park(sub);
+            _ = subs[key].park(cx);
         }
         self.start(pg_ref, subs, cx);
         true
@@ -167,7 +189,8 @@ impl Takeover {
             // A member may not have dropped a layer yet that the volume no longer has.
             collected.entries.retain(|(layer, _), _| cx.layers.is_live(*layer));
             let pg = &mut cx.pgs[pg_ref];
-            self.phases.insert(pg_ref, Phase::RollingForward(pg.scheme.plan(collected, pg)));
+            self.phases
+                .insert(pg_ref, Phase::RollingForward(pg.scheme.takeovers().plan(collected, pg)));
         }
         Ok(())
     }
@@ -198,10 +221,10 @@ impl Takeover {
         let Unresolved { layer, blocks, work } = roll.queue.pop_front()?;
         roll.in_flight += 1;
         let mut sub = SubRequest::new(Owner::RollForward, pg_ref, layer, blocks, work);
-        sub.stage = Stage::Fetching;
+        sub.stage = Stage::Fetching(Fetch::default());
         sub.is_bottom = cx.layers.is_bottom(layer);
         let key = subs.insert(sub);
-        cx.pgs.activate(&mut subs[key]);
+        subs[key].activate(cx);
         Some(key)
     }
 

@@ -9,86 +9,13 @@ use std::sync::Arc;
 use shoal_types::message::{EntryInfo, EntryKind};
 use shoal_types::{BlockState, DiskId, Role, Version, mutant};
 
-use super::collect::{Collected, Holders};
-use super::{RollForward, Unresolved};
+use super::collect::Collected;
+use super::{RollForward, TakeoverScheme, Unresolved};
 use crate::cover::cover;
-use crate::head::context::Context;
-use crate::head::pg::Pg;
-use crate::head::read::FetchStep;
-use crate::head::scheme::{Replicated, TakeoverScheme};
-use crate::head::sub_request::{Fetch, Next, SubRequest, Work};
+use crate::head::context::{Context, Pg};
+use crate::head::scheme::Replicated;
+use crate::head::sub_request::{Candidates, Fetch, FetchStep, Next, SubRequest, Work};
 use crate::head::write::{Writer, body_of};
-
-/// The values that a block may be rolled forward to.
-#[derive(Clone, Debug)]
-pub(in crate::head) struct Candidates {
-    /// The in-sync members that listed the block as unsettled. If only the joiner did, the current
-    /// value of the in-sync members is used (rule 14).
-    holders: Holders,
-    /// The watermarks that the in-sync members reported in the collect round.
-    watermarks: Arc<[(DiskId, Version)]>,
-}
-
-/// The reason why an in-sync member did not list a version in the collect round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Unlisted {
-    /// The version is at or below the member's watermark, so the member has it.
-    Settled,
-    /// The member never received the version, so the write was never complete. No client has seen
-    /// it acknowledged or has read it (rules 7, 9).
-    NeverReceived,
-}
-
-impl Candidates {
-    fn newest(&self) -> Option<EntryInfo> {
-        self.holders.iter().map(|(_, entry)| *entry).max_by_key(|entry| entry.version)
-    }
-
-    /// Returns the newest entry that a member listed, which a fetch from it reads.
-    pub(in crate::head) fn entry_on(&self, disk: DiskId) -> Option<EntryInfo> {
-        let listed = self.holders.iter().filter(|(of, _)| *of == disk).map(|(_, entry)| *entry);
-        let entry = listed.max_by_key(|entry| entry.version)?;
-        assert!(entry.kind == EntryKind::Data, "zeros need no fetch");
-        Some(entry)
-    }
-
-    /// Returns the replicas of the newest listed version: the members that listed it and, once all
-    /// of those have proved `corrupt`, the members on which it is settled.
-    pub(in crate::head) fn replicas(&self, pg: &Pg, corrupt: &[DiskId]) -> Vec<DiskId> {
-        let mut replicas = pg.in_sync().to_vec();
-        if let Some(EntryInfo { version, .. }) = self.newest() {
-            replicas.retain(|disk| self.has_listed(*disk, version));
-            if replicas.iter().all(|disk| corrupt.contains(disk)) {
-                let settled = self.unlisted(version).filter(|(_, why)| *why == Unlisted::Settled);
-                replicas.extend(settled.map(|(disk, _)| disk));
-            }
-        }
-        replicas
-    }
-
-    fn has_listed(&self, disk: DiskId, version: Version) -> bool {
-        self.holders.iter().any(|(of, entry)| *of == disk && entry.version == version)
-    }
-
-    fn unlisted(&self, version: Version) -> impl Iterator<Item = (DiskId, Unlisted)> {
-        let others = self.watermarks.iter().filter(move |(of, _)| !self.has_listed(*of, version));
-        others.map(move |(disk, watermark)| {
-            (*disk, if *watermark >= version { Unlisted::Settled } else { Unlisted::NeverReceived })
-        })
-    }
-
-    /// Drops the newest version if it was never complete, because such a write is equivalent to one
-    /// that reached no member. Returns `false` if it may have been acknowledged.
-    fn drop_incomplete_version(&mut self) -> bool {
-        let Some(EntryInfo { version, .. }) = self.newest() else { return false };
-        let has = |wanted| self.unlisted(version).any(|(_, why)| why == wanted);
-        if has(Unlisted::Settled) || !has(Unlisted::NeverReceived) {
-            return false;
-        }
-        self.holders.retain(|(_, entry)| entry.version < version);
-        true
-    }
-}
 
 impl TakeoverScheme for Replicated {
     /// A joiner's entries only select blocks. Values come from in-sync members (rule 14).
@@ -114,7 +41,7 @@ impl TakeoverScheme for Replicated {
     }
 
     fn rewrite(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
-        let state = sub.fetch.found.pop().expect("a roll-forward fetches one block");
+        let state = sub.fetched().found.pop().expect("a roll-forward fetches one block");
         roll_value(sub, state, writer, cx)
     }
 
@@ -129,14 +56,14 @@ impl TakeoverScheme for Replicated {
     ) -> Option<Next> {
         if candidates(sub).drop_incomplete_version() {
             cover!("roll-forward skips an incomplete version");
-            sub.fetch = Fetch::default();
+            *sub.fetch_mut() = Fetch::default();
             return Some(roll_newest(sub, writer, cx));
         }
-        if !sub.fetch.has_timed_out(cx.env.now_us) {
+        if !sub.fetch_mut().has_timed_out(cx.env.now_us) {
             return None;
         }
         cover!("roll-forward of a lost block");
-        Some(roll_value(sub, BlockState::Lost { crc: sub.fetch.lost_crc }, writer, cx))
+        Some(roll_value(sub, BlockState::Lost { crc: sub.fetch().lost_crc }, writer, cx))
     }
 }
 
@@ -174,6 +101,6 @@ fn roll_value(
 /// Implements the mutant `H14RollKeepsVersion`.
 fn keep_head_epoch(sub: &mut SubRequest, rolled: Option<EntryInfo>) {
     if let Some(entry) = rolled {
-        sub.write.version.head_epoch = entry.version.head_epoch;
+        sub.write_mut().version.head_epoch = entry.version.head_epoch;
     }
 }

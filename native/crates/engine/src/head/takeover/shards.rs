@@ -3,63 +3,20 @@
 //! A write that k in-sync members have is completed under its own version, and any other is voided.
 //! Members keep their committed shards until then, so a void loses nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use shoal_types::message::EntryKind;
-use shoal_types::{DiskId, LayerId, Version, mutant};
+use shoal_types::{LayerId, Version, mutant};
 
-use super::collect::{Collected, Holders};
-use super::{RollForward, Unresolved};
+use super::collect::Collected;
+use super::{RollForward, TakeoverScheme, Unresolved};
 use crate::cover::cover;
-use crate::head::context::Context;
-use crate::head::pg::Pg;
-use crate::head::read::FetchStep;
-use crate::head::scheme::{ErasureCoded, TakeoverScheme};
-use crate::head::sub_request::{Next, Stage, SubRequest, Work};
-use crate::head::write::{Content, RowWrite, Writer, encode_rows};
-
-/// A write above the watermark of every member, which may or may not have been acknowledged.
-#[derive(Clone, Debug)]
-pub(in crate::head) struct InDoubt {
-    version: Version,
-    rows: Range<u64>,
-    /// The in-sync members that have all of its rows.
-    holders: Vec<DiskId>,
-    /// Whether the PG has a joiner that lacks some of its rows.
-    joiner_lacks: bool,
-    /// What the members that listed it hold.
-    kinds: BTreeSet<EntryKind>,
-}
-
-impl InDoubt {
-    /// Describes a write from the `entries` that list it, which are ordered by row.
-    fn new(version: Version, entries: &Holders, pg: &Pg) -> Self {
-        let rows = entries[0].1.block..entries[entries.len() - 1].1.block + 1;
-        let has_all = |disk: &DiskId| {
-            let listed: BTreeSet<u64> =
-                entries.iter().filter(|(of, _)| of == disk).map(|(_, e)| e.block).collect();
-            listed.len() as u64 == rows.end - rows.start
-        };
-        let holders = pg.in_sync().iter().copied().filter(has_all).collect();
-        let joiner_lacks = !pg.targets()[pg.in_sync().len()..].iter().all(has_all);
-        let kinds = entries.iter().map(|(_, entry)| entry.kind).collect();
-        Self { version, rows, holders, joiner_lacks, kinds }
-    }
-
-    pub(in crate::head) fn holders(&self) -> &[DiskId] {
-        &self.holders
-    }
-
-    fn is_kept(&self, pg: &Pg) -> bool {
-        let view = pg.view().expect("a PG is collected under a view");
-        let holders = view.count_in_sync(|disk| self.holders.contains(&disk));
-        mutant!(PendingAlwaysVoided => return false);
-
-        // A write changes more than m shards, so k holders without content have a void.
-        holders >= view.needed() && self.kinds.iter().any(|kind| *kind != EntryKind::Absent)
-    }
-}
+use crate::head::context::{Context, Pg};
+use crate::head::scheme::ErasureCoded;
+use crate::head::sub_request::{
+    Content, FetchStep, Holders, InDoubt, Next, RowWrite, Stage, SubRequest, Work, Writing,
+};
+use crate::head::write::{Writer, encode_rows};
 
 impl TakeoverScheme for ErasureCoded {
     /// The writes up to the highest watermark of any target need nothing but that watermark.
@@ -103,7 +60,7 @@ impl TakeoverScheme for ErasureCoded {
 
     fn rewrite(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
         cover!("shards: takeover completes a write");
-        let blocks = std::mem::take(&mut sub.fetch.found);
+        let blocks = std::mem::take(&mut sub.fetched().found);
         let rows = in_doubt(sub).rows.clone();
         let content = encode_rows(cx.pgs[sub.pg].layout(), sub.layer, rows, &blocks, 0);
         send_resolution(sub, content, writer, cx)
@@ -145,8 +102,6 @@ fn send_resolution(
         cover!("shards: takeover voids a write");
         return writer.send_new_version(sub, cx);
     }
-    sub.stage = Stage::Writing;
-    sub.write.version = version;
-    sub.write.is_inherited = true;
+    sub.stage = Stage::Writing(Writing { version, is_inherited: true, ..Writing::default() });
     writer.send_to_all(sub, cx)
 }

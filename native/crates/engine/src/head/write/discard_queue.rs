@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 
 use crate::common::{FastMap, Key};
-use crate::head::context::Context;
-use crate::head::pg::PgRef;
+use crate::head::context::{Context, PgRef};
 use crate::head::sub_request::{Owner, SubRequest, Work};
 
 /// A discard bypasses the queue if it is smaller than both an extent divided by this number and half

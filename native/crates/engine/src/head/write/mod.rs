@@ -21,19 +21,17 @@ use shoal_types::{
 };
 
 use super::api::ClientError;
-use super::context::{Context, Deposed, RefusalAction};
-use super::links::Purpose;
-use super::pg::Pg;
+use super::context::{Context, Deposed, Pg, Purpose, RefusalAction};
 use super::read;
-use super::scheme::{Replicated, WriteScheme};
-use super::sub_request::{Next, SpaceProbe, Stage, SubRequest, SubRequests, Work};
+use super::scheme::{ErasureCoded, Replicated, Scheme};
+use super::sub_request::{Next, SpaceProbe, Stage, SubRequest, SubRequests, Work, Writing};
 use crate::common::Key;
 use crate::cover::cover;
 use discard_queue::DiscardQueue;
 
 pub(super) use no_space::on_old_data_unreadable;
-pub(super) use shards::{Content, RowWrite, Uncommitted, encode_rows};
-pub(super) use watermarks::{SettleState, Watermarks};
+pub(super) use shards::encode_rows;
+pub(super) use watermarks::Watermarks;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -61,18 +59,63 @@ struct Retry {
     target: u8,
 }
 
+/// How a scheme writes. The erasure-coded implementation is in `shards`.
+pub(super) trait WriteScheme {
+    /// Returns the block at which a sub-request that starts in `block` must end at the latest.
+    fn message_end(&self, block: u64, cx: &Context) -> u64;
+
+    /// Returns where the first sub-request of a write to `bytes` ends, in bytes, and the blocks that
+    /// it locks.
+    fn first_piece(&self, bytes: Range<u64>, cx: &Context) -> (u64, Range<u64>);
+
+    /// Returns whether a write that holds its lock must still wait for earlier writes.
+    fn must_wait(&self, sub: &SubRequest, pg: &Pg) -> bool;
+
+    /// Applies the patch of a partial write to the blocks that were just read.
+    fn merge(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next;
+
+    /// Turns the work of a write that is about to start into what the members store.
+    fn encode(&self, sub: &mut SubRequest, pg: &Pg);
+
+    /// Returns the index of a target that may be out of space, and should receive the write first.
+    fn probe_target(&self, sub: &SubRequest, cx: &Context) -> Option<u8>;
+
+    /// Builds the message of an encoded write for one target.
+    fn request(&self, sub: &SubRequest, disk: DiskId, watermark: Version, cx: &Context) -> Request;
+
+    /// Handles a target that has no space for the write (`refusal` is `NoSpace`), or for its layer
+    /// (`Deleted`).
+    fn on_no_space(
+        &self,
+        sub: &mut SubRequest,
+        target: Target,
+        refusal: Refusal,
+        writer: &mut Writer,
+        cx: &mut Context,
+    ) -> Next;
+
+    /// Notes that the sequence numbers of a write are complete.
+    fn on_complete(&self, sub: &SubRequest, cx: &mut Context);
+}
+
+impl Scheme {
+    pub(in crate::head) fn writes(self) -> &'static dyn WriteScheme {
+        if self == Self::Replicated { &Replicated } else { &ErasureCoded }
+    }
+}
+
 impl Writer {
     /// Returns whether the PG can serve a write that holds its lock.
     pub(super) fn may_start(sub: &SubRequest, cx: &Context) -> bool {
         let pg = &cx.pgs[sub.pg];
-        cx.pgs.accepts_writes(sub.pg) && !pg.scheme.must_wait(sub, pg)
+        cx.pgs.accepts_writes(sub.pg) && !pg.scheme.writes().must_wait(sub, pg)
     }
 
     /// Encodes and sends a write that may start and has chosen its layer.
     pub(super) fn start(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
         assert!(cx.pgs[sub.pg].level == 0, "an ancestor is never written");
         sub.is_bottom = cx.layers.is_bottom(sub.layer);
-        if cx.lacks_layer(sub) {
+        if sub.lacks_layer(cx) {
             cover!("no space: layer cannot be created");
             return Next::Finish(Err(ClientError::NoSpace));
         }
@@ -80,8 +123,8 @@ impl Writer {
             return Next::Wait;
         }
         let pg = &cx.pgs[sub.pg];
-        pg.scheme.encode(sub, pg);
-        cx.pgs.activate(sub);
+        pg.scheme.writes().encode(sub, pg);
+        sub.activate(cx);
         self.send_first_version(sub, cx)
     }
 
@@ -89,9 +132,9 @@ impl Writer {
     fn send_first_version(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
         self.watermarks.assign_version(sub, cx);
         stamp(sub, cx);
-        if let Some(target) = cx.pgs[sub.pg].scheme.probe_target(sub, cx) {
+        if let Some(target) = cx.pgs[sub.pg].scheme.writes().probe_target(sub, cx) {
             cover!("no space: one member probed first");
-            sub.write.space_probe = Some(SpaceProbe::SentOnce);
+            sub.write_mut().space_probe = Some(SpaceProbe::SentOnce);
             self.send(sub, target, cx);
         } else {
             self.send_to_pending(sub, cx);
@@ -111,18 +154,18 @@ impl Writer {
         if let Some(request) = self.request(sub, target, cx) {
             let disk = cx.pgs[sub.pg].targets()[usize::from(target)];
             let sent = cx.send(disk, Purpose::Write { sub: sub.key, target }, request);
-            *sub.write.requests.slot(target) = Some(sent);
+            *sub.write_mut().requests.slot(target) = Some(sent);
         }
     }
 
     /// Builds the message for one target. Returns `None` if no acknowledgement is pending from it.
     pub(super) fn request(&self, sub: &SubRequest, target: u8, cx: &Context) -> Option<Request> {
-        if sub.stage != Stage::Writing || sub.write.pending & (1 << target) == 0 {
+        if !matches!(&sub.stage, Stage::Writing(write) if write.pending & (1 << target) != 0) {
             return None;
         }
         let pg = &cx.pgs[sub.pg];
         let watermark = self.watermarks.of(pg, &cx.grant);
-        Some(pg.scheme.request(sub, pg.targets()[usize::from(target)], watermark, cx))
+        Some(pg.scheme.writes().request(sub, pg.targets()[usize::from(target)], watermark, cx))
     }
 
     pub(super) fn on_reply(
@@ -133,11 +176,11 @@ impl Writer {
         cx: &mut Context,
     ) -> Result<Next, Deposed> {
         let disk = target.disk;
-        *sub.write.requests.slot(target.index) = None;
+        *sub.write_mut().requests.slot(target.index) = None;
         match reply {
             Reply::Written { version, pg_epoch, free_blocks } => {
                 cx.links.set_free_space(disk, free_blocks);
-                if version == sub.write.version && pg_epoch == sub.write.stamp {
+                if version == sub.write().version && pg_epoch == sub.write().stamp {
                     self.on_acknowledged(sub, target, cx);
                 } else {
                     // A correct member never causes this, because replies to earlier sends are
@@ -150,7 +193,10 @@ impl Writer {
                 let lacks_layer =
                     refusal == Refusal::Deleted && cx.open_layers.is_refused(disk, sub.layer);
                 if refusal == Refusal::NoSpace || lacks_layer {
-                    return Ok(cx.pgs[sub.pg].scheme.on_no_space(sub, target, refusal, self, cx));
+                    return Ok(cx.pgs[sub.pg]
+                        .scheme
+                        .writes()
+                        .on_no_space(sub, target, refusal, self, cx));
                 }
                 if cx.on_refusal(sub.pg, disk, &refusal, sub.layer)? == RefusalAction::Retry {
                     self.retry(sub, target.index, cx);
@@ -162,10 +208,10 @@ impl Writer {
     }
 
     fn on_acknowledged(&self, sub: &mut SubRequest, target: Target, cx: &mut Context) {
-        sub.write.pending &= !(1 << target.index);
+        sub.write_mut().pending &= !(1 << target.index);
         mutant!(DuplicateCounted => sub.count_ack_twice());
         sub.record_reply(target.disk, cx.env.now_us);
-        if sub.write.space_probe.take().is_some() {
+        if sub.write_mut().space_probe.take().is_some() {
             self.send_to_pending(sub, cx);
         }
     }
@@ -176,17 +222,17 @@ impl Writer {
     /// A client's write also needs `min_in_sync` in-sync members. A roll-forward does not, because
     /// it acknowledges nothing new.
     pub(super) fn try_complete(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        let Stage::Writing(Writing { pending, stamp, .. }) = sub.stage else { return Next::Wait };
         let pg = &cx.pgs[sub.pg];
-        let pending = sub.write.pending;
         mutant!(H1AckWithoutJoiner => let pending = pending & ((1 << pg.in_sync().len()) - 1));
         mutant!(AckWithoutAll => let pending = without_one_target(pending, pg));
-        if sub.stage != Stage::Writing || pending != 0 {
+        if pending != 0 {
             return Next::Wait;
         }
         if sub.is_client() && !cx.pgs.has_min_in_sync(pg) {
             return Next::Wait;
         }
-        assert!(sub.write.stamp == pg.epoch(), "a write completed under a stale stamp");
+        assert!(stamp == pg.epoch(), "a write completed under a stale stamp");
         let result = match &sub.work {
             Work::Undo(_) => return no_space::on_undo_run_done(sub, self, cx),
             Work::Shards(write) if write.is_void() => Err(ClientError::NoSpace),
@@ -209,12 +255,12 @@ impl Writer {
     /// Continues a partial write whose old blocks have arrived. It holds their exclusive lock
     /// throughout.
     pub(super) fn merge(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
-        read::descend(sub, cx).unwrap_or_else(|| cx.pgs.own_scheme().merge(sub, self, cx))
+        read::descend(sub, cx).unwrap_or_else(|| cx.pgs.own_scheme().writes().merge(sub, self, cx))
     }
 
     /// Starts writing back the old blocks that an undo has fetched.
     pub(super) fn write_back(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
-        let old = std::mem::take(&mut sub.fetch.found);
+        let old = std::mem::take(&mut sub.fetched().found);
         no_space::write_back(sub, old, self, cx)
     }
 
@@ -226,7 +272,6 @@ impl Writer {
         let Work::Undo(undo) = &sub.work else { unreachable!("only an undo can be resumed") };
         sub.work = Work::Write(undo.new_body.clone());
         // The old sequence number stays open until the new version, which supersedes it, completes.
-        sub.stage = Stage::Writing;
         self.send_new_version(sub, cx)
     }
 
@@ -253,7 +298,7 @@ impl Writer {
     ) -> Next {
         cover!("write restamped in flight");
         sub.times.resends += 1;
-        let pending = sub.write.pending;
+        let pending = sub.write().pending;
         let next = self.send_to_all(sub, cx);
         mutant!(H6AcksAcrossEpochs => return self.keep_acks(sub, before, pending, cx));
         next
@@ -271,7 +316,7 @@ impl Writer {
         for (i, disk) in cx.pgs[sub.pg].targets().iter().enumerate() {
             let old = before.iter().position(|d| d == disk);
             if old.is_some_and(|old| pending & (1 << old) == 0) {
-                sub.write.pending &= !(1 << i);
+                sub.write_mut().pending &= !(1 << i);
             }
         }
         self.try_complete(sub, cx)
@@ -282,17 +327,17 @@ impl Writer {
         let due_us = cx.env.now_us + cx.env.timing.retry_us;
         self.retries.push_back(Retry { due_us, sub: sub.key, target });
         sub.times.resends += 1;
-        sub.write.mark_resent();
+        sub.write_mut().mark_resent();
     }
 
     pub(super) fn run_retries(&mut self, subs: &mut SubRequests, cx: &mut Context) {
         while let Some(retry) = self.retries.pop_front_if(|retry| retry.due_us <= cx.env.now_us) {
             // There is nothing to do if the write has completed or a view change has resent it.
             let Some(sub) = subs.get_mut(retry.sub) else { continue };
-            if sub.write.requests.slot(retry.target).is_some() {
+            if sub.write_mut().requests.slot(retry.target).is_some() {
                 continue;
             }
-            if sub.write.needs_new_version {
+            if sub.write().needs_new_version {
                 self.watermarks.assign_version(sub, cx);
                 stamp(sub, cx);
                 self.send_to_pending(sub, cx);
@@ -317,17 +362,17 @@ impl Writer {
 /// Stamps the write with the view's epoch. Earlier acknowledgements and replies in transit no longer
 /// count (rules 7, 8).
 fn stamp(sub: &mut SubRequest, cx: &mut Context) {
-    assert!(sub.stage == Stage::Writing, "only a write with a version is stamped");
+    assert!(matches!(sub.stage, Stage::Writing(_)), "only a write with a version is stamped");
     assert!(sub.active_index.is_some(), "a view change would miss this write");
-    sub.cancel_writes(cx);
-    let pg = &cx.pgs[sub.pg];
-    if sub.write.stamp != pg.epoch() {
-        sub.write.same_data.clear();
+    sub.cancel_requests(cx);
+    let (pg, write) = (&cx.pgs[sub.pg], sub.write_mut());
+    if write.stamp != pg.epoch() {
+        write.same_data.clear();
     }
-    sub.write.stamp = pg.epoch();
-    sub.write.pending = (1 << pg.targets().len()) - 1;
-    sub.write.space_probe = None;
-    sub.write.needs_new_version = false;
+    write.stamp = pg.epoch();
+    write.pending = (1 << pg.targets().len()) - 1;
+    write.space_probe = None;
+    write.needs_new_version = false;
     if sub.times.sent_us == 0 {
         sub.times.sent_us = cx.env.now_us;
     }
@@ -386,8 +431,8 @@ impl WriteScheme for Replicated {
             pg: pg.id,
             layer: sub.layer,
             block,
-            version: sub.write.version,
-            pg_epoch: sub.write.stamp,
+            version: sub.write().version,
+            pg_epoch: sub.write().stamp,
             watermark,
             chain_epoch: cx.layers.chain().epoch,
             role,
@@ -399,9 +444,9 @@ impl WriteScheme for Replicated {
     fn on_complete(&self, _: &SubRequest, _: &mut Context) {}
 
     fn merge(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
-        let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
-        let old = sub.fetch.found.pop().expect("a merge fetches one block");
-        let data = cx.keys.patch(sub.block, &old, patch, cx.layers.chain());
+        let old = sub.fetched().found.pop().expect("a merge fetches one block");
+        let Work::Merge(patch, _) = &sub.work else { unreachable!("fetched for a merge") };
+        let data = cx.keys.patch(sub.block, &old, cx.layers.chain(), |block| patch.apply(block));
         match cx.layers.flat() {
             // A volume with one layer has no cut and no merge, so there is no layer to choose.
             Some(layer) if cx.pgs[sub.pg].level == 0 => {
@@ -462,7 +507,7 @@ pub(super) fn body_of(state: BlockState, is_bottom: bool) -> Body {
 /// for a tombstone. The zeros of an undo always leave tombstones, so that they supersede a late
 /// duplicate of the undone write. So do zeros above another layer (rule S3).
 fn may_clear(pg: &Pg, role: Role, sub: &SubRequest) -> bool {
-    let allowed = pg.is_fully_in_sync() || (sub.write.skip_tombstones && role == Role::InSync);
+    let allowed = pg.is_fully_in_sync() || (sub.write().skip_tombstones && role == Role::InSync);
     mutant!(TombstonesSkipped => let allowed = true);
     allowed && sub.is_bottom
 }

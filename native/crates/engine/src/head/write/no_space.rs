@@ -17,8 +17,7 @@ use super::{Target, Writer, body_of, may_clear};
 use crate::cover::cover;
 use crate::head::api::{ClientError, ReportReason};
 use crate::head::context::Context;
-use crate::head::read::FetchStep;
-use crate::head::sub_request::{Fetch, Next, SpaceProbe, Stage, SubRequest, Undo, Work};
+use crate::head::sub_request::{FetchStep, Next, SpaceProbe, SubRequest, Undo, Work};
 
 /// Returns the target index of the in-sync member with the least free space, if the write may not
 /// fit there. Joiners are not considered.
@@ -68,9 +67,9 @@ pub(super) fn on_write_refused(
     if holds_same_data(sub, target.disk) {
         return accept_refusal(sub, target, writer, cx);
     }
-    if sub.write.space_probe == Some(SpaceProbe::SentOnce) {
+    if sub.write().space_probe == Some(SpaceProbe::SentOnce) {
         cover!("no space: probe refused");
-        sub.write.withdraw_seqs = true;
+        sub.write_mut().withdraw_seqs = true;
         return fail(sub, writer, cx);
     }
     // A takeover writes a block as lost because no replica can read it, so there is nothing to restore.
@@ -85,7 +84,7 @@ pub(super) fn on_write_refused(
         return Next::Fetch(FetchStep::Send);
     }
     // The member remembers the versions of refused writes, so a retry needs a new version.
-    sub.write.needs_new_version |= !matches!(sub.body().1, Body::Pass { .. });
+    sub.write_mut().needs_new_version |= !matches!(sub.body().1, Body::Pass { .. });
     report_and_retry(sub, target, writer, cx)
 }
 
@@ -134,8 +133,8 @@ fn fail(sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
 /// a number that left no entry.
 fn resend_as_clear(sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
     cover!("no space: zeros resent without tombstones");
-    sub.write.skip_tombstones = true;
-    sub.write.withdraw_seqs = true;
+    sub.write_mut().skip_tombstones = true;
+    sub.write_mut().withdraw_seqs = true;
     writer.send_new_version(sub, cx)
 }
 
@@ -156,7 +155,7 @@ pub(super) fn accept_refused_zeros(
 /// compressed, so they are settled, and it would refuse every further attempt too.
 fn holds_same_data(sub: &SubRequest, disk: DiskId) -> bool {
     mutant!(RefusedSameDataRepeated => return false);
-    matches!(sub.work, Work::Write(Body::Data { .. })) && sub.write.same_data.contains(&disk)
+    matches!(sub.work, Work::Write(Body::Data { .. })) && sub.write().same_data.contains(&disk)
 }
 
 fn accept_refusal(
@@ -165,19 +164,18 @@ fn accept_refusal(
     writer: &mut Writer,
     cx: &mut Context,
 ) -> Next {
-    sub.write.pending &= !(1 << target.index);
-    sub.write.withdraw_seqs = true;
+    sub.write_mut().pending &= !(1 << target.index);
+    sub.write_mut().withdraw_seqs = true;
     writer.try_complete(sub, cx)
 }
 
 /// Turns a write into an undo that needs the old data of `holder`, the member that refused it.
 fn begin_undo(sub: &mut SubRequest, holder: DiskId, cx: &mut Context) {
     cover!("no space: undone");
-    sub.cancel_writes(cx);
+    sub.cancel_requests(cx);
     let Work::Write(body) = &sub.work else { unreachable!("only a plain write can be undone") };
     sub.work = Work::Undo(Undo { holder, new_body: body.clone(), runs: Default::default() });
-    sub.stage = Stage::Fetching;
-    sub.fetch = Fetch::default();
+    sub.stage.begin_undoing();
 }
 
 /// Handles an undo whose holder cannot read the old data, while all other members may have
@@ -195,11 +193,11 @@ pub(in crate::head) fn on_old_data_unreadable(
         cx.report_disk(holder, ReportReason::Unreadable);
         return None;
     }
-    if !sub.fetch.has_timed_out(cx.env.now_us) {
+    if !sub.fetch_mut().has_timed_out(cx.env.now_us) {
         return None;
     }
     cover!("no space: old data lost");
-    Some(Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: sub.fetch.lost_crc }])))
+    Some(Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: sub.fetch().lost_crc }])))
 }
 
 /// Starts writing the `old` blocks back, one run at a time.
@@ -212,7 +210,8 @@ pub(super) fn write_back(
     assert!(old.len() == sub.blocks as usize, "an undo restores every block");
     let Work::Undo(undo) = &mut sub.work else { unreachable!("fetched for an undo") };
     if holds_new_data(&undo.new_body, &old, sub.is_bottom) {
-        sub.write.same_data.push(undo.holder);
+        let holder = undo.holder;
+        sub.write_mut().same_data.push(holder);
         return writer.resume(sub, cx);
     }
     for (block, state) in (sub.block..).zip(old) {

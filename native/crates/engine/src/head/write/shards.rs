@@ -10,85 +10,15 @@ use bytes::Bytes;
 use shoal_types::erasure::ShardWrite;
 use shoal_types::{
     AlignedBuf, BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Layout, Refusal, Request, Role,
-    Seq, Version, buffer, mutant,
+    Version, buffer, mutant,
 };
 
-use super::{BLOCK, Target, Writer, data_body, may_clear, no_space};
+use super::{BLOCK, Target, WriteScheme, Writer, data_body, may_clear, no_space};
 use crate::cover::cover;
-use crate::head::LayerKey;
-use crate::head::context::Context;
-use crate::head::pg::Pg;
-use crate::head::scheme::{ErasureCoded, WriteScheme};
-use crate::head::sub_request::{Next, Patch, SubRequest, Work};
-
-/// A write of whole rows, ready to be sent.
-#[derive(Clone, Debug)]
-pub(in crate::head) struct RowWrite {
-    rows: Range<u64>,
-    content: Content,
-}
-
-#[derive(Clone, Debug)]
-pub(in crate::head) enum Content {
-    /// One body per shard. The members that are in sync already hold the shards in the mask `unchanged`.
-    Shards {
-        bodies: Vec<Body>,
-        unchanged: u16,
-    },
-    Zero,
-    Pass,
-    /// Withdraws the pending write of these rows (rule E5).
-    Void,
-    /// Gives a new stamp to a pending write that every target has.
-    Restamp,
-}
-
-impl RowWrite {
-    /// Sends every member its shard, including those that were thought to hold it.
-    pub(in crate::head) fn send_all_shards(&mut self) {
-        if let Content::Shards { unchanged, .. } = &mut self.content {
-            *unchanged = 0;
-        }
-    }
-
-    pub(in crate::head) fn work(rows: Range<u64>, content: Content) -> Work {
-        Work::Shards(Box::new(Self { rows, content }))
-    }
-
-    pub(super) fn is_void(&self) -> bool {
-        matches!(self.content, Content::Void)
-    }
-}
-
-/// The complete writes of a PG that its members cannot commit yet, because the watermark has not
-/// passed them. Their rows are not written again until it has (rule E4).
-#[derive(Clone, Debug, Default)]
-pub(in crate::head) struct Uncommitted {
-    /// The sequence number and the blocks of each write.
-    writes: Vec<(Seq, Range<u64>)>,
-    /// The version up to which the takeover has resolved the writes of earlier heads (rule E8).
-    floor: Version,
-}
-
-impl Uncommitted {
-    pub(in crate::head) fn floor(&self) -> Version {
-        self.floor
-    }
-
-    pub(in crate::head) fn raise_floor(&mut self, version: Version) {
-        self.floor = self.floor.max(version);
-    }
-
-    /// Forgets the writes that the watermark has passed.
-    pub(in crate::head) fn forget_up_to(&mut self, watermark: Seq) {
-        self.writes.retain(|(seq, _)| *seq > watermark);
-    }
-
-    /// Forgets the writes, because a collect round finds them again.
-    pub(in crate::head) fn clear(&mut self) {
-        self.writes.clear();
-    }
-}
+use crate::head::chain::LayerKey;
+use crate::head::context::{Context, Pg};
+use crate::head::scheme::ErasureCoded;
+use crate::head::sub_request::{Content, Next, Patch, RowWrite, SubRequest, Work};
 
 impl WriteScheme for ErasureCoded {
     fn message_end(&self, block: u64, cx: &Context) -> u64 {
@@ -108,16 +38,15 @@ impl WriteScheme for ErasureCoded {
     /// A row is not written again until its members can commit the previous write (rule E4).
     fn must_wait(&self, sub: &SubRequest, pg: &Pg) -> bool {
         mutant!(RowWrittenBeforeCommit => return false);
-        let Range { start, end } = sub.range();
-        pg.uncommitted.writes.iter().any(|(_, blocks)| blocks.start < end && start < blocks.end)
+        pg.uncommitted.overlaps(sub.range())
     }
 
     fn merge(&self, sub: &mut SubRequest, _: &mut Writer, cx: &mut Context) -> Next {
-        let mut blocks = std::mem::take(&mut sub.fetch.found);
+        let mut blocks = std::mem::take(&mut sub.fetched().found);
         assert!(!blocks.iter().any(is_lost), "a client's write has parity (rule E6)");
-        let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
+        let Work::Merge(patch, siblings) = &sub.work else { unreachable!("fetched for a merge") };
         let Range { start, end } = patch.range();
-        let mut siblings = sub.siblings;
+        let mut siblings = *siblings;
         let touched =
             blocks.iter_mut().enumerate().take(end.div_ceil(BLOCK_BYTES)).skip(start / BLOCK_BYTES);
         for (index, block) in touched {
@@ -125,7 +54,9 @@ impl WriteScheme for ErasureCoded {
             let bytes = start.max(base) - start..end.min(base + BLOCK_BYTES) - start;
             let (at, len) = (start.saturating_sub(base), bytes.len());
             let chain = cx.layers.chain();
-            let apply = |part| cx.keys.patch(sub.block + index as u64, block, &part, chain);
+            let apply = |part: Patch| {
+                cx.keys.patch(sub.block + index as u64, block, chain, |bytes| part.apply(bytes))
+            };
             let state = |data| BlockState::Data { data, crc: 0 };
             *block = match patch {
                 Patch::Zeros { .. } if len == BLOCK_BYTES => BlockState::Zero,
@@ -196,8 +127,8 @@ impl WriteScheme for ErasureCoded {
             row,
             rows,
             head_epoch: cx.grant.head_epoch,
-            version: sub.write.version,
-            pg_epoch: sub.write.stamp,
+            version: sub.write().version,
+            pg_epoch: sub.write().stamp,
             watermark,
             chain_epoch: cx.layers.chain().epoch,
             role,
@@ -225,11 +156,11 @@ impl WriteScheme for ErasureCoded {
         match write.content {
             // Only a member that holds nothing of the volume in this PG refuses a void.
             Content::Void => return no_space::accept_refused_zeros(sub, target, writer, cx),
-            Content::Zero if has_tombstones => sub.write.skip_tombstones = true,
+            Content::Zero if has_tombstones => sub.write_mut().skip_tombstones = true,
             _ => {
                 cover!("shards: write voided for lack of space");
                 write.content = Content::Void;
-                mutant!(VoidNotSent => sub.write.pending = 0);
+                mutant!(VoidNotSent => sub.write_mut().pending = 0);
                 mutant!(VoidNotSent => return writer.try_complete(sub, cx));
             }
         }
@@ -242,8 +173,8 @@ impl WriteScheme for ErasureCoded {
         if !pg.is_active {
             return;
         }
-        if !sub.write.withdraw_seqs {
-            pg.uncommitted.writes.push((sub.write.version.seq, sub.range()));
+        if !sub.write().withdraw_seqs {
+            pg.uncommitted.add(sub.write().version.seq, sub.range());
         }
         pg.uncommitted.forget_up_to(pg.seqs.watermark());
         cx.unpark(sub.pg);

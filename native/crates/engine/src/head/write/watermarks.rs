@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 
 use shoal_types::{DiskId, PgEpoch, PgId, Request, Seq, Version, mutant};
 
-use crate::head::context::{Context, Grant};
-use crate::head::links::Purpose;
-use crate::head::pg::{Pg, PgRef, PgTable};
-use crate::head::sub_request::{Stage, SubRequest};
+use crate::head::context::{Context, Grant, Pg, PgRef, PgTable, Purpose};
+use crate::head::sub_request::SubRequest;
 
 /// The maximum number of PGs in one `Settle` message.
 const SETTLE_PGS_MAX: usize = 1024;
@@ -23,16 +21,6 @@ pub(in crate::head) struct Watermarks {
     unsent: Vec<PgRef>,
 }
 
-/// What [`Watermarks`] records about one PG.
-#[derive(Clone, Debug, Default)]
-pub(in crate::head) struct SettleState {
-    /// The watermark that was last sent in a `Settle` message.
-    pub(in crate::head) sent: Version,
-    /// Whether the PG is in `Watermarks::unsent`.
-    is_queued: bool,
-    written_at_us: u64,
-}
-
 impl Watermarks {
     /// Gives the write the head's next version. An earlier version stays open until it completes.
     pub(in crate::head) fn assign_version(&mut self, sub: &mut SubRequest, cx: &mut Context) {
@@ -40,11 +28,12 @@ impl Watermarks {
         assert!(self.last_seq < Seq::MAX, "the 48-bit sequence numbers are exhausted");
         self.last_seq = Seq(self.last_seq.0 + 1);
         if sub.has_version() {
-            sub.write.earlier.push(sub.write.version.seq);
+            let write = sub.write_mut();
+            write.earlier.push(write.version.seq);
         }
-        sub.stage = Stage::Writing;
-        sub.write.version = self.last_version(&cx.grant);
-        sub.write.is_inherited = false;
+        sub.stage.begin_writing();
+        sub.write_mut().version = self.last_version(&cx.grant);
+        sub.write_mut().is_inherited = false;
         cx.pgs[sub.pg].seqs.assign(self.last_seq);
     }
 
@@ -55,15 +44,16 @@ impl Watermarks {
     /// Completes all sequence numbers of a sub-request together. An earlier number is complete only
     /// once the write that supersedes it is on every target.
     pub(in crate::head) fn finish(&mut self, sub: &mut SubRequest, cx: &mut Context) {
-        if sub.write.is_inherited {
+        if sub.write().is_inherited {
             return;
         }
         let pg = &mut cx.pgs[sub.pg];
-        for seq in sub.write.earlier.drain(..).chain([sub.write.version.seq]) {
-            if sub.write.withdraw_seqs { pg.seqs.withdraw(seq) } else { pg.seqs.finish(seq) }
+        let write = sub.write_mut();
+        for seq in write.earlier.drain(..).chain([write.version.seq]) {
+            if write.withdraw_seqs { pg.seqs.withdraw(seq) } else { pg.seqs.finish(seq) }
         }
         pg.settle.written_at_us = cx.env.now_us;
-        pg.scheme.on_complete(sub, cx);
+        pg.scheme.writes().on_complete(sub, cx);
         self.queue(sub.pg, &mut cx.pgs);
     }
 

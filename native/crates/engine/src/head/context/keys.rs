@@ -5,120 +5,92 @@
 //! sub-requests that wait for them.
 
 use bytes::Bytes;
-use shoal_types::cipher::{Cipher, KeyId, is_hole};
+use shoal_types::cipher::{Cipher, is_hole};
 use shoal_types::{AlignedBuf, BLOCK_BYTES, BlockState, mutant};
 
-use super::api::ClientError;
-use super::layers::Chain;
-use super::sub_request::{Next, Patch, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
-
-/// The key under which layers are stored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LayerKey {
-    /// The layers are not encrypted.
-    #[default]
-    Plain,
-    /// The layers are encrypted with this key.
-    Encrypted(KeyId),
-    /// The key was in a cluster state that is lost, so the layers cannot be read (rule K8).
-    Lost,
-}
+use crate::head::chain::{Chain, LayerKey};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     ciphers: Vec<Cipher>,
     waiting: Vec<Key>,
 }
 
 impl Keys {
     /// Adds ciphers. Returns the sub-requests that have waited, for the caller to start again.
-    pub(super) fn add(&mut self, ciphers: Vec<Cipher>) -> Vec<Key> {
+    pub(crate) fn add(&mut self, ciphers: Vec<Cipher>) -> Vec<Key> {
         self.ciphers.retain(|known| !ciphers.contains(known));
         self.ciphers.extend(ciphers);
         self.take_waiting()
     }
 
-    pub(super) fn take_waiting(&mut self) -> Vec<Key> {
+    pub(crate) fn take_waiting(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.waiting)
     }
 
-    /// Returns the step of a sub-request that cannot start for lack of a key (rule K5).
-    pub(super) fn hold(&mut self, sub: &SubRequest, chain: &Chain) -> Option<Next> {
-        let inherited = || chain.ancestors.iter().map(|ancestor| ancestor.key);
-        let converts = || inherited().any(|key| key != chain.key);
-        let needs_keys = match sub.work {
-            Work::Sweep { is_flatten } => is_flatten && converts(),
-            Work::Read | Work::Merge(_) => true,
-            _ => sub.is_plaintext,
-        };
-        if !needs_keys {
-            return None;
-        }
-        let mut all = inherited().chain([chain.key]);
-        match all.find(|key| *key != LayerKey::Plain && self.find(*key).is_none())? {
-            LayerKey::Lost if !matches!(sub.work, Work::Sweep { .. }) => {
-                let offset = sub.block * BLOCK_BYTES as u64;
-                Some(Next::Finish(Err(ClientError::BadBlock { offset })))
-            }
-            _ => {
-                cover!("request waits for a key");
-                self.waiting.push(sub.key);
-                Some(Next::Wait)
-            }
-        }
+    /// Makes a sub-request wait for a key.
+    pub(crate) fn hold(&mut self, sub: Key) {
+        cover!("request waits for a key");
+        self.waiting.push(sub);
     }
 
-    /// Encrypts a client's whole blocks, once (rule K1).
-    pub(super) fn encrypt_write(&self, sub: &mut SubRequest, chain: &Chain) {
-        if std::mem::take(&mut sub.is_plaintext)
-            && let (Some(cipher), Work::Raw(data)) = (self.get(chain.key), &mut sub.work)
-        {
-            let mut blocks = AlignedBuf::from_slice(data);
-            cipher.encrypt(sub.block, &mut blocks);
-            *data = blocks.freeze();
-        }
+    /// Returns the first key of the chain whose cipher has not arrived.
+    pub(crate) fn missing(&self, chain: &Chain) -> Option<LayerKey> {
+        let mut all = chain.ancestors.iter().map(|ancestor| ancestor.key).chain([chain.key]);
+        all.find(|key| *key != LayerKey::Plain && self.find(*key).is_none())
+    }
+
+    /// Encrypts a client's whole blocks, of which the first has the number `first` (rule K1).
+    pub(crate) fn encrypt_write(&self, first: u64, data: Bytes, chain: &Chain) -> Bytes {
+        let Some(cipher) = self.get(chain.key) else { return data };
+        let mut blocks = AlignedBuf::from_slice(&data);
+        cipher.encrypt(first, &mut blocks);
+        blocks.freeze()
     }
 
     /// Decrypts the result of a client's read.
-    pub(super) fn decrypt_read(&self, sub: &mut SubRequest, chain: &Chain) {
-        if matches!(sub.work, Work::Read) {
-            self.convert(sub, chain.key, LayerKey::Plain);
-        }
+    pub(crate) fn decrypt_read(&self, first: u64, found: &mut [BlockState], chain: &Chain) {
+        self.convert(first, found, chain.key, LayerKey::Plain);
     }
 
     /// Converts the blocks that were fetched from the ancestor at `level` to the volume's key (rule K3).
-    pub(super) fn adopt_blocks(&self, sub: &mut SubRequest, level: u8, chain: &Chain) {
+    pub(crate) fn adopt_blocks(
+        &self,
+        first: u64,
+        found: &mut [BlockState],
+        level: u8,
+        chain: &Chain,
+    ) {
         mutant!(AncestorKeyIgnored => return);
         if let Some(index) = usize::from(level).checked_sub(1) {
-            self.convert(sub, chain.ancestors[index].key, chain.key);
+            self.convert(first, found, chain.ancestors[index].key, chain.key);
         }
     }
 
-    fn convert(&self, sub: &mut SubRequest, from: LayerKey, to: LayerKey) {
+    fn convert(&self, first: u64, found: &mut [BlockState], from: LayerKey, to: LayerKey) {
         if from == to {
             return;
         }
-        let found = &mut sub.fetch.found;
         let mut buffer = AlignedBuf::with_capacity(found.len() * BLOCK_BYTES);
-        for (block, data) in data_blocks(sub.block, found) {
+        for (block, data) in data_blocks(first, found) {
             let at = buffer.len();
             buffer.extend_from_slice(data);
             self.decrypt(from, block, &mut buffer[at..]);
             self.encrypt(to, block, &mut buffer[at..]);
         }
         let mut converted = buffer.freeze();
-        data_blocks(sub.block, found).for_each(|(_, data)| *data = converted.split_to(BLOCK_BYTES));
+        data_blocks(first, found).for_each(|(_, data)| *data = converted.split_to(BLOCK_BYTES));
     }
 
     /// Applies a patch to the stored content `old` of the block with the number `block`.
-    pub(super) fn patch(
+    pub(crate) fn patch(
         &self,
         block: u64,
         old: &BlockState,
-        patch: &Patch,
         chain: &Chain,
+        patch: impl FnOnce(&mut [u8]),
     ) -> Bytes {
         let key = chain.key;
         mutant!(PatchOnCiphertext => let key = LayerKey::Plain);
@@ -133,10 +105,7 @@ impl Keys {
             }
             BlockState::Lost { .. } => unreachable!("a read never returns a lost block"),
         };
-        match patch {
-            Patch::Data { data, .. } => bytes[patch.range()].copy_from_slice(data),
-            Patch::Zeros { .. } => bytes[patch.range()].fill(0),
-        }
+        patch(&mut bytes);
         self.encrypt(key, block, &mut bytes);
         bytes.freeze()
     }
@@ -156,7 +125,7 @@ impl Keys {
         }
     }
 
-    /// Returns the cipher of a key that `hold` has checked; `None` for plaintext.
+    /// Returns the cipher of a key that `missing` has checked; `None` for plaintext.
     fn get(&self, key: LayerKey) -> Option<&Cipher> {
         let cipher = self.find(key);
         assert!(cipher.is_some() || key == LayerKey::Plain, "a request started without its key");
@@ -179,7 +148,7 @@ fn data_blocks(first: u64, blocks: &mut [BlockState]) -> impl Iterator<Item = (u
 #[cfg(all(test, feature = "mutants"))]
 mod tests {
     use shoal_types::LayerId;
-    use shoal_types::cipher::BlockCipher;
+    use shoal_types::cipher::{BlockCipher, KeyId};
 
     use super::*;
     use crate::mutants::{Mutant, enable};
@@ -205,7 +174,7 @@ mod tests {
         let mut keys = Keys::default();
         keys.add(vec![Cipher(std::sync::Arc::new(Inverter))]);
         let chain = Chain { key: LayerKey::Encrypted(Inverter.id()), ..Chain::flat(LayerId(1)) };
-        let patched = |old| keys.patch(0, &old, &Patch::Zeros { at: 0, len: 512 }, &chain);
+        let patched = |old| keys.patch(0, &old, &chain, |bytes| bytes[..512].fill(0));
         let rebuilt = BlockState::Data { data: vec![0; BLOCK_BYTES].into(), crc: 0 };
         assert_eq!(patched(rebuilt.clone()), patched(BlockState::Absent));
         enable(Some(Mutant::ZeroBlockDecrypted));

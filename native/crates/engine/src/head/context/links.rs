@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use shoal_types::{DiskId, LayerId, Request};
 
-use super::api::{HeadCommand, ReportReason};
-use super::context::Env;
+use super::env::Env;
 use super::pg::PgRef;
 use crate::common::{Key, Slab};
+use crate::head::api::{HeadCommand, ReportReason};
 
 /// The read timeout doubles with each resend, up to this many times (a factor of 64), so that
 /// requests do not pile up when every replica is stalled.
@@ -29,7 +29,7 @@ const LOADED_AFTER_US: u64 = 100_000;
 const LATENCY_BLOCKS: u32 = 16;
 
 #[derive(Clone, Debug)]
-pub(super) struct Links {
+pub(crate) struct Links {
     links: BTreeMap<DiskId, Link>,
     /// The outstanding requests. Their keys are the request IDs.
     sent: Slab<Sent>,
@@ -64,10 +64,10 @@ struct Link {
 
 /// An outstanding request to a member.
 #[derive(Clone, Debug)]
-pub(super) struct Sent {
-    pub(super) disk: DiskId,
-    pub(super) purpose: Purpose,
-    pub(super) sent_us: u64,
+pub(crate) struct Sent {
+    pub(crate) disk: DiskId,
+    pub(crate) purpose: Purpose,
+    pub(crate) sent_us: u64,
     /// The number of data blocks in the request. They count against the disk's free space, so that
     /// concurrent requests do not count on the same free blocks.
     reserved_blocks: u32,
@@ -75,7 +75,7 @@ pub(super) struct Sent {
 
 /// Identifies the handler for the reply to an outstanding request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Write { sub: Key, target: u8 },
     Fetch { sub: Key },
     Install { pg: PgRef, after: Option<(LayerId, u64)> },
@@ -85,23 +85,23 @@ pub(super) enum Purpose {
 }
 
 /// The space that a disk is known to have for further writes.
-pub(super) struct FreeSpace {
-    pub(super) blocks: u32,
+pub(crate) struct FreeSpace {
+    pub(crate) blocks: u32,
     /// When the disk last refused a write for lack of space; 0 if it never did.
-    pub(super) refused_at_us: u64,
+    pub(crate) refused_at_us: u64,
 }
 
 /// The requests that have waited too long.
 #[derive(Default)]
-pub(super) struct Timeouts {
+pub(crate) struct Timeouts {
     /// The fetches to fail over, as (request, sub-request, disk).
-    pub(super) fetches: Vec<(Key, Key, DiskId)>,
+    pub(crate) fetches: Vec<(Key, Key, DiskId)>,
     /// The disks that leave other requests unanswered.
-    pub(super) disks: BTreeMap<DiskId, ReportReason>,
+    pub(crate) disks: BTreeMap<DiskId, ReportReason>,
 }
 
 impl Links {
-    pub(super) fn new(local_disks: Vec<DiskId>) -> Self {
+    pub(crate) fn new(local_disks: Vec<DiskId>) -> Self {
         Self {
             links: BTreeMap::new(),
             sent: Slab::default(),
@@ -115,7 +115,7 @@ impl Links {
     }
 
     /// Sends a request now, or once the disk is connected again. Returns its request ID.
-    pub(super) fn send(
+    pub(crate) fn send(
         &mut self,
         disk: DiskId,
         purpose: Purpose,
@@ -137,7 +137,7 @@ impl Links {
     }
 
     /// Sends an outstanding request again after a reconnection. Returns its previous record.
-    pub(super) fn resend(&mut self, key: Key, request: Request, env: &mut Env) -> Sent {
+    pub(crate) fn resend(&mut self, key: Key, request: Request, env: &mut Env) -> Sent {
         let sent = self.sent.get_mut(key).expect("the request is outstanding");
         let previous = sent.clone();
         sent.sent_us = env.now_us;
@@ -145,12 +145,12 @@ impl Links {
         previous
     }
 
-    pub(super) fn get(&self, key: Key) -> Option<&Sent> {
+    pub(crate) fn get(&self, key: Key) -> Option<&Sent> {
         self.sent.get(key)
     }
 
     /// Removes a request if it is outstanding. Any later reply to it is ignored.
-    pub(super) fn remove(&mut self, key: Key) -> Option<Sent> {
+    pub(crate) fn remove(&mut self, key: Key) -> Option<Sent> {
         let sent = self.sent.remove(key)?;
         let link = self.link(sent.disk);
         assert!(link.outstanding > 0, "{}: a request was not counted", sent.disk);
@@ -160,37 +160,37 @@ impl Links {
     }
 
     /// Removes and returns every outstanding request that matches the predicate.
-    pub(super) fn remove_where(&mut self, matches: impl Fn(&Sent) -> bool) -> Vec<Sent> {
+    pub(crate) fn remove_where(&mut self, matches: impl Fn(&Sent) -> bool) -> Vec<Sent> {
         let keys: Vec<Key> = self.sent.iter().filter(|(_, s)| matches(s)).map(|(k, _)| k).collect();
         keys.into_iter().filter_map(|key| self.remove(key)).collect()
     }
 
     /// Drops all outstanding requests, because the head has stopped.
-    pub(super) fn forget_all(&mut self) {
+    pub(crate) fn forget_all(&mut self) {
         self.sent.clear();
     }
 
-    pub(super) fn has_outstanding(&self) -> bool {
+    pub(crate) fn has_outstanding(&self) -> bool {
         self.sent.len() > 0
     }
 
     /// Lists the outstanding requests to a disk.
-    pub(super) fn sent_to(&self, disk: DiskId) -> Vec<(Key, Purpose)> {
+    pub(crate) fn sent_to(&self, disk: DiskId) -> Vec<(Key, Purpose)> {
         self.sent.iter().filter(|(_, s)| s.disk == disk).map(|(k, s)| (k, s.purpose)).collect()
     }
 
-    pub(super) fn record_reply(&mut self, disk: DiskId, now_us: u64) {
+    pub(crate) fn record_reply(&mut self, disk: DiskId, now_us: u64) {
         self.link(disk).last_reply_us = now_us;
     }
 
-    pub(super) fn set_disconnected(&mut self, disk: DiskId) {
+    pub(crate) fn set_disconnected(&mut self, disk: DiskId) {
         let link = self.link(disk);
         link.is_disconnected = true;
         link.reported_at_us = None;
     }
 
     /// Marks a disk as connected. Returns whether it had been disconnected.
-    pub(super) fn set_connected(&mut self, disk: DiskId) -> bool {
+    pub(crate) fn set_connected(&mut self, disk: DiskId) -> bool {
         let link = self.link(disk);
         let was_disconnected = std::mem::take(&mut link.is_disconnected);
         if was_disconnected {
@@ -199,28 +199,28 @@ impl Links {
         was_disconnected
     }
 
-    pub(super) fn is_connected(&self, disk: DiskId) -> bool {
+    pub(crate) fn is_connected(&self, disk: DiskId) -> bool {
         self.links.get(&disk).is_none_or(|link| !link.is_disconnected)
     }
 
-    pub(super) fn is_local(&self, disk: DiskId) -> bool {
+    pub(crate) fn is_local(&self, disk: DiskId) -> bool {
         self.local_disks.contains(&disk)
     }
 
-    pub(super) fn set_rotating(&mut self, disks: Arc<BTreeSet<DiskId>>) {
+    pub(crate) fn set_rotating(&mut self, disks: Arc<BTreeSet<DiskId>>) {
         self.rotating = disks;
     }
 
-    pub(super) fn is_rotating(&self, disk: DiskId) -> bool {
+    pub(crate) fn is_rotating(&self, disk: DiskId) -> bool {
         self.rotating.contains(&disk)
     }
 
-    pub(super) fn is_slow(&self, disk: DiskId, now_us: u64) -> bool {
+    pub(crate) fn is_slow(&self, disk: DiskId, now_us: u64) -> bool {
         self.links.get(&disk).is_some_and(|link| now_us < link.slow_until_us)
     }
 
     /// Records the reply to a read of `blocks`.
-    pub(super) fn record_read(&mut self, sent: &Sent, blocks: u32, env: &Env) {
+    pub(crate) fn record_read(&mut self, sent: &Sent, blocks: u32, env: &Env) {
         let sample_us = (env.now_us - sent.sent_us) / u64::from(blocks / LATENCY_BLOCKS).max(1);
         let link = self.link(sent.disk);
         let (now_us, is_slow) = (env.now_us, sample_us >= env.timing.loaded_us);
@@ -239,7 +239,7 @@ impl Links {
 
     /// Returns how loaded a disk is, for comparison. It is 0 unless its latency stays above
     /// `loaded_us`, and other criteria then decide. Otherwise it estimates how long a read would wait.
-    pub(super) fn load(&self, disk: DiskId, env: &Env) -> u64 {
+    pub(crate) fn load(&self, disk: DiskId, env: &Env) -> u64 {
         match self.links.get(&disk) {
             Some(link)
                 if link.slow_span_us.is_some_and(|(from, to)| to - from >= LOADED_AFTER_US)
@@ -252,30 +252,30 @@ impl Links {
     }
 
     /// Makes reads avoid the disk for as long as the eviction of a stalled one takes.
-    pub(super) fn mark_slow(&mut self, disk: DiskId, env: &Env) {
+    pub(crate) fn mark_slow(&mut self, disk: DiskId, env: &Env) {
         self.link(disk).slow_until_us = env.now_us + env.timing.report_after_us;
     }
 
-    pub(super) fn set_free_space(&mut self, disk: DiskId, free_blocks: u32) {
+    pub(crate) fn set_free_space(&mut self, disk: DiskId, free_blocks: u32) {
         self.link(disk).free_blocks = Some(free_blocks);
     }
 
     /// Records that the disk has refused a write for lack of space.
-    pub(super) fn mark_full(&mut self, disk: DiskId, now_us: u64) {
+    pub(crate) fn mark_full(&mut self, disk: DiskId, now_us: u64) {
         let link = self.link(disk);
         link.free_blocks = Some(0);
         link.refused_at_us = now_us;
     }
 
     /// Returns the disk's last reported space less the writes in flight, if it has reported any.
-    pub(super) fn free_space(&self, disk: DiskId) -> Option<FreeSpace> {
+    pub(crate) fn free_space(&self, disk: DiskId) -> Option<FreeSpace> {
         let link = self.links.get(&disk)?;
         let blocks = link.free_blocks?.saturating_sub(link.reserved_blocks);
         Some(FreeSpace { blocks, refused_at_us: link.refused_at_us })
     }
 
     /// Reports a disk to the leader, at most once per `report_after_us`.
-    pub(super) fn report(&mut self, disk: DiskId, reason: ReportReason, env: &mut Env) {
+    pub(crate) fn report(&mut self, disk: DiskId, reason: ReportReason, env: &mut Env) {
         let link = self.link(disk);
         if link.reported_at_us.is_some_and(|at| env.now_us < at + env.timing.report_after_us) {
             return;
@@ -285,14 +285,14 @@ impl Links {
     }
 
     /// Reports a disk only if the head is waiting for it.
-    pub(super) fn report_if_waiting(&mut self, disk: DiskId, reason: ReportReason, env: &mut Env) {
+    pub(crate) fn report_if_waiting(&mut self, disk: DiskId, reason: ReportReason, env: &mut Env) {
         if self.link(disk).outstanding > 0 {
             self.report(disk, reason, env);
         }
     }
 
     /// Finds the requests that have timed out. `resends` returns how often a sub-request was resent.
-    pub(super) fn find_timeouts(&self, env: &Env, resends: impl Fn(Key) -> u32) -> Timeouts {
+    pub(crate) fn find_timeouts(&self, env: &Env, resends: impl Fn(Key) -> u32) -> Timeouts {
         let mut timeouts = Timeouts::default();
         for (key, sent) in self.sent.iter() {
             match sent.purpose {
@@ -332,7 +332,7 @@ impl Links {
     }
 
     /// Reports the connected `disks`, and all disconnected ones that the head is waiting for.
-    pub(super) fn report_timeouts(&mut self, disks: BTreeMap<DiskId, ReportReason>, env: &mut Env) {
+    pub(crate) fn report_timeouts(&mut self, disks: BTreeMap<DiskId, ReportReason>, env: &mut Env) {
         for (disk, reason) in disks {
             if self.is_connected(disk) {
                 self.report(disk, reason, env);

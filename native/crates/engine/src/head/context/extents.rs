@@ -11,26 +11,25 @@ use shoal_types::BLOCK_BYTES;
 
 use super::layers::Scope;
 use super::pg::PgRef;
-use super::sub_request::SubRequest;
 use crate::common::Key;
 
 /// The bitmaps of a head. That of `Scope::All` always exists, and the others once they are needed.
 #[derive(Clone, Debug)]
-pub(super) struct Extents {
+pub(crate) struct Extents {
     blocks_per_extent: u64,
     maps: BTreeMap<Scope, ExtentMap>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct ExtentMap {
+pub(crate) struct ExtentMap {
     /// One bit per extent of the volume. A set bit means that the extent may hold data.
     bits: Vec<u64>,
-    pub(super) listings: BTreeMap<PgRef, Listing>,
+    pub(crate) listings: BTreeMap<PgRef, Listing>,
 }
 
 /// The state of one PG's extent list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Listing {
+pub(crate) enum Listing {
     /// This sub-request is fetching the list.
     Requested(Key),
     Complete,
@@ -49,27 +48,27 @@ impl ExtentMap {
 }
 
 impl Extents {
-    pub(super) fn new(blocks_per_extent: u32) -> Self {
+    pub(crate) fn new(blocks_per_extent: u32) -> Self {
         let maps = [(Scope::All, ExtentMap::default())].into();
         Self { blocks_per_extent: blocks_per_extent.into(), maps }
     }
 
-    pub(super) fn blocks_per_extent(&self) -> u64 {
+    pub(crate) fn blocks_per_extent(&self) -> u64 {
         self.blocks_per_extent
     }
 
-    pub(super) fn extent_bytes(&self) -> u64 {
+    pub(crate) fn extent_bytes(&self) -> u64 {
         self.blocks_per_extent * BLOCK_BYTES as u64
     }
 
     /// Returns the bitmap of a scope, or `None` if its snapshot or layer was deleted.
-    pub(super) fn map(&mut self, scope: Scope) -> Option<&mut ExtentMap> {
+    pub(crate) fn map(&mut self, scope: Scope) -> Option<&mut ExtentMap> {
         self.maps.get_mut(&scope)
     }
 
     /// Creates the bitmap of a scope unless it exists. `written` are the first blocks of the writes
     /// in flight, which the lists may not include.
-    pub(super) fn add_scope(&mut self, scope: Scope, written: impl Iterator<Item = u64>) {
+    pub(crate) fn add_scope(&mut self, scope: Scope, written: impl Iterator<Item = u64>) {
         if self.maps.contains_key(&scope) {
             return;
         }
@@ -79,13 +78,13 @@ impl Extents {
         self.maps.insert(scope, map);
     }
 
-    pub(super) fn retain(&mut self, is_kept: impl Fn(Scope) -> bool) {
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(Scope) -> bool) {
         self.maps.retain(|scope, _| is_kept(*scope));
     }
 
     /// Grows the bitmaps to the volume's size. The lists must then be fetched again, because extents
     /// beyond the old end were ignored.
-    pub(super) fn grow(&mut self, size_bytes: u64) {
+    pub(crate) fn grow(&mut self, size_bytes: u64) {
         let words = size_bytes.div_ceil(self.extent_bytes()).div_ceil(64) as usize;
         for map in self.maps.values_mut().filter(|map| words > map.bits.len()) {
             map.bits.resize(words, 0);
@@ -94,7 +93,7 @@ impl Extents {
     }
 
     /// Records a write to the extent of `block`. Zeros are a change, but allocate nothing.
-    pub(super) fn record_write(&mut self, block: u64, is_data: bool) {
+    pub(crate) fn record_write(&mut self, block: u64, is_data: bool) {
         for (scope, map) in &mut self.maps {
             if is_data || *scope != Scope::All {
                 map.add(block / self.blocks_per_extent);
@@ -103,29 +102,29 @@ impl Extents {
     }
 
     /// Records that a member has listed `blocks` as allocated.
-    pub(super) fn record_listed(&mut self, scope: Scope, blocks: Range<u64>) {
+    pub(crate) fn record_listed(&mut self, scope: Scope, blocks: Range<u64>) {
         let map = self.maps.get_mut(&scope).expect("the scope is being listed");
         let size = self.blocks_per_extent;
         (blocks.start / size..blocks.end.div_ceil(size)).for_each(|extent| map.add(extent));
     }
 
     /// Forgets the lists of a PG, so that they are fetched again. No bit is ever cleared.
-    pub(super) fn invalidate(&mut self, pg_ref: PgRef) {
+    pub(crate) fn invalidate(&mut self, pg_ref: PgRef) {
         self.maps.values_mut().for_each(|map| _ = map.listings.remove(&pg_ref));
     }
 
     /// Lets another sub-request fetch the list that `sub` has not completed.
-    pub(super) fn abandon_listing(&mut self, sub: &SubRequest) {
-        if let Some(map) = self.maps.get_mut(&sub.scope)
-            && map.listings.get(&sub.pg) == Some(&Listing::Requested(sub.key))
+    pub(crate) fn abandon_listing(&mut self, scope: Scope, pg_ref: PgRef, sub: Key) {
+        if let Some(map) = self.maps.get_mut(&scope)
+            && map.listings.get(&pg_ref) == Some(&Listing::Requested(sub))
         {
-            map.listings.remove(&sub.pg);
+            map.listings.remove(&pg_ref);
         }
     }
 
     /// Returns the end of the unallocated range that starts at byte `at`, limited to `end`. Returns
     /// `at` if that extent may hold data, or if the scope has no bitmap.
-    pub(super) fn hole_end(&self, scope: Scope, at: u64, end: u64) -> u64 {
+    pub(crate) fn hole_end(&self, scope: Scope, at: u64, end: u64) -> u64 {
         let Some(map) = self.maps.get(&scope) else { return at };
         let extent_bytes = self.extent_bytes();
         let mut extent = at / extent_bytes;
@@ -136,7 +135,7 @@ impl Extents {
     }
 
     /// Counts the extents with an index below `end` that may hold data.
-    pub(super) fn count_below(&self, scope: Scope, end: u64) -> u64 {
+    pub(crate) fn count_below(&self, scope: Scope, end: u64) -> u64 {
         let count = |(at, word): (u64, &u64)| {
             let kept = end.saturating_sub(at * 64).min(64) as u32;
             u64::from(word.checked_shl(64 - kept).unwrap_or(0).count_ones())

@@ -2,12 +2,12 @@
 //! reports back. Rule numbers refer to `docs/internals/snapshots.md`.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
+use shoal_types::cipher::KeyId;
 use shoal_types::{
     BLOCK_BYTES, ChainEpoch, LayerId, LayerSet, Layout, LineageId, PolicyId, SnapshotId, VolumeId,
 };
-
-use crate::head::{LayerKey, RateLimits};
 
 /// The layers that a head serves, as of one cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +41,27 @@ pub struct Chain {
     pub placement: Option<(Placement, u32)>,
     /// The limits of the clients' requests.
     pub limits: RateLimits,
+}
+
+/// The key under which layers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LayerKey {
+    /// The layers are not encrypted.
+    #[default]
+    Plain,
+    /// The layers are encrypted with this key.
+    Encrypted(KeyId),
+    /// The key was in a cluster state that is lost, so the layers cannot be read (rule K8).
+    Lost,
+}
+
+/// The highest rates at which a head accepts requests. `None` is unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RateLimits {
+    /// Requests per second. A discard is one request, and a flush is free.
+    pub iops: Option<NonZeroU64>,
+    /// Bytes read and written per second.
+    pub bandwidth: Option<NonZeroU64>,
 }
 
 impl Chain {

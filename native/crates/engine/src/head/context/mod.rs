@@ -1,7 +1,16 @@
 //! The state that every part of a head consults: the grant, the chain, the PGs and the links.
 //!
-//! [`Context`] knows no client request and runs no sub-request. Its methods are the few actions that
-//! combine these facts: refreshing a view, opening a layer, and the effects of a refusal.
+//! [`Context`] and its parts know no client request and no sub-request. Its methods are the few
+//! actions that combine these facts: refreshing a view, opening a layer, and the effects of a refusal.
+
+mod env;
+mod extents;
+mod keys;
+mod layers;
+mod links;
+mod open_layers;
+mod pg;
+mod sequence;
 
 use std::collections::VecDeque;
 
@@ -9,73 +18,55 @@ use shoal_types::{
     BLOCK_BYTES, DiskId, HeadEpoch, LayerId, Refusal, Reply, Request, Role, VolumeId, mutant,
 };
 
-use super::api::{
-    ClientError, HeadCommand, HeadConfig, HeadTiming, OpTrace, ReadMode, ReportReason,
-};
-use super::extents::Extents;
-use super::keys::Keys;
-use super::layers::{ChainReport, Layers, Placement};
-use super::links::{Links, Purpose};
-use super::open_layers::OpenLayers;
-use super::pg::{PgRef, PgTable};
-use super::sub_request::SubRequest;
+use super::api::{HeadCommand, HeadConfig, ReadMode, ReportReason};
+use super::chain::{ChainReport, Placement};
 use crate::common::Key;
+use extents::Extents;
+use keys::Keys;
+use links::Links;
+use open_layers::OpenLayers;
 
-/// The time of the event that the head is handling, and the commands that it has caused.
-#[derive(Clone, Debug)]
-pub(super) struct Env {
-    pub(super) now_us: u64,
-    pub(super) timing: HeadTiming,
-    pub(super) commands: Vec<HeadCommand>,
-}
-
-impl Env {
-    pub(super) fn emit(&mut self, command: HeadCommand) {
-        self.commands.push(command);
-    }
-
-    /// Fails a client request that has not been admitted.
-    pub(super) fn refuse(&mut self, op_id: u64, error: ClientError) {
-        let trace = OpTrace { arrived_us: self.now_us, ..OpTrace::default() };
-        self.emit(HeadCommand::Complete { op_id, result: Err(error), trace });
-    }
-}
+pub(crate) use env::Env;
+pub(crate) use extents::Listing;
+pub(crate) use layers::{Layers, Scope};
+pub(crate) use links::{Purpose, Sent};
+pub(crate) use pg::{Pg, PgRef, PgTable};
 
 /// The head's right to serve its volume (rules 11, 28).
 #[derive(Clone, Debug)]
-pub(super) struct Grant {
-    pub(super) volume: VolumeId,
+pub(crate) struct Grant {
+    pub(crate) volume: VolumeId,
     /// Zero until the cluster has granted the volume.
-    pub(super) head_epoch: HeadEpoch,
-    pub(super) lease_until_us: u64,
+    pub(crate) head_epoch: HeadEpoch,
+    pub(crate) lease_until_us: u64,
     reads: ReadMode,
 }
 
 /// A member has installed this newer head epoch, so the head must stop.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deposed(pub(super) HeadEpoch);
+pub(crate) struct Deposed(pub(crate) HeadEpoch);
 
 impl Grant {
-    pub(super) fn accept(&mut self, head_epoch: HeadEpoch, reads: ReadMode) {
+    pub(crate) fn accept(&mut self, head_epoch: HeadEpoch, reads: ReadMode) {
         assert!(!self.is_granted(), "a head is granted only once");
         assert!(head_epoch != HeadEpoch::ZERO, "head epochs start at 1");
         self.head_epoch = head_epoch;
         self.reads = reads;
     }
 
-    pub(super) fn is_granted(&self) -> bool {
+    pub(crate) fn is_granted(&self) -> bool {
         self.head_epoch != HeadEpoch::ZERO
     }
 
     /// Returns whether a read may complete without a confirmation round.
-    pub(super) fn lease_holds(&self, now_us: u64) -> bool {
+    pub(crate) fn lease_holds(&self, now_us: u64) -> bool {
         let is_valid = now_us < self.lease_until_us;
         mutant!(LeaseIgnored => let is_valid = true);
         self.reads == ReadMode::Lease && is_valid
     }
 
     /// Checks whether a reply shows that a newer head exists.
-    pub(super) fn check_reply(&self, reply: &Reply) -> Result<(), Deposed> {
+    pub(crate) fn check_reply(&self, reply: &Reply) -> Result<(), Deposed> {
         match reply {
             Reply::Refused(Refusal::StaleHead { installed }) => self.check_epoch(*installed),
             _ => Ok(()),
@@ -86,14 +77,14 @@ impl Grant {
         if installed > self.head_epoch { Err(Deposed(installed)) } else { Ok(()) }
     }
 
-    pub(super) fn open_layer_request(&self, layer: LayerId) -> Request {
+    pub(crate) fn open_layer_request(&self, layer: LayerId) -> Request {
         Request::OpenLayer { volume: self.volume, layer, head_epoch: self.head_epoch }
     }
 }
 
 /// What to do with a request that a member refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RefusalAction {
+pub(crate) enum RefusalAction {
     /// A newer view was requested, and its arrival resends the request.
     AwaitView,
     /// The refusal is transient. Retry later or on another replica.
@@ -101,22 +92,22 @@ pub(super) enum RefusalAction {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Context {
-    pub(super) env: Env,
-    pub(super) grant: Grant,
-    pub(super) size_bytes: u64,
-    pub(super) layers: Layers,
-    pub(super) keys: Keys,
-    pub(super) pgs: PgTable,
-    pub(super) extents: Extents,
-    pub(super) links: Links,
-    pub(super) open_layers: OpenLayers,
+pub(crate) struct Context {
+    pub(crate) env: Env,
+    pub(crate) grant: Grant,
+    pub(crate) size_bytes: u64,
+    pub(crate) layers: Layers,
+    pub(crate) keys: Keys,
+    pub(crate) pgs: PgTable,
+    pub(crate) extents: Extents,
+    pub(crate) links: Links,
+    pub(crate) open_layers: OpenLayers,
     /// The sub-requests that hold their locks and can start.
-    pub(super) ready: VecDeque<Key>,
+    pub(crate) ready: VecDeque<Key>,
 }
 
 impl Context {
-    pub(super) fn new(config: HeadConfig) -> Self {
+    pub(crate) fn new(config: HeadConfig) -> Self {
         let HeadConfig { volume, lineage, policy, pg_count, blocks_per_extent, layout, .. } =
             config;
         let placement = Placement { volume, lineage, policy, pg_count, blocks_per_extent, layout };
@@ -142,7 +133,7 @@ impl Context {
     }
 
     /// Sets the volume's size, and adds every PG to which an extent of it or of an ancestor maps.
-    pub(super) fn resize(&mut self, size_bytes: u64) {
+    pub(crate) fn resize(&mut self, size_bytes: u64) {
         self.size_bytes = size_bytes;
         self.extents.grow(size_bytes);
         let blocks = size_bytes.div_ceil(BLOCK_BYTES as u64);
@@ -156,7 +147,7 @@ impl Context {
     /// Returns the chain's placement and `min_in_sync` if the PGs must be replaced: because the volume has
     /// moved to another policy, or because their number has changed before the grant. Only then can it
     /// have shrunk, by a cluster recovery.
-    pub(super) fn changed_placement(&self) -> Option<(Placement, u32)> {
+    pub(crate) fn changed_placement(&self) -> Option<(Placement, u32)> {
         let lineage = self.pgs.placement(0).lineage;
         let has_new_level = self.layers.chain().ancestors.len() >= self.pgs.levels();
         let is_resized = !self.grant.is_granted()
@@ -168,7 +159,7 @@ impl Context {
     }
 
     /// Iterates over the levels for which the chain has another number of PGs, each with that number.
-    pub(super) fn changed_pg_counts(&self) -> impl Iterator<Item = (u8, u32)> + '_ {
+    pub(crate) fn changed_pg_counts(&self) -> impl Iterator<Item = (u8, u32)> + '_ {
         let chain = self.layers.chain();
         let own = if self.layers.is_read_only() { None } else { chain.placement };
         let inherited = (1..).zip(chain.ancestors.iter().map(|ancestor| ancestor.placement));
@@ -178,7 +169,7 @@ impl Context {
     }
 
     /// Replaces all PGs by those of another policy. No sub-request may exist.
-    pub(super) fn set_placement(&mut self, placement: Placement, min_in_sync: u32) {
+    pub(crate) fn set_placement(&mut self, placement: Placement, min_in_sync: u32) {
         self.links.remove_where(|sent| !matches!(sent.purpose, Purpose::OpenLayer { .. }));
         self.pgs = PgTable::new(placement, &self.layers.chain().ancestors, min_in_sync);
         self.extents = Extents::new(placement.blocks_per_extent);
@@ -187,21 +178,21 @@ impl Context {
 
     /// Returns whether the head is granted and the takeover is complete in all PGs of the volume
     /// itself.
-    pub(super) fn has_taken_over(&self) -> bool {
+    pub(crate) fn has_taken_over(&self) -> bool {
         self.grant.is_granted() && self.pgs.own().all(|pg| pg.is_active)
     }
 
     /// Queues the sub-requests that are parked in a PG, so that they try to start again.
-    pub(super) fn unpark(&mut self, pg_ref: PgRef) {
+    pub(crate) fn unpark(&mut self, pg_ref: PgRef) {
         self.ready.extend(self.pgs[pg_ref].parked.drain(..));
     }
 
     /// Sends a request now, or once the disk is connected again. Returns its request ID.
-    pub(super) fn send(&mut self, disk: DiskId, purpose: Purpose, request: Request) -> Key {
+    pub(crate) fn send(&mut self, disk: DiskId, purpose: Purpose, request: Request) -> Key {
         self.links.send(disk, purpose, request, &mut self.env)
     }
 
-    pub(super) fn report_disk(&mut self, disk: DiskId, reason: ReportReason) {
+    pub(crate) fn report_disk(&mut self, disk: DiskId, reason: ReportReason) {
         self.links.report(disk, reason, &mut self.env);
     }
 
@@ -210,20 +201,20 @@ impl Context {
     ///
     /// An in-sync member is not reported. The leader could do nothing about it, and reports of a
     /// disk are rate-limited.
-    pub(super) fn report_full(&mut self, disk: DiskId, pg_ref: PgRef) {
+    pub(crate) fn report_full(&mut self, disk: DiskId, pg_ref: PgRef) {
         let pg = &self.pgs[pg_ref];
         if pg.role(disk) != Role::InSync {
             self.report_disk(disk, ReportReason::Full { pg: pg.id });
         }
     }
 
-    pub(super) fn report_chain(&mut self, report: ChainReport) {
+    pub(crate) fn report_chain(&mut self, report: ChainReport) {
         self.env.emit(HeadCommand::Report { head_epoch: self.grant.head_epoch, report });
     }
 
     /// Applies the effects of a refusal that are common to all kinds of request. `layer` is the one
     /// that the request needed.
-    pub(super) fn on_refusal(
+    pub(crate) fn on_refusal(
         &mut self,
         pg_ref: PgRef,
         disk: DiskId,
@@ -265,12 +256,12 @@ impl Context {
         Ok(RefusalAction::Retry)
     }
 
-    pub(super) fn refresh_view(&mut self, pg_ref: PgRef) {
+    pub(crate) fn refresh_view(&mut self, pg_ref: PgRef) {
         self.pgs.refresh_view(pg_ref, self.layers.last_level(), &mut self.env);
     }
 
     /// Repeats the request for a view that is missing or known to be outdated.
-    pub(super) fn refresh_outdated_view(&mut self, pg_ref: PgRef) {
+    pub(crate) fn refresh_outdated_view(&mut self, pg_ref: PgRef) {
         let pg = &self.pgs[pg_ref];
         let is_used = pg.level <= self.layers.last_level();
         if self.grant.is_granted() && is_used && pg.is_view_overdue(&self.env) {
@@ -279,7 +270,7 @@ impl Context {
     }
 
     /// Creates a layer on a disk before the first write. Idempotent.
-    pub(super) fn open_layer(&mut self, disk: DiskId, layer: LayerId) {
+    pub(crate) fn open_layer(&mut self, disk: DiskId, layer: LayerId) {
         if self.layers.is_live(layer) && self.open_layers.request(disk, layer) {
             self.send(disk, Purpose::OpenLayer { layer }, self.grant.open_layer_request(layer));
         }
@@ -287,21 +278,21 @@ impl Context {
 
     /// Retries opening a layer on a disk that had no space for it, at most once per
     /// `report_after_us`.
-    pub(super) fn reopen_layer(&mut self, disk: DiskId, layer: LayerId) {
+    pub(crate) fn reopen_layer(&mut self, disk: DiskId, layer: LayerId) {
         if self.open_layers.expire_refusal(disk, layer, &self.env) {
             self.open_layer(disk, layer);
         }
     }
 
     /// Creates a layer on every target, so that the first writes to it are not refused.
-    pub(super) fn open_everywhere(&mut self, layer: LayerId) {
+    pub(crate) fn open_everywhere(&mut self, layer: LayerId) {
         let targets: Vec<DiskId> = self.pgs.own().flat_map(|pg| pg.targets()).copied().collect();
         targets.into_iter().for_each(|disk| self.open_layer(disk, layer));
     }
 
     /// Cancels the `OpenLayer` request to a disk that is no longer a target of any PG. The disk may
     /// never return, and an outstanding request would keep it being reported.
-    pub(super) fn cancel_open_layer(&mut self, disk: DiskId) {
+    pub(crate) fn cancel_open_layer(&mut self, disk: DiskId) {
         if self.pgs.own().any(|pg| pg.targets().contains(&disk)) {
             return;
         }
@@ -312,29 +303,11 @@ impl Context {
     }
 
     /// Forgets the requests and the state of the layers that the volume no longer has.
-    pub(super) fn forget_dropped_layers(&mut self) {
+    pub(crate) fn forget_dropped_layers(&mut self) {
         let is_live = |layer| self.layers.is_live(layer);
         self.links.remove_where(
             |sent| matches!(sent.purpose, Purpose::OpenLayer { layer } if !is_live(layer)),
         );
         self.open_layers.retain(is_live);
-    }
-
-    /// Returns whether a sub-request must fail because in-sync members have no space for the
-    /// volume's layer (their tables are full).
-    ///
-    /// Such members hold nothing of the layer. One of them prevents writes. Reads fail only if all
-    /// in-sync members are affected.
-    pub(super) fn lacks_layer(&mut self, sub: &SubRequest) -> bool {
-        if !self.open_layers.has_refusals() {
-            return false;
-        }
-        let layer = if sub.is_unsent_write() { Some(sub.layer) } else { self.layers.flat() };
-        // A read through several layers treats a missing one as empty.
-        let Some(layer) = layer else { return false };
-        let in_sync = self.pgs[sub.pg].in_sync().to_vec();
-        let without = in_sync.iter().filter(|d| self.open_layers.is_refused(**d, layer)).count();
-        in_sync.iter().for_each(|disk| self.reopen_layer(*disk, layer));
-        if sub.is_read() { without == in_sync.len() } else { without > 0 }
     }
 }

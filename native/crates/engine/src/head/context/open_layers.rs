@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use shoal_types::{DiskId, LayerId, Refusal, Reply};
 
-use super::context::Env;
+use super::env::Env;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpenLayers {
+pub(crate) struct OpenLayers {
     states: BTreeMap<(DiskId, LayerId), LayerState>,
     /// Whether any state was `NoSpace` at the last reply. It spares each request the lookups.
     has_refusals: bool,
@@ -29,7 +29,7 @@ enum LayerState {
 
 impl OpenLayers {
     /// Marks a layer as requested, unless its state is known. Returns whether to send the request.
-    pub(super) fn request(&mut self, disk: DiskId, layer: LayerId) -> bool {
+    pub(crate) fn request(&mut self, disk: DiskId, layer: LayerId) -> bool {
         if self.states.contains_key(&(disk, layer)) {
             return false;
         }
@@ -37,7 +37,7 @@ impl OpenLayers {
         true
     }
 
-    pub(super) fn on_reply(&mut self, disk: DiskId, layer: LayerId, reply: &Reply, now_us: u64) {
+    pub(crate) fn on_reply(&mut self, disk: DiskId, layer: LayerId, reply: &Reply, now_us: u64) {
         match reply {
             Reply::LayerOpened => self.states.insert((disk, layer), LayerState::Open),
             Reply::Refused(Refusal::NoSpace) => {
@@ -50,17 +50,17 @@ impl OpenLayers {
     }
 
     /// Returns `false` if no disk has refused a layer.
-    pub(super) fn has_refusals(&self) -> bool {
+    pub(crate) fn has_refusals(&self) -> bool {
         self.has_refusals
     }
 
     /// Returns whether the disk had no space for the layer.
-    pub(super) fn is_refused(&self, disk: DiskId, layer: LayerId) -> bool {
+    pub(crate) fn is_refused(&self, disk: DiskId, layer: LayerId) -> bool {
         matches!(self.states.get(&(disk, layer)), Some(LayerState::NoSpace { .. }))
     }
 
     /// Forgets a refusal that is at least `report_after_us` old. Returns whether there was one.
-    pub(super) fn expire_refusal(&mut self, disk: DiskId, layer: LayerId, env: &Env) -> bool {
+    pub(crate) fn expire_refusal(&mut self, disk: DiskId, layer: LayerId, env: &Env) -> bool {
         let is_expired = match self.states.get(&(disk, layer)) {
             Some(LayerState::NoSpace { at_us }) => env.now_us >= at_us + env.timing.report_after_us,
             Some(LayerState::Requested | LayerState::Open) | None => false,
@@ -72,18 +72,18 @@ impl OpenLayers {
     }
 
     /// Forgets that a layer is open, because the disk has reported that it does not have it.
-    pub(super) fn forget_if_open(&mut self, disk: DiskId, layer: LayerId) {
+    pub(crate) fn forget_if_open(&mut self, disk: DiskId, layer: LayerId) {
         if self.states.get(&(disk, layer)) == Some(&LayerState::Open) {
             self.states.remove(&(disk, layer));
         }
     }
 
     /// Forgets the unanswered requests to a disk.
-    pub(super) fn forget_requested(&mut self, disk: DiskId) {
+    pub(crate) fn forget_requested(&mut self, disk: DiskId) {
         self.states.retain(|(of, _), state| *of != disk || *state != LayerState::Requested);
     }
 
-    pub(super) fn retain(&mut self, is_live: impl Fn(LayerId) -> bool) {
+    pub(crate) fn retain(&mut self, is_live: impl Fn(LayerId) -> bool) {
         self.states.retain(|(_, layer), _| is_live(*layer));
     }
 }

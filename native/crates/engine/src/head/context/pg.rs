@@ -3,31 +3,31 @@
 //! A [`Pg`] holds the current view, the sub-requests that use the PG, and the sequence numbers from
 //! which its watermark is computed. The [`PgTable`] maps blocks to PGs.
 
-use std::collections::VecDeque;
-
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, Role, Seq, placement_hash};
+use shoal_types::{DiskId, Layout, PgEpoch, PgId, PgView, Role, placement_hash};
 
-use super::api::HeadCommand;
-use super::context::Env;
-use super::layers::{Ancestor, Placement};
-use super::scheme::{self, Scheme};
-use super::sub_request::{Next, Stage, SubRequest, TARGETS_MAX};
-use super::write::{SettleState, Uncommitted};
+use super::env::Env;
+use super::sequence::{SeqWindow, SettleState, Uncommitted};
 use crate::common::{FastMap, Key};
+use crate::head::api::HeadCommand;
+use crate::head::chain::{Ancestor, Placement};
+use crate::head::scheme::Scheme;
 
 /// An unanswered view refresh is repeated after this multiple of `retry_us`.
 const REFRESH_TIMEOUT_RETRIES: u64 = 10;
 
+/// The maximum number of targets of a write: 16 shards, each with its successor, and one joiner.
+const TARGETS_MAX: usize = 33;
+
 /// An index into the [`PgTable`].
-pub(super) type PgRef = u32;
+pub(crate) type PgRef = u32;
 
 #[derive(Clone, Debug)]
-pub(super) struct Pg {
-    pub(super) id: PgId,
+pub(crate) struct Pg {
+    pub(crate) id: PgId,
     /// 0 for a PG of the volume itself, and n for one of its n-th ancestor, which is only read.
-    pub(super) level: u8,
-    pub(super) scheme: &'static dyn Scheme,
+    pub(crate) level: u8,
+    pub(crate) scheme: Scheme,
     /// The layout of rows and shards; `None` if the PG is replicated.
     layout: Option<Layout>,
     view: Option<PgView>,
@@ -35,14 +35,14 @@ pub(super) struct Pg {
     redundancy: usize,
     refresh: Refresh,
     /// Whether the takeover is complete, so that the PG serves clients.
-    pub(super) is_active: bool,
+    pub(crate) is_active: bool,
     /// The sub-requests that hold their locks and wait until the PG can serve them.
-    pub(super) parked: Vec<Key>,
+    pub(crate) parked: Vec<Key>,
     /// The sub-requests that are fetching, confirming or writing.
-    pub(super) active: Vec<Key>,
-    pub(super) seqs: SeqWindow,
-    pub(super) uncommitted: Uncommitted,
-    pub(super) settle: SettleState,
+    pub(crate) active: Vec<Key>,
+    pub(crate) seqs: SeqWindow,
+    pub(crate) uncommitted: Uncommitted,
+    pub(crate) settle: SettleState,
 }
 
 /// The head's requests for the current view of a PG.
@@ -71,7 +71,7 @@ impl Pg {
         Self {
             id,
             level,
-            scheme: scheme::of(layout),
+            scheme: Scheme::of(layout),
             layout,
             view: None,
             targets: Vec::new(),
@@ -99,12 +99,12 @@ impl Pg {
         }
     }
 
-    pub(super) fn view(&self) -> Option<&PgView> {
+    pub(crate) fn view(&self) -> Option<&PgView> {
         self.view.as_ref()
     }
 
     /// Adopts a newer view, and returns the targets of the previous one.
-    pub(super) fn set_view(&mut self, view: PgView) -> Vec<DiskId> {
+    pub(crate) fn set_view(&mut self, view: PgView) -> Vec<DiskId> {
         assert!(view.epoch > self.epoch(), "{}: the view is not newer", view.pg);
         assert!(!view.in_sync.is_empty(), "{}: empty in-sync set", view.pg);
         assert!(view.targets().count() <= TARGETS_MAX, "{}: too many members", view.pg);
@@ -115,33 +115,33 @@ impl Pg {
     }
 
     /// Returns the epoch of the view, or `ZERO` if there is no view yet.
-    pub(super) fn epoch(&self) -> PgEpoch {
+    pub(crate) fn epoch(&self) -> PgEpoch {
         self.view.as_ref().map_or(PgEpoch::ZERO, |v| v.epoch)
     }
 
     /// Returns the in-sync members, followed by the joiner. The bits of a write's `pending` mask use
     /// this order.
-    pub(super) fn targets(&self) -> &[DiskId] {
+    pub(crate) fn targets(&self) -> &[DiskId] {
         &self.targets
     }
 
-    pub(super) fn in_sync(&self) -> &[DiskId] {
+    pub(crate) fn in_sync(&self) -> &[DiskId] {
         self.view.as_ref().map_or(&[], |v| &v.in_sync)
     }
 
     /// Returns the number of replicas or distinct shards on the in-sync members.
-    pub(super) fn redundancy(&self) -> usize {
+    pub(crate) fn redundancy(&self) -> usize {
         self.redundancy
     }
 
     /// Returns whether every member is in sync and none is joining.
-    pub(super) fn is_fully_in_sync(&self) -> bool {
+    pub(crate) fn is_fully_in_sync(&self) -> bool {
         let whole = |v: &PgView| v.joining.is_none() && v.in_sync.len() == v.members.len();
         self.view.as_ref().is_some_and(whole)
     }
 
     /// Returns the role of a target in the current view (rules 4, 12).
-    pub(super) fn role(&self, disk: DiskId) -> Role {
+    pub(crate) fn role(&self, disk: DiskId) -> Role {
         let joining = self.view.as_ref().and_then(|v| v.joining);
         match joining.filter(|j| j.disk == disk) {
             Some(j) => Role::Joining { join_at: j.join_at },
@@ -150,30 +150,30 @@ impl Pg {
     }
 
     /// Returns the layout of this erasure-coded PG.
-    pub(super) fn layout(&self) -> Layout {
+    pub(crate) fn layout(&self) -> Layout {
         self.layout.expect("the PG is erasure-coded")
     }
 
     /// Returns the first block of the row that holds `block`, or `block` if the PG is replicated.
-    pub(super) fn row_start(&self, block: u64) -> u64 {
+    pub(crate) fn row_start(&self, block: u64) -> u64 {
         self.layout.map_or(block, |layout| layout.first_block(layout.row_of(block)))
     }
 
     /// Returns the shard of `row` that a member of this erasure-coded PG holds.
-    pub(super) fn shard_on(&self, disk: DiskId, row: u64) -> u8 {
+    pub(crate) fn shard_on(&self, disk: DiskId, row: u64) -> u8 {
         let position = self.view.as_ref().and_then(|view| view.position(disk));
         self.layout().shard_at(position.expect("the disk is a member"), row)
     }
 
     /// Records that a refusal has named epoch `seen`. Returns whether none had named it before.
-    pub(super) fn want_epoch(&mut self, seen: PgEpoch) -> bool {
+    pub(crate) fn want_epoch(&mut self, seen: PgEpoch) -> bool {
         let is_news = seen > self.refresh.wanted_epoch;
         self.refresh.wanted_epoch = self.refresh.wanted_epoch.max(seen);
         is_news
     }
 
     /// Returns whether the view is missing or outdated, and the last request for it has timed out.
-    pub(super) fn is_view_overdue(&self, env: &Env) -> bool {
+    pub(crate) fn is_view_overdue(&self, env: &Env) -> bool {
         let is_behind = self.view.is_none() || self.refresh.wanted_epoch > self.epoch();
         is_behind && self.refresh.has_timed_out(env)
     }
@@ -182,14 +182,14 @@ impl Pg {
     ///
     /// If the other in-sync members do not suffice, the PG may be blocked for a long time while every
     /// waiting request keeps retrying. Refreshes are rate-limited in that case.
-    pub(super) fn should_refresh_without(&self, disk: DiskId, env: &Env) -> bool {
+    pub(crate) fn should_refresh_without(&self, disk: DiskId, env: &Env) -> bool {
         let needs_disk = |view: &PgView| view.count_in_sync(|one| one != disk) < view.needed();
         let is_blocked = self.view.as_ref().is_some_and(needs_disk);
         !is_blocked || self.refresh.last_id == 0 || self.refresh.has_timed_out(env)
     }
 
     /// Records the response to a refresh. Returns whether it confirms the current view anew.
-    pub(super) fn confirm_view(&mut self, epoch: PgEpoch, refresh_id: u64) -> bool {
+    pub(crate) fn confirm_view(&mut self, epoch: PgEpoch, refresh_id: u64) -> bool {
         // If the epochs differ, a newer view arrived first and has restarted the waiting reads.
         let confirms = self.epoch() == epoch && refresh_id > self.refresh.answered_id;
         if confirms {
@@ -198,28 +198,28 @@ impl Pg {
         confirms
     }
 
-    pub(super) fn next_refresh_id(&self) -> u64 {
+    pub(crate) fn next_refresh_id(&self) -> u64 {
         self.refresh.last_id + 1
     }
 
     /// Returns whether this refresh or a later one was answered with the current view.
-    pub(super) fn is_confirmed_by(&self, refresh_id: u64) -> bool {
+    pub(crate) fn is_confirmed_by(&self, refresh_id: u64) -> bool {
         refresh_id <= self.refresh.answered_id
     }
 
     /// Returns whether a refresh is unanswered and has not timed out.
-    pub(super) fn is_refreshing(&self, env: &Env) -> bool {
+    pub(crate) fn is_refreshing(&self, env: &Env) -> bool {
         self.refresh.answered_id != self.refresh.last_id && !self.refresh.has_timed_out(env)
     }
 }
 
 /// The PGs to which the extents of the volume and of its ancestors map.
 #[derive(Clone, Debug)]
-pub(super) struct PgTable {
+pub(crate) struct PgTable {
     /// The placement of each level. A level stays here when a flatten has removed its ancestor.
     placements: Vec<Placement>,
     /// The scheme of level 0, which receives all writes.
-    own_scheme: &'static dyn Scheme,
+    own_scheme: Scheme,
     /// The redundancy that a PG needs to accept writes (rule 7).
     min_in_sync: usize,
     pgs: Vec<Pg>,
@@ -227,31 +227,31 @@ pub(super) struct PgTable {
 }
 
 impl PgTable {
-    pub(super) fn new(own: Placement, ancestors: &[Ancestor], min_in_sync: u32) -> Self {
+    pub(crate) fn new(own: Placement, ancestors: &[Ancestor], min_in_sync: u32) -> Self {
         let inherited = ancestors.iter().map(|ancestor| ancestor.placement);
         Self {
             placements: std::iter::once(own).chain(inherited).collect(),
-            own_scheme: scheme::of(own.layout),
+            own_scheme: Scheme::of(own.layout),
             min_in_sync: min_in_sync as usize,
             pgs: Vec::new(),
             by_index: FastMap::default(),
         }
     }
 
-    pub(super) fn placement(&self, level: u8) -> &Placement {
+    pub(crate) fn placement(&self, level: u8) -> &Placement {
         &self.placements[usize::from(level)]
     }
 
-    pub(super) fn levels(&self) -> usize {
+    pub(crate) fn levels(&self) -> usize {
         self.placements.len()
     }
 
-    pub(super) fn own_scheme(&self) -> &'static dyn Scheme {
+    pub(crate) fn own_scheme(&self) -> Scheme {
         self.own_scheme
     }
 
     /// Adds the PGs that the first `blocks` blocks need at `level`, and returns the new ones.
-    pub(super) fn cover(&mut self, level: u8, blocks: u64) -> std::ops::Range<PgRef> {
+    pub(crate) fn cover(&mut self, level: u8, blocks: u64) -> std::ops::Range<PgRef> {
         let Placement { volume, policy, pg_count, blocks_per_extent, layout, .. } =
             self.placements[usize::from(level)];
         let first = self.pgs.len();
@@ -271,7 +271,7 @@ impl PgTable {
 
     /// Raises the number of PGs at `level`. The new halves that the first `blocks` blocks need continue
     /// where their parents are.
-    pub(super) fn split(&mut self, level: u8, pg_count: u32, blocks: u64) {
+    pub(crate) fn split(&mut self, level: u8, pg_count: u32, blocks: u64) {
         let before = std::mem::replace(&mut self.placements[usize::from(level)].pg_count, pg_count);
         assert!(before < pg_count, "a granted head's PGs only split");
         for half in self.cover(level, blocks) {
@@ -281,12 +281,12 @@ impl PgTable {
     }
 
     /// Returns the entry of a PG at `level`, if that level uses the PG.
-    pub(super) fn lookup(&self, level: u8, id: PgId) -> Option<PgRef> {
+    pub(crate) fn lookup(&self, level: u8, id: PgId) -> Option<PgRef> {
         self.by_index.get(&(level, id.index)).copied().filter(|pg_ref| self[*pg_ref].id == id)
     }
 
     /// Returns the PG that stores `block` at `level`.
-    pub(super) fn of_block(&self, level: u8, block: u64) -> PgRef {
+    pub(crate) fn of_block(&self, level: u8, block: u64) -> PgRef {
         let Placement { volume, pg_count, blocks_per_extent, .. } =
             self.placements[usize::from(level)];
         let index =
@@ -296,11 +296,11 @@ impl PgTable {
 
     /// Returns the end of the *unit* that holds `block`. A unit fits in one message and lies in one
     /// PG at every level. With several layers, no sub-request spans two units.
-    pub(super) fn unit_end(&self, block: u64) -> u64 {
+    pub(crate) fn unit_end(&self, block: u64) -> u64 {
         self.unit_sizes().map(|size| (block / size + 1) * size).min().expect("there is a size")
     }
 
-    pub(super) fn unit_start(&self, block: u64) -> u64 {
+    pub(crate) fn unit_start(&self, block: u64) -> u64 {
         self.unit_sizes().map(|size| block / size * size).max().expect("there is a size")
     }
 
@@ -310,45 +310,29 @@ impl PgTable {
     }
 
     /// Iterates over the PGs of the volume itself.
-    pub(super) fn own(&self) -> impl Iterator<Item = &Pg> {
+    pub(crate) fn own(&self) -> impl Iterator<Item = &Pg> {
         self.pgs.iter().filter(|pg| pg.level == 0)
     }
 
-    pub(super) fn refs(&self) -> std::ops::Range<PgRef> {
+    pub(crate) fn refs(&self) -> std::ops::Range<PgRef> {
         0..self.pgs.len() as PgRef
     }
 
-    pub(super) fn set_min_in_sync(&mut self, count: u32) {
+    pub(crate) fn set_min_in_sync(&mut self, count: u32) {
         assert!(count > 0, "min_in_sync must not be 0");
         self.min_in_sync = count as usize;
     }
 
-    pub(super) fn has_min_in_sync(&self, pg: &Pg) -> bool {
+    pub(crate) fn has_min_in_sync(&self, pg: &Pg) -> bool {
         pg.redundancy >= self.min_in_sync
     }
 
-    pub(super) fn accepts_writes(&self, pg_ref: PgRef) -> bool {
+    pub(crate) fn accepts_writes(&self, pg_ref: PgRef) -> bool {
         self[pg_ref].is_active && self.has_min_in_sync(&self[pg_ref])
     }
 
-    /// Makes a sub-request wait until `Context::unpark` is called for its PG.
-    pub(super) fn park(&mut self, sub: &mut SubRequest) -> Next {
-        assert!(sub.active_index.is_none(), "an active sub-request is not parked");
-        sub.stage = Stage::Parked;
-        self[sub.pg].parked.push(sub.key);
-        Next::Wait
-    }
-
-    /// Adds the sub-request to its PG's `active` list, where view changes find it.
-    pub(super) fn activate(&mut self, sub: &mut SubRequest) {
-        assert!(sub.active_index.is_none(), "the sub-request is already active");
-        let active = &mut self[sub.pg].active;
-        sub.active_index = Some(active.len() as u32);
-        active.push(sub.key);
-    }
-
     /// Requests the current view of a PG. The levels that share a PG also share its refresh IDs.
-    pub(super) fn refresh_view(&mut self, pg_ref: PgRef, last_level: u8, env: &mut Env) {
+    pub(crate) fn refresh_view(&mut self, pg_ref: PgRef, last_level: u8, env: &mut Env) {
         let pg = self[pg_ref].id;
         let refresh_id = self[pg_ref].next_refresh_id();
         self[pg_ref].refresh.last_id = refresh_id;
@@ -373,99 +357,5 @@ impl std::ops::Index<PgRef> for PgTable {
 impl std::ops::IndexMut<PgRef> for PgTable {
     fn index_mut(&mut self, pg_ref: PgRef) -> &mut Pg {
         &mut self.pgs[pg_ref as usize]
-    }
-}
-
-/// The sequence numbers that were assigned in one PG and lie above its watermark (rule 10).
-#[derive(Clone, Debug, Default)]
-pub(super) struct SeqWindow {
-    /// The numbers in ascending order, each with a flag that is set once its write is complete.
-    open: VecDeque<(Seq, bool)>,
-    complete: Seq,
-}
-
-impl SeqWindow {
-    /// Returns the highest number up to which all writes in this PG are complete.
-    pub(super) fn watermark(&self) -> Seq {
-        self.complete
-    }
-
-    pub(super) fn assign(&mut self, seq: Seq) {
-        let last = self.open.back().map_or(self.complete, |(last, _)| *last);
-        assert!(last < seq, "sequence numbers are assigned in ascending order");
-        self.open.push_back((seq, false));
-    }
-
-    pub(super) fn finish(&mut self, seq: Seq) {
-        let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
-        self.open[at.expect("a write in flight has an open number")].1 = true;
-        self.advance();
-    }
-
-    /// Removes a number that some member does not hold. The watermark must never equal such a
-    /// number, or that member would appear to have lost a write.
-    pub(super) fn withdraw(&mut self, seq: Seq) {
-        let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
-        self.open.remove(at.expect("a write in flight has an open number"));
-        self.advance();
-    }
-
-    /// Withdraws the open numbers that `is_kept` rejects.
-    pub(super) fn retain_open(&mut self, is_kept: impl Fn(Seq) -> bool) {
-        self.open.retain(|(seq, is_complete)| *is_complete || is_kept(*seq));
-        self.advance();
-    }
-
-    /// Forgets the complete writes, which no member holds after the PG has restarted empty.
-    pub(super) fn forget_complete(&mut self) {
-        self.open.retain(|(_, is_complete)| !is_complete);
-        self.complete = Seq::ZERO;
-    }
-
-    fn advance(&mut self) {
-        while let Some((seq, true)) = self.open.front() {
-            self.complete = *seq;
-            self.open.pop_front();
-        }
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.open.clear();
-        self.complete = Seq::ZERO;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn watermark_stops_at_the_first_open_write() {
-        let mut seqs = SeqWindow::default();
-        for seq in [3, 5, 9] {
-            seqs.assign(Seq(seq));
-        }
-        seqs.finish(Seq(5));
-        assert_eq!(seqs.watermark(), Seq::ZERO);
-        seqs.finish(Seq(3));
-        assert_eq!(seqs.watermark(), Seq(5));
-        seqs.finish(Seq(9));
-        assert_eq!(seqs.watermark(), Seq(9));
-    }
-
-    #[test]
-    fn watermark_skips_withdrawn_numbers() {
-        let mut seqs = SeqWindow::default();
-        for seq in [3, 5, 9] {
-            seqs.assign(Seq(seq));
-        }
-        seqs.finish(Seq(5));
-        seqs.withdraw(Seq(3));
-        assert_eq!(seqs.watermark(), Seq(5));
-        seqs.withdraw(Seq(9));
-        assert_eq!(seqs.watermark(), Seq(5));
-        seqs.assign(Seq(11));
-        seqs.finish(Seq(11));
-        assert_eq!(seqs.watermark(), Seq(11));
     }
 }
