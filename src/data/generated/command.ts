@@ -808,9 +808,11 @@ export type Command =
       ttl_ms: number
       /** Limits the token to some volumes. */
       scope?: TokenScope | null
+      /** The hash of the valid token that creates this one, which then expires no later. */
+      parent?: string | null
     }
   | {
-      /** Deletes a token of the remote API. */
+      /** Deletes a token of the remote API, and all tokens that descend from it. */
       type: 'revoke_api_token'
       /** The name of the token. */
       name: string

@@ -126,6 +126,11 @@ export type ApiTokenRecord = {
   expires_ms: number
   /** The volumes to which the token is limited, if it is. */
   scope?: TokenScope | null
+  /**
+   * The name of the token with which this one was created. That token exists, and expires no
+   * earlier.
+   */
+  parent?: string
 }
 
 /** A peer's use of a volume. */

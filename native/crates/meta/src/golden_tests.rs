@@ -136,7 +136,7 @@ fn commands_from_34() -> Vec<Command> {
         Command::RecordScrubResult { scrub: 34, disk, result: SCRUB_RESULT },
         Command::RecordLostBlocks { volume, ranges: BlockRange::coalesce([35, 36]), unlisted_blocks: 37 },
         Command::ClearLostBlocks { volume, ranges: BlockRange::coalesce([38]) },
-        Command::CreateApiToken { name: "ci".into(), hash: Hex([39; 32]), role: Role::Operator, ttl_ms: 40, scope: Some(TokenScope { prefix: "ci-".into(), quota_bytes: Some(41) }) },
+        Command::CreateApiToken { name: "ci".into(), hash: Hex([39; 32]), role: Role::Operator, ttl_ms: 40, scope: Some(TokenScope { prefix: "ci-".into(), quota_bytes: Some(41) }), parent: None },
         Command::RevokeApiToken { name: "ci".into() },
         Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p3")) },
         Command::SetApiCa { certificate: "ca".into() },
@@ -395,7 +395,14 @@ fn populated_cluster() -> Cluster {
         cluster.ok(Command::RecordScrubResult { scrub, disk: DiskId(2), result: SCRUB_RESULT });
     }
     let (hash, role) = (fixture::key(8), Role::Admin);
-    cluster.ok(Command::CreateApiToken { name: "ci".into(), hash, role, ttl_ms: 9, scope: None });
+    cluster.ok(Command::CreateApiToken {
+        name: "ci".into(),
+        hash,
+        role,
+        ttl_ms: 9,
+        scope: None,
+        parent: None,
+    });
     cluster.ok(Command::SetApiCa { certificate: "ca".into() });
     cluster.ok(Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p2")) });
     cluster.ok(Command::SetAutomaticPolicy { policy: Some(fixture::POLICY) });

@@ -57,7 +57,8 @@ fn print(answer: Answer) -> ExitCode {
 fn call(socket: &str, method: &str, params: &Value) -> Result<Answer, Box<dyn Error>> {
     let mut stream = UnixStream::connect(socket)?;
     let protocol = shoal_control::PROTOCOL_VERSION;
-    let hello = json!({ "protocol_min": protocol, "protocol_max": protocol, "client": "data-peer" });
+    let hello =
+        json!({ "protocol_min": protocol, "protocol_max": protocol, "client": "data-peer" });
     send(&mut stream, &json!({ "id": 1, "method": "hello", "params": hello }))?;
     send(&mut stream, &json!({ "id": 2, "method": method, "params": params }))?;
     loop {

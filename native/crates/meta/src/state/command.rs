@@ -591,9 +591,13 @@ commands! {
         #[ts(optional = nullable)]
         #[serde(default)]
         scope: Option<TokenScope>,
-    } => cluster.create_api_token(name, *hash, *role, *ttl_ms, scope.as_ref());
+        /// The hash of the valid token that creates this one, which then expires no later.
+        #[ts(optional = nullable)]
+        #[serde(default)]
+        parent since 2: Option<TokenHash>,
+    } => cluster.create_api_token(name, *hash, *role, *ttl_ms, scope.as_ref(), *parent);
 
-    /// Deletes a token of the remote API.
+    /// Deletes a token of the remote API, and all tokens that descend from it.
     57 => RevokeApiToken {
         /// The name of the token.
         name: String,

@@ -17,30 +17,53 @@ impl ClusterState {
         role: Role,
         ttl_ms: u64,
         scope: Option<&TokenScope>,
+        parent: Option<TokenHash>,
     ) -> Outcome {
         check_name(Kind::Token, name)?;
         scope.map_or(Ok(()), |scope| check_name(Kind::Token, &scope.prefix))?;
-        let tokens = &mut self.api.tokens;
+        let parent = parent.map(|hash| self.valid_api_token(hash)).transpose()?;
+        let tokens = &self.api.tokens;
         if tokens.values().any(|token| token.name == name || token.hash == hash) {
             return Err(Rejection::Exists { what: Kind::Token, id: 0 });
         }
         if tokens.len() >= TOKENS_MAX {
             return Err(Rejection::Limit { what: Kind::Token, max: TOKENS_MAX as u64 });
         }
-        let created_ms = self.time_ms;
-        let expires_ms = self.time_ms.saturating_add(ttl_ms);
-        let scope = scope.cloned();
-        let token = ApiToken { name: name.to_owned(), hash, role, created_ms, expires_ms, scope };
-        tokens.insert(name.to_owned(), token);
+        let latest_ms = parent.map_or(u64::MAX, |parent| parent.expires_ms);
+        let token = ApiToken {
+            name: name.to_owned(),
+            hash,
+            role,
+            created_ms: self.time_ms,
+            expires_ms: self.time_ms.saturating_add(ttl_ms).min(latest_ms),
+            scope: scope.cloned(),
+            parent: parent.map(|parent| parent.name.clone()),
+        };
+        self.api.tokens.insert(name.to_owned(), token);
         let message = format!("API token {name} was created with the role {}", role.name());
         self.push_event(Severity::Info, "token_created", message, format!("token {name}"));
         Ok(Applied::Done)
     }
 
+    fn valid_api_token(&self, hash: TokenHash) -> Result<&ApiToken, Rejection> {
+        let is_valid = |token: &&ApiToken| token.hash == hash && token.expires_ms > self.time_ms;
+        let found = self.api.tokens.values().find(is_valid);
+        found.ok_or(Rejection::NotFound { what: Kind::Token, id: 0 })
+    }
+
     pub(in crate::state) fn revoke_api_token(&mut self, name: &str) -> Outcome {
-        self.api.tokens.remove(name).ok_or(Rejection::NotFound { what: Kind::Token, id: 0 })?;
-        let message = format!("API token {name} was revoked");
-        self.push_event(Severity::Info, "token_revoked", message, format!("token {name}"));
+        let removed = self.api.remove_with_descendants(name);
+        if removed.is_empty() {
+            return Err(Rejection::NotFound { what: Kind::Token, id: 0 });
+        }
+        for token in removed {
+            let message = if token == name {
+                format!("API token {name} was revoked")
+            } else {
+                format!("API token {token} was revoked with token {name}")
+            };
+            self.push_event(Severity::Info, "token_revoked", message, format!("token {token}"));
+        }
         Ok(Applied::Done)
     }
 

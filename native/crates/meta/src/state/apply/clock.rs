@@ -141,6 +141,7 @@ impl ClusterState {
             step.shift(&mut token.created_ms);
             step.shift(&mut token.expires_ms);
         }
+        self.api.limit_expiries_to_parents();
         if step.kind != StepKind::Correct {
             return;
         }

@@ -39,6 +39,11 @@ pub struct ApiToken {
     /// The volumes to which the token is limited, if it is.
     #[ts(optional = nullable)]
     pub scope: Option<TokenScope>,
+    /// The name of the token with which this one was created. That token exists, and expires no
+    /// earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub parent: Option<String>,
 }
 
 /// The volumes that a token may use.
@@ -90,6 +95,34 @@ pub struct CertificateRequest {
     pub public_key: String,
 }
 
+impl ApiAccess {
+    /// Iterates over the token `name`, its parent, and so on. It is empty for an unknown name.
+    fn lineage<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a ApiToken> + use<'a> {
+        let parent_of = |token: &&ApiToken| self.tokens.get(token.parent.as_ref()?);
+        // The bound matters only for a state that was not built by commands.
+        std::iter::successors(self.tokens.get(name), parent_of).take(self.tokens.len())
+    }
+
+    /// Removes the token `name` and all that descend from it, and returns their names.
+    pub(in crate::state) fn remove_with_descendants(&mut self, name: &str) -> Vec<String> {
+        let is_removed = |other: &&String| self.lineage(other).any(|token| token.name == name);
+        let removed: Vec<String> = self.tokens.keys().filter(is_removed).cloned().collect();
+        for name in &removed {
+            self.tokens.remove(name);
+        }
+        removed
+    }
+
+    /// Lowers each token's expiry to that of its parent, after expiries have been moved.
+    pub(in crate::state) fn limit_expiries_to_parents(&mut self) {
+        let earliest = |name: &String| self.lineage(name).map(|token| token.expires_ms).min();
+        let limits: Vec<u64> = self.tokens.keys().filter_map(earliest).collect();
+        for (token, limit_ms) in self.tokens.values_mut().zip(limits) {
+            token.expires_ms = limit_ms;
+        }
+    }
+}
+
 impl Role {
     /// Returns the name that operators use.
     pub const fn name(self) -> &'static str {
@@ -103,7 +136,7 @@ impl Role {
 }
 
 codec_struct!(ApiAccess { tokens, ca, endpoints });
-codec_struct!(ApiToken { name, hash, role, created_ms, expires_ms, scope });
+codec_struct!(ApiToken { name, hash, role, created_ms, expires_ms, scope, parent since 2 });
 codec_struct!(TokenScope { prefix, quota_bytes });
 codec_enum!(Role: u8 { 1 => Viewer, 2 => Operator, 3 => Admin, 13 => Mirror });
 codec_struct!(ApiEndpoint { peer, request, certificate });

@@ -20,6 +20,7 @@ fn create_api_token(cluster: &mut Cluster, name: &str, hash: u8) {
         role: Role::Viewer,
         ttl_ms: DAY_MS,
         scope: None,
+        parent: None,
     });
 }
 

@@ -118,7 +118,7 @@ fn a_quota_limits_every_way_to_add_to_a_prefix() {
     let snapshot = cluster.begin_snapshot(&[VOLUME], "s");
     let scope = Some(TokenScope { prefix: "k-".into(), quota_bytes: Some(size_bytes) });
     let (name, hash, role) = ("k".to_owned(), key(1), Role::Operator);
-    cluster.ok(Command::CreateApiToken { name, hash, role, ttl_ms: 1 << 40, scope });
+    cluster.ok(Command::CreateApiToken { name, hash, role, ttl_ms: 1 << 40, scope, parent: None });
     let create = |name: &str| {
         let (name, policy, labels) = (name.to_owned(), POLICY, [].into());
         Command::CreateVolume {
