@@ -2222,6 +2222,11 @@ export type RequestReport = {
   outcome: RequestOutcome
   /** The code and message of the error; empty if there was none. */
   error: string
+  /**
+   * The actor to which the entry's size is charged, if that is not `actor`. A token that was
+   * created with a token names its first ancestor, so that new tokens gain no room.
+   */
+  account?: string
 }
 
 /** A change of a restore. */

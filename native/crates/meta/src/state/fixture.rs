@@ -246,6 +246,7 @@ pub fn request(key: u64, outcome: super::RequestOutcome) -> super::RequestReport
         input: r#"{"name":"db"}"#.into(),
         outcome,
         error: String::new(),
+        account: None,
     }
 }
 

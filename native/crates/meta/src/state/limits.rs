@@ -101,6 +101,9 @@ pub const HISTORY_CHANGES_BYTES_MAX: usize = 4 << 20;
 pub const HISTORY_REFUSALS_BYTES_MAX: usize = 512 << 10;
 /// The encoded size of the requests in the history whose outcome has not been reported.
 pub const HISTORY_STARTED_BYTES_MAX: usize = 512 << 10;
+/// An account may use one in this many bytes of each part of a full history, before it loses its
+/// entries sooner than others do.
+pub const HISTORY_SHARES: usize = 16;
 /// The length of the parameters of a request in the history, and of its error.
 pub const HISTORY_INPUT_BYTES_MAX: usize = 64 << 10;
 /// The number of volume scrubs that are retained.

@@ -5,6 +5,7 @@
 use shoal_types::PeerId;
 
 use crate::state::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
+use crate::state::records::request_history::Eviction;
 use crate::state::{
     Applied, ClusterState, Event, Fault, Kind, Outcome, Rejection, RequestReport, Severity,
     check_text,
@@ -34,8 +35,9 @@ impl ClusterState {
 
     pub(in crate::state) fn record_requests(&mut self, requests: &[RequestReport]) -> Outcome {
         requests.iter().try_for_each(RequestReport::check)?;
+        let eviction = if self.level >= 2 { Eviction::LargestAccount } else { Eviction::Oldest };
         for request in requests {
-            self.requests.record(request, self.time_ms);
+            self.requests.record(request, self.time_ms, eviction);
         }
         Ok(Applied::Done)
     }

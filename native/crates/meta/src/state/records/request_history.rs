@@ -1,8 +1,9 @@
 //! The history of API requests, which `shoal history` lists: the changes with their actors, and the
 //! refusals. Each kind has its own size limit, so that no flood of refusals displaces a change.
-//! Entries leave only for lack of room, never because of a clock.
+//! Entries leave only for lack of room, never because of a clock, and a flood by one caller
+//! displaces that caller's own entries ([`Eviction`]).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -10,12 +11,12 @@ use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
 use crate::state::limits::{
-    HISTORY_CHANGES_BYTES_MAX, HISTORY_INPUT_BYTES_MAX, HISTORY_REFUSALS_BYTES_MAX,
+    HISTORY_CHANGES_BYTES_MAX, HISTORY_INPUT_BYTES_MAX, HISTORY_REFUSALS_BYTES_MAX, HISTORY_SHARES,
     HISTORY_STARTED_BYTES_MAX,
 };
 use crate::state::{Fault, Kind, Rejection, check_text};
 
-/// The encoded size of an entry without its texts.
+/// The encoded size of an entry without its texts, at level 1.
 const ENTRY_OVERHEAD_BYTES: usize = 49;
 
 /// What a peer reports about one request.
@@ -37,6 +38,11 @@ pub struct RequestReport {
     pub outcome: RequestOutcome,
     /// The code and message of the error; empty if there was none.
     pub error: String,
+    /// The actor to which the entry's size is charged, if that is not `actor`. A token that was
+    /// created with a token names its first ancestor, so that new tokens gain no room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub account: Option<String>,
 }
 
 /// What became of a request.
@@ -73,17 +79,45 @@ pub struct RequestHistory {
     refusals: Entries,
 }
 
+/// Selects the entry that leaves a full part of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) enum Eviction {
+    /// The oldest entry. This is the rule of level 1.
+    Oldest,
+    /// The oldest entry of the account with the most bytes, if that account exceeds its share
+    /// ([`HISTORY_SHARES`]), and otherwise the oldest of all. Without the share, thousands of
+    /// former tokens would keep their entries permanently, and leave the active callers no room.
+    LargestAccount,
+}
+
 /// Entries by ascending ID. They are shared, because the state is cloned for each backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Entries {
     all: VecDeque<Arc<HistoryEntry>>,
     bytes: usize,
+    /// An index of `all` by account. No account in it is empty.
+    accounts: BTreeMap<String, Account>,
+}
+
+/// The entries that are charged to one actor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Account {
+    /// In ascending order.
+    ids: VecDeque<u64>,
+    bytes: usize,
 }
 
 impl RequestReport {
+    fn account(&self) -> &str {
+        self.account.as_ref().unwrap_or(&self.actor)
+    }
+
     pub(in crate::state) fn check(&self) -> Result<(), Rejection> {
         let short = [&self.peer, &self.actor, &self.origin, &self.operation];
-        short.into_iter().try_for_each(|text| check_text(Kind::Event, text))?;
+        short
+            .into_iter()
+            .chain(&self.account)
+            .try_for_each(|text| check_text(Kind::Event, text))?;
         let is_valid = |text: &String| {
             text.len() <= HISTORY_INPUT_BYTES_MAX && !text.chars().any(char::is_control)
         };
@@ -95,17 +129,22 @@ impl RequestReport {
 }
 
 impl HistoryEntry {
-    /// Returns the encoded size in bytes.
+    /// Returns the size in bytes with which the entry counts towards the limits.
     pub fn bytes(&self) -> usize {
         let RequestReport { peer, actor, origin, operation, input, error, .. } = &self.request;
-        let texts = [peer, actor, origin, operation, input, error];
-        ENTRY_OVERHEAD_BYTES + texts.iter().map(|text| text.len()).sum::<usize>()
+        let texts = [peer, actor, origin, operation, input, error].into_iter();
+        ENTRY_OVERHEAD_BYTES + texts.chain(&self.request.account).map(String::len).sum::<usize>()
     }
 }
 
 impl RequestHistory {
     /// Adds a report. It takes the ID and the time of the report of its start, if there was one.
-    pub(in crate::state) fn record(&mut self, request: &RequestReport, now_ms: u64) {
+    pub(in crate::state) fn record(
+        &mut self,
+        request: &RequestReport,
+        now_ms: u64,
+        eviction: Eviction,
+    ) {
         let (id, time_ms) = match self.started.take(request.key) {
             Some(start) => (start.id, start.time_ms),
             None => {
@@ -120,7 +159,8 @@ impl RequestHistory {
                 (&mut self.changes, HISTORY_CHANGES_BYTES_MAX)
             }
         };
-        entries.insert(HistoryEntry { id, time_ms, request: request.clone() }, bytes_max);
+        entries.insert(Arc::new(HistoryEntry { id, time_ms, request: request.clone() }));
+        entries.shrink_to(bytes_max, eviction);
     }
 
     /// Returns the entries whose ID is below `before`, newest first, until they fill `bytes_max`.
@@ -149,18 +189,50 @@ impl RequestHistory {
 }
 
 impl Entries {
-    fn insert(&mut self, entry: HistoryEntry, bytes_max: usize) {
+    fn insert(&mut self, entry: Arc<HistoryEntry>) {
+        let account = self.accounts.entry(entry.request.account().to_owned()).or_default();
+        account.ids.insert(account.ids.partition_point(|id| *id < entry.id), entry.id);
+        account.bytes += entry.bytes();
         self.bytes += entry.bytes();
-        let at = self.all.partition_point(|other| other.id < entry.id);
-        self.all.insert(at, Arc::new(entry));
+        self.all.insert(self.position_of(entry.id), entry);
+    }
+
+    fn shrink_to(&mut self, bytes_max: usize, eviction: Eviction) {
         while self.bytes > bytes_max {
-            self.bytes -= self.all.pop_front().expect("the bytes are those of entries").bytes();
+            let charged = match eviction {
+                Eviction::Oldest => None,
+                Eviction::LargestAccount => self.largest_above(bytes_max / HISTORY_SHARES),
+            };
+            let at = charged.map_or(0, |account| self.position_of(account.ids[0]));
+            self.remove(at);
         }
+    }
+
+    fn largest_above(&self, bytes: usize) -> Option<&Account> {
+        let above = self.accounts.values().filter(|account| account.bytes > bytes);
+        above.max_by_key(|account| account.bytes)
+    }
+
+    fn position_of(&self, id: u64) -> usize {
+        self.all.partition_point(|entry| entry.id < id)
     }
 
     fn take(&mut self, key: u64) -> Option<Arc<HistoryEntry>> {
         let at = self.all.iter().rposition(|entry| entry.request.key == key)?;
-        self.all.remove(at).inspect(|entry| self.bytes -= entry.bytes())
+        Some(self.remove(at))
+    }
+
+    fn remove(&mut self, at: usize) -> Arc<HistoryEntry> {
+        let entry = self.all.remove(at).expect("the position is that of an entry");
+        let name = entry.request.account();
+        let account = self.accounts.get_mut(name).expect("every entry is in the index");
+        account.ids.remove(account.ids.partition_point(|id| *id < entry.id));
+        account.bytes -= entry.bytes();
+        if account.ids.is_empty() {
+            self.accounts.remove(name);
+        }
+        self.bytes -= entry.bytes();
+        entry
     }
 }
 
@@ -170,12 +242,25 @@ impl Codec for Entries {
     }
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let all = <VecDeque<Arc<HistoryEntry>> as Codec>::get(reader)?;
-        Ok(Self { bytes: all.iter().map(|entry| entry.bytes()).sum(), all })
+        let mut entries = Self::default();
+        for entry in <VecDeque<Arc<HistoryEntry>> as Codec>::get(reader)? {
+            entries.insert(entry);
+        }
+        Ok(entries)
     }
 }
 
 codec_struct!(RequestHistory { last_id, started, changes, refusals });
 codec_struct!(HistoryEntry { id, time_ms, request });
-codec_struct!(RequestReport { key, peer, actor, origin, operation, input, outcome, error });
+codec_struct!(RequestReport {
+    key,
+    peer,
+    actor,
+    origin,
+    operation,
+    input,
+    outcome,
+    error,
+    account since 2,
+});
 codec_enum!(RequestOutcome: u8 { 1 => Started, 2 => Done, 3 => Refused, 4 => Failed });

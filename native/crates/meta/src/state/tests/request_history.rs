@@ -3,7 +3,7 @@
 use crate::codec::encode;
 use crate::state::RequestOutcome::{Done, Refused, Started};
 use crate::state::fixture::{Cluster, request};
-use crate::state::limits::{HISTORY_CHANGES_BYTES_MAX, HISTORY_REFUSALS_BYTES_MAX};
+use crate::state::limits::{HISTORY_CHANGES_BYTES_MAX, HISTORY_REFUSALS_BYTES_MAX, HISTORY_SHARES};
 use crate::state::*;
 
 fn record(cluster: &mut Cluster, requests: impl IntoIterator<Item = RequestReport>) {
@@ -51,6 +51,53 @@ fn a_full_history_drops_its_oldest_changes_and_stays_out_of_the_disks_backups() 
     let decoded = ClusterState::decode(&cluster.state.encode()).unwrap();
     assert!(decoded.requests() == cluster.state.requests());
     assert!(cluster.state.encode_for_disk().len() < 32 << 10);
+}
+
+/// Returns a report of about 60 KB.
+fn large(key: u64, actor: &str, outcome: RequestOutcome) -> RequestReport {
+    RequestReport { actor: actor.into(), input: "x".repeat(60_000), ..request(key, outcome) }
+}
+
+fn count_of(cluster: &Cluster, actor: &str) -> usize {
+    entries(cluster).iter().filter(|one| one.request.actor == actor).count()
+}
+
+#[test]
+fn a_flood_displaces_only_the_entries_of_its_own_token_and_of_that_tokens_children() {
+    for outcome in [Started, Done, Refused] {
+        let mut cluster = Cluster::new(1);
+        record(&mut cluster, (0..1_000).map(|key| request(key, outcome)));
+        record(&mut cluster, (1_000..1_100).map(|key| large(key, "token stolen", outcome)));
+        let of_child = |key| RequestReport {
+            account: Some("token stolen".into()),
+            ..large(key, &format!("token child-{key}"), outcome)
+        };
+        record(&mut cluster, (1_100..1_200).map(of_child));
+        assert_eq!(count_of(&cluster, "token ci"), 1_000, "{outcome:?}");
+        assert_eq!(count_of(&cluster, "token stolen"), 0);
+        assert_eq!(entries(&cluster)[0].id, 1_200);
+        let decoded = ClusterState::decode(&cluster.state.encode()).unwrap();
+        assert!(decoded.requests() == cluster.state.requests());
+    }
+}
+
+#[test]
+fn many_former_tokens_make_room_for_a_caller_up_to_its_share() {
+    let mut cluster = Cluster::new(1);
+    record(&mut cluster, (0..100).map(|key| large(key, &format!("token job-{key}"), Done)));
+    record(&mut cluster, (100..5_000).map(|key| request(key, Done)));
+    let share = HISTORY_CHANGES_BYTES_MAX / HISTORY_SHARES / entries(&cluster)[0].bytes();
+    let kept = count_of(&cluster, "token ci");
+    assert!((share..share * 2).contains(&kept), "{kept}");
+}
+
+#[test]
+fn level_1_drops_the_oldest_entry_of_any_caller() {
+    crate::level::act_as(crate::level::FIRST);
+    let mut cluster = Cluster::new(1);
+    record(&mut cluster, [request(0, Done)]);
+    record(&mut cluster, (1..100).map(|key| large(key, "token stolen", Done)));
+    assert_eq!(count_of(&cluster, "token ci"), 0);
 }
 
 #[test]
