@@ -955,6 +955,11 @@ export type MirrorSettings = {
   keep: Array<[number, number]>
   /** Whether this side neither sends nor receives. */
   is_paused: boolean
+  /**
+   * Whether this side, as a primary that is detached and unwritten, yields to a newer primary
+   * without the operator's command.
+   */
+  auto_yield?: boolean
 }
 
 /** The replication state of one side of a mirror. */

@@ -214,7 +214,7 @@ fn site_commands() -> Vec<Command> {
     let remote = Remote { name: name(), cluster: key, urls: vec!["https://far:7442".into()], ca: None, sealed: "c2VhbGVk".into() };
     let copy = VolumeCopy { name: "db".into(), size_bytes: 4096, block_size: 512, policy: PolicyId(6), key: None };
     let volumes = MirrorVolumes::Secondary { volumes: vec![copy.clone()] };
-    let settings = MirrorSettings { every_ms: 1_000, limit: Some(7), keep: vec![(2_000, 8)], is_paused: false };
+    let settings = MirrorSettings { every_ms: 1_000, limit: Some(7), keep: vec![(2_000, 8)], is_paused: false, auto_yield: false };
     let point = RecoveryPoint { id: Hex([2; 16]), taken_ms: 9, is_final: true };
     let place = BackupPlace::S3 { bucket: "b".into(), prefix: "p/".into(), endpoint: None, region: "r".into(), ca: None };
     let schedule = Some(BackupSchedule { every_ms: 10, keep_ms: 11, full_every_ms: 12, limit: None });

@@ -104,6 +104,11 @@ pub struct MirrorSettings {
     pub keep: Vec<(u64, u32)>,
     /// Whether this side neither sends nor receives.
     pub is_paused: bool,
+    /// Whether this side, as a primary that is detached and unwritten, yields to a newer primary
+    /// without the operator's command.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[ts(as = "Option<bool>", optional)]
+    pub auto_yield: bool,
 }
 
 /// The volumes of a new mirror, which decide its role.
@@ -444,7 +449,7 @@ codec_struct!(Mirror {
     state,
     status,
 });
-codec_struct!(MirrorSettings { every_ms, limit, keep, is_paused });
+codec_struct!(MirrorSettings { every_ms, limit, keep, is_paused, auto_yield since 2 });
 codec_enum!(MirrorVolumes: u8 { 1 => Primary { volumes }, 2 => Secondary { volumes } });
 codec_struct!(VolumeCopy { name, size_bytes, block_size, policy, key });
 codec_struct!(JobExport { peer, endpoint, transfer });

@@ -25,7 +25,8 @@ fn copy(name: &str) -> VolumeCopy {
 
 fn create(volumes: MirrorVolumes) -> Command {
     let keep = vec![(HOUR_MS, 2), (24 * HOUR_MS, 7)];
-    let settings = MirrorSettings { every_ms: 1_000, limit: None, keep, is_paused: false };
+    let settings =
+        MirrorSettings { every_ms: 1_000, limit: None, keep, is_paused: false, auto_yield: false };
     let (name, partner_name) = ("m".into(), "far".into());
     Command::CreateMirror { name, key: KEY, partner: KEY, partner_name, volumes, settings }
 }
