@@ -250,10 +250,14 @@ const limitHints: Partial<Record<RejectionSubject, string>> = {
 }
 
 const faultHints: Partial<Record<Fault, string>> = {
+  internal: 'report this bug, with the archive of: shoal support-bundle',
   scheme: 'move the volumes to another policy instead: shoal volume set VOLUME --policy POLICY',
   layered: 'first delete the snapshots of the volume, and flatten it if it is a clone',
   protected: 'end the protection first: shoal volume set VOLUME --no-protect',
-  service: 'find it with shoal share list or shoal export list, and delete it there first',
+  service:
+    'find it with shoal share list or shoal export list, and delete it there first; for a rollback or a mirror, set --disable is enough',
+  iscsi_target:
+    'for a rollback or a mirror, it is enough to disable it: shoal export set VOLUME --disable',
   nqn_restricted: 'create one host for its iSCSI names, and another one for its NQN',
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
@@ -264,7 +268,8 @@ const faultHints: Partial<Record<Fault, string>> = {
 
 /** Converts a rejected command into an error with a next step. `data` holds the rejection. */
 export function rejectionError(rejection: Rejection): ShoalError {
-  const code = errorCodes[rejection.code] ?? 'conflict'
+  const isInternal = rejection.code === 'invalid' && rejection.fault === 'internal'
+  const code = isInternal ? 'internal' : (errorCodes[rejection.code] ?? 'conflict')
   return new ShoalError(code, rejection.message, {
     why: 'the cluster rejected the command; nothing was changed',
     next: hintOf(rejection) ?? null,

@@ -37,6 +37,7 @@ import {
 import { alertTargetFindings } from './alert-findings.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
 import { clockFindings } from './clock-findings.ts'
+import { commandFindings } from './command-findings.ts'
 import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
 import {
   closedStoreFindings,
@@ -184,6 +185,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...cutOffFindings(state),
     ...silentPeerFindings(input),
     ...loopFindings(state, input.loopFailures ?? new Map(), input.presenceOf),
+    ...commandFindings(state, input.time?.time_ms ?? state.time_ms),
     ...clockFindings(state, input.time),
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),

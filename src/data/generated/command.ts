@@ -10,6 +10,7 @@ import type {
   BackupTargetRecord,
   CertificateRequest,
   ChainEpoch,
+  CommandFailure,
   DiskClass,
   DiskId,
   Domains,
@@ -1570,6 +1571,12 @@ export type Command =
       /** Whether the stores have confirmed an earlier plan for the same need. */
       is_confirmed: boolean
     }
+  | {
+      /** Records that a peer has rejected a command because its handler panicked. */
+      type: 'record_failed_command'
+      /** The command and its failure. */
+      failure: CommandFailure
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -1627,6 +1634,7 @@ export type Fault =
   | 'service'
   | 'nqn'
   | 'nqn_restricted'
+  | 'internal'
 
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'

@@ -414,6 +414,18 @@ export type ClusterState = {
   damage: Array<DamageRecord>
 }
 
+/** A peer's report of one such command. */
+export type CommandFailure = {
+  /** The log index of the entry. */
+  index: number
+  /** The ID of its proposal. */
+  proposal: string
+  /** The name of the command's variant, such as `ChangeMirror`. */
+  command: string
+  /** The beginning of the panic's message. */
+  reason: string
+}
+
 /** The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17). */
 export type Conversion =
   | {
@@ -626,6 +638,18 @@ export type ExportRecord = {
   owner: ExportOwner
 }
 
+/** The failures of one kind of command. */
+export type FailedCommand = {
+  /** The most recent failure. */
+  last: CommandFailure
+  /** When it was recorded, in ms of cluster time. */
+  last_ms: number
+  /** The number of failures. */
+  count: number
+  /** Whether this peer has applied a command that failed on another, so that their states differ. */
+  is_disputed: boolean
+}
+
 /** A unit that can fail as a whole, and therefore holds at most one member of a PG by default. */
 export type FailureDomain = 'disk' | 'peer' | 'rack' | 'zone'
 
@@ -641,6 +665,8 @@ export type FaultsRecord = {
   cut_offs: Array<[PeerId, DiskId]>
   /** The disks whose drive has predicted its own failure, and whose peer has acted on it. */
   failing_disks: Array<DiskId>
+  /** The commands whose handlers have panicked, one record per kind of command. */
+  failed_commands: Array<FailedCommand>
 }
 
 /** An attachment that was taken over and whose device has not been detached yet. */

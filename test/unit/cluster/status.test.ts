@@ -547,4 +547,15 @@ status('reports a cut-off peer after its event has left the event log', () => {
   assert.match(reason?.message ?? '', 'p1 cannot reach p2')
 })
 
+status('names a log entry that was rejected after an internal error, for a day', () => {
+  const reasonAfter = (ms: number) =>
+    of(state => {
+      const failure = { index: 7, proposal: '11'.repeat(16), command: 'Attach', reason: 'a bug' }
+      applyCommand(state, { type: 'record_failed_command', failure })
+      state.time_ms += ms
+    }).reasons.find(one => one.code === 'command_failed')
+  assert.match(reasonAfter(0)?.message ?? '', /^log entry 7 \(Attach\) was rejected .*: a bug$/)
+  assert.is(reasonAfter(25 * 3_600_000), undefined)
+})
+
 status.run()

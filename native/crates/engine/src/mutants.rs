@@ -255,6 +255,8 @@ pub enum Mutant {
     CommandAboveLevel,
     /// A snapshot has the layout of the newest level, and not that of the cluster.
     SnapshotAboveLevel,
+    /// The handler of a rename panics after it has changed the state.
+    RenamePanics,
     /// A late duplicate of a write replaces its void.
     VoidWithoutTrace,
     /// A joiner skips the copy of a row for which it has committed a void.
@@ -377,7 +379,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 162] = [
+    pub const ALL: [Self; 163] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -540,6 +542,7 @@ impl Mutant {
         Self::LevelOfAbsentPeerTrusted,
         Self::CommandAboveLevel,
         Self::SnapshotAboveLevel,
+        Self::RenamePanics,
     ];
 }
 

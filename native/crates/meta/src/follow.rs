@@ -5,9 +5,10 @@
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, codec_enum, codec_struct};
-use crate::log_store::{LogEntry, LogStore, Payload};
-use crate::raft::{AppliedEntry, Fatal, RaftNode};
-use crate::state::{ClusterState, Proposal};
+use crate::log_store::{LogEntry, LogStore};
+use crate::machine::{AppliedEntry, Effect, StateMachine};
+use crate::raft::{Fatal, RaftNode};
+use crate::state::ClusterState;
 
 /// The limit on the entry data in one reply. A follower that is further behind asks again.
 pub const FOLLOW_BYTES_MAX: usize = 1 << 20;
@@ -72,7 +73,7 @@ pub struct Followed {
 /// A copy of the cluster state that is updated by following a voter.
 #[derive(Debug, Default)]
 pub struct Follower {
-    state: Option<ClusterState>,
+    machine: Option<StateMachine>,
 }
 
 /// Builds a voter's reply to `request`, or returns `None` if `node` has no state yet.
@@ -96,22 +97,22 @@ pub fn build_reply<S: LogStore>(node: &RaftNode<S>, request: FollowRequest) -> O
 impl Follower {
     /// Starts from `state`. Without one, the first reply is a snapshot.
     pub fn new(state: Option<ClusterState>) -> Self {
-        Self { state }
+        Self { machine: state.map(StateMachine::new) }
     }
 
     /// Returns the state, once there is one.
     pub fn state(&self) -> Option<&ClusterState> {
-        self.state.as_ref()
+        self.machine.as_ref().map(StateMachine::state)
     }
 
     /// Consumes the follower and returns its state.
     pub fn into_state(self) -> Option<ClusterState> {
-        self.state
+        self.machine.map(StateMachine::into_state)
     }
 
     /// Returns the request for everything after the applied index.
     pub fn request(&self) -> FollowRequest {
-        FollowRequest { applied: self.state.as_ref().map_or(0, ClusterState::index) }
+        FollowRequest { applied: self.state().map_or(0, ClusterState::index) }
     }
 
     /// Applies a reply. The inner error means that the reply was discarded.
@@ -132,7 +133,7 @@ impl Follower {
 
     fn install(&mut self, bytes: &[u8]) -> Result<Followed, NotFollowed> {
         let state = ClusterState::decode(bytes).map_err(NotFollowed::Malformed)?;
-        if let Some(own) = &self.state {
+        if let Some(own) = self.state() {
             if own.cluster_id() != state.cluster_id() {
                 return Err(NotFollowed::OtherCluster);
             }
@@ -145,7 +146,7 @@ impl Follower {
                 return Ok(Followed::default());
             }
         }
-        self.state = Some(state);
+        self.machine = Some(StateMachine::new(state));
         Ok(Followed { applied: vec![], installed: true })
     }
 
@@ -154,38 +155,25 @@ impl Follower {
             return Ok(Ok(Followed::default()));
         };
         let consecutive = entries.iter().zip(first..).all(|(entry, index)| entry.index == index);
-        let applied = self.state.as_ref().map_or(0, ClusterState::index);
+        let applied = self.state().map_or(0, ClusterState::index);
         if !consecutive || first > applied + 1 {
             return Ok(Err(NotFollowed::Gap { applied, first }));
         }
-        let Some(state) = self.state.as_mut() else {
+        let Some(machine) = self.machine.as_mut() else {
             return Ok(Err(NotFollowed::Gap { applied, first }));
         };
         let mut followed = Followed::default();
-        for entry in entries {
-            if entry.index > state.index() {
-                followed.applied.extend(apply_entry(state, entry)?);
+        for entry in entries.into_iter().skip_while(|entry| entry.index <= applied) {
+            let index = entry.index;
+            let effect = machine.apply(entry);
+            if let Effect::Command(applied) =
+                effect.map_err(|error| Fatal::UnknownCommand { index, error })?
+            {
+                followed.applied.push(*applied);
             }
         }
         Ok(Ok(followed))
     }
-}
-
-fn apply_entry(state: &mut ClusterState, entry: LogEntry) -> Result<Option<AppliedEntry>, Fatal> {
-    let index = entry.index;
-    match entry.payload {
-        Payload::Empty => state.apply_empty(index),
-        Payload::Conf { change } => {
-            state.apply_conf_change(index, change);
-        }
-        Payload::Proposal { bytes } => {
-            let proposal = Proposal::decode(&bytes.0)
-                .map_err(|error| Fatal::UnknownCommand { index, error })?;
-            let outcome = state.apply(index, &proposal);
-            return Ok(Some(AppliedEntry { index, proposal: proposal.id, outcome }));
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     out
 }
 
-fn every_command() -> Vec<Command> {
+pub fn every_command() -> Vec<Command> {
     [
         commands_1_to_33(),
         commands_from_34(),
@@ -51,6 +51,7 @@ fn every_command() -> Vec<Command> {
         service_commands(),
         compression_commands(),
         option_commands(),
+        failure_commands(),
     ]
     .concat()
 }
@@ -308,6 +309,12 @@ fn service_commands() -> Vec<Command> {
         Command::AssignService { id, expected, owner: peer },
         Command::ReportService { id, report: ServiceReport { peer, epoch: 7, revision: 8, phase: ServicePhase::Failed, error: Some("e".into()), size_bytes: 9, sealing_key: Hex([2; 32]) } },
     ]
+}
+
+fn failure_commands() -> Vec<Command> {
+    let (command, reason) = ("ChangeMirror".into(), "r".into());
+    let failure = CommandFailure { index: 3, proposal: Hex([4; 16]), command, reason };
+    vec![Command::RecordFailedCommand { failure }]
 }
 
 fn report_replicas(disk: DiskId, copy: HeldReplica) -> Command {

@@ -9,6 +9,7 @@
 //! - [`level`]: the cluster levels that this build supports.
 //! - [`local`]: queries and commands that one peer derives from the state.
 //! - [`log_store`]: the durable Raft log and its snapshots.
+//! - [`machine`]: applies committed entries, and undoes a command that panics.
 //! - [`raft`]: a wrapper around raft-rs that validates every incoming message.
 //! - [`follow`]: replication of the state to peers that are not Raft members.
 //! - [`log_delta`]: the signed form in which committed entries travel by gossip.
@@ -24,6 +25,7 @@ pub mod level;
 pub mod local;
 pub mod log_delta;
 pub mod log_store;
+pub mod machine;
 pub mod raft;
 pub mod service;
 pub mod state;

@@ -74,7 +74,7 @@ pub fn run(config: &str) -> io::Result<i32> {
 
 /// Makes a panic abort the process. A missing thread would leave requests unanswered, whereas a
 /// restarted process recovers from its durable state. The metadata thread is exempt, because it
-/// catches panics of the Raft library and restarts consensus. It aborts on any other panic itself.
+/// recovers from panics of the Raft library and of commands. It aborts on any other panic itself.
 fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {

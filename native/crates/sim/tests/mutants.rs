@@ -208,6 +208,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::LevelOfAbsentPeerTrusted,
     Mutant::CommandAboveLevel,
     Mutant::SnapshotAboveLevel,
+    Mutant::RenamePanics,
 ];
 
 #[test]

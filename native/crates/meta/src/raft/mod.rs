@@ -20,7 +20,7 @@ mod rebuild;
 pub use admit::Refused;
 pub use config::RaftConfig;
 pub use message::{MESSAGE_BYTES_MAX, MessageKind, RaftMessage};
-pub use node::{AppliedEntry, Effects, Fatal, NotProposed, RaftNode};
+pub use node::{Effects, Fatal, NotProposed, RaftNode};
 pub use node::{bootstrap, bootstrap_recovered, committed_state};
 
 #[cfg(test)]

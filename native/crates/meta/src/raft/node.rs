@@ -13,11 +13,9 @@ use super::log_cache::LogCache;
 use super::message::RaftMessage;
 use super::pending_reads::PendingReads;
 use crate::codec::DecodeError;
-use crate::hex::ProposalId;
-use crate::log_store::{
-    HardState, LogEntry, LogError, LogStore, Payload, Position, Recovered, Snapshot,
-};
-use crate::state::{ClusterState, ConfChange, Outcome, Proposal};
+use crate::log_store::{HardState, LogEntry, LogError, LogStore, Position, Recovered, Snapshot};
+use crate::machine::{AppliedEntry, StateMachine};
+use crate::state::{ClusterState, ConfChange, Proposal};
 
 /// The number of entries by which a learner may lag when it is promoted.
 const PROMOTE_LAG_MAX: u64 = 256;
@@ -89,17 +87,6 @@ pub struct Effects {
     pub installed: bool,
 }
 
-/// The result of applying one proposal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AppliedEntry {
-    /// The log index of the entry.
-    pub index: u64,
-    /// The ID of the proposal.
-    pub proposal: ProposalId,
-    /// What the state machine returned.
-    pub outcome: Outcome,
-}
-
 /// A Raft member that persists its log in `S`. After every input, call [`Self::ready`] and act on
 /// the result.
 ///
@@ -111,8 +98,11 @@ pub struct RaftNode<S> {
     pub(super) raw: RawNode<LogCache>,
     pub(super) log: S,
     /// `None` while a joining peer waits for its first snapshot.
-    pub(super) state: Option<ClusterState>,
+    pub(super) machine: Option<StateMachine>,
     pub(super) snapshot_index: u64,
+    /// Whether a command has panicked since the last snapshot. Its entry must leave the log, because a
+    /// later version might apply it.
+    pub(super) has_failed_entry: bool,
     pub(super) reads: PendingReads,
     pub(super) effects: Effects,
     pub(super) ticks: u64,
@@ -164,23 +154,20 @@ pub fn bootstrap_recovered(
 /// Rebuilds the committed state from the contents of a log, for a peer that can only follow.
 /// Returns `None` if there is no readable snapshot.
 pub fn committed_state(log: &Recovered) -> Option<ClusterState> {
-    let mut state = ClusterState::decode(&log.snapshot.as_ref()?.state).ok()?;
+    let state = ClusterState::decode(&log.snapshot.as_ref()?.state).ok()?;
     let committed = state.index() + 1..=log.hard_state.commit;
-    replay(&mut state, log.entries.iter().filter(|e| committed.contains(&e.index)).cloned());
-    Some(state)
+    Some(replay(state, log.entries.iter().filter(|e| committed.contains(&e.index)).cloned()))
 }
 
-fn replay(state: &mut ClusterState, entries: impl IntoIterator<Item = LogEntry>) {
-    for LogEntry { index, payload, .. } in entries {
-        match payload {
-            Payload::Empty => state.apply_empty(index),
-            Payload::Conf { change } => drop(state.apply_conf_change(index, change)),
-            Payload::Proposal { bytes } => match Proposal::decode(&bytes.0) {
-                Ok(proposal) => drop(state.apply(index, &proposal)),
-                Err(_) => break,
-            },
+/// Applies entries up to the first one that this version cannot decode.
+fn replay(state: ClusterState, entries: impl IntoIterator<Item = LogEntry>) -> ClusterState {
+    let mut machine = StateMachine::new(state);
+    for entry in entries {
+        if machine.apply(entry).is_err() {
+            break;
         }
     }
+    machine.into_state()
 }
 
 /// Keeps only the term and the vote, and drops the entries and the membership.
@@ -228,8 +215,9 @@ impl<S: LogStore> RaftNode<S> {
             config,
             raw,
             log,
-            state,
+            machine: state.map(StateMachine::new),
             snapshot_index,
+            has_failed_entry: false,
             reads: PendingReads::default(),
             effects: Effects::default(),
             ticks: 0,
@@ -251,7 +239,7 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns whether the node's state predates `incarnation`, which makes its promises and its
     /// membership obsolete.
     pub fn predates_incarnation(&self, incarnation: u32) -> bool {
-        self.state.as_ref().is_some_and(|state| state.incarnation() < incarnation)
+        self.state().is_some_and(|state| state.incarnation() < incarnation)
     }
 
     /// Returns the ID of this peer.
@@ -261,7 +249,7 @@ impl<S: LogStore> RaftNode<S> {
 
     /// Returns the applied state, or `None` while the node waits for its first snapshot.
     pub fn state(&self) -> Option<&ClusterState> {
-        self.state.as_ref()
+        self.machine.as_ref().map(StateMachine::state)
     }
 
     /// Returns whether this node is the Raft leader. See also [`Self::is_established_leader`].
@@ -278,7 +266,7 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns whether this node is the leader and has applied an entry of its own term. Its state
     /// then includes everything that earlier leaders committed.
     pub fn is_established_leader(&self) -> bool {
-        let applied = self.state.as_ref().map_or(0, ClusterState::index);
+        let applied = self.state().map_or(0, ClusterState::index);
         self.is_leader()
             && self.raw.store().position(applied).is_some_and(|p| p.term == self.raw.raft.term)
     }
@@ -290,7 +278,7 @@ impl<S: LogStore> RaftNode<S> {
 
     /// Returns whether the node has never made a promise: it has no state and has seen no term.
     pub fn is_blank(&self) -> bool {
-        self.state.is_none() && self.term() == 0
+        self.machine.is_none() && self.term() == 0
     }
 
     /// Returns the current Raft term.
@@ -325,7 +313,7 @@ impl<S: LogStore> RaftNode<S> {
 
     /// Returns whether `peer` is a learner that may be promoted.
     pub fn has_caught_up(&self, peer: PeerId) -> bool {
-        let learns = self.state.as_ref().is_some_and(|s| s.voters().learners.contains(&peer));
+        let learns = self.state().is_some_and(|s| s.voters().learners.contains(&peer));
         learns && self.is_up_to_date(peer)
     }
 
@@ -358,7 +346,7 @@ impl<S: LogStore> RaftNode<S> {
     }
 
     fn is_sole_voter(&self) -> bool {
-        let voters = self.state.as_ref().map(|state| &state.voters().voters);
+        let voters = self.state().map(|state| &state.voters().voters);
         self.is_voter() && voters.is_some_and(|voters| voters.len() == 1)
     }
 
@@ -378,7 +366,7 @@ impl<S: LogStore> RaftNode<S> {
     ) -> Result<Result<(), Refused>, Fatal> {
         let joined_since = newer.is_some_and(|state| state.peers().contains_key(&peer));
         let admitted = RaftMessage::decode(bytes).map_err(Refused::Malformed).and_then(|message| {
-            admit(&self.raw, self.state.as_ref(), &message, peer, joined_since).map(|()| message)
+            admit(&self.raw, self.state(), &message, peer, joined_since).map(|()| message)
         });
         match admitted {
             Ok(message) => {
@@ -419,7 +407,7 @@ impl<S: LogStore> RaftNode<S> {
         if let Err(error) = self.check_leader() {
             return Ok(Err(error));
         }
-        let state = self.state.as_ref().expect("a leader has a state");
+        let state = self.state().expect("a leader has a state");
         let is_eligible = match change {
             // A peer without the log would count towards the quorum without being able to help.
             ConfChange::AddVoter { peer } => self.has_caught_up(peer),
@@ -472,7 +460,7 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns the applied entries after `index`, limited to about `bytes_max` of data, or `None`
     /// if they were compacted.
     pub fn applied_after(&self, index: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
-        let applied = self.state.as_ref()?.index();
+        let applied = self.state()?.index();
         self.raw.store().after(index, applied, bytes_max)
     }
 
@@ -485,26 +473,26 @@ impl<S: LogStore> RaftNode<S> {
     /// quorum may have committed them. Returns `None` if there is no state, or if the log diverges
     /// from `committed`.
     pub fn state_with_log(&self, committed: Option<&ClusterState>) -> Option<ClusterState> {
-        let mut state = self.state.clone()?;
+        let mut state = self.state()?.clone();
         if let Some(committed) = committed.filter(|committed| committed.index() > state.index()) {
-            self.replay_until(&mut state, committed.index())?;
+            state = self.replay_until(state, committed.index())?;
             if state.encode() != committed.encode() {
                 return None;
             }
         }
         let newest_layer = state.newest_known_layer();
-        self.replay_until(&mut state, u64::MAX)?;
+        state = self.replay_until(state, u64::MAX)?;
         state.distrust_layers_after(newest_layer);
         Some(state)
     }
 
-    fn replay_until(&self, state: &mut ClusterState, index: u64) -> Option<()> {
-        replay(state, self.raw.store().after(state.index(), index, usize::MAX)?);
-        Some(())
+    fn replay_until(&self, state: ClusterState, index: u64) -> Option<ClusterState> {
+        let entries = self.raw.store().after(state.index(), index, usize::MAX)?;
+        Some(replay(state, entries))
     }
 
     fn check_leader(&self) -> Result<(), NotProposed> {
-        if self.is_leader() && self.state.is_some() {
+        if self.is_leader() && self.machine.is_some() {
             Ok(())
         } else {
             Err(NotProposed::NotLeader { leader: self.leader() })
@@ -516,7 +504,7 @@ impl<S: LogStore> RaftNode<S> {
         let RaftConfig { seed, peer, election_ticks, .. } = self.config;
         let none = BTreeSet::new();
         let raft = &mut self.raw.raft;
-        let voters = self.state.as_ref().map_or(&none, |state| &state.voters().voters);
+        let voters = self.machine.as_ref().map_or(&none, |one| &one.state().voters().voters);
         let elector = Elector { seed, peer, voters };
         let ticks = elector.timeout_ticks(raft.term, raft.state, election_ticks);
         raft.set_randomized_election_timeout(ticks);

@@ -8,10 +8,11 @@ use shoal_types::PeerId;
 
 use super::conf_change::to_library;
 use super::message::{RaftMessage, conf_state, entry_from_library, snapshot_from_library};
-use super::node::{AppliedEntry, Effects, Fatal, RaftNode};
+use super::node::{Effects, Fatal, RaftNode};
 use super::rebuild::is_present;
-use crate::log_store::{LogEntry, LogStore, Payload, Position, Snapshot};
-use crate::state::{ClusterState, ConfChange, Proposal};
+use crate::log_store::{LogEntry, LogStore, Position, Snapshot};
+use crate::machine::{Effect, StateMachine};
+use crate::state::{ClusterState, ConfChange};
 
 impl<S: LogStore> RaftNode<S> {
     /// Persists and applies all pending work, and returns the resulting effects. Call it after
@@ -24,7 +25,7 @@ impl<S: LogStore> RaftNode<S> {
         self.step_down_if_removed()?;
         self.make_wanted_snapshot();
         self.compact()?;
-        let applied = self.state.as_ref().map_or(0, ClusterState::index);
+        let applied = self.state().map_or(0, ClusterState::index);
         self.effects.reads = self.reads.ready(applied);
         Ok(std::mem::take(&mut self.effects))
     }
@@ -97,28 +98,26 @@ impl<S: LogStore> RaftNode<S> {
         self.log.replace(&snapshot, hard_state, at, &[])?;
         self.ignores_old_log = false;
         self.snapshot_index = at.index;
-        self.state = Some(state);
+        self.machine = Some(StateMachine::new(state));
         self.effects.installed = true;
         Ok(())
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Fatal> {
         for entry in entries {
-            let LogEntry { index, payload, .. } = entry_from_library(&entry);
-            let state = self.state.as_mut().expect("entries follow a snapshot");
+            let machine = self.machine.as_mut().expect("entries follow a snapshot");
+            let index = entry.index;
             // A rebuilt library may deliver entries that are already applied.
-            if index <= state.index() {
+            if index <= machine.state().index() {
                 continue;
             }
-            match payload {
-                Payload::Empty => state.apply_empty(index),
-                Payload::Conf { change } => self.apply_conf_change(index, change)?,
-                Payload::Proposal { bytes } => {
-                    let proposal = Proposal::decode(&bytes.0)
-                        .map_err(|error| Fatal::UnknownCommand { index, error })?;
-                    let outcome = state.apply(index, &proposal);
-                    let proposal = proposal.id;
-                    self.effects.applied.push(AppliedEntry { index, proposal, outcome });
+            let effect = machine.apply(entry_from_library(&entry));
+            match effect.map_err(|error| Fatal::UnknownCommand { index, error })? {
+                Effect::Nothing => {}
+                Effect::Membership(change) => self.apply_conf_change(index, change)?,
+                Effect::Command(applied) => {
+                    self.has_failed_entry |= applied.failure.is_some();
+                    self.effects.applied.push(*applied);
                 }
             }
         }
@@ -127,10 +126,7 @@ impl<S: LogStore> RaftNode<S> {
 
     fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> Result<(), Fatal> {
         self.persist_commit(index)?;
-        let state = self.state.as_mut().expect("entries follow a snapshot");
-        if !state.apply_conf_change(index, change) {
-            return Ok(());
-        }
+        let state = self.state().expect("entries follow a snapshot");
         let library = to_library(change);
         let expected = conf_state(state.voters());
         let made = self.call(|raw| raw.apply_conf_change(&library))?;
@@ -180,25 +176,28 @@ impl<S: LogStore> RaftNode<S> {
 
     /// Returns a snapshot of the current state, if there is one.
     pub fn snapshot_now(&self) -> Option<Snapshot> {
-        let state = self.state.as_ref()?;
+        let state = self.state()?;
         let at = self.raw.store().position(state.index())?;
         Some(Snapshot { at, voters: state.voters().clone(), state: state.encode().into() })
     }
 
     fn compact(&mut self) -> Result<(), Fatal> {
-        let Some(applied) = self.state.as_ref().map(ClusterState::index) else { return Ok(()) };
+        let Some(applied) = self.state().map(ClusterState::index) else { return Ok(()) };
         let store = self.raw.store();
         let grown = applied - self.snapshot_index >= self.config.compact_entries;
-        if !grown && store.bytes() < self.config.compact_bytes || applied == self.snapshot_index {
+        let must_empty =
+            self.has_failed_entry || !grown && store.bytes() >= self.config.compact_bytes;
+        if !grown && !must_empty || applied == self.snapshot_index {
             return Ok(());
         }
         let snapshot = self.snapshot_now().expect("an applied entry is in the log");
         let by_count = applied.saturating_sub(self.config.keep_entries);
-        let until = if grown { by_count.max(store.start().index) } else { applied };
+        let until = if must_empty { applied } else { by_count.max(store.start().index) };
         let start: Position = store.position(until).expect("between start and applied");
         let kept = store.after(until, u64::MAX, usize::MAX).expect("after the start");
         self.log.replace(&snapshot, store.hard_state, start, &kept)?;
         self.snapshot_index = applied;
+        self.has_failed_entry = false;
         self.raw.mut_store().drop_until(until);
         Ok(())
     }

@@ -68,7 +68,7 @@ impl<S: LogStore> RaftNode<S> {
         if done.is_err() {
             self.panics += 1;
             let recovered = self.durable()?;
-            self.raw = library(&self.config, &recovered, self.state.as_ref())?;
+            self.raw = library(&self.config, &recovered, self.state())?;
             self.snapshots_sent.clear();
         }
         self.set_election_timeout();

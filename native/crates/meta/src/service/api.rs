@@ -4,7 +4,7 @@ use shoal_types::{DiskId, MapEpoch, PeerId};
 
 use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::raft::RaftConfig;
-use crate::state::{ClusterState, Outcome};
+use crate::state::{ClusterState, CommandFailure, Outcome};
 
 /// The settings of one peer's service.
 #[derive(Clone, Copy, Debug)]
@@ -131,6 +131,11 @@ pub enum Output {
     /// This peer's state is superseded, by a later recovery or because its log was rolled back. All
     /// local heads must stop immediately.
     SteppedDown,
+    /// A committed command was undone and rejected, because its handler panicked.
+    CommandFailed {
+        /// The command and its failure.
+        failure: CommandFailure,
+    },
     /// This peer's Raft log failed. The peer continues without voting.
     LogFailed {
         /// A description for the operator.

@@ -266,7 +266,7 @@ impl<S: LogStore> MetaService<S> {
         match self.follower.receive(reply)? {
             Ok(followed) => {
                 for entry in followed.applied {
-                    self.finish_proposal(entry.proposal, entry.index, entry.outcome);
+                    self.on_applied(entry);
                 }
                 if followed.installed {
                     self.finish_known_proposals();

@@ -171,7 +171,7 @@ impl<S: LogStore> MetaService<S> {
             let followed =
                 self.follower.receive(FollowReply::Entries { entries: delta.entries })?;
             for entry in followed.map(|followed| followed.applied).unwrap_or_default() {
-                self.finish_proposal(entry.proposal, entry.index, entry.outcome);
+                self.on_applied(entry);
             }
             self.gossip.traffic.deltas_applied += 1;
         }

@@ -442,7 +442,7 @@ impl<S: LogStore> MetaService<S> {
             self.send(to, ServiceMessage::Raft { bytes: bytes.into() });
         }
         for entry in effects.applied {
-            self.finish_proposal(entry.proposal, entry.index, entry.outcome);
+            self.on_applied(entry);
         }
         if effects.installed {
             self.finish_known_proposals();

@@ -7,6 +7,7 @@ use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 
 use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::log_store::LogStore;
+use crate::machine::AppliedEntry;
 use crate::raft::{Fatal, NotProposed};
 use crate::service::{MetaService, Output, ProposeRefused, ServiceMessage, Unavailable};
 use crate::state::{
@@ -15,6 +16,9 @@ use crate::state::{
 
 /// The number of proposals that may wait at one peer.
 const PENDING_MAX: usize = 16_384;
+
+/// How long a peer tries to record a failed command. It may have replayed it before any leader is elected.
+const FAILURE_REPORT_MS: u64 = 600_000;
 
 /// A request that this peer is waiting on.
 #[derive(Clone, Debug)]
@@ -249,7 +253,21 @@ impl<S: LogStore> MetaService<S> {
         self.leader_hint = Some(PeerId(leader)).filter(|l| l.0 != 0 && *l != self.config.peer);
     }
 
-    pub(super) fn finish_proposal(&mut self, id: ProposalId, index: u64, outcome: Outcome) {
+    /// Completes the proposal of an entry that this peer has applied. If its handler has panicked, the
+    /// next tick proposes to record that.
+    pub(super) fn on_applied(&mut self, entry: AppliedEntry) {
+        self.finish_proposal(entry.proposal, entry.index, entry.outcome);
+        let Some(failure) = entry.failure else { return };
+        let level = self.state().expect("it has applied the entry").level();
+        if let Some((id, command)) = failure.report(level) {
+            let deadline_ms = self.now.boot_ms + FAILURE_REPORT_MS;
+            let waiting = Waiting { pending: Pending::Command(command), deadline_ms, retry_ms: 0 };
+            self.proposals.waiting.insert(id, waiting);
+        }
+        self.outputs.push(Output::CommandFailed { failure });
+    }
+
+    fn finish_proposal(&mut self, id: ProposalId, index: u64, outcome: Outcome) {
         if self.proposals.waiting.remove(&id).is_some() {
             self.outputs.push(Output::Proposed { id, result: Ok((index, outcome)) });
         }

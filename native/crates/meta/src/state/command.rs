@@ -1320,6 +1320,12 @@ commands! {
         /// Whether the stores have confirmed an earlier plan for the same need.
         is_confirmed: bool,
     } => cluster.plan_reservation(*volume, *need, *is_confirmed);
+
+    /// Records that a peer has rejected a command because its handler panicked.
+    270 since 2 => RecordFailedCommand {
+        /// The command and its failure.
+        failure: super::CommandFailure,
+    } => cluster.record_failed_command(failure);
 }
 
 impl Command {

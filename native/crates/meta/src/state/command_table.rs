@@ -47,6 +47,11 @@ macro_rules! commands {
         });
 
         impl Command {
+            /// Returns the name of the variant, such as `CreateVolume`.
+            pub const fn name(&self) -> &'static str {
+                match self { $( Self::$variant { .. } => stringify!($variant), )* }
+            }
+
             /// Runs the command's handler.
             #[allow(unused_variables, reason = "some handlers take the whole command")]
             pub(super) fn dispatch(

@@ -519,6 +519,8 @@ pub enum Fault {
     Nqn,
     /// A host has both an NVMe qualified name and a restriction that only iSCSI enforces.
     NqnRestricted,
+    /// The handler of the command has panicked.
+    Internal,
 }
 
 impl Fault {
@@ -585,6 +587,7 @@ impl Fault {
             Self::Service => "it belongs to a share or an NVMe export",
             Self::Nqn => "an NQN begins with nqn., and has at most 223 of a-z, A-Z, 0-9 and -.:_",
             Self::NqnRestricted => "NVMe cannot enforce CHAP or networks for its NQN",
+            Self::Internal => "the command met an internal error, and has changed nothing",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -742,6 +745,7 @@ codec_enum!(Fault: u8 {
     230 => Service,
     231 => Nqn,
     232 => NqnRestricted,
+    120 since 2 => Internal,
 });
 
 impl Codec for Outcome {

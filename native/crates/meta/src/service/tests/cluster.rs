@@ -48,6 +48,7 @@ pub struct TestCluster {
     pub blamed: Vec<(u64, DiskId)>,
     /// Peers whose log failed.
     pub log_failures: Vec<u64>,
+    pub expects_failed_commands: bool,
     pub next_id: u128,
     /// The authority key that each peer received.
     pub keys: BTreeMap<u64, Hex<32>>,
@@ -67,6 +68,11 @@ impl TestCluster {
     /// Creates peers `1..=n` with one disk each and peer 1 as the only voter, a policy with up to 3
     /// replicas, and a volume.
     pub fn new(seed: u64, n: u64) -> Self {
+        Self::at_level(seed, n, level::NEWEST)
+    }
+
+    /// The same, founded by a version whose highest level is `level`.
+    pub fn at_level(seed: u64, n: u64, level: u32) -> Self {
         let mut cluster = Self {
             random: SeededRng::new(seed),
             services: BTreeMap::new(),
@@ -86,6 +92,7 @@ impl TestCluster {
             unanswered: vec![],
             blamed: vec![],
             log_failures: vec![],
+            expects_failed_commands: false,
             next_id: 0,
             keys: BTreeMap::new(),
             asked_newer: BTreeSet::new(),
@@ -94,7 +101,7 @@ impl TestCluster {
             compact_entries: None,
             manages_voters: false,
         };
-        cluster.act_as(1);
+        level::act_as(level);
         let genesis = Genesis { time_ms: cluster.now().wall_ms, ..fixture::genesis() };
         let state = ClusterState::genesis(genesis).unwrap();
         let dir = MemDir::new();
@@ -284,7 +291,9 @@ impl TestCluster {
                     }
                 }
                 Output::Proposed { id, result } => {
-                    assert!(self.proposed.insert(id, result).is_none(), "answered once");
+                    // All peers report a failed command under one ID.
+                    let is_first = self.proposed.insert(id, result).is_none();
+                    assert!(is_first || self.expects_failed_commands, "answered once");
                 }
                 Output::Barrier { token, result } => drop(self.barriers.insert(token, result)),
                 Output::Probe { disk, peer } => {
@@ -299,6 +308,9 @@ impl TestCluster {
                 Output::Key { seed } => drop(self.keys.insert(id, seed)),
                 Output::Blamed { disk } => self.blamed.push((id, disk)),
                 Output::SteppedDown => {}
+                Output::CommandFailed { failure } => {
+                    assert!(self.expects_failed_commands, "{}", failure.message());
+                }
                 Output::LogFailed { .. } => self.log_failures.push(id),
                 Output::StateChanged { index, map_epoch } => {
                     let state = self.state(id);

@@ -3,6 +3,7 @@
 
 use shoal_types::{PeerId, VolumeId};
 
+use super::claims::Action;
 use super::recycle_bin::check_not_recycled;
 use crate::state::limits::{ATTACHMENTS_MAX, EXPORTS_MAX, FENCED_MAX};
 use crate::state::{
@@ -22,7 +23,7 @@ impl ClusterState {
         let volume = self.attachable(*id, *peer)?;
         self.check_service_owner(*id, *peer)?;
         if options.handover_from.is_some() {
-            self.check_no_service(*id)?;
+            self.check_claims(*id, Action::BypassService)?;
         }
         let rival = volume.rival_of(*peer);
         // A holder whose lease has expired is taken over, even if it was to hand the volume over.
@@ -54,7 +55,7 @@ impl ClusterState {
     }
 
     fn attachable(&self, id: VolumeId, peer: PeerId) -> Result<&Volume, Rejection> {
-        self.check_not_a_target(id)?;
+        self.check_claims(id, Action::BypassTarget)?;
         self.check_may_attach(id, peer)
     }
 
@@ -66,8 +67,7 @@ impl ClusterState {
         let volume = self.active(id)?;
         check_not_recycled(volume)?;
         self.peer(peer)?;
-        self.check_not_held(volume)?;
-        self.check_not_reserved(id)?;
+        self.check_claims(id, Action::Serve)?;
         if volume.attachments.len() >= ATTACHMENTS_MAX && volume.attachment_of(peer).is_none() {
             return Err(Rejection::Limit { what: Kind::Attachment, max: ATTACHMENTS_MAX as u64 });
         }
@@ -98,7 +98,7 @@ impl ClusterState {
         }
     }
 
-    fn has_exports(&self, id: VolumeId, peer: PeerId) -> bool {
+    pub(super) fn has_exports(&self, id: VolumeId, peer: PeerId) -> bool {
         self.exports.values().any(|export| export.volume == id && export.peer == peer)
     }
 
@@ -147,7 +147,7 @@ impl ClusterState {
         owner: &ExportOwner,
     ) -> Outcome {
         let volume = self.attachable(id, peer)?;
-        self.check_no_service(id)?;
+        self.check_claims(id, Action::BypassService)?;
         endpoint.check()?;
         owner.check()?;
         let endpoint = &self.settle_endpoint(id, peer, endpoint)?;

@@ -2,7 +2,15 @@
 
 use shoal_types::{DiskId, PeerId};
 
-use crate::state::{Applied, ClusterState, Outcome, Severity};
+use crate::state::{
+    Applied, ClusterState, CommandFailure, FailedCommand, Fault, Kind, Outcome, Rejection,
+    Severity, check_text,
+};
+
+/// The number of kinds of command whose failures are kept.
+const FAILED_COMMANDS_MAX: usize = 16;
+/// A command that keeps failing causes another event only after this time without a failure.
+const FAILURE_EVENT_MS: u64 = 3_600_000;
 
 impl ClusterState {
     pub(in crate::state) fn record_failed_join(&mut self, disk: DiskId) -> Outcome {
@@ -14,6 +22,34 @@ impl ClusterState {
     pub(in crate::state) fn mark_disk_failing(&mut self, disk: DiskId) -> Outcome {
         self.disk(disk)?;
         self.faults.failing_disks.insert(disk);
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn record_failed_command(&mut self, failure: &CommandFailure) -> Outcome {
+        check_text(Kind::Cluster, &failure.command)?;
+        check_text(Kind::Cluster, &failure.reason)?;
+        let is_disputed = self.outcomes.get(failure.proposal).is_some_and(|outcome| {
+            !matches!(
+                outcome,
+                Err(Rejection::Invalid { fault: Fault::Internal | Fault::Unsupported, .. })
+            )
+        });
+        let records = &mut self.faults.failed_commands;
+        let earlier = records.extract_if(.., |one| one.last.command == failure.command).last();
+        let is_new = earlier
+            .as_ref()
+            .is_none_or(|one| self.time_ms.abs_diff(one.last_ms) > FAILURE_EVENT_MS);
+        records.push(FailedCommand {
+            last: failure.clone(),
+            last_ms: self.time_ms,
+            count: earlier.as_ref().map_or(0, |one| one.count) + 1,
+            is_disputed: is_disputed || earlier.is_some_and(|one| one.is_disputed),
+        });
+        records.drain(..records.len().saturating_sub(FAILED_COMMANDS_MAX));
+        if is_new {
+            let (code, message) = (CommandFailure::EVENT, failure.message());
+            self.push_event(Severity::Error, code, message, "cluster".into());
+        }
         Ok(Applied::Done)
     }
 

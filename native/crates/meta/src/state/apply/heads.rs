@@ -3,6 +3,7 @@
 
 use shoal_types::{HeadEpoch, PeerId, VolumeId, mutant};
 
+use super::claims::Action;
 use crate::hex::ProcessNonce;
 use crate::state::limits::LEASE_MS_MAX;
 use crate::state::{
@@ -20,7 +21,7 @@ impl ClusterState {
         };
         self.check_inventory_closed()?;
         let volume = self.with_data(*id)?;
-        self.check_not_held(volume)?;
+        self.check_claims(*id, Action::RunJob)?;
         let held = volume.generation_of(*peer) == Some(*generation);
         mutant!(GenerationUnchecked => let held = true);
         if !held {

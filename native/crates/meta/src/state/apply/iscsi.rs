@@ -4,6 +4,7 @@
 use shoal_engine::shared::RECORD_BYTES_MAX;
 use shoal_types::{PeerId, VolumeId};
 
+use super::claims::Action;
 use super::sharing::check_head;
 use crate::hex::Hex;
 use crate::state::limits::{GATEWAYS_MAX, HOSTS_MAX, ISCSI_TARGETS_MAX};
@@ -22,14 +23,6 @@ impl ClusterState {
     /// Returns the unit record of a volume that is an iSCSI target.
     pub fn unit(&self, volume: VolumeId) -> Option<&StoredUnit> {
         self.units.get(&volume)
-    }
-
-    /// Refuses what would bypass the gateways of a volume, or remove it from under them (rule G1).
-    pub(super) fn check_not_a_target(&self, id: VolumeId) -> Result<(), Rejection> {
-        match self.iscsi.target(id) {
-            None => Ok(()),
-            Some(_) => Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::IscsiTarget }),
-        }
     }
 
     // Portals.
@@ -205,9 +198,7 @@ impl ClusterState {
             unreachable!("dispatched by variant");
         };
         let volume = self.changeable(*id)?;
-        self.check_not_held(volume)?;
-        self.check_not_reserved(*id)?;
-        self.check_no_service(*id)?;
+        self.check_claims(*id, Action::CreateTarget)?;
         check_iscsi_name(Kind::Export, name)?;
         let targets = &self.iscsi.targets;
         if let Some(other) = targets.iter().find(|one| one.volume == *id || one.name == *name) {
@@ -216,10 +207,7 @@ impl ClusterState {
         if targets.len() >= ISCSI_TARGETS_MAX {
             return Err(Rejection::Limit { what: Kind::Export, max: ISCSI_TARGETS_MAX as u64 });
         }
-        if let Some(held) = volume.attachments.first() {
-            let (peer, generation) = (held.peer, held.generation);
-            return Err(Rejection::Attached { volume: *id, peer, generation });
-        }
+        volume.check_detached()?;
         let mut target = IscsiTarget {
             id: self.counters.export + 1,
             volume: *id,
@@ -247,6 +235,9 @@ impl ClusterState {
         let Ok(index) = self.target_index(*volume) else {
             return self.update_tls_exports(*volume, grant, revoke);
         };
+        if *is_enabled == Some(true) {
+            self.check_claims(*volume, Action::EnableExport)?;
+        }
         let mut target = self.iscsi.targets[index].clone();
         target.gateways.retain(|gateway| !remove_peers.contains(&gateway.peer));
         target.access.retain(|access| !revoke.contains(&access.host));
@@ -271,7 +262,9 @@ impl ClusterState {
 
     fn end_gateways(&mut self, volume: VolumeId, must_end: impl Fn(PeerId) -> bool) {
         let attached = self.volumes[&volume].attachments.iter().map(|held| held.peer);
-        for peer in attached.filter(|peer| must_end(*peer)).collect::<Vec<_>>() {
+        // The attachment of a mirror's secondary belongs to the transfer, which has an export.
+        let is_gateway = |peer: &PeerId| self.level < 2 || !self.has_exports(volume, *peer);
+        for peer in attached.filter(is_gateway).filter(|peer| must_end(*peer)).collect::<Vec<_>>() {
             self.end_attachment(volume, peer);
         }
     }

@@ -4,6 +4,7 @@
 mod alerts;
 mod api_access;
 mod attachments;
+mod claims;
 mod clock;
 mod compression;
 mod disks;
@@ -68,6 +69,18 @@ impl ClusterState {
         let outcome = self.run(&proposal.command);
         self.close_epoch();
         self.volumes.commit(index);
+        self.outcomes.remember(proposal.id, &outcome);
+        outcome
+    }
+
+    /// Rejects the committed proposal at log index `index` without running its handler, which has
+    /// panicked on this same state.
+    pub fn reject_failed(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        self.step_to(index);
+        self.time_ms = self.time_ms.max(proposal.time_ms);
+        // The first level cannot express the true fault.
+        let fault = if self.level == level::FIRST { Fault::Unsupported } else { Fault::Internal };
+        let outcome = Err(Rejection::Invalid { what: Kind::Cluster, fault });
         self.outcomes.remember(proposal.id, &outcome);
         outcome
     }

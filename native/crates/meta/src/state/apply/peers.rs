@@ -74,22 +74,49 @@ impl ClusterState {
         if let Some((by, by_id)) = self.needs_peer(id) {
             return Err(Rejection::InUse { what: Kind::Peer, id: id.0, by, by_id });
         }
-        self.peers.remove(&id);
-        self.api.endpoints.remove(&id);
-        self.iscsi.forget_peer(id);
-        self.services.iter_mut().for_each(|service| service.forget_peer(id, self.time_ms));
         self.history.remove(id, key);
-        self.maintenance.forget_peer(id);
-        self.faults.forget_peer(id);
-        self.restored.lost_peers.remove(&id);
-        self.volumes.remove_where(|volume| volume.reader == Some(id));
-        for volume in self.volumes.select_mut(|volume| !volume.fenced.is_empty()) {
-            volume.fenced.retain(|fenced| fenced.peer != id);
-        }
+        self.forget_peer(id);
+        self.forget_access_of(id);
         self.touch(Touched::Peer(id));
         let message = format!("{name} was removed from the cluster");
         self.push_event(Severity::Info, "peer_removed", message, format!("peer {}", id.0));
         Ok(Applied::Done)
+    }
+
+    /// Removes the peers that were lost before a restore from disks, once nothing depends on them.
+    /// Returns their IDs.
+    pub(in crate::state) fn forget_lost_peers(&mut self) -> Vec<PeerId> {
+        let is_needed = |id: PeerId| match self.level {
+            1 => self.voters.contains(id) || self.disks_of(id).next().is_some(),
+            _ => self.needs_peer(id).is_some(),
+        };
+        let gone: Vec<PeerId> =
+            self.restored.lost_peers.iter().copied().filter(|id| !is_needed(*id)).collect();
+        for &id in &gone {
+            self.forget_peer(id);
+            if self.level >= 2 {
+                self.forget_access_of(id);
+            }
+        }
+        gone
+    }
+
+    fn forget_peer(&mut self, id: PeerId) {
+        self.peers.remove(&id);
+        self.services.iter_mut().for_each(|service| service.forget_peer(id, self.time_ms));
+        self.maintenance.forget_peer(id);
+        self.faults.forget_peer(id);
+        self.restored.lost_peers.remove(&id);
+    }
+
+    /// Removes the records by which a peer has served clients.
+    fn forget_access_of(&mut self, id: PeerId) {
+        self.api.endpoints.remove(&id);
+        self.iscsi.forget_peer(id);
+        self.volumes.remove_where(|volume| volume.reader == Some(id));
+        for volume in self.volumes.select_mut(|volume| !volume.fenced.is_empty()) {
+            volume.fenced.retain(|fenced| fenced.peer != id);
+        }
     }
 
     fn needs_peer(&self, id: PeerId) -> Option<(Kind, u64)> {

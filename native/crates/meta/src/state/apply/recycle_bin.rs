@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use shoal_types::{VolumeId, mutant};
 
+use super::claims::Action;
 use super::volumes::check_volume_labels;
 use crate::state::{Applied, ClusterState, Fault, Kind, Outcome, Recycled, Rejection, Volume};
 
@@ -41,9 +42,8 @@ impl ClusterState {
     }
 
     fn move_to_bin(&mut self, id: VolumeId) -> Outcome {
-        self.check_not_reserved(id)?;
+        self.check_claims(id, Action::Recycle)?;
         let retention_ms = self.maintenance.settings.volume_retention_ms;
-        self.check_deletable(id)?;
         if !self.deletable_snapshots(id)?.is_empty() {
             self.volumes.remove_where(|other| {
                 other.reader.is_some() && other.parent.is_some_and(|parent| parent.volume == id)

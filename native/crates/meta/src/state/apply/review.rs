@@ -11,7 +11,7 @@ use shoal_types::{BLOCK_BYTES, DiskId, LayerId, PolicyId, VolumeId, mutant};
 use crate::state::recovery::review::NAMES_MAX;
 use crate::state::{
     Applied, ClusterState, Fault, HeldLayers, Kind, NewerState, Outcome, Rejection, Severity,
-    Volume, check_name,
+    check_name,
 };
 
 impl ClusterState {
@@ -49,15 +49,6 @@ impl ClusterState {
         let message = "the recovery was finished; what its state does not know is discarded";
         self.push_event(Severity::Warn, "recovery_finished", message.into(), "cluster".into());
         Ok(Applied::Done)
-    }
-
-    /// Rejects the use of a volume that [is held](Self::is_held).
-    pub(super) fn check_not_held(&self, volume: &Volume) -> Result<(), Rejection> {
-        if self.is_held(volume) {
-            Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Held })
-        } else {
-            Ok(())
-        }
     }
 
     /// Records that the disks contradict the volume's record. A volume that is in use again keeps its

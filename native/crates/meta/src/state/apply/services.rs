@@ -3,6 +3,7 @@
 
 use shoal_types::{PeerId, VolumeId};
 
+use super::claims::Action;
 use crate::hex::Hex;
 use crate::state::limits::SERVICES_MAX;
 use crate::state::{
@@ -17,11 +18,6 @@ impl ClusterState {
     /// Returns the service of a volume. It takes time linear in the number of services.
     pub fn service_of(&self, volume: VolumeId) -> Option<&FloatingService> {
         self.services.iter().find(|service| service.volume == volume)
-    }
-
-    /// Refuses what would bypass the service of a volume, or remove the volume from under it.
-    pub(super) fn check_no_service(&self, volume: VolumeId) -> Result<(), Rejection> {
-        if self.service_of(volume).is_some() { Err(SERVED) } else { Ok(()) }
     }
 
     /// Refuses a device on any peer but the owner, if the volume has a service.
@@ -62,15 +58,6 @@ impl ClusterState {
         }
     }
 
-    fn check_no_attachment(&self, volume: VolumeId) -> Result<(), Rejection> {
-        match self.volume(volume)?.attachments.first() {
-            Some(held) => {
-                Err(Rejection::Attached { volume, peer: held.peer, generation: held.generation })
-            }
-            None => Ok(()),
-        }
-    }
-
     pub(in crate::state) fn create_service(
         &mut self,
         volume: VolumeId,
@@ -78,11 +65,7 @@ impl ClusterState {
         settings: &ServiceSettings,
     ) -> Outcome {
         let record = self.changeable(volume)?;
-        self.check_not_held(record)?;
-        self.check_not_reserved(volume)?;
-        self.check_not_a_target(volume)?;
-        self.check_no_service(volume)?;
-        self.check_no_attachment(volume)?;
+        self.check_claims(volume, Action::CreateService)?;
         if record.shared {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shared });
         }
@@ -123,13 +106,16 @@ impl ClusterState {
             return Err(Rejection::Invalid { what: Kind::Service, fault: Fault::Unsupported });
         }
         self.check_settings(id, settings)?;
+        if settings.is_enabled && !self.services[index].settings.is_enabled {
+            self.check_claims(self.services[index].volume, Action::EnableExport)?;
+        }
         self.services[index].replace_settings(settings.clone(), self.time_ms);
         Ok(Applied::Done)
     }
 
     pub(in crate::state) fn delete_service(&mut self, id: u64) -> Outcome {
         let index = self.service_index(id)?;
-        self.check_no_attachment(self.services[index].volume)?;
+        self.check_claims(self.services[index].volume, Action::DeleteService)?;
         self.services.remove(index);
         Ok(Applied::Done)
     }

@@ -3,6 +3,7 @@
 
 use shoal_types::{HeadEpoch, VolumeId};
 
+use super::claims::Action;
 use crate::state::limits::FENCED_MAX;
 use crate::state::{
     Applied, ClusterState, Command, Fault, FenceReason, Fenced, Forwarder, Kind, Outcome,
@@ -11,11 +12,7 @@ use crate::state::{
 
 impl ClusterState {
     pub(in crate::state) fn set_shared(&mut self, id: VolumeId, shared: bool) -> Outcome {
-        if shared {
-            self.check_no_service(id)?;
-        } else {
-            self.check_not_a_target(id)?;
-        }
+        self.check_claims(id, if shared { Action::BypassService } else { Action::BypassTarget })?;
         if self.writable(id)?.attachments.len() > 1 && !shared {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shared });
         }

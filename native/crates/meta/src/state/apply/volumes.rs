@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, LineageId, PolicyId, VolumeId};
+use shoal_types::{DiskId, LineageId, PolicyId, VolumeId, mutant};
 
+use super::claims::Action;
 use crate::state::limits::{LABELS_MAX, VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
 use crate::state::{
     Applied, ClusterState, Command, Encryption, Fault, Head, Kind, LayerTree, Outcome, Rejection,
@@ -140,7 +141,7 @@ impl ClusterState {
         expected: u64,
     ) -> Outcome {
         let current = self.changeable(id)?.size_bytes;
-        self.check_not_reserved(id)?;
+        self.check_claims(id, Action::Modify)?;
         check_size(size_bytes)?;
         if current != expected {
             return Err(Rejection::Stale { what: Kind::Volume, expected, current });
@@ -158,7 +159,7 @@ impl ClusterState {
 
     pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.changeable(id)?.name != name {
-            self.check_no_service(id)?;
+            self.check_claims(id, Action::BypassService)?;
             self.check_volume_name(name)?;
             let volume = &self.volumes[&id];
             self.check_no_lock(volume)?;
@@ -166,29 +167,15 @@ impl ClusterState {
                 |prefix: &str| name.starts_with(prefix) && !volume.name.starts_with(prefix);
             self.check_quotas(|prefix| if enters(prefix) { volume.size_bytes } else { 0 })?;
             name.clone_into(&mut self.volume_mut(id).name);
+            mutant!(RenamePanics => panic!("the readers were not renamed"));
             self.rename_readers(id, name);
         }
         Ok(Applied::Done)
     }
 
-    /// Checks that the volume is neither attached, protected nor mirrored.
-    pub(super) fn check_deletable(&self, id: VolumeId) -> Result<(), Rejection> {
-        let volume = self.active(id)?;
-        self.check_not_mirrored(id)?;
-        self.check_not_a_target(id)?;
-        self.check_no_service(id)?;
-        if volume.protected {
-            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Protected });
-        }
-        if let Some(attachment) = volume.attachments.first() {
-            let (peer, generation) = (attachment.peer, attachment.generation);
-            return Err(Rejection::Attached { volume: id, peer, generation });
-        }
-        Ok(())
-    }
-
     pub(in crate::state) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
-        self.check_deletable(id)?;
+        self.active(id)?;
+        self.check_claims(id, Action::Delete)?;
         self.delete_with_snapshots(id)?;
         self.forget_jobs_of(id);
         self.integrity.forget_volume(id);

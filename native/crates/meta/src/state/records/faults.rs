@@ -9,7 +9,7 @@ use shoal_types::{DiskId, PeerId};
 use ts_rs::TS;
 
 use crate::codec::codec_struct;
-use crate::state::Target;
+use crate::state::{FailedCommand, Target};
 
 /// Failures within this time of an incident's first one belong to that incident, because one fault
 /// can affect several disks or PGs.
@@ -31,6 +31,8 @@ pub struct Faults {
     pub cut_offs: BTreeSet<(PeerId, DiskId)>,
     /// The disks whose drive has predicted its own failure, and whose peer has acted on it.
     pub failing_disks: BTreeSet<DiskId>,
+    /// The commands whose handlers have panicked, one record per kind of command.
+    pub failed_commands: Vec<FailedCommand>,
 }
 
 /// One or more failures in quick succession. Lists of incidents are sorted by `began_ms`.
@@ -92,5 +94,5 @@ fn record(incidents: &mut Vec<Incident>, id: u64, now_ms: u64) {
     }
 }
 
-codec_struct!(Faults { peer_evictions, disk_evictions, failed_joins, cut_offs, failing_disks });
+codec_struct!(Faults { peer_evictions, disk_evictions, failed_joins, cut_offs, failing_disks, failed_commands since 2 });
 codec_struct!(Incident { id, began_ms, last_ms });

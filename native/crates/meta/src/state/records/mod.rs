@@ -9,6 +9,7 @@ pub mod disk;
 pub mod drive;
 pub mod event;
 pub mod export;
+pub mod failed_commands;
 pub mod faults;
 pub mod integrity;
 pub mod io_limits;

@@ -433,6 +433,13 @@ pub enum RestoreStep {
     Cancel {},
 }
 
+impl Sites {
+    /// Returns the mirror that a volume belongs to.
+    pub fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
+        self.mirrors.iter().find(|mirror| mirror.volumes.contains(&volume))
+    }
+}
+
 codec_struct!(Sites { remotes, mirrors, targets, backups, restores });
 codec_struct!(Remote { name, cluster, urls, ca, sealed });
 codec_struct!(JobStatus { progress, error });

@@ -10,8 +10,8 @@ use ts_rs::TS;
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{Hex, ProcessNonce};
 use crate::state::{
-    Encryption, Forwarder, IoLimits, LayerTree, Parent, ReservationPlan, Schedule, SpaceNeed,
-    SweepStatus, Sweeps, WrappedKey,
+    Encryption, Forwarder, IoLimits, LayerTree, Parent, Rejection, ReservationPlan, Schedule,
+    SpaceNeed, SweepStatus, Sweeps, WrappedKey,
 };
 
 /// A volume, the tombstone of a deleted one, or the reader of a snapshot.
@@ -319,6 +319,14 @@ impl Volume {
     /// Returns the attachment of `peer`, if it has one.
     pub fn attachment_of(&self, peer: PeerId) -> Option<Attachment> {
         self.attachments.iter().find(|attachment| attachment.peer == peer).copied()
+    }
+
+    /// Checks that no peer has the volume attached.
+    pub(in crate::state) fn check_detached(&self) -> Result<(), Rejection> {
+        let Some(&Attachment { peer, generation, .. }) = self.attachments.first() else {
+            return Ok(());
+        };
+        Err(Rejection::Attached { volume: self.id, peer, generation })
     }
 
     /// Returns the attachment of another peer that keeps `peer` from attaching the volume.

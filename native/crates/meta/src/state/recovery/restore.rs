@@ -103,8 +103,9 @@ impl ClusterState {
             base_epochs: records.map(|record| (record.pg, record.epoch)).collect(),
             newer_epochs: BTreeMap::new(),
         };
-        self.mark_lost_peers();
+        self.voters = Default::default();
         self.end_all_attachments();
+        self.mark_lost_peers();
         let taken = |other: &&Peer| other.name == peer.name;
         if let Some(other) = self.peers.values().find(taken) {
             return Err(Rejection::Exists { what: Kind::Peer, id: other.id.0 });
@@ -151,21 +152,6 @@ impl ClusterState {
             volume.fenced.clear();
             volume.head.owner = None;
         }
-    }
-
-    /// Removes and returns the lost peers that no longer own a disk.
-    pub(in crate::state) fn forget_lost_peers(&mut self) -> Vec<PeerId> {
-        let keeps = |peer: &PeerId| self.disks.values().any(|disk| disk.peer == *peer);
-        let gone: Vec<PeerId> =
-            self.restored.lost_peers.iter().filter(|peer| !keeps(peer)).copied().collect();
-        for peer in &gone {
-            self.restored.lost_peers.remove(peer);
-            self.peers.remove(peer);
-            self.maintenance.forget_peer(*peer);
-            self.faults.forget_peer(*peer);
-            self.services.iter_mut().for_each(|service| service.forget_peer(*peer, self.time_ms));
-        }
-        gone
     }
 
     /// Counts the PGs that may lack acknowledged writes. Either no in-sync member has the newest

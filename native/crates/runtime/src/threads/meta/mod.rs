@@ -90,8 +90,8 @@ pub fn start(mut start: MetaStart) -> io::Result<MetaHandle> {
     Ok(handle)
 }
 
-/// Aborts the process on a panic. The service catches panics of the Raft library; any other panic
-/// may have left the cluster state half updated.
+/// Aborts the process on a panic. The service catches panics of the Raft library and of the handlers
+/// of commands; any other panic may have left it half updated.
 struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {

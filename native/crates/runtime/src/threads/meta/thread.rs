@@ -527,6 +527,7 @@ impl MetaThread {
             Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
             Output::Key { seed } => (self.start.notify)(MetaNotice::Key { seed }),
             Output::SteppedDown => (self.start.notify)(MetaNotice::Yielded),
+            Output::CommandFailed { failure } => tracing::error!("{}", failure.message()),
             Output::LogFailed { why } => {
                 tracing::error!(error = %why, "the consensus log failed; voting is suspended")
             }

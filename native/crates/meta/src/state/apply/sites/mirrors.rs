@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use shoal_types::{SnapshotId, VolumeId};
+use shoal_types::{LayerId, VolumeId};
 
 use super::{Checked, check, check_long_texts, check_room, check_status};
 use crate::hex::{Hex, SnapshotIdentity};
+use crate::state::apply::claims::Action;
 use crate::state::apply::snapshots::check_room_for_layer;
 use crate::state::apply::volumes::check_size;
 use crate::state::limits::{
@@ -59,8 +60,7 @@ impl ClusterState {
                 let mut distinct = BTreeSet::new();
                 for id in volumes {
                     self.changeable(*id)?;
-                    self.check_not_mirrored(*id)?;
-                    self.check_not_reserved(*id)?;
+                    self.check_claims(*id, Action::CreateMirror)?;
                     check(Kind::Mirror, Fault::Count, distinct.insert(id))?;
                 }
                 (MirrorRole::Primary, volumes.clone())
@@ -121,7 +121,7 @@ impl ClusterState {
             }
             MirrorStep::Commit { revision, name } => {
                 let point = mirror.state.commit(*revision)?;
-                self.check_detached(&mirror)?;
+                self.check_claims_on(&mirror, Action::CommitPoint)?;
                 let keep_ms = self.retention_of_next_point(&mirror);
                 applied = self.begin_point(&mirror, point.id, name, Some(keep_ms))?;
             }
@@ -268,20 +268,32 @@ impl ClusterState {
     /// volume back to `point` if there is one.
     fn return_to_point(&mut self, mirror: &Mirror, point: Option<SnapshotIdentity>) -> Checked {
         self.check_layers_known()?;
-        let mut targets: Vec<(VolumeId, SnapshotId)> = Vec::new();
+        let mut targets: Vec<(VolumeId, LayerId)> = Vec::new();
         for (id, identity) in point.into_iter().flat_map(|point| members(mirror, point)) {
             let missing = Rejection::NotFound { what: Kind::Snapshot, id: 0 };
-            targets.push((id, self.snapshot_with(id, identity).ok_or(missing)?.id));
+            targets.push((id, self.snapshot_with(id, identity).ok_or(missing)?.layer));
             check_room_for_layer(&self.volumes[&id])?;
         }
         for id in &mirror.volumes {
             self.fence_job_exports(*id);
             self.abort_snapshots_of(*id);
         }
-        for (id, snapshot) in targets {
-            self.roll_back(id, snapshot).expect("every condition was checked above");
+        for (id, layer) in targets {
+            self.disable_target_of(mirror, id);
+            self.roll_back(id, layer);
         }
         Ok(())
+    }
+
+    /// Level 1 lets the operator enable the iSCSI target of a secondary. Its hosts must not continue on
+    /// other data once the volume is promoted.
+    fn disable_target_of(&mut self, mirror: &Mirror, id: VolumeId) {
+        let mut targets = self.iscsi.targets.iter_mut();
+        if let Some(target) = targets.find(|target| target.volume == id && target.is_enabled) {
+            target.is_enabled = false;
+            let text = format!("has disabled the iSCSI export of {}", self.volumes[&id].name);
+            self.mirror_event(mirror, Severity::Warn, "export_disabled", &text);
+        }
     }
 
     fn stop_writes(
@@ -290,19 +302,13 @@ impl ClusterState {
         change: fn(&mut MirrorState) -> Checked,
     ) -> Checked {
         change(&mut mirror.state)?;
-        self.check_detached(mirror)?;
+        self.check_claims_on(mirror, Action::Demote)?;
         mirror.volumes.iter().for_each(|id| self.abort_snapshots_of(*id));
         Ok(())
     }
 
-    fn check_detached(&self, mirror: &Mirror) -> Checked {
-        let attachment = |id: &VolumeId| Some((*id, *self.volumes[id].attachments.first()?));
-        match mirror.volumes.iter().find_map(attachment) {
-            Some((volume, held)) => {
-                Err(Rejection::Attached { volume, peer: held.peer, generation: held.generation })
-            }
-            None => Ok(()),
-        }
+    fn check_claims_on(&self, mirror: &Mirror, action: Action) -> Checked {
+        mirror.volumes.iter().try_for_each(|id| self.check_claims(*id, action))
     }
 
     fn delete_mirror(&mut self, at: usize) -> Outcome {

@@ -8,47 +8,21 @@ use std::collections::BTreeSet;
 
 use shoal_types::VolumeId;
 
+use super::claims::Action;
 use super::volumes::check_size;
 use crate::hex::SnapshotIdentity;
 use crate::state::limits::{CERTIFICATE_BYTES_MAX, EVENT_BYTES_MAX, EXPORTS_MAX};
 use crate::state::{
-    BackupJob, ClusterState, Encryption, ExportOwner, Fault, JobExport, JobStatus, Kind, Mirror,
-    MirrorRole, Outcome, Rejection, Snapshot, VolumeCopy, member_identity,
+    BackupJob, ClusterState, Encryption, ExportOwner, Fault, JobExport, JobStatus, Kind, Outcome,
+    Rejection, Snapshot, VolumeCopy, member_identity,
 };
 
 type Checked<T = ()> = Result<T, Rejection>;
 
 impl ClusterState {
-    fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
-        self.sites.mirrors.iter().find(|mirror| mirror.volumes.contains(&volume))
-    }
-
-    /// Checks that the volume's content is the operator's to use: it is not being restored, and not on
-    /// a side of a mirror that is no primary.
-    pub(super) fn check_not_reserved(&self, id: VolumeId) -> Checked {
-        if let Some(mirror) = self.mirror_of(id).filter(|one| one.state.role != MirrorRole::Primary)
-        {
-            return Err(self.reserved(id, Kind::Mirror, &mirror.name));
-        }
-        match self.sites.restores.iter().find(|job| job.volume == id && !job.is_done) {
-            Some(job) => Err(self.reserved(id, Kind::Restore, &job.source.snapshot)),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn check_not_mirrored(&self, id: VolumeId) -> Checked {
-        self.mirror_of(id)
-            .map_or(Ok(()), |mirror| Err(self.reserved(id, Kind::Mirror, &mirror.name)))
-    }
-
-    fn reserved(&self, id: VolumeId, by: Kind, by_name: &str) -> Rejection {
-        let name = self.volumes[&id].name.clone();
-        Rejection::Reserved { what: Kind::Volume, name, by, by_name: by_name.to_owned() }
-    }
-
     /// Checks that neither a mirror nor a backup job needs the snapshot.
     pub(super) fn check_no_hold(&self, id: VolumeId, snapshot: &Snapshot) -> Checked {
-        let mirror = self.mirror_of(id).filter(|mirror| {
+        let mirror = self.sites.mirror_of(id).filter(|mirror| {
             let index = mirror.volumes.iter().position(|one| *one == id).unwrap_or_default();
             mirror.state.held().any(|point| member_identity(point, index) == snapshot.identity)
         });
@@ -119,7 +93,8 @@ impl ClusterState {
 
     /// Makes `export` the only way to write to a reserved volume.
     fn export_for_job(&mut self, id: VolumeId, export: &JobExport) -> Outcome {
-        self.check_not_held(self.changeable(id)?)?;
+        self.changeable(id)?;
+        self.check_claims(id, Action::RunJob)?;
         self.peer(export.peer)?;
         export.endpoint.check()?;
         if self.exports.len() >= EXPORTS_MAX {

@@ -8,6 +8,7 @@ use shoal_types::{HeadEpoch, SnapshotId, VolumeId, mutant};
 
 use super::check_room_for_layer;
 use super::conversion::check_not_converting;
+use crate::state::apply::claims::Action;
 use crate::state::apply::volumes::check_volume_labels;
 use crate::state::limits::{GROUP_TIMEOUT_MS, SNAPSHOTS_MAX, SNAPSHOTS_PER_VOLUME_MAX};
 use crate::state::{
@@ -23,7 +24,7 @@ impl ClusterState {
 
     pub(in crate::state) fn begin_snapshots(&mut self, command: &Command) -> Outcome {
         if let Command::BeginSnapshots { snapshots, .. } = command {
-            snapshots.iter().try_for_each(|new| self.check_not_reserved(new.volume))?;
+            snapshots.iter().try_for_each(|new| self.check_claims(new.volume, Action::Modify))?;
         }
         self.begin_group(command)
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use shoal_types::{DiskId, LayerId, SnapshotId, VolumeId};
 
 use super::check_room_for_layer;
+use crate::state::apply::claims::Action;
 use crate::state::{
     Applied, ClusterState, Kind, Outcome, Parent, Rejection, Snapshot, SnapshotState,
     SweepProgress, Sweeps, Volume, VolumeState,
@@ -150,36 +151,23 @@ impl ClusterState {
     /// Replaces the top layer by an empty one on the snapshot. The volume keeps its size and its
     /// later snapshots (rule S14).
     pub(in crate::state) fn rollback(&mut self, id: VolumeId, snapshot: SnapshotId) -> Outcome {
-        self.check_not_reserved(id)?;
-        self.sealed(id, snapshot)?;
+        self.check_claims(id, Action::Modify)?;
+        let layer = self.sealed(id, snapshot)?.layer;
         self.check_space_for_top(id)?;
-        self.roll_back(id, snapshot)
+        self.check_layers_known()?;
+        self.check_claims(id, Action::RollBack)?;
+        check_room_for_layer(&self.volumes[&id])?;
+        self.roll_back(id, layer);
+        Ok(Applied::Done)
     }
 
-    /// Like `rollback`, but also for the volumes that a mirror has reserved.
-    pub(in crate::state::apply) fn roll_back(
-        &mut self,
-        id: VolumeId,
-        snapshot: SnapshotId,
-    ) -> Outcome {
-        self.check_layers_known()?;
-        let layer = self.sealed(id, snapshot)?.layer;
-        let volume = &self.volumes[&id];
-        if let Some(attachment) = volume.attachments.first() {
-            let (peer, generation) = (attachment.peer, attachment.generation);
-            return Err(Rejection::Attached { volume: id, peer, generation });
-        }
-        // Gateways that were fenced attach again by themselves, and their hosts then continue.
-        if self.iscsi.target(id).is_some_and(|target| target.is_enabled) {
-            self.check_not_a_target(id)?;
-        }
-        check_room_for_layer(volume)?;
+    /// Gives a detached volume the content of the snapshot whose layer is `layer`.
+    pub(in crate::state::apply) fn roll_back(&mut self, id: VolumeId, layer: LayerId) {
         self.abort_snapshots_of(id);
         self.replace_top_layer(id, layer);
         let purge = self.disks_of_volume(id);
         self.volume_mut(id).tree.prune(&purge);
         self.update_job(id);
-        Ok(Applied::Done)
     }
 
     /// Puts a new top on `base`, beside the old one, and ends the job of a head that uses the old one.

@@ -275,6 +275,7 @@ impl SimCluster {
             Output::Blamed { .. } => self.counts.blamed += 1,
             Output::SteppedDown => self.fence_all_heads(peer),
             // Key lookups admit peers, and every simulated peer is already admitted.
+            Output::CommandFailed { failure } => panic!("{}", failure.message()),
             Output::KeyWanted { .. } | Output::Key { .. } | Output::LogFailed { .. } => {}
         }
     }
