@@ -35,6 +35,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
   meta: {
     'raft::tests::chaos': 'standard',
     'state::tests::properties': 'standard',
+    'state::tests::random_sequences': 'standard',
     chaos_never_lets_two_heads_serve_reads: 'standard',
     random_restarts_and_lost_logs: 'standard',
     mixed_versions: 'standard',

@@ -9,7 +9,8 @@ fn path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../test/golden").join(name)
 }
 
-fn read_bytes(name: &str) -> Vec<u8> {
+/// Returns the content of a golden file.
+pub fn read_bytes(name: &str) -> Vec<u8> {
     let path = path(name);
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, VolumeId};
 
-use super::properties::random_command;
+use super::random::Generator;
 use crate::local::{ChainCache, DeletedVolumes, volume_chains};
 use crate::state::fixture::{Cluster, POLICY};
 use crate::state::limits::VOLUME_CHANGES_MAX;
@@ -62,7 +62,7 @@ fn layers_of(state: &ClusterState) -> Vec<LayerId> {
 #[test]
 fn deltas_and_indexes_agree_with_the_whole_state() {
     for seed in 0..12 {
-        let mut random = SeededRng::new(seed);
+        let (mut generator, mut random) = (Generator::new(seed), SeededRng::new(seed));
         let mut cluster = Cluster::new(4);
         let (mut chains, mut deleted) = (ChainCache::default(), DeletedVolumes::default());
         deleted.take_deleted(&cluster.state, DeletedVolumes::default(), []);
@@ -74,7 +74,7 @@ fn deltas_and_indexes_agree_with_the_whole_state() {
                 let command = match random.below(20) {
                     0 => Command::RenameVolume { volume: VolumeId(1 + random.below(5)), name },
                     1 => create(name),
-                    _ => random_command(&mut random, &cluster.state),
+                    _ => generator.command(&cluster.state),
                 };
                 let _ = cluster.run(command);
             }

@@ -18,6 +18,8 @@ mod losses;
 mod mirror_exploration;
 mod placement;
 mod properties;
+mod random;
+mod random_sequences;
 mod recycle_bin;
 mod request_history;
 mod reservations;

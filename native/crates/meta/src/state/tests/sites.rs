@@ -1,9 +1,7 @@
 //! Tests of what mirrors, backup jobs and restores do to volumes and snapshots.
 
-use shoal_types::rng::SeededRng;
 use shoal_types::{PeerId, VolumeId};
 
-use super::properties::{check_invariants, check_untouched, random_command, replay};
 use crate::hex::{Hex, SnapshotIdentity};
 use crate::state::fixture::{Cluster, POLICY, attach, begin_snapshots, export};
 use crate::state::*;
@@ -211,92 +209,55 @@ fn a_restored_volume_is_released_only_by_the_newest_attempt() {
     cluster.ok(attach(COPIES[0], 1, None));
 }
 
-/// Returns a step that is often valid for the mirror's state, as an untrusted partner might send it.
-#[rustfmt::skip] // One line per command, so that the match reads as a table.
-fn random_mirror_step(random: &mut SeededRng, state: &MirrorState, volumes: usize) -> MirrorStep {
-    let id = Hex::from_u128(random.below(1 << 10).into());
-    let (revision, name) = (state.revision, format!("p{}", random.below(1 << 10)));
-    let index = random.below(volumes as u64 + 1) as u32;
-    let known = [None, Some(id), state.base.map(|one| one.id), state.current.map(|one| one.id)];
-    let known = *random.pick(&known).unwrap();
-    let point = RecoveryPoint { id, taken_ms: 0, is_final: random.percent(30) };
-    let role = *random.pick(&[MirrorRole::Primary, MirrorRole::Secondary]).unwrap();
-    match random.below(40) {
-        0..=3 => MirrorStep::Cut { id, name },
-        4..=9 => MirrorStep::Meet { theirs: MirrorSummary { role, term: random.below(3), base: known, current: None } },
-        10..=12 => MirrorStep::Begin { revision, term: 0, from: known, point, sizes: vec![2 << 20; volumes] },
-        13..=14 => MirrorStep::Open { revision, index, export: job_export(1 + random.below(4)) },
-        15..=27 => MirrorStep::Advance { revision, index, offset: None },
-        28..=33 => MirrorStep::Commit { revision, name },
-        34..=35 => MirrorStep::Demote {},
-        36 => MirrorStep::Promote { force: random.percent(50) },
-        37..=38 => MirrorStep::Resync {},
-        _ => MirrorStep::Delete {},
+/// Returns a mirror's former primary. Its iSCSI export is disabled, and it has received the handover.
+fn demoted_with_a_target(level: u32) -> Cluster {
+    crate::level::act_as(level);
+    let mut cluster = Cluster::new(3);
+    crate::level::act_as(crate::level::NEWEST);
+    cluster.ok(Command::CreateTarget {
+        volume: VOLUME,
+        name: "iqn.t".into(),
+        peers: vec![],
+        access: vec![],
+    });
+    cluster.ok(create(MirrorVolumes::Primary { volumes: vec![VOLUME] }));
+    if level > 1 {
+        cluster.refused(step(MirrorStep::Demote {}));
     }
+    cluster.ok(enable_target(false));
+    cluster.ok(step(MirrorStep::Demote {}));
+    let id = Hex([1; 16]);
+    cluster.ok(step(MirrorStep::Cut { id, name: "last".into() }));
+    let theirs =
+        MirrorSummary { role: MirrorRole::Secondary, term: 0, base: Some(id), current: None };
+    cluster.ok(step(MirrorStep::Meet { theirs }));
+    cluster
 }
 
-#[rustfmt::skip] // One line per command, so that the match reads as a table.
-fn random_site_command(random: &mut SeededRng, state: &ClusterState) -> Command {
-    let volume = VolumeId(1 + random.below(6));
-    let (name, identity) = (format!("n{}", random.below(1 << 10)), Hex([random.below(2) as u8; 16]));
-    let backup = |change| Command::ChangeBackup { volume, target: "t".into(), change };
-    let restore = |change| Command::ChangeRestore { volume, change };
-    match (random.below(30), state.sites.mirrors.first()) {
-        (0, _) => backup(BackupStep::Request { request: BackupRequest::default() }),
-        (1, _) => backup(BackupStep::Start { identity, name }),
-        (2, _) => backup(BackupStep::Finish { identity }),
-        (3, _) => Command::StartRestore { volume: copy(&name), source: source() },
-        (4, _) => restore(RestoreStep::Open { export: job_export(1) }),
-        (5, _) => restore(RestoreStep::Cancel {}),
-        (6, _) => restore(RestoreStep::Advance { transfer: job_export(1).transfer, position: (0, 0), missing: vec![], is_done: true }),
-        (_, Some(mirror)) => step(random_mirror_step(random, &mirror.state, mirror.volumes.len())),
-        (7..=15, None) => create(MirrorVolumes::Primary { volumes: vec![volume] }),
-        (_, None) => create(MirrorVolumes::Secondary { volumes: vec![copy(&name), copy(&format!("{name}b"))] }),
-    }
-}
-
-/// Checks what the control processes assume about the records.
-fn check_site_invariants(state: &ClusterState) {
-    let sites = &state.sites;
-    assert!(sites.backups.iter().all(|job| state.volumes[&job.volume].is_active()));
-    assert!(sites.restores.iter().all(|job| state.volumes[&job.volume].is_active()));
-    for mirror in &sites.mirrors {
-        for (index, id) in mirror.volumes.iter().enumerate() {
-            let volume = &state.volumes[id];
-            assert!(volume.is_active() && volume.recycled.is_none());
-            for point in mirror.state.held() {
-                let identity = member_identity(point, index);
-                assert!(volume.tree.sealed().any(|one| one.identity == identity), "{mirror:?}");
-            }
-            let is_usable = mirror.state.role == MirrorRole::Primary;
-            let is_receiving = mirror.state.incoming.is_some();
-            assert!(is_usable || is_receiving || volume.attachments.is_empty(), "{mirror:?}");
-        }
+fn enable_target(is_enabled: bool) -> Command {
+    Command::UpdateTarget {
+        volume: VOLUME,
+        add_peers: vec![],
+        remove_peers: vec![],
+        grant: vec![],
+        revoke: vec![],
+        is_enabled: Some(is_enabled),
     }
 }
 
 #[test]
-fn random_commands_keep_every_held_point_and_change_nothing_when_rejected() {
-    let mut steps_with_base = 0;
-    for seed in 0..30 {
-        let mut random = SeededRng::new(seed);
-        let mut cluster = with_target();
-        for _ in 0..300 {
-            let command = if random.percent(60) {
-                random_site_command(&mut random, &cluster.state)
-            } else {
-                random_command(&mut random, &cluster.state)
-            };
-            let before = cluster.state.clone();
-            if cluster.run(command.clone()).is_err() {
-                check_untouched(&before, &cluster.state, &command);
-            }
-            check_invariants(&cluster.state);
-            check_site_invariants(&cluster.state);
-            let mirrors = &cluster.state.sites.mirrors;
-            steps_with_base += mirrors.iter().filter(|one| one.state.base.is_some()).count();
-        }
-        replay(&cluster, &mut random);
-    }
-    assert!(steps_with_base > 500, "too few mirrors had a point: {steps_with_base}");
+fn the_iscsi_export_of_a_secondary_cannot_be_enabled() {
+    assert_reserved(&mut demoted_with_a_target(2), [enable_target(true)]);
+}
+
+/// Release 1.0 panicked at this point, and again at every start.
+#[test]
+fn a_point_disables_an_iscsi_export_that_the_first_level_has_enabled() {
+    let mut cluster = demoted_with_a_target(1);
+    cluster.ok(enable_target(true));
+    let MirrorState { revision, base, .. } = cluster.state.sites.mirrors[0].state;
+    let point = RecoveryPoint { id: Hex([2; 16]), taken_ms: 0, is_final: false };
+    let (from, sizes) = (base.map(|base| base.id), vec![1 << 30]);
+    cluster.ok(step(MirrorStep::Begin { revision, term: 1, from, point, sizes }));
+    assert!(!cluster.state.iscsi().targets[0].is_enabled);
 }
