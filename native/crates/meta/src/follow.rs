@@ -35,6 +35,13 @@ pub enum FollowReply {
     },
 }
 
+impl FollowReply {
+    /// Returns whether the reply has nothing new.
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Entries { entries } if entries.is_empty())
+    }
+}
+
 codec_struct!(FollowRequest { applied });
 codec_enum!(FollowReply: u8 { 1 => Entries { entries }, 2 => Snapshot { state } });
 

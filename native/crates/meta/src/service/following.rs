@@ -1,6 +1,6 @@
 //! Keeps the state current on peers that are not Raft members, by long polling. A follower has one
 //! request outstanding, which a voter holds until the state changes, unless gossip delivers the
-//! log (see `log_gossip`). This module also selects the peer to contact when the leader is unknown.
+//! log (see `log_gossip`).
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use shoal_types::{PeerId, mutant};
 use crate::follow::{FollowReply, FollowRequest, Follower, build_reply};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
+use crate::service::context::Context;
 use crate::service::{MetaService, ServiceMessage};
 
 /// The number of requests that one voter holds.
@@ -17,10 +18,8 @@ const HELD_MAX: usize = 10_000;
 const LEADERLESS_POLLS_MAX: u64 = 4;
 
 /// The long-polling state of this peer, as a follower and as a voter.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Following {
-    /// The peers to contact while no state is known.
-    contacts: Vec<PeerId>,
     /// The recipient of the outstanding request, and the time at which the request times out.
     asked: Option<(PeerId, u64)>,
     /// The applied index that the last request named.
@@ -29,26 +28,11 @@ pub struct Following {
     attempt: usize,
     /// Since when the local Raft node has had no contact with a leader.
     leaderless_since: Option<u64>,
-    /// When the local Raft node last received a message from its leader.
-    leader_contact_ms: u64,
     /// The requests that this voter holds, each with the time at which it sends an empty reply.
     held: BTreeMap<PeerId, (FollowRequest, u64)>,
 }
 
 impl Following {
-    pub fn new(contacts: Vec<PeerId>) -> Self {
-        let held = BTreeMap::new();
-        Self {
-            contacts,
-            asked: None,
-            asked_after: 0,
-            attempt: 0,
-            leaderless_since: None,
-            leader_contact_ms: 0,
-            held,
-        }
-    }
-
     /// Abandons the outstanding request and starts again with the first candidate.
     pub fn restart(&mut self) {
         self.asked = None;
@@ -63,211 +47,169 @@ impl Following {
             self.attempt += 1;
         }
     }
-}
 
-impl<S: LogStore> MetaService<S> {
-    pub(super) fn drive_following(&mut self) {
-        self.release_held();
-        if self.relies_on_gossip() || !self.should_follow() {
-            return;
-        }
-        match self.following.asked {
-            Some((_, until)) if until > self.now.boot_ms => return,
-            Some(_) => self.following.attempt += 1,
-            None => {}
-        }
-        self.send_follow_request();
+    /// Returns whether a request is outstanding and has not timed out.
+    pub fn is_polling(&self, now_ms: u64) -> bool {
+        self.asked.is_some_and(|(_, until)| until > now_ms)
+    }
+
+    pub fn waits_for_another_than(&self, peer: PeerId) -> bool {
+        self.asked.is_some_and(|(asked, _)| asked != peer)
     }
 
     /// Returns whether this peer should poll. A Raft member receives the log through Raft. If it
     /// has had no leader for long, it may have been removed while it was down, so it also polls,
     /// starting from its own state.
-    fn should_follow(&mut self) -> bool {
-        let Some(state) = self.node.as_ref().and_then(|node| node.state()) else { return true };
-        if self.contacted_leader().is_some() {
-            self.following.leaderless_since = None;
+    fn should_follow<S: LogStore>(&mut self, cx: &mut Context<S>) -> bool {
+        let Some(state) = cx.replica.logged_state() else { return true };
+        let followed = cx.replica.follower.request().applied;
+        if cx.contacted_leader().is_some() {
+            self.leaderless_since = None;
             // Raft delivers the state again, so a second copy would only waste memory.
-            if self.follower.request().applied <= state.index() {
-                self.follower = Follower::default();
+            if followed <= state.index() {
+                cx.replica.follower = Follower::default();
             }
             return false;
         }
-        let now = self.now.boot_ms;
-        let since = *self.following.leaderless_since.get_or_insert(now);
-        if now - since < self.config.follow_hold_ms {
+        let since_ms = *self.leaderless_since.get_or_insert(cx.now_ms());
+        if cx.now_ms() - since_ms < cx.config.follow_hold_ms {
             return false;
         }
-        if self.follower.request().applied < state.index() {
-            self.follower = Follower::new(Some(state.clone()));
+        if followed < state.index() {
+            cx.replica.follower = Follower::new(Some(state.clone()));
         }
         true
     }
 
     /// Returns whether this Raft member has had no leader for long. The peer that replies to its polls
     /// may have none either. Such members renew no lease, so only a poll can find a recovered cluster.
-    fn is_long_leaderless(&self) -> bool {
+    fn is_long_leaderless<S: LogStore>(&self, cx: &Context<S>) -> bool {
         mutant!(LeaderlessPeersPollEachOther => return false);
-        let limit_ms = LEADERLESS_POLLS_MAX * self.config.follow_hold_ms;
-        let is_long = |since_ms| self.now.boot_ms - since_ms >= limit_ms;
-        self.node.is_some() && self.following.leaderless_since.is_some_and(is_long)
+        let limit_ms = LEADERLESS_POLLS_MAX * cx.config.follow_hold_ms;
+        let is_long = |since_ms| cx.now_ms() - since_ms >= limit_ms;
+        cx.replica.node.is_some() && self.leaderless_since.is_some_and(is_long)
     }
 
+    /// Asks the next candidate, unless a request is outstanding.
+    fn poll<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        if !self.is_polling(cx.now_ms()) {
+            self.attempt += usize::from(self.asked.is_some());
+            self.send_request(cx);
+        }
+    }
+
+    pub fn send_request<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        let Some(peer) = cx.candidate(self.attempt) else { return };
+        let timeout_ms = cx.config.follow_hold_ms + 2 * cx.config.retry_ms;
+        self.asked = Some((peer, cx.now_ms() + timeout_ms));
+        let request = cx.replica.follower.request();
+        self.asked_after = request.applied;
+        cx.send(peer, ServiceMessage::Follow { request });
+    }
+
+    /// Returns whether `reply` answers the outstanding request. One that answers an earlier request must
+    /// not cause a new one, or two would circulate for as long as the log keeps growing.
+    fn expects(&self, from: PeerId, reply: &FollowReply) -> bool {
+        let is_old = matches!(reply, FollowReply::Entries { entries }
+            if entries.first().is_some_and(|first| first.index <= self.asked_after));
+        self.asked.is_some_and(|(asked, _)| asked == from) && !is_old
+    }
+
+    /// Asks another peer, because `from` cannot serve the request. If no other peer is known it is the
+    /// same one, and duplicated replies must not each trigger a new request.
+    pub fn on_redirect<S: LogStore>(&mut self, cx: &Context<S>, from: PeerId) {
+        if self.asked.is_some_and(|(asked, _)| asked == from) {
+            let pause_ms = if cx.leader_hint.is_none() { cx.config.raft_tick_ms } else { 0 };
+            self.asked = Some((from, cx.now_ms() + pause_ms));
+        }
+    }
+
+    /// Answers a follower's request, or holds it until there is something new.
+    fn serve<S: LogStore>(&mut self, cx: &mut Context<S>, from: PeerId, request: FollowRequest) {
+        let node = cx.replica.node.as_ref();
+        let Some(reply) = node.and_then(|node| build_reply(node, request)) else {
+            return cx.redirect(from);
+        };
+        if !reply.is_empty() || self.held.len() >= HELD_MAX {
+            cx.send(from, ServiceMessage::Followed { reply });
+        } else {
+            self.held.insert(from, (request, cx.now_ms() + cx.config.follow_hold_ms));
+        }
+    }
+
+    /// Replies to the held requests after the state has changed.
+    pub fn answer_held<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        self.held.retain(|peer, (request, _)| {
+            let reply = cx.replica.node.as_ref().and_then(|node| build_reply(node, *request));
+            let Some(reply) = reply.filter(|reply| !reply.is_empty()) else { return true };
+            cx.send(*peer, ServiceMessage::Followed { reply });
+            false
+        });
+    }
+
+    /// Sends an empty reply to each expired request, which shows the follower that its voter is
+    /// alive.
+    fn release_held<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        let now_ms = cx.now_ms();
+        for (peer, _) in self.held.extract_if(.., |_, (_, until)| *until <= now_ms) {
+            let reply = FollowReply::Entries { entries: vec![] };
+            cx.send(peer, ServiceMessage::Followed { reply });
+        }
+    }
+}
+
+impl<S: LogStore> MetaService<S> {
     /// Returns whether a restart would find the current state in the Raft log. The log can lag
     /// permanently, for example on a learner that was removed.
     pub fn is_state_logged(&self) -> bool {
-        let logged = self.node.as_ref().and_then(|node| node.state());
+        let logged = self.cx.replica.logged_state();
         logged.map(|state| state.index()) == self.state().map(|state| state.index())
     }
 
-    /// Returns whether state changes reach this peer, through Raft, gossip or a request.
-    pub(super) fn receives_updates(&self) -> bool {
-        let is_held = |(_, until)| until > self.now.boot_ms;
-        self.node.is_some()
-            || self.gossip.is_subscribed()
-            || self.following.asked.is_some_and(is_held)
-    }
-
-    pub(super) fn record_raft_message(&mut self, from: PeerId) {
-        if self.node.as_ref().is_some_and(|node| node.leader() == Some(from)) {
-            self.following.leader_contact_ms = self.now.boot_ms;
+    pub(super) fn drive_following(&mut self) {
+        self.following.release_held(&mut self.cx);
+        if self.should_poll() {
+            self.following.poll(&mut self.cx);
         }
     }
 
-    /// Returns the Raft node's leader, but only if it recently sent a message to this peer. A
-    /// learner that missed its own removal would otherwise wait for that leader forever.
-    pub(super) fn contacted_leader(&self) -> Option<PeerId> {
-        let node = self.node.as_ref()?;
-        let silent_ms = self.now.boot_ms - self.following.leader_contact_ms;
-        let has_contact = node.is_leader() || silent_ms < self.config.follow_hold_ms;
-        if has_contact { node.leader() } else { None }
-    }
-
-    /// Returns the peer to send a request to: the leader, or a peer that may know the leader.
-    pub(super) fn request_target(&self) -> Option<PeerId> {
-        match &self.node {
-            Some(node) if node.state().is_some() && node.leader().is_none() => None,
-            Some(node) if node.state().is_some() && self.contacted_leader().is_some() => {
-                node.leader()
-            }
-            _ => self.leader_hint.or_else(|| self.candidate(self.lease.attempt())),
+    /// Lets a subscribed follower poll without waiting for the next tick, if it has a reason to.
+    pub(super) fn poll_if_needed(&mut self) {
+        if self.gossip.is_subscribed() {
+            self.drive_following();
         }
     }
 
-    fn send_follow_request(&mut self) {
-        let Some(peer) = self.candidate(self.following.attempt) else { return };
-        let timeout_ms = self.config.follow_hold_ms + 2 * self.config.retry_ms;
-        self.following.asked = Some((peer, self.now.boot_ms + timeout_ms));
-        let request = self.follower.request();
-        self.following.asked_after = request.applied;
-        self.send(peer, ServiceMessage::Follow { request });
-    }
-
-    /// Switches to polling the peer that just granted a lease. It is the leader and is reachable,
-    /// whereas the peer being polled may be down.
-    pub(super) fn follow_granter(&mut self, leader: PeerId) {
-        let waits_for_another = self.following.asked.is_some_and(|(asked, _)| asked != leader);
-        if waits_for_another && !self.relies_on_gossip() && self.should_follow() {
-            self.following.restart();
-            self.send_follow_request();
-        }
-    }
-
-    /// Returns the candidate for the given attempt: first the presumed leader, then each voter.
-    /// Each round ends with one initial contact or non-voter, because the known voters may be
-    /// permanently lost and another peer may have recovered the cluster.
-    ///
-    /// Polling and lease renewal count their attempts separately. With a shared counter, each could
-    /// skip the same peer in every round.
-    fn candidate(&self, attempt: usize) -> Option<PeerId> {
-        let mut likely: Vec<PeerId> = self.leader_hint.into_iter().collect();
-        let mut others = vec![];
-        match self.state() {
-            None => others.extend(&self.following.contacts),
-            Some(state) => {
-                let voters = &state.voters().voters;
-                likely.extend(voters);
-                others.extend(state.peers().keys().filter(|peer| !voters.contains(peer)));
-            }
-        }
-        likely.retain(|peer| *peer != self.config.peer);
-        others.retain(|peer| *peer != self.config.peer);
-        let round = likely.len() + usize::from(!others.is_empty());
-        let at = attempt.checked_rem(round)?;
-        let other = || others[attempt / round % others.len()];
-        Some(likely.get(at).copied().unwrap_or_else(other))
+    /// Gossip replaces polling, except while this peer waits for its own proposal or barrier, for which a
+    /// poll is faster.
+    pub(super) fn should_poll(&mut self) -> bool {
+        let is_waiting =
+            !self.proposals.is_empty() || self.reads.awaits_index(self.cx.applied_index());
+        let delivers = self.gossip.check_delivery(&self.cx, self.lease.valid_until_ms());
+        (!delivers || is_waiting) && self.following.should_follow(&mut self.cx)
     }
 
     pub(super) fn on_follow(&mut self, from: PeerId, request: FollowRequest) {
         self.gossip.traffic.polls_received += 1;
         self.step_down_if_rolled_back(request.applied);
-        let node = self.node.as_ref().filter(|node| node.state().is_some());
-        let Some(node) = node else {
-            let leader = self.leader().map_or(0, |leader| leader.0);
-            return self.send(from, ServiceMessage::NotLeader { leader });
-        };
-        let Some(reply) = build_reply(node, request) else { return };
-        let has_update = !matches!(&reply, FollowReply::Entries { entries } if entries.is_empty());
-        if has_update || self.following.held.len() >= HELD_MAX {
-            self.send(from, ServiceMessage::Followed { reply });
-        } else {
-            let until = self.now.boot_ms + self.config.follow_hold_ms;
-            self.following.held.insert(from, (request, until));
-        }
-    }
-
-    /// Replies to the held requests after the state has changed.
-    pub(super) fn answer_followers(&mut self) {
-        let held = std::mem::take(&mut self.following.held);
-        for (peer, (request, until)) in held {
-            let reply = self.node.as_ref().and_then(|node| build_reply(node, request));
-            let none =
-                matches!(&reply, Some(FollowReply::Entries { entries }) if entries.is_empty());
-            match reply {
-                Some(reply) if !none => self.send(peer, ServiceMessage::Followed { reply }),
-                _ => drop(self.following.held.insert(peer, (request, until))),
-            }
-        }
-    }
-
-    /// Sends an empty reply to each expired request, which shows the follower that its voter is
-    /// alive.
-    fn release_held(&mut self) {
-        let now = self.now.boot_ms;
-        let is_late =
-            |(peer, (_, until)): (&PeerId, &(FollowRequest, u64))| (*until <= now).then_some(*peer);
-        let late: Vec<PeerId> = self.following.held.iter().filter_map(is_late).collect();
-        for peer in late {
-            self.following.held.remove(&peer);
-            let reply = FollowReply::Entries { entries: vec![] };
-            self.send(peer, ServiceMessage::Followed { reply });
-        }
+        self.following.serve(&mut self.cx, from, request);
     }
 
     pub(super) fn on_followed(&mut self, from: PeerId, reply: FollowReply) -> Result<(), Fatal> {
-        // Accept state only from the peer that was asked for it.
-        if self.following.asked.is_none_or(|(asked, _)| asked != from) {
+        if !self.following.expects(from, &reply) {
             return Ok(());
         }
-        // This answers an earlier request. Asking again would leave two requests in circulation for
-        // as long as the log keeps growing.
-        if let FollowReply::Entries { entries } = &reply
-            && entries.first().is_some_and(|first| first.index <= self.following.asked_after)
-        {
-            return Ok(());
-        }
+        let (now_ms, config) = (self.cx.now_ms(), self.cx.config);
         if self.declines_recovery(from, &reply) {
-            self.following.asked = Some((from, self.now.boot_ms + self.config.follow_hold_ms));
+            self.following.asked = Some((from, now_ms + config.follow_hold_ms));
             return Ok(());
         }
-        let is_empty = matches!(&reply, FollowReply::Entries { entries } if entries.is_empty());
-        if is_empty && self.is_long_leaderless() {
+        if reply.is_empty() && self.following.is_long_leaderless(&self.cx) {
             self.following.attempt += 1;
         }
-        match self.follower.receive(reply)? {
+        match self.cx.replica.follower.receive(reply)? {
             Ok(followed) => {
-                for entry in followed.applied {
-                    self.on_applied(entry);
-                }
+                followed.applied.into_iter().for_each(|entry| self.on_applied(entry));
                 if followed.installed {
                     self.finish_known_proposals();
                 }
@@ -277,19 +219,8 @@ impl<S: LogStore> MetaService<S> {
             }
             // Ask another peer after a pause. If no peer has a usable reply, requests would
             // otherwise circulate as fast as the network allows.
-            Err(_) => self.following.asked = Some((from, self.now.boot_ms + self.config.retry_ms)),
+            Err(_) => self.following.asked = Some((from, now_ms + config.retry_ms)),
         }
         Ok(())
-    }
-
-    pub(super) fn on_not_leader(&mut self, from: PeerId, leader: u64) {
-        self.hint_leader(leader);
-        if self.following.asked.is_some_and(|(asked, _)| asked == from) {
-            // Ask another peer at the next tick. If no other peer is known it is the same one, and
-            // duplicated replies must not each trigger a new request.
-            let pause_ms = if self.leader_hint.is_none() { self.config.raft_tick_ms } else { 0 };
-            self.following.asked = Some((from, self.now.boot_ms + pause_ms));
-        }
-        self.on_renewal_redirect(from);
     }
 }

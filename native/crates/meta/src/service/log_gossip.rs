@@ -8,16 +8,14 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::PeerId;
-
 use crate::codec::encode;
 use crate::follow::FollowReply;
 use crate::hex::PublicKey;
 use crate::log_delta::{DELTA_BYTES_MAX, DeltaVerdict, LogDelta, Signature};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
+use crate::service::context::Context;
 use crate::service::{MetaService, Now};
-use crate::state::ClusterState;
 
 /// With fewer followers, replying to each costs the leader no more than publishing to its mesh.
 const FOLLOWERS_MIN: usize = 5;
@@ -77,13 +75,39 @@ impl LogGossip {
             self.overdue_at.entry(index).or_insert(due_ms);
         }
     }
+
+    /// Records that a lease of `duration_ms` takes effect once the state has reached `index`.
+    pub fn expect_for_grant<S: LogStore>(&mut self, cx: &Context<S>, index: u64, duration_ms: u64) {
+        if index > cx.applied_index() {
+            self.expect(index, cx.now_ms() + duration_ms / WAIT_DIVISOR);
+        }
+    }
+
+    /// Returns whether gossip delivers, and ends a subscription that has failed.
+    pub fn check_delivery<S: LogStore>(&mut self, cx: &Context<S>, lease_until_ms: u64) -> bool {
+        let (applied, now_ms) = (cx.applied_index(), cx.now_ms());
+        self.overdue_at.retain(|index, _| *index > applied);
+        // Without a lease, nothing would reveal that gossip has stopped.
+        if lease_until_ms <= now_ms || self.due_ms() <= now_ms || cx.replica.node.is_some() {
+            self.unsubscribe(applied);
+        }
+        self.is_subscribed
+    }
+
+    /// Returns to polling, from the log index `applied`.
+    pub fn unsubscribe(&mut self, applied: u64) {
+        if std::mem::take(&mut self.is_subscribed) {
+            self.seen = self.seen.max(applied);
+            self.overdue_at.clear();
+        }
+    }
 }
 
 impl<S: LogStore> MetaService<S> {
     /// Returns the next delta to sign and publish, if this peer leads a cluster with enough
     /// followers and has applied entries since the previous call.
     pub fn take_delta(&mut self) -> Option<LogDelta> {
-        let node = self.node.as_ref().filter(|node| node.is_established_leader())?;
+        let node = self.cx.replica.established_leader()?;
         let state = node.state()?;
         let published = self.gossip.published;
         let followers = state.peers().len() - state.voters().voters.len();
@@ -101,7 +125,7 @@ impl<S: LogStore> MetaService<S> {
         let cluster_id = state.cluster_id();
         let incarnation = state.incarnation();
         let branch = state.branch();
-        let signer = self.config.peer;
+        let signer = self.cx.config.peer;
         self.gossip.published = last;
         self.gossip.traffic.deltas_published += 1;
         Some(LogDelta { cluster_id, incarnation, branch, signer, last, entries })
@@ -114,8 +138,8 @@ impl<S: LogStore> MetaService<S> {
         verify: impl FnOnce(PublicKey, &[u8], &Signature) -> bool,
         now: Now,
     ) -> Result<DeltaVerdict, Fatal> {
-        self.set_time(now);
-        if self.is_superseded() {
+        self.cx.set_time(now);
+        if self.recovery.is_superseded(&self.cx) {
             return Ok(DeltaVerdict::Ignore);
         }
         let Some(state) = self.state() else {
@@ -126,7 +150,7 @@ impl<S: LogStore> MetaService<S> {
             Err(verdict) => return Ok(verdict),
         };
         let last = delta.last;
-        let is_follower = self.node.is_none();
+        let is_follower = self.cx.replica.node.is_none();
         let is_needed = is_follower && last > state.index();
         let is_waiting = self.gossip.early.contains_key(&last);
         if last <= self.gossip.seen && (!is_needed || is_waiting) {
@@ -135,8 +159,8 @@ impl<S: LogStore> MetaService<S> {
         self.gossip.seen = self.gossip.seen.max(last);
         self.gossip.is_subscribed = is_follower;
         if is_needed {
-            let wait_ms = if delta.entries.is_empty() { 0 } else { self.config.lease_ms };
-            self.gossip.expect(last, self.now.boot_ms + wait_ms / WAIT_DIVISOR);
+            let wait_ms = if delta.entries.is_empty() { 0 } else { self.cx.config.lease_ms };
+            self.gossip.expect(last, self.cx.now_ms() + wait_ms / WAIT_DIVISOR);
             self.gossip.early.insert(last, delta);
             if self.gossip.early.len() > EARLY_MAX {
                 self.gossip.early.pop_last();
@@ -155,7 +179,7 @@ impl<S: LogStore> MetaService<S> {
 
     /// Applies the waiting deltas that continue the followed state.
     pub(super) fn apply_early_deltas(&mut self) -> Result<(), Fatal> {
-        while let Some(state) = self.follower.state()
+        while let Some(state) = self.cx.replica.follower.state()
             && let Some(next) = self.gossip.early.first_entry()
         {
             let applied = state.index();
@@ -165,63 +189,22 @@ impl<S: LogStore> MetaService<S> {
             }
             let delta = next.remove();
             // The voters or the incarnation may have changed while the delta waited.
-            if delta.last <= applied || delta.voter_key(state).is_none() || self.is_superseded() {
+            if delta.last <= applied
+                || delta.voter_key(state).is_none()
+                || self.recovery.is_superseded(&self.cx)
+            {
                 continue;
             }
-            let followed =
-                self.follower.receive(FollowReply::Entries { entries: delta.entries })?;
+            let followed = self
+                .cx
+                .replica
+                .follower
+                .receive(FollowReply::Entries { entries: delta.entries })?;
             for entry in followed.map(|followed| followed.applied).unwrap_or_default() {
                 self.on_applied(entry);
             }
             self.gossip.traffic.deltas_applied += 1;
         }
         Ok(())
-    }
-
-    /// Records that a lease of `duration_ms` takes effect once the state has reached `index`.
-    pub(super) fn expect_by_gossip(&mut self, index: u64, duration_ms: u64) {
-        if index > self.applied_index() {
-            self.gossip.expect(index, self.now.boot_ms + duration_ms / WAIT_DIVISOR);
-        }
-    }
-
-    /// Ends the subscription if a voter disconnects. It may return with an older log, which only a
-    /// poll reveals to it.
-    pub(super) fn unsubscribe_from(&mut self, peer: PeerId) {
-        if self.state().is_some_and(|state| state.voters().voters.contains(&peer)) {
-            self.unsubscribe();
-        }
-    }
-
-    /// Lets a subscribed follower poll without waiting for the next tick, if it has a reason to.
-    pub(super) fn poll_if_needed(&mut self) {
-        if self.gossip.is_subscribed {
-            self.drive_following();
-        }
-    }
-
-    /// Returns whether gossip replaces polling for now, and ends a subscription that has failed.
-    /// A peer that waits for its own proposal or barrier polls, because that is faster.
-    pub(super) fn relies_on_gossip(&mut self) -> bool {
-        let applied = self.applied_index();
-        let now_ms = self.now.boot_ms;
-        self.gossip.overdue_at.retain(|index, _| *index > applied);
-        // Without a lease, nothing would reveal that gossip has stopped.
-        let has_lease = self.lease.valid_until_ms() > now_ms;
-        if !has_lease || self.gossip.due_ms() <= now_ms || self.node.is_some() {
-            self.unsubscribe();
-        }
-        self.gossip.is_subscribed && self.proposals.is_empty() && !self.reads.awaits_index(applied)
-    }
-
-    fn unsubscribe(&mut self) {
-        if std::mem::take(&mut self.gossip.is_subscribed) {
-            self.gossip.seen = self.gossip.seen.max(self.applied_index());
-            self.gossip.overdue_at.clear();
-        }
-    }
-
-    fn applied_index(&self) -> u64 {
-        self.state().map_or(0, ClusterState::index)
     }
 }

@@ -9,12 +9,16 @@
 //!   the same ID returns the same outcome.
 //! - Decisions that depend on leases or reachability are made by the leader; see
 //!   [`MetaService::take_head`] and [`MetaService::report`].
+//!
+//! Each duty is a type that owns its fields, such as `Eviction` or `Reads`. It receives the `Context`, or on
+//! the leader the narrower `Leader`. [`MetaService`] only routes inputs to them, and connects them.
 
 mod api;
 mod clock;
-mod cluster_level;
+mod context;
 mod eviction;
 mod following;
+mod leader;
 mod leases;
 mod log_gossip;
 mod message;
@@ -26,28 +30,31 @@ mod schedule;
 mod tests;
 mod voters;
 
-use shoal_types::{HeadEpoch, MapEpoch, PeerId, VolumeId};
+use shoal_engine::insync::Probe;
+use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 pub use self::api::{Now, Output, ServiceConfig, ServiceInit, SessionState, Unavailable};
 use self::clock::ClusterClock;
 pub use self::clock::{SkewedClock, TOLERANCE_MS as CLOCK_TOLERANCE_MS, TimeReport};
+use self::context::Context;
 use self::eviction::Eviction;
 use self::following::Following;
+use self::leader::Leader;
 use self::leases::{LeaseClient, SessionTable};
 use self::log_gossip::LogGossip;
 pub use self::log_gossip::LogTraffic;
 pub use self::message::{ProposeRefused, ReportKind, ServiceMessage};
 use self::proposals::{Pending, Proposals};
-use self::reads::Reads;
-use self::recovery::Recovery;
+use self::reads::{Purpose, Reads};
 pub use self::recovery::RivalRecovery;
+use self::recovery::{InventoryWait, Recovery};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
-use self::voters::{ControlWatchdog, KeyRequest, LocalLog, VoterTracker};
+use self::voters::{ControlWatchdog, KeyRequest, LocalLog, VoterTracker, successor};
 use crate::codec::DecodeError;
 use crate::follow::Follower;
-use crate::hex::ProposalId;
-use crate::log_store::LogStore;
+use crate::hex::{Hex, ProposalId};
+use crate::log_store::{LogError, LogStore};
 use crate::raft::{Effects, Fatal, NotProposed, RaftNode, Refused};
 use crate::state::{ClusterState, Command, ConfChange};
 
@@ -59,15 +66,7 @@ use crate::state::{ClusterState, Command, ConfChange};
 /// the log belongs to another peer, or the only voter's log is damaged. Other log failures only
 /// cost the peer its vote.
 pub struct MetaService<S> {
-    config: ServiceConfig,
-    now: Now,
-    outputs: Vec<Output>,
-    /// The Raft node, while this peer is a voter or learner with a working log.
-    node: Option<RaftNode<S>>,
-    /// The state as obtained from a voter, outside Raft.
-    follower: Follower,
-    /// The presumed leader, according to the last grant or redirect.
-    leader_hint: Option<PeerId>,
+    cx: Context<S>,
     /// The index and map epoch of the last [`Output::StateChanged`].
     published: (u64, MapEpoch),
     /// Whether the caller is between [`Self::begin_batch`] and [`Self::end_batch`].
@@ -88,25 +87,21 @@ pub struct MetaService<S> {
     watchdog: ControlWatchdog,
     key_request: KeyRequest,
     recovery: Recovery,
+    inventory: InventoryWait,
 }
 
 impl<S: LogStore> MetaService<S> {
     /// Starts the service from what the peer has on disk.
     pub fn open(config: ServiceConfig, init: ServiceInit<S>, now: Now) -> Result<Self, Fatal> {
         let mut service = Self {
-            config,
-            now,
-            outputs: vec![],
-            node: None,
             gossip: LogGossip::new(init.state.as_ref().map_or(0, ClusterState::index)),
-            follower: Follower::new(init.state),
-            leader_hint: None,
+            cx: Context::new(config, Follower::new(init.state), init.contacts, now),
             published: Default::default(),
             in_batch: false,
             ticks: Ticks::new(now.boot_ms),
             clock: ClusterClock::new(config.peer, config.lease_ms),
-            following: Following::new(init.contacts),
-            proposals: Proposals::new(config.process),
+            following: Following::default(),
+            proposals: Proposals::default(),
             reads: Reads::default(),
             sessions: SessionTable::default(),
             lease: LeaseClient::default(),
@@ -116,8 +111,10 @@ impl<S: LogStore> MetaService<S> {
             watchdog: ControlWatchdog::default(),
             key_request: KeyRequest::default(),
             recovery: Recovery::default(),
+            inventory: InventoryWait::default(),
         };
-        service.init_log(init.log, init.has_log)?;
+        service.local_log.init(&mut service.cx, init.log, init.has_log)?;
+        service.report_log_fault()?;
         service.settle()?;
         Ok(service)
     }
@@ -125,75 +122,74 @@ impl<S: LogStore> MetaService<S> {
     /// Returns the newest locally applied state, from Raft or from following. A joining peer has
     /// none at first.
     pub fn state(&self) -> Option<&ClusterState> {
-        let from_raft = self.node.as_ref().and_then(RaftNode::state);
-        let followed = self.follower.state();
-        match (from_raft, followed) {
-            (Some(a), Some(b)) if b.index() > a.index() => Some(b),
-            (None, b) => b,
-            (a, _) => a,
-        }
+        self.cx.state()
     }
 
     /// Returns whether this peer is the leader and has applied everything that earlier leaders
     /// committed.
     pub fn is_leader(&self) -> bool {
-        self.node.as_ref().is_some_and(RaftNode::is_established_leader)
+        self.cx.is_leader()
     }
 
     /// Returns the presumed leader, which may be outdated.
     pub fn leader(&self) -> Option<PeerId> {
-        match &self.node {
-            Some(node) if node.leader().is_some() => node.leader(),
-            _ => self.leader_hint,
-        }
+        self.cx.leader()
     }
 
     /// Returns the leader for display, but only if this peer is in contact with it. Peers that are
     /// cut off together keep redirecting each other to the old leader for a while.
     pub fn reachable_leader(&self) -> Option<PeerId> {
-        let now_ms = self.now.boot_ms;
-        let was_granted = self.lease.held_since_ms(now_ms, self.config.lease_ms).is_some();
+        let now_ms = self.cx.now_ms();
+        let was_granted = self.lease.held_since_ms(now_ms, self.cx.config.lease_ms).is_some();
         if was_granted {
-            self.contacted_leader().or(self.leader_hint)
+            self.cx.contacted_leader().or(self.cx.leader_hint)
         } else {
-            self.contacted_leader()
+            self.cx.contacted_leader()
         }
     }
 
     /// Returns the ID of this peer.
     pub fn peer(&self) -> PeerId {
-        self.config.peer
+        self.cx.config.peer
     }
 
     /// Returns the Raft node, if this peer is an active voter or learner.
     pub fn node(&self) -> Option<&RaftNode<S>> {
-        self.node.as_ref()
+        self.cx.replica.node.as_ref()
     }
 
     /// Returns the outputs since the last call. The caller must act on them in order.
     pub fn take_outputs(&mut self) -> Vec<Output> {
-        std::mem::take(&mut self.outputs)
+        self.cx.outbox.take_outputs()
     }
 
     /// Runs timeouts, retries and periodic work. Call it as [`Self::tick_schedule`] requires;
     /// additional calls are harmless.
     pub fn tick(&mut self, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
-        self.ticks.record(self.now.boot_ms);
-        self.tick_consensus()?;
+        self.cx.set_time(now);
+        self.ticks.record(self.cx.now_ms());
+        self.ticks.tick_consensus(&mut self.cx)?;
         self.settle()?;
-        self.drive_clock()?;
+        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+            self.clock.tick(&mut leader);
+            self.append_own_proposals()?;
+        }
         self.drive_proposals()?;
-        self.drive_reads()?;
-        self.drive_lease_length()?;
+        self.reads.tick(&mut self.cx)?;
+        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+            leader.adjust_lease_bound();
+            self.append_own_proposals()?;
+        }
         self.drive_sessions()?;
         self.drive_evictions()?;
         self.drive_deferred()?;
-        self.drive_slow_disks()?;
-        self.drive_cut_off()?;
-        self.drive_inventory()?;
-        self.drive_voters()?;
-        self.drive_watchdog()?;
+        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+            self.eviction.tick(&mut leader);
+            self.inventory.tick(&mut leader);
+            self.append_own_proposals()?;
+        }
+        self.voter_tracker.tick(&mut self.cx, &self.sessions, &self.clock)?;
+        self.watchdog.tick(&mut self.cx, &self.sessions)?;
         self.drive_following();
         self.settle()
     }
@@ -213,13 +209,16 @@ impl<S: LogStore> MetaService<S> {
 
     /// Processes a message from the authenticated peer `from`. A malformed message is dropped.
     pub fn receive(&mut self, from: PeerId, bytes: &[u8], now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         let message = match ServiceMessage::decode(bytes) {
             Ok(message) => message,
-            Err(DecodeError::Newer { level }) => return self.on_newer_message(from, bytes, level),
+            Err(DecodeError::Newer { level }) => {
+                self.on_newer_message(from, bytes, level);
+                return Ok(());
+            }
             Err(_) => return Ok(()),
         };
-        self.sessions.record_contact(from, self.now.boot_ms);
+        self.sessions.record_contact(from, self.cx.now_ms());
         self.handle(from, message)?;
         self.settle()
     }
@@ -227,7 +226,7 @@ impl<S: LogStore> MetaService<S> {
     /// Proposes a command. The result arrives as [`Output::Proposed`]. `id` must be unique, unless
     /// this is a retry of the same command.
     pub fn propose(&mut self, id: ProposalId, command: Command, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         self.add_pending(id, Pending::Command(command))?;
         self.settle()
     }
@@ -245,7 +244,7 @@ impl<S: LogStore> MetaService<S> {
         expected: HeadEpoch,
         now: Now,
     ) -> Result<(), Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         self.add_pending(id, Pending::TakeHead { volume, generation, expected })?;
         self.settle()
     }
@@ -253,8 +252,8 @@ impl<S: LogStore> MetaService<S> {
     /// Requests a read barrier. [`Output::Barrier`] is emitted with `token` once the local state
     /// includes everything that was committed before this call.
     pub fn barrier(&mut self, token: u64, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
-        self.add_barrier(token)?;
+        self.cx.set_time(now);
+        self.reads.add_barrier(&mut self.cx, token)?;
         self.settle()
     }
 
@@ -264,9 +263,9 @@ impl<S: LogStore> MetaService<S> {
         change: ConfChange,
         now: Now,
     ) -> Result<Result<(), NotProposed>, Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         let leader = self.leader();
-        let Some(node) = &mut self.node else {
+        let Some(node) = &mut self.cx.replica.node else {
             return Ok(Err(NotProposed::NotLeader { leader }));
         };
         let proposed = node.propose_conf_change(change)?;
@@ -276,8 +275,8 @@ impl<S: LogStore> MetaService<S> {
 
     /// Starts a transfer of leadership to `to`. Does nothing unless this peer is the leader.
     pub fn transfer_leadership(&mut self, to: PeerId, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
-        if let Some(node) = &mut self.node {
+        self.cx.set_time(now);
+        if let Some(node) = &mut self.cx.replica.node {
             node.transfer_leadership(to)?;
         }
         self.settle()
@@ -287,115 +286,216 @@ impl<S: LogStore> MetaService<S> {
     /// leader or has no successor. The transfer is complete when [`Self::is_leading`] returns
     /// `false`.
     pub fn hand_over_leadership(&mut self, now: Now) -> Result<bool, Fatal> {
-        self.set_time(now);
-        let begun = self.hand_over()?;
-        self.settle()?;
-        Ok(begun)
+        self.cx.set_time(now);
+        let successor = successor(&self.cx, &self.sessions, |_, _| true);
+        match successor {
+            Some(to) => self.transfer_leadership(to, now)?,
+            None => self.settle()?,
+        }
+        Ok(successor.is_some())
     }
 
     /// Returns whether this peer is the Raft leader, even if it has not applied an entry of its
     /// term yet.
     pub fn is_leading(&self) -> bool {
-        self.node.as_ref().is_some_and(RaftNode::is_leader)
+        self.cx.replica.node.as_ref().is_some_and(RaftNode::is_leader)
     }
 
     /// Reports that the connection to `peer` has closed.
     pub fn disconnected(&mut self, peer: PeerId, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
-        if let Some(node) = &mut self.node {
+        self.cx.set_time(now);
+        if let Some(node) = &mut self.cx.replica.node {
             node.unreachable(peer)?;
         }
         self.sessions.record_disconnect(peer);
         self.following.forget(peer);
-        self.unsubscribe_from(peer);
-        self.leader_hint = self.leader_hint.filter(|leader| *leader != peer);
+        // A voter may return with an older log, which only a poll reveals to it.
+        if self.cx.is_voter(peer) {
+            self.gossip.unsubscribe(self.cx.applied_index());
+        }
+        self.cx.leader_hint = self.cx.leader_hint.filter(|leader| *leader != peer);
         self.settle()
     }
 
-    /// Keeps `boot_ms` monotonic, because callers may call in a different order than they read the
-    /// clock.
-    fn set_time(&mut self, now: Now) {
-        self.now = Now { boot_ms: now.boot_ms.max(self.now.boot_ms), ..now };
+    /// Reports to the leader that this peer's heads cannot use `disk`. Repeat the report while the
+    /// condition lasts.
+    pub fn report(&mut self, disk: DiskId, kind: ReportKind, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        let report = ServiceMessage::Report { disk, kind };
+        match self.leader() {
+            Some(leader) if leader == self.peer() => self.handle(leader, report)?,
+            Some(leader) => self.cx.send(leader, report),
+            None => {}
+        }
+        self.settle()
     }
 
-    fn send(&mut self, to: PeerId, message: ServiceMessage) {
-        let level = self.state().map_or(crate::level::FIRST, ClusterState::level);
-        self.outputs.push(Output::Send { to, bytes: message.encode_for(level) });
+    /// Delivers the result of an [`Output::Probe`].
+    pub fn record_probe(&mut self, disk: DiskId, probe: Probe, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        if self.eviction.record_probe(disk, probe, now.boot_ms) {
+            self.drive_evictions()?;
+            self.drive_deferred()?;
+        }
+        self.settle()
+    }
+
+    /// Returns the cluster time at `now`, in ms since the Unix epoch, or `None` without a state. On
+    /// a peer that has not reached a leader since its start, it is the time of its state.
+    pub fn cluster_time_ms(&self, now: Now) -> Option<u64> {
+        self.state().map(|state| self.clock.read(state, now))
+    }
+
+    /// Returns the cluster time with the leader's comparison of the clocks, or `None` without a state.
+    pub fn time_report(&self, now: Now) -> Option<TimeReport> {
+        self.state().map(|state| {
+            if self.is_leader() {
+                self.clock.report_as_leader(state, now)
+            } else {
+                self.clock.report_as_follower(state, now)
+            }
+        })
+    }
+
+    /// Requests the authority key from every other voter. Does nothing unless this peer is a voter.
+    pub fn request_key(&mut self, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        self.key_request.send(&mut self.cx);
+        self.settle()
+    }
+
+    /// Sends the authority key to `to`, but only if the local state lists it as a voter.
+    pub fn send_key(&mut self, to: PeerId, seed: Hex<32>, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        if self.cx.is_voter(to) {
+            self.cx.send(to, ServiceMessage::Key { seed });
+        }
+        self.settle()
+    }
+
+    /// Records that this peer's control process sent a request of any kind.
+    pub fn record_control_activity(&mut self, now: Now) {
+        self.cx.set_time(now);
+        self.watchdog.record_request(self.cx.now_ms());
+    }
+
+    /// Returns the error that currently keeps this peer from voting, if its log cannot be written.
+    pub fn log_fault(&self) -> Option<&str> {
+        self.local_log.fault()
+    }
+
+    /// Returns whether this peer is a voter that lost its log. It keeps following, but does not
+    /// vote.
+    pub fn lost_log(&self) -> bool {
+        self.local_log.is_lost()
+    }
+
+    /// Returns whether this peer is the only voter and its log ends before `kept`, the incarnation
+    /// and index of a state found on a disk. `before` is true if the disk has not been written since
+    /// this process started.
+    pub fn is_log_older_than(&self, kept: (u64, u64), before: bool) -> bool {
+        self.local_log.is_older_than(&self.cx, kept, before)
     }
 
     fn handle(&mut self, from: PeerId, message: ServiceMessage) -> Result<(), Fatal> {
         use ServiceMessage as M;
+        let cx = &mut self.cx;
         match message {
-            M::Raft { bytes } => self.step(from, &bytes),
-            M::Propose { proposal } => self.on_propose(from, proposal),
+            M::Raft { bytes } => self.step(from, &bytes)?,
+            M::Propose { proposal } => self.on_propose(from, proposal)?,
             M::TakeHead { id, volume, process, generation, expected } => {
-                self.on_take_head(from, id, volume, process, generation, expected)
+                self.on_take_head(from, id, volume, process, generation, expected)?;
             }
             M::NotProposed { id, why } => self.on_not_proposed(id, why),
-            M::Read { request } => self.on_read(from, request),
+            M::Read { request } if cx.is_leader() => {
+                self.reads.begin_round(cx, Purpose::Remote { peer: from, request })?;
+            }
+            M::Read { .. } => cx.redirect(from),
             M::ReadAnswer { request, index } => {
                 self.reads.answered(request, index);
                 self.poll_if_needed();
-                Ok(())
             }
             M::Renew { sequence, process, level, wall_ms } => {
-                self.clock.record_wall_clock(from, wall_ms, self.now);
-                self.on_renew(from, sequence, process, level)
+                self.clock.record_wall_clock(from, wall_ms, cx.now());
+                self.on_renew(from, sequence, process, level)?;
             }
             M::Granted { sequence, duration_ms, applied, time } => {
-                self.adopt_time(sequence, duration_ms, time);
-                self.on_granted(from, sequence, duration_ms, applied);
-                Ok(())
+                self.on_granted(from, sequence, duration_ms, applied, Some(time));
             }
-            M::EndSession { process } => {
-                self.on_end_session(from, process);
-                Ok(())
+            M::EndSession { process } => self.on_end_session(from, process),
+            M::Report { disk, kind } => {
+                self.eviction.record_report(cx.state(), (from, disk, kind), cx.now_ms());
+                if kind != ReportKind::StoreSlow {
+                    self.drive_evictions()?;
+                }
             }
-            M::Report { disk, kind } => self.on_report(from, disk, kind),
-            M::Blamed { disk } => {
-                self.outputs.push(Output::Blamed { disk });
-                Ok(())
-            }
-            M::Follow { request } => {
-                self.on_follow(from, request);
-                Ok(())
-            }
-            M::Followed { reply } => self.on_followed(from, reply),
+            M::Blamed { disk } => cx.outbox.push(Output::Blamed { disk }),
+            M::Follow { request } => self.on_follow(from, request),
+            M::Followed { reply } => self.on_followed(from, reply)?,
             M::NotLeader { leader } => {
-                self.on_not_leader(from, leader);
-                Ok(())
+                cx.hint_leader(leader);
+                self.following.on_redirect(cx, from);
+                self.on_renewal_redirect(from);
             }
-            M::LostLog {} => self.on_lost_log(from),
-            M::ControlSilent {} => {
-                self.on_control_silent(from);
-                Ok(())
+            M::LostLog {} => {
+                if let Some(mut leader) = Leader::of(cx, &mut self.sessions) {
+                    leader.record_lost_log(from);
+                    self.append_own_proposals()?;
+                }
             }
-            M::KeyWanted {} => {
-                self.on_key_wanted(from);
-                Ok(())
+            M::ControlSilent {} if cx.is_member(from) => {
+                self.watchdog.record_report(from, cx.now_ms())
             }
-            M::Superseded { incarnation } => {
-                self.on_superseded(from, incarnation);
-                Ok(())
-            }
-            M::NewerState { newer } => self.on_newer_state(from, newer),
-            M::Key { seed } => {
-                self.on_key(from, seed);
-                Ok(())
-            }
+            M::KeyWanted {} if cx.is_voter(from) => cx.outbox.push(Output::KeyWanted { from }),
+            M::ControlSilent {} | M::KeyWanted {} => {}
+            M::Superseded { incarnation } => self.on_superseded(from, incarnation),
+            M::NewerState { newer } => self.on_newer_state(from, newer)?,
+            M::Key { seed } => self.key_request.on_key(cx, from, seed),
         }
+        Ok(())
+    }
+
+    fn drive_evictions(&mut self) -> Result<(), Fatal> {
+        self.eviction.expire_reports(self.cx.now_ms().saturating_sub(self.cx.config.report_age_ms));
+        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+            self.eviction.evaluate_reports(&mut leader);
+        }
+        self.append_own_proposals()
+    }
+
+    /// Re-evaluates the deferred proposals after a probe has finished or timed out.
+    fn drive_deferred(&mut self) -> Result<(), Fatal> {
+        let deferred = self.eviction.deferred();
+        deferred.into_iter().try_for_each(|(from, proposal)| self.on_propose(from, proposal))
+    }
+
+    /// Proposes an event about a new fault of the log, if there is one.
+    fn report_log_fault(&mut self) -> Result<(), Fatal> {
+        let Some(command) = self.local_log.take_report() else { return Ok(()) };
+        let id = self.cx.outbox.fresh_id();
+        self.add_pending(id, Pending::Command(command))
     }
 
     /// Passes a message to Raft. Elapsed ticks are processed first, or they would count against a
     /// leader whose message has just arrived.
     fn step(&mut self, from: PeerId, bytes: &[u8]) -> Result<(), Fatal> {
-        self.tick_consensus()?;
-        let Some(node) = &mut self.node else { return Ok(()) };
-        match node.step_with_newer_state(from, bytes, self.follower.state())? {
-            Err(Refused::LogRolledBack) => self.on_log_rolled_back(from),
+        self.ticks.tick_consensus(&mut self.cx)?;
+        let Some(node) = &mut self.cx.replica.node else { return Ok(()) };
+        match node.step_with_newer_state(from, bytes, self.cx.replica.follower.state())? {
+            // The log lacks entries that it had acknowledged, and counts as lost. A learner without a state
+            // has nothing that could be rolled back, and a sole voter has no other leader.
+            Err(Refused::LogRolledBack) => {
+                if node.state().is_none() || self.cx.is_sole_voter() {
+                    return Ok(());
+                }
+                self.cx.leader_hint = Some(from);
+                self.following.restart();
+                self.local_log.on_node_error(&mut self.cx, LogError::RolledBack)?;
+                self.report_log_fault()
+            }
             // The node counts the messages that it drops, and they are never answered.
             Ok(()) | Err(_) => {
-                self.record_raft_message(from);
+                self.cx.record_raft_message(from);
                 Ok(())
             }
         }
@@ -408,28 +508,36 @@ impl<S: LogStore> MetaService<S> {
         }
         self.track_role();
         self.run_consensus()?;
-        while self.continue_voter_change()? {
+        while self.voter_tracker.continue_change(&mut self.cx, &self.sessions, &self.clock)? {
             self.run_consensus()?;
         }
         self.track_role();
-        self.adopt_role()?;
-        self.finish_reads();
-        self.activate_grants();
+        if !self.recovery.is_superseded(&self.cx) {
+            let has_lease = self.lease.valid_until_ms() > self.cx.now_ms();
+            self.local_log.adopt_role(&mut self.cx, has_lease)?;
+            self.report_log_fault()?;
+        }
+        self.reads.finish(&mut self.cx);
+        self.lease.activate_grants(self.cx.applied_index());
         self.publish_state();
         Ok(())
     }
 
     fn run_consensus(&mut self) -> Result<(), Fatal> {
-        while let Some(node) = &mut self.node {
+        while let Some(node) = &mut self.cx.replica.node {
             let effects = match node.ready() {
-                Err(Fatal::Log(error)) => return self.on_node_log_error(error),
+                Err(Fatal::Log(error)) => {
+                    self.finish_known_proposals();
+                    self.local_log.on_node_error(&mut self.cx, error)?;
+                    return self.report_log_fault();
+                }
                 effects => effects?,
             };
             let quiet = effects.send.is_empty()
                 && effects.applied.is_empty()
                 && effects.reads.is_empty()
                 && !effects.installed;
-            self.apply_effects(effects)?;
+            self.apply_effects(effects);
             if quiet {
                 break;
             }
@@ -437,9 +545,9 @@ impl<S: LogStore> MetaService<S> {
         Ok(())
     }
 
-    fn apply_effects(&mut self, effects: Effects) -> Result<(), Fatal> {
+    fn apply_effects(&mut self, effects: Effects) {
         for (to, bytes) in effects.send {
-            self.send(to, ServiceMessage::Raft { bytes: bytes.into() });
+            self.cx.send(to, ServiceMessage::Raft { bytes: bytes.into() });
         }
         for entry in effects.applied {
             self.on_applied(entry);
@@ -448,24 +556,28 @@ impl<S: LogStore> MetaService<S> {
             self.finish_known_proposals();
         }
         for context in effects.reads {
-            self.on_read_confirmed(context)?;
+            if let Some(renewals) = self.reads.on_confirmed(&mut self.cx, context) {
+                self.grant(renewals);
+            }
         }
-        Ok(())
     }
 
     /// Resets the leader's state when a term of leadership begins or ends. A new leader must wait
     /// out the leases of its predecessors.
     fn track_role(&mut self) {
-        let leads = self.node.as_ref().filter(|node| node.is_leader());
+        let leads = self.cx.replica.node.as_ref().filter(|node| node.is_leader());
         let term = leads.map(RaftNode::term);
         if self.sessions.led_term() != term {
-            self.reset_sessions(term);
+            // This peer's own lease shows for how long the cluster has had a leader.
+            let now_ms = self.cx.now_ms();
+            let served_since_ms = self.lease.held_since_ms(now_ms, self.cx.config.lease_ms);
+            self.sessions.reset(term, now_ms, served_since_ms.unwrap_or(now_ms));
             self.reads.clear_rounds();
             self.eviction.on_role_change();
             self.clock.on_role_change();
         }
-        if self.is_leader() {
-            self.sessions.inherit(self.longest_lease_ms(), self.config.lease_ms);
+        if let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+            leader.sessions.inherit(leader.state.longest_lease_ms(), leader.config.lease_ms);
         }
     }
 
@@ -475,8 +587,8 @@ impl<S: LogStore> MetaService<S> {
         if current.0 > self.published.0 {
             self.published = current;
             let (index, map_epoch) = current;
-            self.outputs.push(Output::StateChanged { index, map_epoch });
-            self.answer_followers();
+            self.cx.outbox.push(Output::StateChanged { index, map_epoch });
+            self.following.answer_held(&mut self.cx);
         }
     }
 }

@@ -8,8 +8,8 @@ use shoal_types::PeerId;
 
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
-use crate::service::{MetaService, Output, ServiceMessage, Unavailable};
-use crate::state::ClusterState;
+use crate::service::context::Context;
+use crate::service::{Output, ServiceMessage, Unavailable};
 
 /// The number of concurrent rounds on a leader.
 const ROUNDS_MAX: usize = 4_096;
@@ -69,102 +69,90 @@ impl Reads {
             barrier.index = Some(index);
         }
     }
-}
 
-impl<S: LogStore> MetaService<S> {
-    pub(super) fn add_barrier(&mut self, token: u64) -> Result<(), Fatal> {
-        self.reads.next_request += 1;
-        let request = self.reads.next_request;
-        let deadline_ms = self.now.boot_ms + self.config.deadline_ms;
+    pub fn add_barrier<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        token: u64,
+    ) -> Result<(), Fatal> {
+        self.next_request += 1;
+        let deadline_ms = cx.now_ms() + cx.config.deadline_ms;
         let barrier = Barrier { token, deadline_ms, retry_ms: 0, index: None };
-        self.reads.barriers.insert(request, barrier);
-        self.request_read_index(request)
+        self.barriers.insert(self.next_request, barrier);
+        self.request_index(cx, self.next_request)
     }
 
-    pub(super) fn drive_reads(&mut self) -> Result<(), Fatal> {
-        let now = self.now.boot_ms;
-        let timeout_ms = self.config.deadline_ms;
+    /// Fails the barriers that are late, and repeats the unanswered requests.
+    pub fn tick<S: LogStore>(&mut self, cx: &mut Context<S>) -> Result<(), Fatal> {
+        let now_ms = cx.now_ms();
         // Expire rounds, because the library may drop one silently.
-        self.reads.rounds.retain(|_, (begun, _)| *begun + timeout_ms.min(1_000) > now);
-        let late: Vec<u64> = self
-            .reads
-            .barriers
-            .iter()
-            .filter_map(|(request, b)| (b.deadline_ms <= now).then_some(*request))
-            .collect();
-        for request in late {
-            let barrier = self.reads.barriers.remove(&request).expect("just found");
-            let result = Err(Unavailable::NoLeader);
-            self.outputs.push(Output::Barrier { token: barrier.token, result });
+        self.rounds.retain(|_, (begun, _)| *begun + cx.config.deadline_ms.min(1_000) > now_ms);
+        for (_, late) in self.barriers.extract_if(.., |_, one| one.deadline_ms <= now_ms) {
+            cx.outbox
+                .push(Output::Barrier { token: late.token, result: Err(Unavailable::NoLeader) });
         }
-        let due = |(request, b): (&u64, &Barrier)| {
-            (b.index.is_none() && b.retry_ms <= now).then_some(*request)
-        };
-        let due: Vec<u64> = self.reads.barriers.iter().filter_map(due).collect();
-        due.into_iter().try_for_each(|request| self.request_read_index(request))
+        let due = self.barriers.iter().filter(|(_, b)| b.index.is_none() && b.retry_ms <= now_ms);
+        let due: Vec<u64> = due.map(|(request, _)| *request).collect();
+        due.into_iter().try_for_each(|request| self.request_index(cx, request))
     }
 
-    fn request_read_index(&mut self, request: u64) -> Result<(), Fatal> {
-        let retry_ms = self.now.boot_ms + self.config.retry_ms;
-        if let Some(barrier) = self.reads.barriers.get_mut(&request) {
-            barrier.retry_ms = retry_ms;
-        }
-        match self.request_target() {
-            Some(leader) if leader == self.config.peer => {
-                self.begin_round(Purpose::Barrier { request })
+    fn request_index<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        request: u64,
+    ) -> Result<(), Fatal> {
+        let barrier = self.barriers.get_mut(&request).expect("only a pending barrier asks");
+        barrier.retry_ms = cx.now_ms() + cx.config.retry_ms;
+        match cx.request_target() {
+            Some(leader) if leader == cx.config.peer => {
+                self.begin_round(cx, Purpose::Barrier { request })?;
             }
-            Some(leader) => {
-                self.send(leader, ServiceMessage::Read { request });
-                Ok(())
-            }
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn on_read(&mut self, from: PeerId, request: u64) -> Result<(), Fatal> {
-        if !self.is_leader() {
-            let leader = self.leader().map_or(0, |leader| leader.0);
-            self.send(from, ServiceMessage::NotLeader { leader });
-            return Ok(());
-        }
-        self.begin_round(Purpose::Remote { peer: from, request })
-    }
-
-    pub(super) fn begin_round(&mut self, purpose: Purpose) -> Result<(), Fatal> {
-        let can_start = self.is_leader() && self.reads.rounds.len() < ROUNDS_MAX;
-        if !can_start {
-            return Ok(());
-        }
-        let Some(node) = self.node.as_mut() else { return Ok(()) };
-        self.reads.next_round += 1;
-        let round = self.reads.next_round;
-        if node.read_index(round)?.is_ok() {
-            self.reads.rounds.insert(round, (self.now.boot_ms, purpose));
+            Some(leader) => cx.send(leader, ServiceMessage::Read { request }),
+            None => {}
         }
         Ok(())
     }
 
-    pub(super) fn on_read_confirmed(&mut self, round: u64) -> Result<(), Fatal> {
-        let Some((_, purpose)) = self.reads.rounds.remove(&round) else { return Ok(()) };
-        let index = self.state().map_or(0, ClusterState::index);
-        match purpose {
-            Purpose::Barrier { request } => self.reads.answered(request, index),
+    /// Starts a round of heartbeats. Does nothing unless this peer is the leader.
+    pub fn begin_round<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        purpose: Purpose,
+    ) -> Result<(), Fatal> {
+        if !cx.is_leader() || self.rounds.len() >= ROUNDS_MAX {
+            return Ok(());
+        }
+        self.next_round += 1;
+        let node = cx.replica.node.as_mut().expect("a leader has a node");
+        if node.read_index(self.next_round)?.is_ok() {
+            self.rounds.insert(self.next_round, (cx.now_ms(), purpose));
+        }
+        Ok(())
+    }
+
+    /// Ends a round that has confirmed the leadership. Returns the renewals that may now be granted.
+    pub fn on_confirmed<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        round: u64,
+    ) -> Option<Vec<(PeerId, u64)>> {
+        let index = cx.applied_index();
+        match self.rounds.remove(&round)?.1 {
+            Purpose::Barrier { request } => self.answered(request, index),
             Purpose::Remote { peer, request } => {
-                self.send(peer, ServiceMessage::ReadAnswer { request, index });
+                cx.send(peer, ServiceMessage::ReadAnswer { request, index });
             }
-            Purpose::Renewals(renewals) => self.grant(renewals),
+            Purpose::Renewals(renewals) => return Some(renewals),
         }
-        Ok(())
+        None
     }
 
-    pub(super) fn finish_reads(&mut self) {
-        let applied = self.state().map_or(0, ClusterState::index);
-        let is_applied = |b: &Barrier| b.index.is_some_and(|index| index <= applied);
-        let done: Vec<u64> =
-            self.reads.barriers.iter().filter(|(_, b)| is_applied(b)).map(|(r, _)| *r).collect();
-        for request in done {
-            let barrier = self.reads.barriers.remove(&request).expect("just found");
-            self.outputs.push(Output::Barrier { token: barrier.token, result: Ok(()) });
+    /// Completes the barriers whose index the state has reached.
+    pub fn finish<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        let applied = cx.applied_index();
+        let is_applied = |_: &u64, b: &mut Barrier| b.index.is_some_and(|index| index <= applied);
+        for (_, done) in self.barriers.extract_if(.., is_applied) {
+            cx.outbox.push(Output::Barrier { token: done.token, result: Ok(()) });
         }
     }
 }

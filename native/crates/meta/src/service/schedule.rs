@@ -4,6 +4,7 @@
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::MetaService;
+use crate::service::context::Context;
 
 /// The number of Raft ticks that an idle peer sleeps. It must stay within what `tick_consensus`
 /// catches up on, and not be taken for a pause.
@@ -43,13 +44,30 @@ impl Ticks {
     pub fn record(&mut self, now_ms: u64) {
         self.service_ms = now_ms;
     }
+
+    /// Ticks the Raft node once for each interval that has elapsed.
+    pub fn tick_consensus<S: LogStore>(&mut self, cx: &mut Context<S>) -> Result<(), Fatal> {
+        let (now_ms, tick_ms) = (cx.now_ms(), cx.config.raft_tick_ms);
+        while now_ms.saturating_sub(self.raft_ms) >= tick_ms {
+            self.raft_ms += tick_ms;
+            // Do not catch up after a long pause, because the other peers have held elections
+            // meanwhile.
+            if now_ms - self.raft_ms > 4 * tick_ms {
+                self.raft_ms = now_ms;
+            }
+            if let Some(node) = &mut cx.replica.node {
+                node.tick()?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl<S: LogStore> MetaService<S> {
     /// Returns when [`Self::tick`] must be called next.
     pub fn tick_schedule(&self) -> TickSchedule {
-        let tick_ms = self.config.raft_tick_ms;
-        let quiet = self.node.as_ref().map_or(IDLE_TICKS, |node| node.ticks_until_due());
+        let tick_ms = self.cx.config.raft_tick_ms;
+        let quiet = self.cx.replica.node.as_ref().map_or(IDLE_TICKS, |node| node.ticks_until_due());
         let ticks = if self.is_idle() { quiet.min(IDLE_TICKS) } else { 1 };
         let regular = self.ticks.raft_ms + ticks * tick_ms;
         // A deadline that had already passed at the last tick is waiting for something other than
@@ -66,28 +84,13 @@ impl<S: LogStore> MetaService<S> {
         TickSchedule { at_ms: due.fold(regular, u64::min), awake_ms }
     }
 
-    /// Ticks the Raft node once for each interval that has elapsed.
-    pub(super) fn tick_consensus(&mut self) -> Result<(), Fatal> {
-        let now_ms = self.now.boot_ms;
-        let tick_ms = self.config.raft_tick_ms;
-        while now_ms.saturating_sub(self.ticks.raft_ms) >= tick_ms {
-            self.ticks.raft_ms += tick_ms;
-            // Do not catch up after a long pause, because the other peers have held elections
-            // meanwhile.
-            if now_ms - self.ticks.raft_ms > 4 * tick_ms {
-                self.ticks.raft_ms = now_ms;
-            }
-            if let Some(node) = &mut self.node {
-                node.tick()?;
-            }
-        }
-        Ok(())
-    }
-
     /// Returns whether nothing is pending that may need a retry or a timeout.
     fn is_idle(&self) -> bool {
+        let receives_updates = self.cx.replica.node.is_some()
+            || self.gossip.is_subscribed()
+            || self.following.is_polling(self.cx.now_ms());
         self.leader().is_some()
-            && self.receives_updates()
+            && receives_updates
             && !self.eviction.is_busy(self.is_leader())
             && self.proposals.is_empty()
             && self.reads.is_empty()

@@ -15,10 +15,9 @@ use shoal_types::{PeerId, mutant};
 use self::poll::ClockPoll;
 pub use self::report::{SkewedClock, TimeReport};
 use crate::hex::ProposalId;
-use crate::log_store::LogStore;
-use crate::raft::Fatal;
-use crate::service::{MetaService, Now};
-use crate::state::{ClusterState, Command, Proposal, StepKind};
+use crate::service::Now;
+use crate::service::leader::Leader;
+use crate::state::{ClusterState, Command, StepKind};
 
 /// Clocks that differ by at most this much agree. A longer time without a leader is an outage.
 pub const TOLERANCE_MS: u64 = 30_000;
@@ -119,7 +118,8 @@ impl ClusterClock {
         self.pending_step.is_some()
     }
 
-    fn read(&self, state: &ClusterState, now: Now) -> u64 {
+    /// Returns the cluster time at `now`, in ms since the Unix epoch.
+    pub fn read(&self, state: &ClusterState, now: Now) -> u64 {
         if self.steps != state.clock().steps {
             return state.time_ms();
         }
@@ -148,7 +148,7 @@ impl ClusterClock {
     }
 
     /// Advances the time on the leader (rule T1).
-    fn advance(&mut self, state: &ClusterState, now: Now) {
+    pub fn advance(&mut self, state: &ClusterState, now: Now) {
         let is_stepped = self.steps != state.clock().steps;
         let elapsed_ms = self.running.map_or(u64::MAX, |running| running.age_ms(now));
         if !is_stepped && self.confirmed.is_some() && elapsed_ms < SLEW_PERIOD_MS {
@@ -188,10 +188,19 @@ impl ClusterClock {
 
     /// Returns the leader's timestamp for a proposal. Behind a pending step it is 0, which leaves the
     /// time unchanged; the present time would undo a step backwards.
-    fn stamp(&mut self, state: &ClusterState, now: Now) -> u64 {
+    pub fn stamp(&mut self, state: &ClusterState, now: Now) -> u64 {
         mutant!(LeaderClockTrusted => return now.wall_ms);
         self.advance(state, now);
         if self.is_stepping(state) { 0 } else { self.read(state, now) }
+    }
+
+    /// Advances the time, and proposes what its state requires.
+    pub fn tick(&mut self, leader: &mut Leader<'_>) {
+        let Some(command) = self.decide(leader.state, leader.now) else { return };
+        if leader.now.boot_ms >= self.next_proposal_ms {
+            self.next_proposal_ms = leader.now.boot_ms + leader.config.retry_ms;
+            leader.outbox.propose(command);
+        }
     }
 
     /// Returns the command that the leader has to propose, if any (rules T3 and T4).
@@ -217,7 +226,8 @@ impl ClusterClock {
         is_needed.then_some(Command::SuspendExpiry { confirmed_ms: confirmed.time_ms })
     }
 
-    fn report_as_leader(&self, state: &ClusterState, now: Now) -> TimeReport {
+    /// Returns the cluster time with the comparison of the clocks.
+    pub fn report_as_leader(&self, state: &ClusterState, now: Now) -> TimeReport {
         let (time_ms, poll) = (self.read(state, now), self.poll(state, now));
         let confirmed_ms = poll.confirm(time_ms);
         let majority_ms = confirmed_ms.or_else(|| poll.agreed_ms());
@@ -237,7 +247,8 @@ impl ClusterClock {
         }
     }
 
-    fn report_as_follower(&self, state: &ClusterState, now: Now) -> TimeReport {
+    /// Returns the cluster time with the leader's last comparison, unless that is outdated.
+    pub fn report_as_follower(&self, state: &ClusterState, now: Now) -> TimeReport {
         let (time_ms, steps) = (self.read(state, now), state.clock().steps);
         let is_recent = self.running.is_some_and(|one| one.age_ms(now) <= 2 * self.grace_ms);
         if is_recent && self.received.steps == steps {
@@ -250,56 +261,4 @@ impl ClusterClock {
 
 fn difference_ms(time_ms: u64, reference_ms: u64) -> i64 {
     time_ms.wrapping_sub(reference_ms).cast_signed()
-}
-
-impl<S: LogStore> MetaService<S> {
-    /// Returns the cluster time at `now`, in ms since the Unix epoch, or `None` without a state. On
-    /// a peer that has not reached a leader since its start, it is the time of its state.
-    pub fn cluster_time_ms(&self, now: Now) -> Option<u64> {
-        self.state().map(|state| self.clock.read(state, now))
-    }
-
-    /// Returns the cluster time with the leader's comparison of the clocks, or `None` without a state.
-    pub fn time_report(&self, now: Now) -> Option<TimeReport> {
-        self.state().map(|state| {
-            if self.is_leader() {
-                self.clock.report_as_leader(state, now)
-            } else {
-                self.clock.report_as_follower(state, now)
-            }
-        })
-    }
-
-    /// Returns the report that accompanies the leader's grants.
-    pub(super) fn report_for_grants(&mut self) -> TimeReport {
-        let now = self.now;
-        self.with_clock_as_leader(|clock, state| clock.advance(state, now));
-        self.time_report(now).unwrap_or_default()
-    }
-
-    /// Sets the timestamp of a proposal that the leader is about to append.
-    pub(super) fn stamp(&mut self, proposal: &mut Proposal) {
-        let now = self.now;
-        let time_ms = self.with_clock_as_leader(|clock, state| clock.stamp(state, now));
-        proposal.time_ms = time_ms.expect("only a leader appends proposals");
-    }
-
-    pub(super) fn drive_clock(&mut self) -> Result<(), Fatal> {
-        let now = self.now;
-        let command = self.with_clock_as_leader(|clock, state| clock.decide(state, now)).flatten();
-        let Some(command) = command else { return Ok(()) };
-        if now.boot_ms < self.clock.next_proposal_ms {
-            return Ok(());
-        }
-        self.clock.next_proposal_ms = now.boot_ms + self.config.retry_ms;
-        self.propose_own(command)
-    }
-
-    fn with_clock_as_leader<R>(
-        &mut self,
-        act: impl FnOnce(&mut ClusterClock, &ClusterState) -> R,
-    ) -> Option<R> {
-        let state = self.node.as_ref().filter(|node| node.is_established_leader())?.state()?;
-        Some(act(&mut self.clock, state))
-    }
 }

@@ -6,28 +6,18 @@ use std::collections::BTreeSet;
 
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
-use super::store_checks::Loss;
-use crate::log_store::LogStore;
-use crate::raft::Fatal;
-use crate::service::{MetaService, ProposeRefused};
+use super::store_checks::{Loss, StoreChecks};
+use crate::service::leader::Leader;
 use crate::state::{
     Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
-    PgRefused, PgResult, Proposal, Rejection, RemovalReason, Target,
+    PgRefused, PgResult, Rejection, RemovalReason, Target,
 };
 
 /// Within this time a live peer reports its failed disks, and a dead peer's session expires.
 const REPORT_GRACE_MS: u64 = 5_000;
 
-/// A proposal that waits for the results of probes.
-#[derive(Debug)]
-pub struct DeferredProposal {
-    from: PeerId,
-    proposal: Proposal,
-    since_ms: u64,
-}
-
 /// The guard's decision about a command.
-enum Decision {
+pub enum Decision {
     /// Propose the command, which may have been narrowed.
     Proceed,
     /// Wait for the results of probes.
@@ -36,84 +26,65 @@ enum Decision {
     Reply(Outcome),
 }
 
-impl<S: LogStore> MetaService<S> {
-    /// Returns the proposal to append, or `None` if it was deferred or answered.
-    pub(in crate::service) fn guard(
-        &mut self,
-        from: PeerId,
-        mut proposal: Proposal,
-    ) -> Result<Option<Proposal>, Fatal> {
-        let id = proposal.id;
-        let since_ms =
-            self.eviction.deferred.remove(&id).map_or(self.now.boot_ms, |held| held.since_ms);
-        let guarded = match &mut proposal.command {
-            _ if !self.is_leader() => Decision::Proceed,
-            Command::LeavePeer { peer, .. } => self.guard_leaving(*peer, since_ms)?,
-            removal @ Command::PgRemove { .. } => self.guard_removal(removal, since_ms),
+/// Examines one command.
+pub struct Guard<'a, 'b> {
+    pub leader: &'a mut Leader<'b>,
+    pub checks: &'a mut StoreChecks,
+    /// When the leader first received the command. Only later probes count.
+    pub since_ms: u64,
+}
+
+impl Guard<'_, '_> {
+    pub fn examine(&mut self, command: &mut Command) -> Decision {
+        match command {
+            Command::LeavePeer { peer, .. } => self.guard_leaving(*peer),
+            Command::PgRemove { target, only, .. } => self.guard_removal(*target, only),
             Command::SetPgTable { policy, changes, .. } => {
-                self.guard_table(*policy, &mut changes.0, since_ms)
+                self.guard_table(*policy, &mut changes.0)
             }
             Command::Attach { peer, .. } | Command::CreateExport { peer, .. }
                 if self.is_marked_out(*peer) =>
             {
-                let fault = Fault::State;
-                Decision::Reply(Err(Rejection::Invalid { what: Kind::Peer, fault }))
+                Decision::Reply(Err(Rejection::Invalid { what: Kind::Peer, fault: Fault::State }))
             }
             _ => Decision::Proceed,
-        };
-        match guarded {
-            Decision::Proceed => Ok(Some(proposal)),
-            Decision::Defer => {
-                self.eviction.deferred.insert(id, DeferredProposal { from, proposal, since_ms });
-                Ok(None)
-            }
-            Decision::Reply(outcome) => {
-                let why = ProposeRefused::Rejected { outcome };
-                self.refuse(from, id, why).map(|()| None)
-            }
         }
-    }
-
-    /// Re-evaluates the deferred proposals after a probe has finished or timed out.
-    pub(in crate::service) fn drive_deferred(&mut self) -> Result<(), Fatal> {
-        let held = self.eviction.deferred.values().map(|held| (held.from, held.proposal.clone()));
-        let held: Vec<(PeerId, Proposal)> = held.collect();
-        held.into_iter().try_for_each(|(from, proposal)| self.on_propose(from, proposal))
     }
 
     /// First evicts the peer's disks from the PGs that have enough other replicas. In the remaining
     /// PGs, writes must wait for the peer anyway, and a cluster that shuts down entirely keeps
     /// `min_in_sync` members in sync.
-    fn guard_leaving(&mut self, peer: PeerId, since_ms: u64) -> Result<Decision, Fatal> {
-        let target = Target::Peer(peer);
-        let losses = self.losses(|state| losses_with(state, target, needed_by_policy(state)));
-        let Some(only) = self.safe_pgs(losses, since_ms) else { return Ok(Decision::Defer) };
+    fn guard_leaving(&mut self, peer: PeerId) -> Decision {
+        let (target, state) = (Target::Peer(peer), self.leader.state);
+        let losses = losses_with(state, target, needed_by_policy(state));
+        let Some(only) = self.checks.safe_pgs(self.leader, losses, self.since_ms) else {
+            return Decision::Defer;
+        };
         if !only.is_empty() {
-            let reason = RemovalReason::Leaves;
-            let only = Some(only);
-            self.propose_own(Command::PgRemove { target, reason, only })?;
+            let (reason, only) = (RemovalReason::Leaves, Some(only));
+            self.leader.outbox.propose(Command::PgRemove { target, reason, only });
         }
-        Ok(Decision::Proceed)
+        Decision::Proceed
     }
 
-    fn guard_removal(&mut self, removal: &mut Command, since_ms: u64) -> Decision {
-        let Command::PgRemove { target, only, .. } = removal else {
-            unreachable!("dispatched by variant")
-        };
-        let target = *target;
-        let mut losses = self.losses(|state| losses_with(state, target, |_| 1));
+    fn guard_removal(
+        &mut self,
+        target: Target,
+        only: &mut Option<Vec<(PgId, PgEpoch)>>,
+    ) -> Decision {
+        let mut losses = losses_with(self.leader.state, target, |_| 1);
         let all = || losses.iter().map(|loss| (loss.pg, loss.epoch)).collect();
         let mut rows: Vec<(PgId, PgEpoch)> = only.clone().unwrap_or_else(all);
         let asked: BTreeSet<PgId> = rows.iter().map(|(pg, _)| *pg).collect();
         losses.retain(|loss| asked.contains(&loss.pg));
-        let Some(mut lost) = self.unsafe_pgs(losses, since_ms) else { return Decision::Defer };
+        let Some(mut lost) = self.unsafe_pgs(losses) else { return Decision::Defer };
         // A disk that the operator marked out may leave even if the remaining store is closed,
         // because that store may be waiting for this very eviction. But the closed store may also
         // have just failed, which would leave this the only replica, so its peer first gets time to
         // report that.
-        let closed = self.state().map(|state| pgs_with_closed_store(state, target, &lost));
-        if let Some(closed) = closed.filter(|closed| !closed.is_empty()) {
-            if self.now.boot_ms < since_ms + REPORT_GRACE_MS {
+        let closed = pgs_with_closed_store(self.leader.state, target, &lost);
+        if !closed.is_empty() {
+            if self.leader.now.boot_ms < self.since_ms + REPORT_GRACE_MS {
                 return Decision::Defer;
             }
             lost.retain(|pg| !closed.contains(pg));
@@ -136,27 +107,20 @@ impl<S: LogStore> MetaService<S> {
 
     /// Drops the rows that would remove a needed in-sync member, because a store deletes its
     /// replica after it leaves the table.
-    fn guard_table(
-        &mut self,
-        policy: PolicyId,
-        rows: &mut Vec<PgMembers>,
-        since_ms: u64,
-    ) -> Decision {
-        let losses = self.losses(|state| {
-            let loss = |row: &PgMembers| {
-                let record = state.pg(PgId { policy, index: row.index })?;
-                // A member that gets another position loses its shards too.
-                let changed = record.layout.and_then(|_| row.applied_to(record));
-                let is_listed = |disk| row.members.contains(&disk) || row.leaving.contains(&disk);
-                let stays = |disk| {
-                    changed.as_ref().map_or(is_listed(disk), |changed| changed.is_in_sync(disk))
-                };
-                let loses = record.in_sync.iter().any(|disk| !stays(*disk));
-                loses.then(|| Loss::of(state, record, |disk| !stays(disk), 1))
-            };
-            rows.iter().filter_map(loss).collect()
-        });
-        let Some(lost) = self.unsafe_pgs(losses, since_ms) else { return Decision::Defer };
+    fn guard_table(&mut self, policy: PolicyId, rows: &mut Vec<PgMembers>) -> Decision {
+        let state = self.leader.state;
+        let loss = |row: &PgMembers| {
+            let record = state.pg(PgId { policy, index: row.index })?;
+            // A member that gets another position loses its shards too.
+            let changed = record.layout.and_then(|_| row.applied_to(record));
+            let is_listed = |disk| row.members.contains(&disk) || row.leaving.contains(&disk);
+            let stays =
+                |disk| changed.as_ref().map_or(is_listed(disk), |changed| changed.is_in_sync(disk));
+            let loses = record.in_sync.iter().any(|disk| !stays(*disk));
+            loses.then(|| Loss::of(state, record, |disk| !stays(disk), 1))
+        };
+        let losses = rows.iter().filter_map(loss).collect();
+        let Some(lost) = self.unsafe_pgs(losses) else { return Decision::Defer };
         rows.retain(|row| !lost.contains(&PgId { policy, index: row.index }));
         match lost.first() {
             Some(pg) if rows.is_empty() => {
@@ -170,12 +134,18 @@ impl<S: LogStore> MetaService<S> {
     /// Returns whether the peer is marked out. Such a peer is removed once nothing depends on it,
     /// which a new attachment would prevent.
     fn is_marked_out(&self, peer: PeerId) -> bool {
-        let record = self.state().and_then(|state| state.peers().get(&peer));
+        let record = self.leader.state.peers().get(&peer);
         record.is_some_and(|peer| peer.state == MemberState::Out)
     }
 
-    pub(super) fn losses(&self, of: impl Fn(&ClusterState) -> Vec<Loss>) -> Vec<Loss> {
-        self.state().map(of).unwrap_or_default()
+    /// Returns the PGs in which too few other replicas have responded, or `None` while probes are
+    /// outstanding.
+    fn unsafe_pgs(&mut self, losses: Vec<Loss>) -> Option<BTreeSet<PgId>> {
+        let mut lost: BTreeSet<PgId> = losses.iter().map(|loss| loss.pg).collect();
+        for (pg, _) in self.checks.safe_pgs(self.leader, losses, self.since_ms)? {
+            lost.remove(&pg);
+        }
+        Some(lost)
     }
 }
 

@@ -18,16 +18,27 @@ use shoal_engine::insync::{
 };
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
-use self::guard::{DeferredProposal, losses_with};
+pub use self::guard::Decision;
+
+use self::cut_off::CutOffRecorder;
+use self::guard::{Guard, losses_with};
 use self::reports::FailureReports;
+use self::session_expiry::{ExpiredPeers, mark_unresponsive_disk};
 use self::slow_disks::SlowDisks;
 use self::store_checks::StoreChecks;
 use crate::hex::ProposalId;
 use crate::local::{Sources, alternative_sources};
-use crate::log_store::LogStore;
-use crate::raft::Fatal;
-use crate::service::{MetaService, Now, Output, ReportKind, ServiceMessage};
+use crate::service::leader::Leader;
+use crate::service::{Output, ReportKind, ServiceMessage};
 use crate::state::{ClusterState, Command, Proposal, RemovalReason, Target};
+
+/// A proposal that waits for the results of probes.
+#[derive(Debug)]
+struct DeferredProposal {
+    from: PeerId,
+    proposal: Proposal,
+    since_ms: u64,
+}
 
 /// The leader's state for deciding evictions.
 #[derive(Debug, Default)]
@@ -37,17 +48,15 @@ pub struct Eviction {
     slow_disks: SlowDisks,
     /// Proposals that wait for the results of probes.
     deferred: BTreeMap<ProposalId, DeferredProposal>,
-    /// When the leader last proposed to mark each peer down.
-    marked_down_ms: BTreeMap<PeerId, u64>,
-    /// When the event log is next compared with the peers that are cut off.
-    next_cut_off_check_ms: u64,
+    expired_peers: ExpiredPeers,
+    cut_offs: CutOffRecorder,
 }
 
 impl Eviction {
     /// Discards the reports of the previous term.
     pub fn on_role_change(&mut self) {
         self.reports = FailureReports::default();
-        self.next_cut_off_check_ms = 0;
+        self.cut_offs = CutOffRecorder::default();
     }
 
     /// Closes the case that proposal `id` resolves, if any.
@@ -74,110 +83,142 @@ impl Eviction {
     pub fn is_busy(&self, is_leader: bool) -> bool {
         self.has_reports() || is_leader && !self.slow_disks.is_empty() || !self.deferred.is_empty()
     }
-}
 
-impl<S: LogStore> MetaService<S> {
-    /// Reports to the leader that this peer's heads cannot use `disk`. Repeat the report while the
-    /// condition lasts.
-    pub fn report(&mut self, disk: DiskId, kind: ReportKind, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
-        match self.leader() {
-            Some(leader) if leader == self.config.peer => self.on_report(leader, disk, kind)?,
-            Some(leader) => self.send(leader, ServiceMessage::Report { disk, kind }),
-            None => {}
-        }
-        self.settle()
-    }
-
-    /// Delivers the result of an [`Output::Probe`].
-    pub fn record_probe(&mut self, disk: DiskId, probe: Probe, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
-        let Eviction { reports, store_checks, .. } = &mut self.eviction;
-        reports.record_probe(disk, probe, now.boot_ms);
-        store_checks.record(disk, probe);
-        // Many stores may be probed at once, and each evaluation scans all PGs. So evaluate only
-        // after the last result, or at the next tick.
-        if reports.contains(disk) || !store_checks.is_waiting(now.boot_ms) {
-            self.drive_evictions()?;
-            self.drive_deferred()?;
-        }
-        self.settle()
-    }
-
-    pub(super) fn on_report(
+    /// Records that `reporter` cannot use `disk`. That it is slow is accepted only from its owner, because
+    /// other peers cannot distinguish a slow disk from a slow network.
+    pub fn record_report(
         &mut self,
-        reporter: PeerId,
-        disk: DiskId,
-        kind: ReportKind,
-    ) -> Result<(), Fatal> {
-        if kind == ReportKind::StoreSlow {
-            self.on_slow_report(reporter, disk);
-            return Ok(());
+        state: Option<&ClusterState>,
+        (reporter, disk, kind): (PeerId, DiskId, ReportKind),
+        now_ms: u64,
+    ) {
+        let owner = state.and_then(|state| state.disks().get(&disk)).map(|record| record.peer);
+        if kind != ReportKind::StoreSlow {
+            self.reports.add(reporter, disk, kind, now_ms);
+        } else if owner == Some(reporter) {
+            self.slow_disks.record(disk, now_ms);
         }
-        self.eviction.reports.add(reporter, disk, kind, self.now.boot_ms);
-        self.drive_evictions()
     }
 
-    pub(super) fn drive_evictions(&mut self) -> Result<(), Fatal> {
-        let before = self.now.boot_ms.saturating_sub(self.config.report_age_ms);
-        self.eviction.reports.expire(before);
-        if !self.is_leader() {
-            return Ok(());
-        }
-        let disks = self.eviction.reports.undecided();
-        disks.into_iter().try_for_each(|disk| self.evaluate_disk(disk))
+    /// Records the result of a probe, and returns whether to evaluate now. Many stores may be probed at
+    /// once, and each evaluation scans all PGs, so it waits for the last result or the next tick.
+    pub fn record_probe(&mut self, disk: DiskId, probe: Probe, now_ms: u64) -> bool {
+        self.reports.record_probe(disk, probe, now_ms);
+        self.store_checks.record(disk, probe);
+        self.reports.contains(disk) || !self.store_checks.is_waiting(now_ms)
     }
 
-    fn evaluate_disk(&mut self, disk: DiskId) -> Result<(), Fatal> {
-        let state = self.state().expect("a leader has a state");
-        let Some(owner) = state.disks().get(&disk).map(|d| d.peer) else {
-            self.eviction.reports.remove(disk);
-            return Ok(());
+    /// Drops the reports from before `before_ms`.
+    pub fn expire_reports(&mut self, before_ms: u64) {
+        self.reports.expire(before_ms);
+    }
+
+    /// Decides on every reported disk for which no eviction is in flight.
+    pub fn evaluate_reports(&mut self, leader: &mut Leader<'_>) {
+        for disk in self.reports.undecided() {
+            self.evaluate_disk(leader, disk);
+        }
+    }
+
+    /// Evicts the slow disks, and records which peers are cut off from a disk.
+    pub fn tick(&mut self, leader: &mut Leader<'_>) {
+        self.slow_disks.evict(leader, &mut self.store_checks);
+        self.cut_offs.record(leader, &self.reports);
+    }
+
+    /// Decides whether the proposal of `from` may be appended, and narrows it if necessary. A peer that
+    /// does not lead passes no `leader`, and lets every proposal proceed to its redirect.
+    pub fn guard(
+        &mut self,
+        leader: Option<&mut Leader<'_>>,
+        from: PeerId,
+        proposal: &mut Proposal,
+    ) -> Decision {
+        let deferred = self.deferred.remove(&proposal.id);
+        let Some(leader) = leader else { return Decision::Proceed };
+        let since_ms = deferred.map_or(leader.now.boot_ms, |held| held.since_ms);
+        let mut guard = Guard { leader, checks: &mut self.store_checks, since_ms };
+        let decision = guard.examine(&mut proposal.command);
+        match decision {
+            Decision::Proceed => self.fence_expired_attachment(leader, &mut proposal.command),
+            Decision::Defer => {
+                let deferred = DeferredProposal { from, proposal: proposal.clone(), since_ms };
+                self.deferred.insert(proposal.id, deferred);
+            }
+            Decision::Reply(_) => {}
+        }
+        decision
+    }
+
+    /// Returns the proposals that wait for probes, each with its proposer.
+    pub fn deferred(&self) -> Vec<(PeerId, Proposal)> {
+        self.deferred.values().map(|held| (held.from, held.proposal.clone())).collect()
+    }
+
+    /// Turns an `Attach` into a takeover if the current holder's lease has expired, or the holder is cut
+    /// off from a disk that the volume needs. The state machine still compares the generation.
+    fn fence_expired_attachment(&self, leader: &Leader<'_>, command: &mut Command) {
+        let Command::Attach { volume, peer, takeover: takeover @ None, .. } = command else {
+            return;
         };
+        let Some(volume) = leader.state.volumes().get(volume) else { return };
+        let is_needed = |disk| policies_on(leader.state, disk).any(|one| one == volume.policy);
+        let is_lost = |holder| {
+            leader.is_expired(holder)
+                || self.reports.cut_off().any(|(from, disk)| from == holder && is_needed(disk))
+        };
+        *takeover = volume.rival_of(*peer).filter(|a| is_lost(a.peer)).map(|a| a.generation);
+    }
+
+    fn evaluate_disk(&mut self, leader: &mut Leader<'_>, disk: DiskId) {
+        let state = leader.state;
         // A disk that is missing after a restore is never evicted automatically.
         if !takes_part(state, disk) || state.restored().missing.contains(&disk) {
-            self.eviction.reports.remove(disk);
-            return Ok(());
+            return self.reports.remove(disk);
         }
-        if self.eviction.reports.case(disk).has_report(ReportKind::StoreUnfit) {
-            return self.evaluate_unfit_store(disk);
+        if self.reports.case(disk).has_report(ReportKind::StoreUnfit) {
+            return self.evaluate_unfit_store(leader, disk);
         }
-        match self.verdict(disk, owner) {
-            Verdict::Remove(reason) if self.is_too_early(reason) => Ok(()),
-            Verdict::Remove(reason) => {
-                let reason = RemovalReason::from(reason);
-                let whole_peer = reason == RemovalReason::SessionLapsed;
-                if reason == RemovalReason::LeaderProbe {
-                    self.sessions.mark_gone(owner);
-                }
-                let target = if whole_peer { Target::Peer(owner) } else { Target::Disk(disk) };
-                // Wait if probes are outstanding or no other replica is serving.
-                let since_ms = self.eviction.reports.case(disk).since_ms();
-                let Some(only) = self.evictable_pgs(target, since_ms) else { return Ok(()) };
-                if whole_peer {
-                    // Otherwise a resync would start immediately, and writes would wait for the
-                    // dead peer again.
-                    self.mark_expired_peers()?;
-                }
-                self.propose_eviction(disk, Command::PgRemove { target, reason, only })
-            }
+        let owner = state.disks()[&disk].peer;
+        let (now_ms, retry_ms) = (leader.now.boot_ms, leader.config.retry_ms);
+        match self.verdict(leader, disk, owner) {
+            Verdict::Remove(reason) if is_too_early(leader, reason) => {}
+            Verdict::Remove(reason) => self.evict(leader, (disk, owner), reason.into()),
             Verdict::Wait => {
-                self.request_probe(disk, owner);
-                Ok(())
+                if self.reports.case_mut(disk).try_probe(now_ms, retry_ms) {
+                    leader.outbox.push(Output::Probe { disk, peer: owner });
+                }
             }
-            Verdict::BlameReporter(reporter) => {
-                self.blame(disk, reporter);
-                Ok(())
-            }
+            Verdict::BlameReporter(reporter) => self.blame(leader, disk, reporter),
             // Treat the disk like one that its owner reports as slow.
             Verdict::RemoveIfRedundant => {
-                if !self.sessions.is_settling(self.now.boot_ms) {
-                    let reported_ms = self.eviction.reports.case(disk).last_report_ms();
-                    self.eviction.slow_disks.record(disk, reported_ms);
+                if !leader.is_settling() {
+                    self.slow_disks.record(disk, self.reports.case(disk).last_report_ms());
                 }
-                Ok(())
             }
         }
+    }
+
+    fn evict(
+        &mut self,
+        leader: &mut Leader<'_>,
+        (disk, owner): (DiskId, PeerId),
+        reason: RemovalReason,
+    ) {
+        let whole_peer = reason == RemovalReason::SessionLapsed;
+        if reason == RemovalReason::LeaderProbe {
+            leader.sessions.mark_gone(owner);
+        }
+        let target = if whole_peer { Target::Peer(owner) } else { Target::Disk(disk) };
+        // Wait if probes are outstanding or no other replica is serving.
+        let since_ms = self.reports.case(disk).since_ms();
+        let Some(only) = self.evictable_pgs(leader, target, since_ms) else { return };
+        if whole_peer {
+            // Otherwise a resync would start immediately, and writes would wait for the dead peer again.
+            self.expired_peers.mark_down(leader);
+        }
+        let id = leader.outbox.propose(Command::PgRemove { target, reason, only });
+        self.reports.case_mut(disk).set_proposal(id);
     }
 
     /// Returns the `only` argument for evicting `target`, or `None` if it cannot be evicted from
@@ -187,12 +228,13 @@ impl<S: LogStore> MetaService<S> {
     /// the remaining member may be the one that never returns.
     fn evictable_pgs(
         &mut self,
+        leader: &mut Leader<'_>,
         target: Target,
         since_ms: u64,
     ) -> Option<Option<Vec<(PgId, PgEpoch)>>> {
-        let losses = self.losses(|state| losses_with(state, target, |_| 1));
+        let losses = losses_with(leader.state, target, |_| 1);
         let count = losses.len();
-        let safe = self.safe_pgs(losses, since_ms)?;
+        let safe = self.store_checks.safe_pgs(leader, losses, since_ms)?;
         match safe.len() {
             0 => None,
             all if all == count => Some(None),
@@ -204,85 +246,71 @@ impl<S: LogStore> MetaService<S> {
     /// `MarkStoreUnfit` evicts it wherever the state shows another available replica, so the state
     /// must be accurate first: each such store must have answered a probe since the first report,
     /// or be marked down.
-    fn evaluate_unfit_store(&mut self, disk: DiskId) -> Result<(), Fatal> {
-        let since_ms = self.eviction.reports.case(disk).since_ms();
-        let state = self.state().expect("a leader has a state");
+    fn evaluate_unfit_store(&mut self, leader: &mut Leader<'_>, disk: DiskId) {
+        let (state, since_ms) = (leader.state, self.reports.case(disk).since_ms());
         let sources = alternative_sources(state, disk);
-        let sources = sources
-            .iter()
-            .flat_map(Sources::disks)
-            .filter(|one| state.is_disk_available(*one))
-            .collect();
-        let Some(unresponsive) = self.unresponsive_among(&sources, since_ms) else { return Ok(()) };
-        if unresponsive.is_empty() {
-            return self.propose_eviction(disk, Command::MarkStoreUnfit { disk });
+        let sources = sources.iter().flat_map(Sources::disks);
+        let sources = sources.filter(|one| state.is_disk_available(*one)).collect();
+        match self.store_checks.unresponsive_among(leader, &sources, since_ms) {
+            // Probes are outstanding.
+            None => {}
+            Some(unresponsive) if unresponsive.is_empty() => {
+                let id = leader.outbox.propose(Command::MarkStoreUnfit { disk });
+                self.reports.case_mut(disk).set_proposal(id);
+            }
+            Some(unresponsive) => {
+                self.expired_peers.mark_down(leader);
+                unresponsive.into_iter().for_each(|one| mark_unresponsive_disk(leader, one));
+            }
         }
-        self.mark_expired_peers()?;
-        unresponsive.into_iter().try_for_each(|one| self.mark_unresponsive_disk(one))
-    }
-
-    /// Returns whether to ignore an uncertain reason because the cluster is still starting. This
-    /// does not apply after a mere change of leader, because writes are then waiting for the
-    /// replica that died with the old leader.
-    fn is_too_early(&self, reason: EngineReason) -> bool {
-        let uncertain =
-            matches!(reason, EngineReason::IndependentReports | EngineReason::LeaderProbe);
-        uncertain && self.sessions.is_starting(self.now.boot_ms)
     }
 
     /// Weighs the evidence about `disk`, and records whether a single reporter is cut off from it.
-    fn verdict(&mut self, disk: DiskId, owner: PeerId) -> Verdict {
-        let (now_ms, case) = (self.now.boot_ms, self.eviction.reports.case(disk));
-        let report_age_ms_max = self.config.report_age_ms;
+    fn verdict(&mut self, leader: &Leader<'_>, disk: DiskId, owner: PeerId) -> Verdict {
+        let (state, now_ms, case) = (leader.state, leader.now.boot_ms, self.reports.case(disk));
+        let report_age_ms_max = leader.config.report_age_ms;
         let reports = case.to_reports(disk);
-        let alive = |peer: &&PeerId| !self.sessions.is_expired(**peer, now_ms) && **peer != owner;
-        let state = self.state().expect("a leader has a state");
+        let alive = |peer: &&PeerId| !leader.is_expired(**peer) && **peer != owner;
         let evidence = Evidence {
             disk,
             owner,
-            session_lapsed: self.sessions.is_expired(owner, now_ms),
-            is_overdue: owner != self.config.peer && self.sessions.is_overdue(owner, now_ms),
+            session_lapsed: leader.is_expired(owner),
+            is_overdue: owner != leader.config.peer && leader.sessions.is_overdue(owner, now_ms),
             store_failed: case.has_report(ReportKind::StoreOut),
             reports: &reports,
             report_age_ms_max,
             reported_for_ms: case.last_report_ms().saturating_sub(case.since_ms()),
             probe: case.conclusive_probe(now_ms, report_age_ms_max),
-            prober: Some(self.config.peer),
+            prober: Some(leader.config.peer),
             possible_reporters: state.peers().keys().filter(alive).count(),
             serves_others: users_of(state, disk).any(|peer| !case.has_reporter(peer)),
             now_ms,
         };
         // Without a conclusive probe, the previous assessment stands.
         if evidence.probe != Probe::Unknown {
-            self.eviction.reports.case_mut(disk).set_cut_off(isolated_reporter(&evidence));
+            self.reports.case_mut(disk).set_cut_off(isolated_reporter(&evidence));
         }
         decide_removal(&evidence)
     }
 
-    fn propose_eviction(&mut self, disk: DiskId, command: Command) -> Result<(), Fatal> {
-        let id = self.proposals.fresh_id();
-        self.eviction.reports.case_mut(disk).set_proposal(id);
-        self.propose_as_leader(self.config.peer, Proposal { id, time_ms: 0, command })
-    }
-
-    fn request_probe(&mut self, disk: DiskId, peer: PeerId) {
-        let (now_ms, retry_ms) = (self.now.boot_ms, self.config.retry_ms);
-        if self.eviction.reports.case_mut(disk).try_probe(now_ms, retry_ms) {
-            self.outputs.push(Output::Probe { disk, peer });
-        }
-    }
-
-    fn blame(&mut self, disk: DiskId, reporter: PeerId) {
-        let (now_ms, retry_ms) = (self.now.boot_ms, self.config.retry_ms);
-        if !self.eviction.reports.case_mut(disk).try_blame(now_ms, retry_ms) {
+    fn blame(&mut self, leader: &mut Leader<'_>, disk: DiskId, reporter: PeerId) {
+        if !self.reports.case_mut(disk).try_blame(leader.now.boot_ms, leader.config.retry_ms) {
             return;
         }
-        if reporter == self.config.peer {
-            self.outputs.push(Output::Blamed { disk });
+        if reporter == leader.config.peer {
+            leader.outbox.push(Output::Blamed { disk });
         } else {
-            self.send(reporter, ServiceMessage::Blamed { disk });
+            leader.send(reporter, ServiceMessage::Blamed { disk });
         }
     }
+}
+
+/// Returns whether to ignore an uncertain reason because the cluster is still starting. This does not
+/// apply after a mere change of leader, because writes are then waiting for the replica that died with
+/// the old leader.
+fn is_too_early(leader: &Leader<'_>, reason: EngineReason) -> bool {
+    let uncertain = matches!(reason, EngineReason::IndependentReports | EngineReason::LeaderProbe);
+    uncertain && leader.sessions.is_starting(leader.now.boot_ms)
 }
 
 /// Returns whether the disk is in sync or joining in any PG. Otherwise no write waits for it.

@@ -2,64 +2,58 @@
 //! command that depends on which disks are available. The control plane marks them too, but some
 //! seconds later.
 
+use std::collections::BTreeMap;
+
 use shoal_types::{DiskId, PeerId};
 
 use crate::local::{set_disk_state, set_down, set_peer_state};
-use crate::log_store::LogStore;
-use crate::raft::Fatal;
-use crate::service::MetaService;
+use crate::service::leader::Leader;
 use crate::state::{Command, MemberState, Peer, Severity};
 
-impl<S: LogStore> MetaService<S> {
+/// When the leader last proposed to mark each peer down.
+#[derive(Debug, Default)]
+pub struct ExpiredPeers(BTreeMap<PeerId, u64>);
+
+impl ExpiredPeers {
     /// Proposes to mark every peer with an expired session down. Later proposals are applied after
     /// these.
-    pub(super) fn mark_expired_peers(&mut self) -> Result<(), Fatal> {
-        let now_ms = self.now.boot_ms;
-        if !self.is_leader() {
-            return Ok(());
-        }
-        let Some(state) = self.state() else { return Ok(()) };
-        let peers = state.peers().values().filter(|peer| peer.state == MemberState::In);
-        let expired: Vec<(PeerId, String)> = peers
-            .filter(|peer| self.sessions.is_expired(peer.id, now_ms))
-            .map(|peer| (peer.id, peer.name.clone()))
-            .collect();
-        let is_in_flight = |(peer, _): &(PeerId, String)| {
-            let proposed_ms = self.eviction.marked_down_ms.get(peer);
-            proposed_ms.is_some_and(|proposed_ms| now_ms - proposed_ms < self.config.retry_ms)
-        };
-        let new: Vec<_> = expired.into_iter().filter(|one| !is_in_flight(one)).collect();
-        for (peer, name) in new {
-            self.eviction.marked_down_ms.insert(peer, now_ms);
-            self.propose_own(set_peer_state(peer, MemberState::Down))?;
-            self.propose_own(Command::RecordEvent {
+    pub fn mark_down(&mut self, leader: &mut Leader<'_>) {
+        let now_ms = leader.now.boot_ms;
+        for peer @ Peer { id, name, .. } in leader.state.peers().values() {
+            let is_in_flight = |proposed_ms: &u64| now_ms - proposed_ms < leader.config.retry_ms;
+            if !must_mark_down(leader, peer) || self.0.get(id).is_some_and(is_in_flight) {
+                continue;
+            }
+            self.0.insert(*id, now_ms);
+            leader.outbox.propose(set_peer_state(*id, MemberState::Down));
+            leader.outbox.propose(Command::RecordEvent {
                 severity: Severity::Warn,
                 code: "peer_down".into(),
                 message: format!("peer {name} is down"),
                 subject: format!("peer {name}"),
-            })?;
+            });
         }
-        Ok(())
     }
+}
 
-    /// Proposes to mark a disk down whose store does not respond although its peer is not marked
-    /// down. The owner reverts this when the store returns.
-    pub(super) fn mark_unresponsive_disk(&mut self, disk: DiskId) -> Result<(), Fatal> {
-        let now_ms = self.now.boot_ms;
-        let Some(state) = self.state() else { return Ok(()) };
-        let owner = state.disks().get(&disk).and_then(|record| state.peers().get(&record.peer));
-        // `mark_expired_peers` covers the whole peer in this case. It skips a draining peer, whose
-        // state cannot show that it is down.
-        let is_marked = |peer: &Peer| {
-            peer.state == MemberState::In && self.sessions.is_expired(peer.id, now_ms)
-        };
-        let down = owner.filter(|peer| !is_marked(peer)).and_then(|_| {
-            match state.disks()[&disk].state {
-                // It is drained again after it returns.
-                MemberState::Draining => Some(set_disk_state(disk, MemberState::Down)),
-                _ => set_down(state, disk, true),
-            }
-        });
-        down.map_or(Ok(()), |command| self.propose_own(command))
+/// A draining peer is skipped, because its state cannot show that it is down.
+fn must_mark_down(leader: &Leader<'_>, peer: &Peer) -> bool {
+    peer.state == MemberState::In && leader.is_expired(peer.id)
+}
+
+/// Proposes to mark a disk down whose store does not respond although its peer is not marked down. The
+/// owner reverts this when the store returns.
+pub fn mark_unresponsive_disk(leader: &mut Leader<'_>, id: DiskId) {
+    let disk = &leader.state.disks()[&id];
+    if must_mark_down(leader, &leader.state.peers()[&disk.peer]) {
+        return;
+    }
+    let down = match disk.state {
+        // It is drained again after it returns.
+        MemberState::Draining => Some(set_disk_state(id, MemberState::Down)),
+        _ => set_down(leader.state, id, true),
+    };
+    if let Some(command) = down {
+        leader.outbox.propose(command);
     }
 }

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, PeerId};
+use shoal_types::DiskId;
 
 use super::guard::{losses_with, needed_by_policy};
-use crate::log_store::LogStore;
-use crate::raft::Fatal;
-use crate::service::MetaService;
+use super::store_checks::StoreChecks;
+use crate::service::leader::Leader;
 use crate::state::{Command, MemberState, RemovalReason, Target};
 
 /// The lifetime of a report. Owners repeat theirs four times per second.
@@ -70,50 +69,22 @@ impl SlowDisks {
         .collect()
     }
 
-    fn since_ms(&self, disk: DiskId) -> u64 {
-        self.seen.get(&disk).map_or(0, |slow| slow.since_ms)
-    }
-
-    /// Makes the disk due again, because its eviction is waiting for probes.
-    fn retry(&mut self, disk: DiskId) {
-        if let Some(slow) = self.seen.get_mut(&disk) {
-            slow.removed_ms = None;
-        }
-    }
-}
-
-impl<S: LogStore> MetaService<S> {
-    /// Accepts the report only from the disk's owner, because other peers cannot distinguish a slow
-    /// disk from a slow network.
-    pub(super) fn on_slow_report(&mut self, reporter: PeerId, disk: DiskId) {
-        let state = self.state();
-        let owner = state.and_then(|state| state.disks().get(&disk)).map(|record| record.peer);
-        if owner == Some(reporter) {
-            self.eviction.slow_disks.record(disk, self.now.boot_ms);
-        }
-    }
-
-    pub(in crate::service) fn drive_slow_disks(&mut self) -> Result<(), Fatal> {
-        if !self.is_leader() {
-            return Ok(());
-        }
-        let Some(state) = self.state() else { return Ok(()) };
+    /// Evicts the disks that are due, from the PGs that can spare them.
+    pub fn evict(&mut self, leader: &mut Leader<'_>, checks: &mut StoreChecks) {
+        let state = leader.state;
         let in_use = state.disks().values().filter(|disk| disk.state == MemberState::In).count();
-        let due = self.eviction.slow_disks.due(in_use, self.now.boot_ms);
-        due.into_iter().try_for_each(|disk| self.evict_slow_disk(disk))
-    }
-
-    fn evict_slow_disk(&mut self, disk: DiskId) -> Result<(), Fatal> {
-        let target = Target::Disk(disk);
-        let reason = RemovalReason::StoreOut;
-        // A slow replica is better than too few replicas.
-        let losses = self.losses(|state| losses_with(state, target, needed_by_policy(state)));
-        match self.safe_pgs(losses, self.eviction.slow_disks.since_ms(disk)) {
-            None => self.eviction.slow_disks.retry(disk),
-            Some(only) if only.is_empty() => {}
-            only => return self.propose_own(Command::PgRemove { target, reason, only }),
+        for disk in self.due(in_use, leader.now.boot_ms) {
+            let slow = self.seen.get_mut(&disk).expect("a disk that is due is tracked");
+            let (target, reason) = (Target::Disk(disk), RemovalReason::StoreOut);
+            // A slow replica is better than too few replicas.
+            let losses = losses_with(state, target, needed_by_policy(state));
+            match checks.safe_pgs(leader, losses, slow.since_ms) {
+                // The disk is due again when the probes have finished.
+                None => slow.removed_ms = None,
+                Some(only) if only.is_empty() => {}
+                only => _ = leader.outbox.propose(Command::PgRemove { target, reason, only }),
+            }
         }
-        Ok(())
     }
 }
 

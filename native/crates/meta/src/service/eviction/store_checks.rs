@@ -8,8 +8,8 @@ use shoal_engine::insync::{PgRecord, Probe};
 use shoal_types::{DiskId, PgEpoch, PgId, mutant};
 
 use crate::local::Sources;
-use crate::log_store::LogStore;
-use crate::service::{MetaService, Output};
+use crate::service::Output;
+use crate::service::leader::Leader;
 use crate::state::ClusterState;
 
 /// The lifetime of a probe's result. It counts only for decisions that were pending before the
@@ -89,11 +89,12 @@ impl Loss {
     }
 }
 
-impl<S: LogStore> MetaService<S> {
+impl StoreChecks {
     /// Returns the PGs in which enough other replicas have responded to probes sent since
     /// `since_ms`, or `None` while probes are outstanding.
-    pub(super) fn safe_pgs(
+    pub fn safe_pgs(
         &mut self,
+        leader: &mut Leader<'_>,
         losses: Vec<Loss>,
         since_ms: u64,
     ) -> Option<Vec<(PgId, PgEpoch)>> {
@@ -101,10 +102,9 @@ impl<S: LogStore> MetaService<S> {
             let safe = losses.iter().filter(|loss| loss.others.suffice(|_| true));
             return Some(safe.map(|loss| (loss.pg, loss.epoch)).collect());
         });
-        losses.iter().for_each(|loss| self.probe_enough(loss, since_ms));
-        let checks = &self.eviction.store_checks;
-        let now_ms = self.now.boot_ms;
-        let answer = |disk| checks.serves(disk, since_ms, now_ms);
+        losses.iter().for_each(|loss| self.probe_enough(leader, loss, since_ms));
+        let now_ms = leader.now.boot_ms;
+        let answer = |disk| self.serves(disk, since_ms, now_ms);
         let mut safe = Vec::new();
         for loss in &losses {
             if loss.others.suffice(|disk| answer(disk) == Some(true)) {
@@ -116,54 +116,40 @@ impl<S: LogStore> MetaService<S> {
         Some(safe)
     }
 
-    /// The complement of [`Self::safe_pgs`].
-    pub(super) fn unsafe_pgs(
-        &mut self,
-        losses: Vec<Loss>,
-        since_ms: u64,
-    ) -> Option<BTreeSet<PgId>> {
-        let mut lost: BTreeSet<PgId> = losses.iter().map(|loss| loss.pg).collect();
-        for (pg, _) in self.safe_pgs(losses, since_ms)? {
-            lost.remove(&pg);
-        }
-        Some(lost)
-    }
-
     /// Returns those of `disks` that failed their probe, or `None` while probes are outstanding.
-    pub(super) fn unresponsive_among(
+    pub fn unresponsive_among(
         &mut self,
+        leader: &mut Leader<'_>,
         disks: &BTreeSet<DiskId>,
         since_ms: u64,
     ) -> Option<Vec<DiskId>> {
-        disks.iter().for_each(|disk| self.probe_store(*disk, since_ms));
-        let now_ms = self.now.boot_ms;
-        let answer = |disk: &DiskId| {
-            self.eviction.store_checks.serves(*disk, since_ms, now_ms).map(|serves| (*disk, serves))
-        };
+        disks.iter().for_each(|disk| self.probe_store(leader, *disk, since_ms));
+        let now_ms = leader.now.boot_ms;
+        let answer =
+            |disk: &DiskId| self.serves(*disk, since_ms, now_ms).map(|serves| (*disk, serves));
         let answers = disks.iter().map(answer).collect::<Option<Vec<_>>>()?;
         Some(answers.into_iter().filter(|(_, serves)| !serves).map(|(disk, _)| disk).collect())
     }
 
     /// Probes only as many stores as must be serving, or all of them once one has failed.
-    fn probe_enough(&mut self, loss: &Loss, since_ms: u64) {
-        let checks = &self.eviction.store_checks;
-        let now_ms = self.now.boot_ms;
-        let answer = |disk| checks.serves(disk, since_ms, now_ms);
+    fn probe_enough(&mut self, leader: &mut Leader<'_>, loss: &Loss, since_ms: u64) {
+        let now_ms = leader.now.boot_ms;
+        let answer = |disk| self.serves(disk, since_ms, now_ms);
         let chosen = if loss.others.disks().any(|disk| answer(disk) == Some(false)) {
             loss.others.disks().collect()
         } else {
             loss.others.fewest()
         };
-        chosen.into_iter().for_each(|disk| self.probe_store(disk, since_ms));
+        chosen.into_iter().for_each(|disk| self.probe_store(leader, disk, since_ms));
     }
 
-    fn probe_store(&mut self, disk: DiskId, since_ms: u64) {
-        let now_ms = self.now.boot_ms;
-        if self.eviction.store_checks.find(disk, since_ms, now_ms).is_none() {
-            self.eviction.store_checks.start(disk, now_ms);
-            let record = self.state().and_then(|state| state.disks().get(&disk));
-            let peer = record.map(|record| record.peer);
-            self.outputs.extend(peer.map(|peer| Output::Probe { disk, peer }));
+    fn probe_store(&mut self, leader: &mut Leader<'_>, disk: DiskId, since_ms: u64) {
+        let now_ms = leader.now.boot_ms;
+        if self.find(disk, since_ms, now_ms).is_none() {
+            self.start(disk, now_ms);
+            if let Some(record) = leader.state.disks().get(&disk) {
+                leader.outbox.push(Output::Probe { disk, peer: record.peer });
+            }
         }
     }
 }

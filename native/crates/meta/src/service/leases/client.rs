@@ -31,8 +31,6 @@ pub struct LeaseClient {
     sequence: u64,
     /// The recipient of the latest renewal.
     recipient: Option<PeerId>,
-    /// Advances through the peers that may know the leader when one does not reply.
-    attempt: usize,
     /// The number of redirects since the last grant.
     redirects: u32,
     next_renewal_ms: u64,
@@ -63,10 +61,6 @@ impl LeaseClient {
         self.is_released = true;
     }
 
-    pub fn attempt(&self) -> usize {
-        self.attempt
-    }
-
     /// Returns when the next renewal is due, or `u64::MAX` after a release.
     pub fn renewal_due_ms(&self) -> u64 {
         if self.is_released { u64::MAX } else { self.next_renewal_ms }
@@ -84,10 +78,6 @@ impl LeaseClient {
     /// Returns when an unanswered renewal was sent.
     pub(super) fn sent_ms(&self, sequence: u64) -> Option<u64> {
         self.outstanding.get(&sequence).copied()
-    }
-
-    pub(super) fn next_attempt(&mut self) {
-        self.attempt += 1;
     }
 
     /// Registers a renewal to `leader` and returns its sequence number. The lease counts from
@@ -137,7 +127,7 @@ impl LeaseClient {
 
     /// Extends the lease by the grants up to index `applied`. The state then shows every head that
     /// was reassigned before them.
-    pub(super) fn activate_grants(&mut self, applied: u64) {
+    pub fn activate_grants(&mut self, applied: u64) {
         mutant!(GrantBeforeState => let applied = u64::MAX);
         for grant in self.pending_grants.extract_if(.., |grant| grant.index <= applied) {
             self.holder.record_grant(grant.sent_ms, grant.duration_ms);

@@ -18,9 +18,10 @@ pub use self::table::SessionTable;
 use crate::hex::ProcessNonce;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
+use crate::service::leader::Leader;
 use crate::service::reads::Purpose;
 use crate::service::{MetaService, Now, ServiceMessage, SessionState, TimeReport};
-use crate::state::{ClusterState, Command, HeadOwner};
+use crate::state::{ClusterState, HeadOwner};
 
 // The holder's side, which every peer runs.
 impl<S: LogStore> MetaService<S> {
@@ -32,36 +33,33 @@ impl<S: LogStore> MetaService<S> {
 
     /// Releases this peer's lease permanently. Every local head must already have stopped serving.
     pub fn end_session(&mut self, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         self.lease.release();
-        let process = self.config.process;
+        let process = self.cx.config.process;
         match self.leader() {
-            Some(leader) if leader == self.config.peer => self.sessions.release(leader, process),
-            Some(leader) => self.send(leader, ServiceMessage::EndSession { process }),
+            Some(leader) if leader == self.cx.config.peer => self.sessions.release(leader, process),
+            Some(leader) => self.cx.send(leader, ServiceMessage::EndSession { process }),
             None => {}
         }
         self.settle()
     }
 
     pub(super) fn drive_sessions(&mut self) -> Result<(), Fatal> {
-        let now_ms = self.now.boot_ms;
+        let now_ms = self.cx.now_ms();
         let is_due = self.lease.renewal_due_ms() <= now_ms;
-        if is_due && self.lease.is_unanswered() && self.request_target().is_some() {
-            // The renewal timed out, so try another peer. A hint received in the meantime is kept.
-            let recipient = self.lease.recipient();
-            self.leader_hint = self.leader_hint.filter(|hint| Some(*hint) != recipient);
-            self.lease.next_attempt();
+        if is_due && self.lease.is_unanswered() && self.cx.request_target().is_some() {
+            self.cx.try_another_peer(self.lease.recipient());
         }
-        if is_due && let Some(leader) = self.request_target() {
-            let sequence = self.lease.begin_renewal(leader, now_ms, self.config.retry_ms);
-            let (process, level) = (self.config.process, crate::level::supported());
-            if leader == self.config.peer {
+        if is_due && let Some(leader) = self.cx.request_target() {
+            let sequence = self.lease.begin_renewal(leader, now_ms, self.cx.config.retry_ms);
+            let (process, level) = (self.cx.config.process, crate::level::supported());
+            if leader == self.cx.config.peer {
                 self.on_renew(leader, sequence, process, level)?;
             } else {
-                let wall_ms = self.now.wall_ms;
-                self.send(leader, ServiceMessage::Renew { sequence, process, level, wall_ms });
-                self.report_lost_log(leader);
-                self.report_silent_control(leader);
+                let wall_ms = self.cx.now().wall_ms;
+                self.cx.send(leader, ServiceMessage::Renew { sequence, process, level, wall_ms });
+                self.local_log.report_loss(&mut self.cx, leader);
+                self.watchdog.report_silence(&mut self.cx, leader);
             }
         }
         self.begin_renewal_round()
@@ -69,37 +67,39 @@ impl<S: LogStore> MetaService<S> {
 
     /// Renews again immediately if `from` has redirected the latest renewal to another peer.
     pub(super) fn on_renewal_redirect(&mut self, from: PeerId) {
-        let is_redirect = self.lease.recipient() == Some(from) && self.leader_hint.is_some();
-        if is_redirect && !self.lease.follow_redirect(self.now.boot_ms) {
-            self.leader_hint = None;
+        let is_redirect = self.lease.recipient() == Some(from) && self.cx.leader_hint.is_some();
+        if is_redirect && !self.lease.follow_redirect(self.cx.now_ms()) {
+            self.cx.leader_hint = None;
         }
     }
 
-    /// Adopts the cluster time from a grant, unless the grant was delayed and its time is outdated.
-    pub(super) fn adopt_time(&mut self, sequence: u64, duration_ms: u64, time: TimeReport) {
-        let is_recent = |sent_ms| self.now.boot_ms - sent_ms < duration_ms;
-        if self.lease.sent_ms(sequence).is_some_and(is_recent) && !self.is_leader() {
-            self.clock.adopt(time, self.now);
-        }
-    }
-
+    /// Accepts a grant. The leader's grant to itself carries no time.
     pub(super) fn on_granted(
         &mut self,
         from: PeerId,
         sequence: u64,
         duration_ms: u64,
         applied: u64,
+        time: Option<TimeReport>,
     ) {
-        if self.lease.accept_grant(sequence, duration_ms, applied, self.now) {
-            self.leader_hint = Some(from).filter(|from| *from != self.config.peer);
-            self.expect_by_gossip(applied, duration_ms);
-            self.follow_granter(from);
-            self.activate_grants();
+        // The cluster time of a delayed grant is outdated.
+        let is_recent = |sent_ms| self.cx.now_ms() - sent_ms < duration_ms;
+        if let Some(time) = time
+            && self.lease.sent_ms(sequence).is_some_and(is_recent)
+            && !self.is_leader()
+        {
+            self.clock.adopt(time, self.cx.now());
         }
-    }
-
-    pub(super) fn activate_grants(&mut self) {
-        self.lease.activate_grants(self.state().map_or(0, ClusterState::index));
+        if self.lease.accept_grant(sequence, duration_ms, applied, self.cx.now()) {
+            self.cx.leader_hint = Some(from).filter(|from| *from != self.cx.config.peer);
+            self.gossip.expect_for_grant(&self.cx, applied, duration_ms);
+            // That peer is the leader and is reachable, whereas the one being polled may be down.
+            if self.following.waits_for_another_than(from) && self.should_poll() {
+                self.following.restart();
+                self.following.send_request(&mut self.cx);
+            }
+            self.lease.activate_grants(self.cx.applied_index());
+        }
     }
 }
 
@@ -110,14 +110,6 @@ impl<S: LogStore> MetaService<S> {
     pub fn sessions(&self, now_ms: u64) -> BTreeMap<PeerId, (SessionState, u64)> {
         let peers = self.state().into_iter().flat_map(|state| state.peers().keys());
         peers.filter_map(|peer| Some((*peer, self.sessions.status(*peer, now_ms)?))).collect()
-    }
-
-    /// Resets the sessions for a new term. This peer's own lease shows for how long the cluster has
-    /// had a leader.
-    pub(super) fn reset_sessions(&mut self, term: Option<u64>) {
-        let now_ms = self.now.boot_ms;
-        let served_since_ms = self.lease.held_since_ms(now_ms, self.config.lease_ms);
-        self.sessions.reset(term, now_ms, served_since_ms.unwrap_or(now_ms));
     }
 
     /// Handles a release. A new leader does not know the peer's current process yet, so it
@@ -140,20 +132,19 @@ impl<S: LogStore> MetaService<S> {
         level: u32,
     ) -> Result<(), Fatal> {
         if !self.is_leader() {
-            let leader = self.leader().map_or(0, |leader| leader.0);
-            self.send(from, ServiceMessage::NotLeader { leader });
+            self.cx.redirect(from);
             return Ok(());
         }
-        if !self.state().is_some_and(|state| state.peers().contains_key(&from)) {
+        if !self.cx.is_member(from) {
             return Ok(());
         }
-        self.sessions.add_renewal(from, sequence, process, level, self.now.boot_ms);
+        self.sessions.add_renewal(from, sequence, process, level, self.cx.now_ms());
         self.begin_renewal_round()
     }
 
     /// Starts one confirmation of leadership for all renewals that have arrived so far.
     fn begin_renewal_round(&mut self) -> Result<(), Fatal> {
-        let is_due = self.sessions.round_due_ms() <= self.now.boot_ms;
+        let is_due = self.sessions.round_due_ms() <= self.cx.now_ms();
         if !is_due || self.lease_to_grant_ms() == 0 || self.reads.has_renewal_round() {
             return Ok(());
         }
@@ -162,49 +153,33 @@ impl<S: LogStore> MetaService<S> {
             self.grant(renewals);
             return Ok(());
         });
-        self.begin_round(Purpose::Renewals(renewals))
+        self.reads.begin_round(&mut self.cx, Purpose::Renewals(renewals))
     }
 
     pub(super) fn grant(&mut self, renewals: Vec<(PeerId, u64)>) {
-        let applied = self.state().map_or(0, ClusterState::index);
+        let applied = self.cx.applied_index();
         let duration_ms = self.lease_to_grant_ms();
-        let time = self.report_for_grants();
+        if let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+            self.clock.advance(leader.state, leader.now);
+        }
+        let time = self.time_report(self.cx.now()).unwrap_or_default();
         for (peer, sequence) in renewals {
-            if !self.sessions.grant(peer, duration_ms, self.now.boot_ms) {
+            if !self.sessions.grant(peer, duration_ms, self.cx.now_ms()) {
                 continue;
             }
-            if peer == self.config.peer {
-                self.on_granted(peer, sequence, duration_ms, applied);
+            if peer == self.cx.config.peer {
+                self.on_granted(peer, sequence, duration_ms, applied, None);
             } else {
                 let time = time.clone();
-                self.send(peer, ServiceMessage::Granted { sequence, duration_ms, applied, time });
+                self.cx
+                    .send(peer, ServiceMessage::Granted { sequence, duration_ms, applied, time });
             }
         }
-    }
-
-    pub(super) fn longest_lease_ms(&self) -> u64 {
-        self.state().map_or(0, ClusterState::longest_lease_ms)
     }
 
     /// Returns the configured length, capped at the committed bound for which every later leader
     /// waits. It is 0 until a bound is committed.
     fn lease_to_grant_ms(&self) -> u64 {
-        self.config.lease_ms.min(self.longest_lease_ms())
-    }
-
-    /// Moves the committed bound on lease lengths to this leader's setting. Peers may have
-    /// different settings, and a new leader must wait out whatever its predecessor granted.
-    ///
-    /// A higher bound is committed before a longer lease is granted. A shorter lease is granted
-    /// immediately, and the bound is lowered once the leases of earlier leaders have expired.
-    pub(super) fn drive_lease_length(&mut self) -> Result<(), Fatal> {
-        let (now_ms, lease_ms) = (self.now.boot_ms, self.config.lease_ms);
-        let expected = self.longest_lease_ms();
-        let must_wait = lease_ms < expected && self.sessions.has_inherited(now_ms);
-        let is_needed = self.is_leader() && lease_ms != expected && !must_wait;
-        if is_needed && self.sessions.try_propose_bound(now_ms, self.config.retry_ms) {
-            self.propose_own(Command::SetLongestLease { lease_ms, expected })?;
-        }
-        Ok(())
+        self.cx.config.lease_ms.min(self.state().map_or(0, ClusterState::longest_lease_ms))
     }
 }

@@ -57,7 +57,7 @@ impl SessionTable {
 
     /// Begins a term of leadership, or ends one if `term` is `None`. Until [`Self::inherit`], the
     /// leases of earlier leaders are assumed to have the maximum length.
-    pub(super) fn reset(&mut self, term: Option<u64>, now_ms: u64, served_since_ms: u64) {
+    pub fn reset(&mut self, term: Option<u64>, now_ms: u64, served_since_ms: u64) {
         self.granter = term.map(|term| (term, Granter::new(now_ms, LEASE_MS_MAX)));
         self.led_since_ms = now_ms;
         self.served_since_ms = served_since_ms;
@@ -84,12 +84,12 @@ impl SessionTable {
     }
 
     /// Returns whether a lease of an earlier leader may still be valid.
-    pub(super) fn has_inherited(&self, now_ms: u64) -> bool {
+    pub fn has_inherited(&self, now_ms: u64) -> bool {
         self.granter.as_ref().is_none_or(|(_, granter)| now_ms < granter.inherited_until_ms())
     }
 
     /// Returns whether the lease bound may be proposed now, and if so delays the next attempt.
-    pub(super) fn try_propose_bound(&mut self, now_ms: u64, retry_ms: u64) -> bool {
+    pub fn try_propose_bound(&mut self, now_ms: u64, retry_ms: u64) -> bool {
         let is_due = now_ms >= self.bound_retry_ms;
         if is_due {
             self.bound_retry_ms = now_ms + retry_ms;

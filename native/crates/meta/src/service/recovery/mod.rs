@@ -6,8 +6,10 @@ mod newer_state;
 
 use shoal_types::PeerId;
 
-use crate::log_store::LogStore;
+pub use self::inventory::InventoryWait;
+use crate::log_store::{LogError, LogStore};
 use crate::raft::{Fatal, RaftNode};
+use crate::service::context::Context;
 use crate::service::{MetaService, Now, Output, ServiceMessage};
 use crate::state::{Branch, ClusterState};
 
@@ -18,10 +20,6 @@ pub struct Recovery {
     /// is older.
     superseded_by: u32,
     rival: Option<RivalRecovery>,
-    /// When the leader last proposed to close the inventory.
-    close_proposed_ms: u64,
-    /// When the leader last kept the inventory open for a peer with a newer state.
-    awaited_newer_ms: u64,
     /// The highest incarnation that this peer has declined to follow.
     declined: u32,
     /// The state with all log entries at the time when this peer stepped down and closed its log. After
@@ -31,8 +29,12 @@ pub struct Recovery {
 
 impl Recovery {
     /// Declares every state before `incarnation` obsolete.
-    pub fn supersede(&mut self, incarnation: u32) {
+    fn supersede(&mut self, incarnation: u32) {
         self.superseded_by = self.superseded_by.max(incarnation);
+    }
+
+    pub fn is_superseded<S: LogStore>(&self, cx: &Context<S>) -> bool {
+        cx.state().is_some_and(|state| state.incarnation() < self.superseded_by)
     }
 }
 
@@ -50,17 +52,8 @@ impl<S: LogStore> MetaService<S> {
     /// Returns the state from which a recovery on this peer would start, including uncommitted log
     /// entries, and the last Raft term. Returns `None` if the peer has no state.
     pub fn recovery_base(&self) -> Option<(ClusterState, u64)> {
-        let term = self.node.as_ref().map_or(0, RaftNode::term);
-        let followed = self.follower.state();
-        // A state that other peers committed takes precedence over a longer log that they never
-        // accepted.
-        let from_raft = self.node.as_ref().and_then(|node| node.state_with_log(followed));
-        let is_same = |logged: &&ClusterState| {
-            followed.is_some_and(|own| own.incarnation() == logged.incarnation())
-        };
-        let logged = self.recovery.last_logged.as_ref().filter(is_same).cloned();
-        let states = from_raft.into_iter().chain(logged).chain(followed.cloned());
-        let mut newest = states.max_by_key(ClusterState::index)?;
+        let term = self.cx.replica.node.as_ref().map_or(0, RaftNode::term);
+        let mut newest = self.cx.replica.state_with_log(self.recovery.last_logged.as_ref())?;
         newest.abandon_until(self.recovery.declined);
         Some((newest, term))
     }
@@ -73,7 +66,7 @@ impl<S: LogStore> MetaService<S> {
         bytes: &[u8],
         now: Now,
     ) -> Result<(), Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         match (ServiceMessage::decode(bytes), self.state().map(ClusterState::incarnation)) {
             (Ok(ServiceMessage::Follow { request }), Some(_)) => self.on_follow(from, request),
             (Ok(ServiceMessage::NewerState { newer }), Some(_)) => {
@@ -85,7 +78,7 @@ impl<S: LogStore> MetaService<S> {
                 self.on_superseded(from, incarnation);
             }
             (Ok(_), Some(incarnation)) => {
-                self.send(from, ServiceMessage::Superseded { incarnation });
+                self.cx.send(from, ServiceMessage::Superseded { incarnation });
             }
             _ => {}
         }
@@ -100,18 +93,18 @@ impl<S: LogStore> MetaService<S> {
     /// incarnation cannot connect to an older one. A recipient with a newer incarnation replies
     /// with it, and all others ignore the announcement.
     pub fn announce_incarnation(&mut self, now: Now) {
-        self.set_time(now);
+        self.cx.set_time(now);
         if !self.is_leading() {
             return;
         }
         let Some(state) = self.state() else { return };
         let incarnation = state.incarnation();
         let is_absent = |peer: &PeerId| {
-            *peer != self.config.peer && !self.sessions.is_held(*peer, self.now.boot_ms)
+            *peer != self.cx.config.peer && !self.sessions.is_held(*peer, self.cx.now_ms())
         };
         let absent: Vec<PeerId> = state.peers().keys().copied().filter(is_absent).collect();
         for peer in absent {
-            self.send(peer, ServiceMessage::Superseded { incarnation });
+            self.cx.send(peer, ServiceMessage::Superseded { incarnation });
         }
     }
 
@@ -123,17 +116,17 @@ impl<S: LogStore> MetaService<S> {
             return;
         }
         self.step_down(incarnation);
-        self.leader_hint = Some(from);
+        self.cx.leader_hint = Some(from);
         self.following.restart();
     }
 
     /// Stops voting and gives up the lease, so that nothing is served under the old incarnation.
     fn step_down(&mut self, to_incarnation: u32) {
         self.recovery.supersede(to_incarnation);
-        if let Some(node) = &self.node {
-            self.recovery.last_logged = node.state_with_log(self.follower.state());
+        if let Some(node) = &self.cx.replica.node {
+            self.recovery.last_logged = node.state_with_log(self.cx.replica.follower.state());
         }
-        self.close_log();
+        self.local_log.close(&mut self.cx);
         self.lease.invalidate();
     }
 
@@ -144,16 +137,16 @@ impl<S: LogStore> MetaService<S> {
     /// operator must decide whose writes to keep. Another recovery on the chosen side does that,
     /// and both sides then follow it.
     pub fn report_rival(&mut self, peer: PeerId, branch: Branch, now: Now) -> Result<(), Fatal> {
-        self.set_time(now);
+        self.cx.set_time(now);
         let own = self.state().map(|state| (state.branch(), state.incarnation()));
         let Some((own, incarnation)) = own.filter(|(own, _)| *own != branch) else {
             return Ok(());
         };
         self.recovery.rival =
             Some(RivalRecovery { peer, incarnation, has_stepped_down: own < branch });
-        if own < branch && !self.is_superseded() {
+        if own < branch && !self.recovery.is_superseded(&self.cx) {
             self.step_down(incarnation + 1);
-            self.outputs.push(Output::SteppedDown);
+            self.cx.outbox.push(Output::SteppedDown);
         }
         self.settle()
     }
@@ -164,7 +157,17 @@ impl<S: LogStore> MetaService<S> {
         self.recovery.rival.filter(|rival| rival.incarnation == incarnation)
     }
 
-    pub(super) fn is_superseded(&self) -> bool {
-        self.state().is_some_and(|state| state.incarnation() < self.recovery.superseded_by)
+    /// Stops leading if this peer is the only voter and a follower has applied more than it has
+    /// committed. The log was then rolled back, and nothing may be committed until the operator
+    /// chooses a peer to recover from.
+    pub(super) fn step_down_if_rolled_back(&mut self, applied: u64) {
+        let leads_alone = self.is_leader() && self.cx.is_sole_voter();
+        let outrun = self.state().filter(|state| leads_alone && state.index() < applied);
+        let Some(incarnation) = outrun.map(ClusterState::incarnation) else { return };
+        self.recovery.supersede(incarnation + 1);
+        self.local_log.abandon(&mut self.cx);
+        self.lease.invalidate();
+        self.cx.outbox.push(Output::SteppedDown);
+        self.cx.outbox.push(Output::LogFailed { why: LogError::RolledBack.to_string() });
     }
 }

@@ -37,17 +37,18 @@ impl<S: LogStore> MetaService<S> {
         {
             return false;
         }
-        let newer =
-            self.recovery_base().and_then(|(own, _)| own.newer_than(&recovered, self.config.peer));
+        let newer = self
+            .recovery_base()
+            .and_then(|(own, _)| own.newer_than(&recovered, self.cx.config.peer));
         let Some(newer) = newer else { return false };
         if self.recovery.declined < recovered.incarnation() {
             self.recovery.declined = recovered.incarnation();
             self.step_down(recovered.incarnation());
-            self.outputs.push(Output::SteppedDown);
+            self.cx.outbox.push(Output::SteppedDown);
         }
-        self.leader_hint = Some(from);
+        self.cx.leader_hint = Some(from);
         if recovered.review().is_some_and(|review| !review.newer.contains(&newer)) {
-            self.send(from, ServiceMessage::NewerState { newer });
+            self.cx.send(from, ServiceMessage::NewerState { newer });
         }
         true
     }
@@ -61,7 +62,7 @@ impl<S: LogStore> MetaService<S> {
         if newer.peer != from || self.state().and_then(ClusterState::review).is_none() {
             return Ok(());
         }
-        let id = self.proposals.fresh_id();
+        let id = self.cx.outbox.fresh_id();
         self.add_pending(id, Pending::Command(Command::ReportNewerState { newer }))
     }
 }

@@ -10,9 +10,12 @@ use std::collections::BTreeMap;
 
 use shoal_types::PeerId;
 
+use super::successor;
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, RaftNode};
-use crate::service::{MetaService, Now, ServiceMessage};
+use crate::service::ServiceMessage;
+use crate::service::context::Context;
+use crate::service::leases::SessionTable;
 
 /// The silence after which a control process counts as unresponsive. A healthy one sends a request
 /// every five seconds.
@@ -48,7 +51,8 @@ impl ControlWatchdog {
         from_ms.is_some_and(|from_ms| now_ms >= from_ms + STEP_DOWN_MS)
     }
 
-    fn record_report(&mut self, peer: PeerId, now_ms: u64) {
+    /// Records that another peer's control process is unresponsive.
+    pub fn record_report(&mut self, peer: PeerId, now_ms: u64) {
         self.others.retain(|_, reported_ms| now_ms < *reported_ms + REPORT_TTL_MS);
         self.others.insert(peer, now_ms);
     }
@@ -56,43 +60,35 @@ impl ControlWatchdog {
     fn has_reported(&self, peer: PeerId, now_ms: u64) -> bool {
         self.others.get(&peer).is_some_and(|reported_ms| now_ms < *reported_ms + REPORT_TTL_MS)
     }
-}
 
-impl<S: LogStore> MetaService<S> {
     /// Records that this peer's control process sent a request of any kind.
-    pub fn record_control_activity(&mut self, now: Now) {
-        self.set_time(now);
-        self.watchdog.last_request_ms = Some(self.now.boot_ms);
+    pub fn record_request(&mut self, now_ms: u64) {
+        self.last_request_ms = Some(now_ms);
     }
 
     /// Accompanies each lease renewal while the control process is unresponsive.
-    pub(in crate::service) fn report_silent_control(&mut self, leader: PeerId) {
-        if self.watchdog.is_silent(self.now.boot_ms) {
-            self.send(leader, ServiceMessage::ControlSilent {});
-        }
-    }
-
-    pub(in crate::service) fn on_control_silent(&mut self, from: PeerId) {
-        if self.state().is_some_and(|state| state.peers().contains_key(&from)) {
-            self.watchdog.record_report(from, self.now.boot_ms);
+    pub fn report_silence<S: LogStore>(&self, cx: &mut Context<S>, leader: PeerId) {
+        if self.is_silent(cx.now_ms()) {
+            cx.send(leader, ServiceMessage::ControlSilent {});
         }
     }
 
     /// Transfers leadership to a voter that is up, has nearly the whole log and has a responsive
     /// control process. If there is none, this peer keeps leading.
-    pub(in crate::service) fn drive_watchdog(&mut self) -> Result<(), Fatal> {
-        let now_ms = self.now.boot_ms;
-        if !self.is_leader()
-            || !self.watchdog.should_step_down(self.sessions.led_since_ms(), now_ms)
-        {
+    pub fn tick<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        sessions: &SessionTable,
+    ) -> Result<(), Fatal> {
+        let now_ms = cx.now_ms();
+        if !cx.is_leader() || !self.should_step_down(sessions.led_since_ms(), now_ms) {
             return Ok(());
         }
-        let successor = self.successor(|node: &RaftNode<S>, peer| {
-            node.is_up_to_date(peer) && !self.watchdog.has_reported(peer, now_ms)
-        });
-        let Some((node, to)) = self.node.as_mut().zip(successor) else { return Ok(()) };
-        self.watchdog.tried_ms = now_ms;
-        node.transfer_leadership(to)
+        let suits =
+            |node: &RaftNode<S>, peer| node.is_up_to_date(peer) && !self.has_reported(peer, now_ms);
+        let Some(to) = successor(cx, sessions, suits) else { return Ok(()) };
+        self.tried_ms = now_ms;
+        cx.replica.node.as_mut().expect("a leader has a node").transfer_leadership(to)
     }
 }
 

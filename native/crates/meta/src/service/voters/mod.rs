@@ -12,8 +12,10 @@ use shoal_types::PeerId;
 
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, RaftNode};
-use crate::service::{MetaService, ServiceMessage};
-use crate::state::{ClusterState, Command};
+use crate::service::clock::ClusterClock;
+use crate::service::context::Context;
+use crate::service::leases::SessionTable;
+use crate::state::ClusterState;
 use crate::voting::{Liveness, Reliability, Step, next_step, wanted_voters};
 
 pub use self::authority::KeyRequest;
@@ -37,137 +39,129 @@ pub struct VoterTracker {
     settled_at: Option<u64>,
 }
 
-impl<S: LogStore> MetaService<S> {
-    pub(super) fn drive_voters(&mut self) -> Result<(), Fatal> {
-        let now_ms = self.now.boot_ms;
-        if !self.chooses_voters() {
-            self.voter_tracker = VoterTracker::default();
+impl VoterTracker {
+    /// Takes the next step towards the wanted voters, if a check is due.
+    pub fn tick<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        sessions: &SessionTable,
+        clock: &ClusterClock,
+    ) -> Result<(), Fatal> {
+        if !chooses_voters(cx, sessions) {
+            *self = Self::default();
             return Ok(());
         }
-        if self.voter_tracker.next_check_ms > now_ms {
+        if self.next_check_ms > cx.now_ms() {
             return Ok(());
         }
-        self.voter_tracker.next_check_ms = now_ms + CHECK_INTERVAL_MS;
-        self.track_absences();
-        let Some(state) = self.node.as_ref().and_then(|node| node.state()) else { return Ok(()) };
-        let (index, all_present) = (state.index(), self.voter_tracker.absent_since.is_empty());
-        if all_present && self.voter_tracker.settled_at == Some(index) {
+        self.next_check_ms = cx.now_ms() + CHECK_INTERVAL_MS;
+        self.track_absences(cx, sessions);
+        let state = cx.replica.logged_state().expect("a leader has a state");
+        let (index, all_present) = (state.index(), self.absent_since.is_empty());
+        if all_present && self.settled_at == Some(index) {
             return Ok(());
         }
         // Learners catch up without a change of the state, so they must be polled.
         let learns = !state.voters().learners.is_empty();
-        let step = self.voting_step();
-        self.voter_tracker.settled_at = (step.is_none() && all_present && !learns).then_some(index);
-        self.take_step(step)
+        let has_stepped = self.take_step(cx, clock)?;
+        self.settled_at = (!has_stepped && all_present && !learns).then_some(index);
+        Ok(())
     }
 
     /// Takes the next step as soon as the previous change is applied, and returns whether it
     /// proposed one. On the way between one voter and three there are two, and the failure of
     /// either loses the quorum, so this must not wait for the next periodic check.
-    pub(super) fn continue_voter_change(&mut self) -> Result<bool, Fatal> {
+    pub fn continue_change<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        sessions: &SessionTable,
+        clock: &ClusterClock,
+    ) -> Result<bool, Fatal> {
         let is_applied = |node: &RaftNode<S>| !node.is_changing_voters();
-        let is_next = self.voter_tracker.is_changing && self.node.as_ref().is_some_and(is_applied);
-        if !is_next || !self.chooses_voters() {
+        let is_next = self.is_changing && cx.replica.node.as_ref().is_some_and(is_applied);
+        if !is_next || !chooses_voters(cx, sessions) {
             return Ok(false);
         }
-        self.track_absences();
-        let step = self.voting_step();
-        self.take_step(step)?;
-        Ok(self.voter_tracker.is_changing)
+        self.track_absences(cx, sessions);
+        self.take_step(cx, clock)?;
+        Ok(self.is_changing)
     }
 
-    fn chooses_voters(&self) -> bool {
-        // Until the previous leader's leases expire, every peer appears to be alive.
-        let has_liveness = self.is_leader() && !self.sessions.is_settling(self.now.boot_ms);
-        has_liveness && self.config.manages_voters
-    }
-
-    fn track_absences(&mut self) {
-        let now_ms = self.now.boot_ms;
-        let Some(state) = self.node.as_ref().and_then(|node| node.state()) else { return };
-        let absent = &mut self.voter_tracker.absent_since;
-        absent.retain(|peer, _| state.peers().contains_key(peer));
+    fn track_absences<S: LogStore>(&mut self, cx: &Context<S>, sessions: &SessionTable) {
+        let state = cx.replica.logged_state().expect("a leader has a state");
+        self.absent_since.retain(|peer, _| state.peers().contains_key(peer));
         for peer in state.peers().keys() {
-            if self.sessions.is_expired(*peer, now_ms) && *peer != self.config.peer {
-                absent.entry(*peer).or_insert(now_ms);
+            if sessions.is_expired(*peer, cx.now_ms()) && *peer != cx.config.peer {
+                self.absent_since.entry(*peer).or_insert(cx.now_ms());
             } else {
-                absent.remove(peer);
+                self.absent_since.remove(peer);
             }
         }
     }
 
-    fn liveness_of(&self, state: &ClusterState, peer: PeerId) -> Liveness {
+    /// `now_ms` is on `CLOCK_BOOTTIME`, and `time_ms` is the cluster time.
+    fn liveness_of(
+        &self,
+        state: &ClusterState,
+        peer: PeerId,
+        now_ms: u64,
+        time_ms: u64,
+    ) -> Liveness {
         let maintenance = state.maintenance();
-        let Some(since) = self.voter_tracker.absent_since.get(&peer) else {
+        let Some(since_ms) = self.absent_since.get(&peer) else {
             let left = maintenance.left.contains_key(&peer);
             return if left { Liveness::Absent } else { Liveness::Present };
         };
-        let time_ms = self.cluster_time_ms(self.now).expect("the state exists");
         let planned = state.peers()[&peer].maintenance_until_ms > time_ms;
-        let long = self.now.boot_ms - since >= maintenance.settings.replace_voter_after_ms;
+        let long = now_ms - since_ms >= maintenance.settings.replace_voter_after_ms;
         if long && !planned { Liveness::Gone } else { Liveness::Absent }
     }
 
-    fn voting_step(&self) -> Option<Step> {
-        let node = self.node.as_ref()?;
-        let state = node.state()?;
-        let wanted = wanted_voters(state, self.config.peer, |peer| self.liveness_of(state, peer));
-        let reliability = |peer| Reliability::of(state, peer, self.liveness_of(state, peer));
+    /// Returns whether there was a step to take.
+    fn take_step<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        clock: &ClusterClock,
+    ) -> Result<bool, Fatal> {
+        let (own, now) = (cx.config.peer, cx.now());
+        let node = cx.replica.node.as_mut().expect("a leader has a node");
+        let state = node.state().expect("a leader has a state");
+        let liveness = |peer| self.liveness_of(state, peer, now.boot_ms, clock.read(state, now));
+        let wanted = wanted_voters(state, own, liveness);
+        let reliability = |peer| Reliability::of(state, peer, liveness(peer));
         let caught_up = |peer| node.has_caught_up(peer);
-        next_step(state.voters(), &wanted, self.config.peer, caught_up, reliability)
-    }
-
-    fn take_step(&mut self, step: Option<Step>) -> Result<(), Fatal> {
-        self.voter_tracker.is_changing = false;
-        let Some(node) = self.node.as_mut() else { return Ok(()) };
+        let step = next_step(state.voters(), &wanted, own, caught_up, reliability);
+        self.is_changing = false;
         match step {
             // The proposal fails while leadership is changing. The next check decides again.
             Some(Step::Change(change)) => {
-                self.voter_tracker.is_changing = node.propose_conf_change(change)?.is_ok();
+                self.is_changing = node.propose_conf_change(change)?.is_ok()
             }
             Some(Step::HandOver { to }) => node.transfer_leadership(to)?,
-            None => {}
+            None => return Ok(false),
         }
-        Ok(())
-    }
-
-    /// Starts a transfer of leadership to the best successor. Returns `false` if there is none or
-    /// this peer is not the leader.
-    pub(super) fn hand_over(&mut self) -> Result<bool, Fatal> {
-        let Some(to) = self.successor(|_, _| true) else { return Ok(false) };
-        let node = self.node.as_mut().expect("a leader has a node");
-        node.transfer_leadership(to)?;
         Ok(true)
     }
+}
 
-    /// Returns the voter with the least lag among those that are up and satisfy `suits`.
-    fn successor(&self, suits: impl Fn(&RaftNode<S>, PeerId) -> bool) -> Option<PeerId> {
-        let node = self.node.as_ref().filter(|node| node.is_leader())?;
-        let state = node.state()?;
-        let voters = state.voters().voters.iter().copied();
-        let others = voters.filter(|peer| *peer != self.config.peer);
-        let present = others.filter(|peer| {
-            let is_expired = self.sessions.is_expired(*peer, self.now.boot_ms);
-            !is_expired && !state.maintenance().left.contains_key(peer) && suits(node, *peer)
-        });
-        present.min_by_key(|peer| (node.lag_of(*peer), *peer))
-    }
+fn chooses_voters<S: LogStore>(cx: &Context<S>, sessions: &SessionTable) -> bool {
+    // Until the previous leader's leases expire, every peer appears to be alive.
+    cx.is_leader() && !sessions.is_settling(cx.now_ms()) && cx.config.manages_voters
+}
 
-    /// Accompanies each lease renewal until the state records that this peer lost its log.
-    pub(super) fn report_lost_log(&mut self, leader: PeerId) {
-        let is_recorded = |s: &ClusterState| s.maintenance().never_vote.contains(&self.config.peer);
-        if self.lost_log() && !self.state().is_some_and(is_recorded) && leader != self.config.peer {
-            self.send(leader, ServiceMessage::LostLog {});
-        }
-    }
-
-    pub(super) fn on_lost_log(&mut self, peer: PeerId) -> Result<(), Fatal> {
-        let is_unrecorded = |s: &ClusterState| {
-            s.peers().contains_key(&peer) && !s.maintenance().never_vote.contains(&peer)
-        };
-        if !self.is_leader() || !self.state().is_some_and(is_unrecorded) {
-            return Ok(());
-        }
-        self.propose_own(Command::NeverVote { peer })
-    }
+/// Returns the voter with the least lag among those that are up and satisfy `suits`, or `None` unless
+/// this peer leads.
+pub fn successor<S: LogStore>(
+    cx: &Context<S>,
+    sessions: &SessionTable,
+    suits: impl Fn(&RaftNode<S>, PeerId) -> bool,
+) -> Option<PeerId> {
+    let node = cx.replica.node.as_ref().filter(|node| node.is_leader())?;
+    let state = node.state()?;
+    let others = state.voters().voters.iter().copied().filter(|peer| *peer != cx.config.peer);
+    let present = others.filter(|peer| {
+        let is_expired = sessions.is_expired(*peer, cx.now_ms());
+        !is_expired && !state.maintenance().left.contains_key(peer) && suits(node, *peer)
+    });
+    present.min_by_key(|peer| (node.lag_of(*peer), *peer))
 }

@@ -47,6 +47,11 @@ impl ConfChange {
 }
 
 impl Voters {
+    /// Returns whether `peer` is the only voter.
+    pub fn is_only(&self, peer: PeerId) -> bool {
+        self.voters.len() == 1 && self.voters.contains(&peer)
+    }
+
     /// Returns whether `peer` is a voter or a learner.
     pub fn contains(&self, peer: PeerId) -> bool {
         self.voters.contains(&peer) || self.learners.contains(&peer)
