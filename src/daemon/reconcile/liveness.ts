@@ -51,17 +51,18 @@ export class LivenessTracker {
   readonly #lapsedPasses = new Map<number, number>()
 
   /**
-   * Call once per pass. Peers that this leader has had no contact with yet are omitted, so that
-   * their state stays as it is.
+   * Call once per pass. A peer is omitted, so that its state stays as it is, if this leader has had no
+   * contact with it yet or its lapse is new. The data process may have marked it down already.
    */
   update(sessions: DataStatus['sessions']): SessionView[] {
     const reported = (sessions ?? []).filter(({ state }) => state !== 'unconfirmed')
-    return reported.map(({ peer, state }) => {
+    return reported.flatMap(({ peer, state }) => {
       const passes = state === 'live' ? 0 : (this.#lapsedPasses.get(peer) ?? 0) + 1
       this.#lapsedPasses.set(peer, passes)
       // A peer that is confirmed gone counts as down at once. Otherwise everything that depends on
       // it would wait for its lease to expire.
-      return { peer, isLive: state !== 'gone' && passes < lapsedPassesMin }
+      if (state === 'lapsed' && passes < lapsedPassesMin) return []
+      return { peer, isLive: state === 'live' }
     })
   }
 }

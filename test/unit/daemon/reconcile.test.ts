@@ -191,11 +191,19 @@ reconcile('an out peer is removed, but not while it is a voter', () => {
 reconcile('a peer counts as down only after consecutive passes without a session', () => {
   const sessions = new LivenessTracker()
   const seen = (state: 'live' | 'gone' | 'lapsed') =>
-    sessions.update([{ peer: 2, state, left_ms: 0 }])[0]!.isLive
+    sessions.update([{ peer: 2, state, left_ms: 0 }])[0]?.isLive
   const passes = ['lapsed', 'live', 'lapsed', 'lapsed', 'lapsed', 'live'] as const
-  assert.equal(passes.map(seen), [true, true, true, false, false, true])
-  assert.not(seen('gone'), 'a peer that is confirmed gone is down at once')
+  assert.equal(passes.map(seen), [undefined, true, undefined, false, false, true])
+  assert.is(seen('gone'), false, 'a peer that is confirmed gone is down at once')
   assert.ok(seen('live'))
+})
+
+reconcile('a peer that the data process has marked down is not up again at the next pass', () => {
+  const state = settled(one => {
+    one.peers[1]!.state = 'down'
+  })
+  const sessions = new LivenessTracker().update([{ peer: 2, state: 'lapsed', left_ms: 0 }])
+  assert.equal(decide({ state, sessions }, limits), [])
 })
 
 reconcile('a down peer stays down while a new leader has had no contact with it', () => {
