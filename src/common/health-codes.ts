@@ -33,6 +33,7 @@ export const healthCodes: readonly string[] = [
   'disk_worn',
   'disks_unreported',
   'disks_withheld',
+  'drive_removed',
   'expiry_suspended',
   'flapping',
   'index_page_lost',

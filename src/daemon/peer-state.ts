@@ -137,6 +137,12 @@ export class PeerState {
       for (const disk of digest.disks) if (disk.index_damaged) yield disk.id
   }
 
+  /** Yields the ID of each remote disk whose drive was removed, from gossip. */
+  *remoteRemovedDrives(): Iterable<number> {
+    for (const digest of this.#digests.values())
+      for (const disk of digest.disks) if (disk.drive_removed) yield disk.id
+  }
+
   /** Yields the ID and SMART data of each remote disk that has any, from gossip. */
   *remoteDiskHealth(): Iterable<[number, DiskHealth]> {
     for (const digest of this.#digests.values()) yield* digest.health ?? []

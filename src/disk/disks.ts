@@ -483,10 +483,7 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
 
 function localReason({ state, reason }: LocalDisk): string | null {
   if (state !== 'fenced') return reason ?? null
-  return (
-    'a write to the disk or its log device failed, or its store was overwritten (see shoal event ' +
-    'list); once the cause is repaired, restart the daemon, or else replace the disk'
-  )
+  return `${reason}; once the cause is repaired, restart the daemon, or else replace the disk`
 }
 
 function unlisted(why: string | null): string | null {

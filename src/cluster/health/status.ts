@@ -60,6 +60,7 @@ import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
 import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
+import { removedDriveFindings } from './removed-drives.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { serviceFindings } from './service-findings.ts'
@@ -129,6 +130,8 @@ export interface StatusInput {
   queues?: DiskQueues
   /** The IDs of the disks on which a replica has lost an index page. */
   damagedIndexes?: ReadonlySet<number>
+  /** The IDs of the disks whose drive or log device was removed. */
+  removedDrives?: ReadonlySet<number>
   /** ID of the local peer. */
   self: number | null
   /** Current addresses of the local peer, if they could be determined. */
@@ -247,6 +250,7 @@ function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]
   return [
     ...missingDiskFindings(state),
     ...unreportedDiskFindings(state),
+    ...removedDriveFindings(state, input.removedDrives ?? new Set()),
     ...diskFindings(state),
     ...reportedDiskFindings(input),
     ...nearlyFullFindings(state, capacities, input.fullness),

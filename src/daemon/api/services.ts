@@ -357,6 +357,10 @@ async function readStatus(
       ...peer.remoteDamagedIndexes(),
       ...local.filter(disk => disk.stats.lost_index_pages).map(disk => disk.disk_id),
     ]),
+    removedDrives: new Set([
+      ...peer.remoteRemovedDrives(),
+      ...local.filter(disk => disk.drive_removed).map(disk => disk.disk_id),
+    ]),
     outgrownBackups: new Set([
       ...peer.remoteOutgrownBackups(),
       ...local.filter(disk => disk.backup_outgrown).map(disk => disk.disk_id),

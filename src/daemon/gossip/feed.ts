@@ -125,6 +125,7 @@ export class GossipFeed {
         full: fullnessOf(disk),
         ...(Boolean(disk.stats.overcommitted_bytes) && { overcommitted: true }),
         ...(Boolean(disk.stats.mean_queue) && { queue: Math.min(disk.stats.mean_queue!, 255) }),
+        ...(disk.drive_removed && { drive_removed: true }),
         ...(disk.backup_outgrown && { backup_outgrown: true }),
         ...(Boolean(disk.stats.lost_index_pages) && { index_damaged: true }),
       })),
@@ -156,9 +157,9 @@ export function gossipViewOf(state: ClusterState, self: number) {
  * the log carries it.
  */
 function changeKeyOf(digest: Digest): string {
-  const disks = digest.disks.map(({ id, size_bytes, used_bytes, state, full }) => {
+  const disks = digest.disks.map(({ id, size_bytes, used_bytes, state, full, drive_removed }) => {
     const step = size_bytes > 0 ? Math.round((usedSteps * used_bytes) / size_bytes) : 0
-    return `${id} ${size_bytes} ${step} ${state} ${full}`
+    return `${id} ${size_bytes} ${step} ${state} ${full} ${drive_removed}`
   })
   const scrubs = digest.scrubs.map(({ disk, order, done, total }) => {
     return `${disk} ${order} ${Math.floor((scrubSteps * done) / Math.max(1, total))}`

@@ -705,12 +705,14 @@ export type LocalDisk = {
   path: string
   /** Whether the store serves I/O. */
   state: StoreStatus
-  /** Why the store failed to open. */
+  /** Why the store failed to open, or was fenced. */
   reason: string | null
   /** The size in bytes to which `disk.resize` would grow the store, if its disk was enlarged. */
   enlarged_size?: number
   /** Set while the cluster state is too large for the disk's backup of it. */
   backup_outgrown?: boolean
+  /** Set if the store is fenced because its drive or its log device was removed. */
+  drive_removed?: boolean
   /** The store's counters. The JSON is `{}` if its thread did not report in time. */
   stats: Partial<StoreStats>
   /** The scrub that is running. */

@@ -36,6 +36,9 @@ const backupOutgrownBit = 0x80
 const indexDamagedBit = 0x40
 /** Likewise, set if thick volumes have reserved more than is free. */
 const overcommittedBit = 0x20
+/** Likewise, set if the drive was removed. */
+const driveRemovedBit = 0x10
+const fullnessBits = 0x0f
 /** Encoded size of a scrub: disk, order, done and total as u64, and the seconds left as u32. */
 const scrubBytes = 36
 /** Encodes an unknown number of seconds left. */
@@ -104,6 +107,7 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
     const flags =
       (disk.backup_outgrown ? backupOutgrownBit : 0) |
       (disk.index_damaged ? indexDamagedBit : 0) |
+      (disk.drive_removed ? driveRemovedBit : 0) |
       (disk.overcommitted ? overcommittedBit : 0)
     out.u8(fullnesses.indexOf(disk.full) | flags)
   }
@@ -184,9 +188,10 @@ function readDigest(from: ByteReader): DigestBody {
   for (const disk of disks) {
     const byte = from.u8()
     // A later version may define more kinds of fullness.
-    disk.full = fullnesses[byte & ~(backupOutgrownBit | indexDamagedBit | overcommittedBit)] ?? 'no'
+    disk.full = fullnesses[byte & fullnessBits] ?? 'no'
     if (byte & backupOutgrownBit) disk.backup_outgrown = true
     if (byte & overcommittedBit) disk.overcommitted = true
+    if (byte & driveRemovedBit) disk.drive_removed = true
     if (byte & indexDamagedBit) disk.index_damaged = true
   }
   for (const disk of disks) disk.free_bytes = from.u64()

@@ -45,6 +45,8 @@ export interface DigestDisk {
   queue?: number
   /** Set while a replica on the disk has lost an index page. */
   index_damaged?: boolean
+  /** Set if the store is fenced because its drive or its log device was removed. */
+  drive_removed?: boolean
 }
 
 /**

@@ -84,7 +84,7 @@ pub struct LocalDisk {
     pub path: PathBuf,
     /// Whether the store serves I/O.
     pub state: StoreStatus,
-    /// Why the store failed to open.
+    /// Why the store failed to open, or was fenced.
     pub reason: Option<String>,
     /// The size in bytes to which `disk.resize` would grow the store, if its disk was enlarged.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -94,6 +94,10 @@ pub struct LocalDisk {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub backup_outgrown: Option<bool>,
+    /// Set if the store is fenced because its drive or its log device was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub drive_removed: Option<bool>,
     /// The store's counters. The JSON is `{}` if its thread did not report in time.
     #[serde(serialize_with = "serialize_or_empty")]
     #[ts(type = "Partial<StoreStats>")]

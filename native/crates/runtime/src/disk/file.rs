@@ -29,6 +29,36 @@ pub enum DiskKind {
     File,
 }
 
+/// A device that has become smaller than its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shrinkage {
+    /// Whether it is the disk or its log device.
+    pub device: Device,
+    /// The size that it has now, in bytes.
+    pub bytes: u64,
+}
+
+impl Shrinkage {
+    /// Returns whether the drive is gone. Linux sets the size of a removed block device to 0.
+    pub fn is_removal(&self) -> bool {
+        self.bytes == 0
+    }
+}
+
+impl std::fmt::Display for Shrinkage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let what = match self.device {
+            Device::Data => "drive",
+            Device::Log => "log device",
+        };
+        if self.is_removal() {
+            write!(f, "its {what} was removed or has died: its size is 0")
+        } else {
+            write!(f, "its {what} has shrunk to {} bytes, which is less than it uses", self.bytes)
+        }
+    }
+}
+
 /// An open disk and its properties.
 #[derive(Debug)]
 pub struct DiskFile {
@@ -155,6 +185,17 @@ impl DiskFile {
     /// The error of the system call.
     pub fn current_size(&self) -> io::Result<u64> {
         Ok(size_of_disk(&self.file, self.kind)? & !4095)
+    }
+
+    /// Checks whether this disk, or its log device, still has `needed_bytes`. It may block on a file,
+    /// but not on a block device.
+    pub fn shrinkage(&self, device: Device, needed_bytes: u64) -> Option<Shrinkage> {
+        // A store without a log device needs nothing of it.
+        if needed_bytes == 0 {
+            return None;
+        }
+        let bytes = self.device(device).current_size().ok()?;
+        (bytes < needed_bytes).then_some(Shrinkage { device, bytes })
     }
 
     /// Reads the 4 KiB at the aligned byte `offset`. Blocks.

@@ -5,6 +5,6 @@ mod file;
 pub mod port;
 mod prepare;
 
-pub use file::{DiskFile, DiskKind};
+pub use file::{DiskFile, DiskKind, Shrinkage};
 pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};
 pub use shoal_store::DiskCipher;

@@ -34,6 +34,18 @@ pub enum DiskOp {
     Sync { id: IoId },
 }
 
+impl DiskOp {
+    /// Returns whether a completion with `result` means that the whole command has succeeded.
+    pub fn has_succeeded(&self, result: i32) -> bool {
+        match self {
+            Self::Read { length, .. } | Self::Write { length, .. } => {
+                usize::try_from(result) == Ok(*length)
+            }
+            Self::Sync { .. } => result >= 0,
+        }
+    }
+}
+
 /// The result of a command as the store expects it. Only a read returns bytes.
 pub type DiskDone = (IoId, Result<Option<Bytes>, IoError>);
 

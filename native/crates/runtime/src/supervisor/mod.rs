@@ -441,6 +441,10 @@ impl Supervisor {
                 self.integrity.on_disk_failing(disk, read_errors, bad_blocks);
             }
             StoreNotice::Fenced => self.on_store_fenced(disk, "a log write or sync failed"),
+            StoreNotice::Shrunk(shrinkage) => {
+                self.integrity.cancel_checks(disk);
+                self.disks.on_shrunk(disk, shrinkage);
+            }
             StoreNotice::Lost { error } => {
                 self.on_store_fenced(disk, &format!("the store cannot continue: {error:?}"));
             }

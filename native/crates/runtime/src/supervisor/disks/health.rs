@@ -14,6 +14,7 @@ use shoal_meta::state::{ClusterState, Severity};
 use shoal_types::DiskId;
 
 use super::{DiskEvent, Stores};
+use crate::disk::Shrinkage;
 use crate::os::clock;
 use crate::supervisor::Context;
 
@@ -71,9 +72,16 @@ impl HealthMonitor {
         self.reconcile(stores);
     }
 
+    /// The store's thread and the periodic check may both find the same shrinkage.
+    pub fn on_shrunk(&mut self, disk: DiskId, shrinkage: Shrinkage, stores: &mut Stores) {
+        if stores.get_mut(disk).is_some_and(|entry| entry.set_shrunk(shrinkage)) {
+            self.on_fenced(disk, &shrinkage.to_string(), stores);
+        }
+    }
+
     pub fn on_fenced(&mut self, disk: DiskId, reason: &str, stores: &mut Stores) {
         if let Some(entry) = stores.get_mut(disk) {
-            entry.set_fenced();
+            entry.set_fenced(reason);
         }
         let change = StoreChange {
             disk_id: disk,

@@ -38,7 +38,7 @@ use tracing::{error, info};
 use discovery::HotplugWatch;
 use health::HealthMonitor;
 pub use media::describe;
-use medium_watch::{MediumCheck, MediumWatch};
+use medium_watch::{MediumCheck, MediumFault, MediumWatch};
 pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
 use purges::{PurgeResult, Purges};
@@ -55,6 +55,7 @@ pub use stores::{StoreDirectory, Stores};
 use super::Context;
 use super::context::ProposalResult;
 use super::membership::StartupSync;
+use crate::disk::Shrinkage;
 use crate::os::clock;
 use crate::threads::store::StoreMessage;
 
@@ -281,9 +282,16 @@ impl Disks {
     }
 
     fn on_medium_checked(&mut self, check: &MediumCheck) {
-        if self.watch.finish(check, &mut self.stores) {
-            self.stores.send(check.disk, StoreMessage::Fence);
-            self.on_fenced(check.disk, "it was formatted through another path or by another host");
+        let Some(fault) = self.watch.finish(check, &mut self.stores) else { return };
+        self.stores.send(check.disk, StoreMessage::Fence);
+        match fault {
+            MediumFault::Shrunk(shrinkage) => self.on_shrunk(check.disk, shrinkage),
+            MediumFault::Reformatted => {
+                self.on_fenced(
+                    check.disk,
+                    "it was formatted through another path or by another host",
+                );
+            }
         }
     }
 
@@ -449,6 +457,11 @@ impl Disks {
     /// Most I/O of the disk takes longer than `limit_ms`, or several times longer if `is_severe`.
     pub fn on_slow(&mut self, disk: DiskId, limit_ms: u64, is_severe: bool) {
         self.health.on_slow(disk, limit_ms, is_severe, &mut self.stores);
+    }
+
+    /// The store has been fenced, because one of its devices was removed or has shrunk.
+    pub fn on_shrunk(&mut self, disk: DiskId, shrinkage: Shrinkage) {
+        self.health.on_shrunk(disk, shrinkage, &mut self.stores);
     }
 
     /// The store has failed permanently.

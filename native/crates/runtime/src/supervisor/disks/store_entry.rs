@@ -12,7 +12,7 @@ use shoal_store::{Identity, RecoveryStats};
 use shoal_types::{DiskId, PgEpoch, PgId, PgView};
 
 use super::failed_stores::LossTracker;
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, Shrinkage};
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::threads::store::StoreMessage;
@@ -44,8 +44,10 @@ pub enum StoreState {
     Slow {
         resume_at_ms: u64,
     },
-    /// A log write failed, so the store is permanently out of service.
-    Fenced,
+    /// The store is permanently out of service, for example because a write has failed.
+    Fenced {
+        reason: String,
+    },
 }
 
 /// When to try again to open a store.
@@ -73,6 +75,8 @@ pub struct MediumSizes {
     pub store_max: u64,
     /// The size of the disk at the last check.
     pub device: u64,
+    /// What the store uses of its log device; 0 if it has none.
+    pub log: u64,
 }
 
 /// What the supervisor learns about a store when it starts to serve.
@@ -109,6 +113,7 @@ pub struct StoreEntry {
     slow_report: Option<(u64, u64)>,
     /// Writes wait for space in the storage beneath the disk.
     is_backing_full: bool,
+    shrinkage: Option<Shrinkage>,
     loss: LossTracker,
     /// The disk is being added, and no data is placed on it until its store has served.
     is_new: bool,
@@ -132,6 +137,7 @@ impl StoreEntry {
             last_stall_ms: 0,
             slow_report: None,
             is_backing_full: false,
+            shrinkage: None,
             loss: LossTracker::default(),
             is_new,
             add_request: None,
@@ -157,13 +163,24 @@ impl StoreEntry {
         if is_running { self.medium.as_ref() } else { None }
     }
 
+    /// Returns the disk whose size is to be checked. That includes the one of a fenced store, because the
+    /// requests of a drive that is being removed may fail before its size changes.
+    pub(super) fn watched_medium(&self) -> Option<&Medium> {
+        if self.sender.is_some() && self.shrinkage.is_none() { self.medium.as_ref() } else { None }
+    }
+
+    /// Returns whether the drive or the log device was removed while the store was running.
+    pub fn is_drive_removed(&self) -> bool {
+        self.shrinkage.is_some_and(|shrinkage| shrinkage.is_removal())
+    }
+
     pub(super) fn sizes_mut(&mut self) -> Option<&mut MediumSizes> {
         self.medium.as_mut().map(|medium| &mut medium.sizes)
     }
 
     /// Returns the size to which the store can grow now, if its disk was enlarged.
     pub fn enlarged_bytes(&self) -> Option<u64> {
-        let MediumSizes { store, store_max, device } = self.medium()?.sizes;
+        let MediumSizes { store, store_max, device, .. } = self.medium()?.sizes;
         Some(device.min(store_max)).filter(|usable| *usable > store)
     }
 
@@ -189,13 +206,13 @@ impl StoreEntry {
     /// Returns whether the store is out of service. Its disk may then reappear under another path,
     /// because the kernel reserves the old name while the device is held open.
     pub fn has_failed(&self) -> bool {
-        matches!(self.state, StoreState::Failed { .. } | StoreState::Fenced)
+        matches!(self.state, StoreState::Failed { .. } | StoreState::Fenced { .. })
     }
 
-    /// Returns why the store could not be opened.
+    /// Returns why the store could not be opened, or was fenced.
     pub fn failure_reason(&self) -> Option<&str> {
         match &self.state {
-            StoreState::Failed { reason, .. } => Some(reason),
+            StoreState::Failed { reason, .. } | StoreState::Fenced { reason } => Some(reason),
             _ => None,
         }
     }
@@ -210,7 +227,7 @@ impl StoreEntry {
             StoreState::Failed { .. } => StoreStatus::Failed,
             StoreState::Stalled { .. } => StoreStatus::Stalled,
             StoreState::Slow { .. } => StoreStatus::Slow,
-            StoreState::Fenced => StoreStatus::Fenced,
+            StoreState::Fenced { .. } => StoreStatus::Fenced,
         }
     }
 
@@ -230,6 +247,7 @@ impl StoreEntry {
         self.state = StoreState::Open;
         self.sender = Some(serving.sender);
         self.medium = Some(serving.medium);
+        self.shrinkage = None;
         self.figures = Some(serving.figures);
         self.is_fit = serving.is_fit;
         self.loss.on_opened();
@@ -320,7 +338,9 @@ impl StoreEntry {
         match self.state {
             StoreState::Opening | StoreState::Failed { .. } => None,
             StoreState::Open => Some(false),
-            StoreState::Stalled { .. } | StoreState::Slow { .. } | StoreState::Fenced => Some(true),
+            StoreState::Stalled { .. } | StoreState::Slow { .. } | StoreState::Fenced { .. } => {
+                Some(true)
+            }
         }
     }
 
@@ -328,8 +348,13 @@ impl StoreEntry {
         self.is_backing_full = is_full;
     }
 
-    pub(super) fn set_fenced(&mut self) {
-        self.state = StoreState::Fenced;
+    pub(super) fn set_fenced(&mut self, reason: &str) {
+        self.state = StoreState::Fenced { reason: reason.to_owned() };
+    }
+
+    /// Returns whether this is the first shrinkage of the store.
+    pub(super) fn set_shrunk(&mut self, shrinkage: Shrinkage) -> bool {
+        self.shrinkage.replace(shrinkage).is_none()
     }
 
     /// Records a stall and returns the backoff, or `None` if the store is not in service. A fenced
@@ -410,10 +435,10 @@ mod tests {
         assert_eq!(entry.on_stalled(3), Some(2 * BACKOFF_MS), "a second stall during the backoff");
         assert!(matches!(entry.state, StoreState::Stalled { resume_at_ms: None }));
 
-        entry.set_fenced();
+        entry.set_fenced("a write failed");
         assert_eq!(entry.on_stalled(4), None);
         entry.on_responsive(5);
-        assert!(matches!(entry.state, StoreState::Fenced));
+        assert!(matches!(entry.state, StoreState::Fenced { .. }));
     }
 
     #[test]

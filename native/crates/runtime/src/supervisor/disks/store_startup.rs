@@ -262,7 +262,8 @@ impl StoreStartup {
         let file = Arc::new(file);
         let size_bytes = store.device_bytes();
         let store_max = store.device_bytes_max();
-        let sizes = MediumSizes { store: size_bytes, store_max, device: file.size };
+        let log = store.stats().log_device_bytes;
+        let sizes = MediumSizes { store: size_bytes, store_max, device: file.size, log };
         let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file), sizes };
         let direct_reads = DirectReads::default();
         let opened = OpenedStore {

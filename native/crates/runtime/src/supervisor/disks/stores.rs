@@ -441,7 +441,8 @@ impl Stores {
     /// even if the peer's directory is rolled back together with its disks.
     pub fn announce_log_positions(&self) {
         let is_trusted = |entry: &StoreEntry| {
-            entry.is_fit() && !matches!(entry.state(), StoreState::Fenced | StoreState::Opening)
+            entry.is_fit()
+                && !matches!(entry.state(), StoreState::Fenced { .. } | StoreState::Opening)
         };
         for (disk, uuid, position) in self.log_marks.positions() {
             if self.get(disk).is_some_and(is_trusted) {

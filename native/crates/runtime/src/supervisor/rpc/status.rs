@@ -58,6 +58,7 @@ impl<'a> Reporter<'a> {
                 reason: entry.failure_reason().map(str::to_owned),
                 enlarged_size: entry.enlarged_bytes(),
                 backup_outgrown: self.disks.is_backup_outgrown(disk).then_some(true),
+                drive_removed: entry.is_drive_removed().then_some(true),
                 stats: report.as_ref().map(store_stats),
                 scrub: report.as_ref().and_then(scrub_progress),
                 checks: self.integrity.pending_checks(disk),

@@ -74,6 +74,22 @@ impl StoreThread {
         }
     }
 
+    /// A removed drive fails writes with `ENOSPC` and returns no data for reads, which must not be taken
+    /// for a full thin pool or for corrupt blocks. Files are left to the supervisor's periodic check.
+    pub(super) fn fence_if_shrunk(&mut self, device: Device) {
+        if self.store.is_fenced() || self.file.device(device).kind != DiskKind::Raw {
+            return;
+        }
+        let needed_bytes = match device {
+            Device::Data => self.store.device_bytes(),
+            Device::Log => self.store.stats().log_device_bytes,
+        };
+        if let Some(shrinkage) = self.file.shrinkage(device, needed_bytes) {
+            self.fence();
+            self.notify(StoreNotice::Shrunk(shrinkage));
+        }
+    }
+
     pub(super) fn check_disk(&mut self) {
         let Self { devices, notices, disk, now_us, .. } = self;
         for DeviceHealth { stall, slow } in devices {

@@ -17,6 +17,7 @@ use super::join_clock::RunningJoin;
 use super::latency::Medians;
 use super::resync_throttle::ThrottleSettings;
 use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult};
+use crate::disk::Shrinkage;
 use crate::net::{Established, LinkMessage, LocalRequest, LocalStore, ReplyPort};
 use crate::ring::Sender;
 
@@ -167,6 +168,8 @@ pub enum StoreNotice {
     BackingFull(bool),
     /// A log write or sync failed, so the store is permanently fenced.
     Fenced,
+    /// A command failed because its device has shrunk, so the store is permanently fenced.
+    Shrunk(Shrinkage),
     /// The member found that the store can no longer be trusted.
     Lost { error: StoreError },
 }

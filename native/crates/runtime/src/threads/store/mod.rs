@@ -298,8 +298,13 @@ impl StoreThread {
         result: i32,
     ) {
         self.record_completion(&op, device, issued_us);
+        if !op.has_succeeded(result) {
+            self.fence_if_shrunk(device);
+        }
         let slow_disk = &mut self.devices[device as usize].slow;
-        if let Some(write) = port::write_to_repeat(&self.file, &op, result) {
+        if !self.store.is_fenced()
+            && let Some(write) = port::write_to_repeat(&self.file, &op, result)
+        {
             slow_disk.on_completed(write.id.0, self.now_us);
             if self.held.is_empty() {
                 // A negative result is an errno; otherwise it is the length of a short write.
