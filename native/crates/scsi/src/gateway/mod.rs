@@ -189,6 +189,11 @@ impl Gateway {
         }
     }
 
+    /// Returns what the gateway knows about its unit.
+    pub fn view(&self) -> &UnitView {
+        &self.view
+    }
+
     /// Follows the cluster state. The record's events are applied before any task uses its revision
     /// (rule G13).
     pub fn set_view(&mut self, now_us: u64, mut view: UnitView) {

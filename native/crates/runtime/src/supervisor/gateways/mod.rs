@@ -63,6 +63,8 @@ pub struct Gateways {
     /// The views that the I/O threads have.
     views: BTreeMap<PortKey, UnitView>,
     proposed_at_ms: HashMap<Subject, u64>,
+    /// Whether this peer has a lease, as far as the I/O threads know.
+    has_lease: bool,
 }
 
 impl Gateways {
@@ -75,12 +77,14 @@ impl Gateways {
             settled: None,
             views: BTreeMap::new(),
             proposed_at_ms: HashMap::new(),
+            has_lease: true,
             context,
         }
     }
 
     /// Brings the gateway into agreement with the cluster state, which must be current. Idempotent.
     pub fn reconcile(&mut self, heads: &Heads) {
+        self.follow_lease();
         let context = self.context.clone();
         let has_leader = context.meta.shared().leader().is_some();
         let mut follow = |state: &ClusterState, me| {
@@ -100,6 +104,17 @@ impl Gateways {
                 now_ms
             });
         }
+    }
+
+    /// Without a lease, the gateways have to prove that they can still serve (rule G17).
+    fn follow_lease(&mut self) {
+        let has_lease = self.context.meta.shared().is_reachable();
+        if has_lease == self.has_lease {
+            return;
+        }
+        self.has_lease = has_lease;
+        let timeout_us = (!has_lease).then_some(self.context.config.lease_ms * 1_000);
+        self.context.send_to_io_threads(|| IoMessage::Front(iscsi::set_probe_timeout(timeout_us)));
     }
 
     /// Stops being a gateway. It has nothing to propose.

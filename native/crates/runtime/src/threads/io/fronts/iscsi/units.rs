@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use shoal_engine::client::OpKind;
+use shoal_engine::client::{ClientOp, OpKind};
 use shoal_engine::shared::{GatewayRequest, GuardedOp, Verdict};
 use shoal_scsi::{Action, Gateway, UnitView};
 use slab::Slab;
 
+use super::probe::{PROBE_BYTES, Prober};
 use crate::threads::io::fronts::FrontIo;
 use crate::threads::io::volumes::{Completed, PortKey};
 
@@ -15,12 +16,14 @@ struct Unit {
     gateway: Gateway,
     /// The key in `Units::requests` of each of the gateway's requests.
     keys: HashMap<u64, usize>,
+    prober: Prober,
 }
 
 /// A request in flight.
 struct Request {
     port: PortKey,
-    op_id: u64,
+    /// The gateway's ID of the request, or `None` for a probe.
+    op_id: Option<u64>,
     /// What the metrics record. A change of the unit record is not I/O.
     measured: Option<Completed>,
 }
@@ -31,6 +34,8 @@ pub struct Units {
     requests: Slab<Request>,
     /// No gateway has an earlier deadline.
     due_us: Option<u64>,
+    /// The timeout of the probes, while this peer has no lease.
+    probe_timeout_us: Option<u64>,
 }
 
 impl Units {
@@ -42,9 +47,50 @@ impl Units {
         match self.gateway(port) {
             Some(gateway) => gateway.set_view(now_us, view),
             None => {
-                self.units.insert(port, Unit { gateway: Gateway::new(view), keys: HashMap::new() });
+                let mut prober = Prober::default();
+                prober.set_timeout(self.probe_timeout_us, now_us);
+                let unit = Unit { gateway: Gateway::new(view), keys: HashMap::new(), prober };
+                self.units.insert(port, unit);
             }
         }
+    }
+
+    /// Returns whether the port has a gateway that accepts sessions.
+    pub fn is_serving(&self, port: PortKey) -> bool {
+        self.units.get(&port).is_some_and(|unit| !unit.prober.is_cut_off())
+    }
+
+    pub fn set_probe_timeout(&mut self, timeout_us: Option<u64>, now_us: u64) {
+        self.probe_timeout_us = timeout_us;
+        self.units.values_mut().for_each(|unit| unit.prober.set_timeout(timeout_us, now_us));
+    }
+
+    /// Sends the probes that are due. Returns the ports whose gateways have just been cut off.
+    pub fn probe(&mut self, io: &mut FrontIo) -> Vec<PortKey> {
+        let mut cut_off = Vec::new();
+        if self.probe_timeout_us.is_none() {
+            return cut_off;
+        }
+        for (&port, Unit { gateway, prober, .. }) in &mut self.units {
+            let view = gateway.view();
+            let check = prober.check(view.unit.size_bytes, io.now_us);
+            if check.must_close_sessions {
+                cut_off.push(port);
+            }
+            if let Some(offset) = check.read_at {
+                let key = self.requests.insert(Request { port, op_id: None, measured: None });
+                let request = GatewayRequest::Submit {
+                    op_id: key as u64,
+                    // No session has this ID.
+                    session: 0,
+                    fresh_until_us: u64::MAX,
+                    guard: view.revision,
+                    op: GuardedOp::Io(ClientOp::Read { offset, len: PROBE_BYTES }),
+                };
+                io.forward(port, request);
+            }
+        }
+        cut_off
     }
 
     pub fn contains(&self, port: PortKey) -> bool {
@@ -57,7 +103,7 @@ impl Units {
 
     /// Forwards a gateway's requests up to its next other action, and returns that.
     pub fn next_action(&mut self, port: PortKey, io: &mut FrontIo) -> Option<Action> {
-        let Unit { gateway, keys } = self.units.get_mut(&port)?;
+        let Unit { gateway, keys, .. } = self.units.get_mut(&port)?;
         self.due_us = self.due_us.into_iter().chain(gateway.next_deadline_us()).min();
         loop {
             let mut request = match gateway.next_action()? {
@@ -67,7 +113,7 @@ impl Units {
             match &mut request {
                 GatewayRequest::Submit { op_id, op, .. } => {
                     let measured = measured(op);
-                    let key = self.requests.insert(Request { port, op_id: *op_id, measured });
+                    let key = self.requests.insert(Request { port, op_id: Some(*op_id), measured });
                     keys.insert(*op_id, key);
                     *op_id = key as u64;
                 }
@@ -93,14 +139,22 @@ impl Units {
         let Request { port, op_id, measured } = self.requests.remove(key as usize);
         let has_run = matches!(verdict, Verdict::Done(_));
         if let Some(unit) = self.units.get_mut(&port) {
-            unit.keys.remove(&op_id);
-            unit.gateway.on_verdict(now_us, op_id, verdict);
+            match op_id {
+                Some(op_id) => {
+                    unit.keys.remove(&op_id);
+                    unit.gateway.on_verdict(now_us, op_id, verdict);
+                }
+                None => unit.prober.on_answer(has_run, now_us),
+            }
         }
         (port, if has_run { measured } else { None })
     }
 
     pub fn next_deadline_us(&self) -> Option<u64> {
-        self.due_us
+        if self.probe_timeout_us.is_none() {
+            return self.due_us;
+        }
+        self.units.values().filter_map(|unit| unit.prober.due_us()).chain(self.due_us).min()
     }
 
     /// Fires the expired timers. The caller must take the actions of all ports that this returns.
