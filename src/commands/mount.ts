@@ -9,7 +9,8 @@ export default class Mount extends ShoalCommand {
   static override description =
     'The command needs root. A volume that holds any data is never formatted. An ext4 or XFS ' +
     'file system is grown to the size of the volume. If the mount fails, the volume is ' +
-    'detached again. A snapshot is mounted read-only, without replaying its journal.'
+    'detached again. A file system that has stopped after an error is checked and mounted again. ' +
+    'A snapshot is mounted read-only, without replaying its journal.'
   static override examples = [
     '<%= config.bin %> mount db0 /srv/db0 --mkfs xfs --persist',
     '<%= config.bin %> mount db0 /mnt -o ro',

@@ -35,6 +35,7 @@ export const healthCodes: readonly string[] = [
   'disks_withheld',
   'drive_removed',
   'expiry_suspended',
+  'file_system_stopped',
   'flapping',
   'index_page_lost',
   'io_waits',

@@ -63,6 +63,7 @@ const usage = message({
   used: [3, int64],
   unit: [4, int32],
 })
+const healthStatus = message({ status: [1, int32], reason: [2, string], message: [3, string] })
 const byVolume = { volume_id: [1, string] } as const
 const byGroup = { group_snapshot_id: [1, string], snapshot_ids: [2, repeated(string)] } as const
 const page = { max_entries: [1, int32], starting_token: [2, string] } as const
@@ -170,14 +171,22 @@ export const nodeMethods = {
       target_path: [4, string],
       volume_capability: [5, capability],
       readonly: [6, bool],
+      volume_context: [8, stringMap],
     },
     {},
   ),
   NodeUnpublishVolume: method({ ...byVolume, target_path: [2, string] }, {}),
   NodeGetVolumeStats: method(
     { ...byVolume, volume_path: [2, string] },
-    { usage: [1, repeated(usage)] },
+    {
+      usage: [1, repeated(usage)],
+      // Version 1.13 has replaced this field with `NodeGetVolumeHealth`, which older kubelets lack.
+      volume_condition: [2, message({ abnormal: [1, bool], message: [2, string] })],
+    },
   ),
+  NodeGetVolumeHealth: method(byVolume, {
+    volume_health: [1, message({ ...byVolume, health_statuses: [2, repeated(healthStatus)] })],
+  }),
   NodeExpandVolume: method(
     { ...byVolume, volume_path: [2, string], capacity_range: [3, capacityRange] },
     { capacity_bytes: [1, int64] },

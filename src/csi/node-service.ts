@@ -11,6 +11,7 @@ import * as bindMounts from '../mount/bind-mounts.ts'
 import { grow } from '../mount/file-systems.ts'
 import { deviceBytes, deviceNumber, mountAt, ownMounts } from '../mount/mount-table.ts'
 import { canonicalDir, Mounter } from '../mount/mounter.ts'
+import { hasStopped, stoppedText } from '../mount/stopped.ts'
 import { CsiError, required } from './errors.ts'
 import type { nodeMethods } from './messages.ts'
 import { parseAccess, parseVia, parseVolumeId } from './requests.ts'
@@ -21,8 +22,10 @@ type Methods = Handlers<typeof nodeMethods>
 type Request<K extends keyof Methods> = Parameters<Methods[K]>[0]
 type Device = Reply<'device.attach'>
 
-/** Stage and unstage, statistics, expansion, single writer. */
-const rpcTypes = [1, 2, 3, 5]
+/** Stage and unstage, statistics, expansion, condition, single writer, health. */
+const rpcTypes = [1, 2, 3, 4, 5, 7]
+/** A value of `VolumeHealthErrorType`. */
+const inaccessible = 2
 const units = { bytes: 1, inodes: 2 }
 const growthTimeoutMs = 30_000
 const growthPollMs = 100
@@ -107,6 +110,8 @@ export class NodeService implements Methods {
     const staging = required('staging_target_path', request.staging_target_path)
     const volume = parseVolumeId(request.volume_id)
     const isReadOnly = request.readonly || access.isReadOnly
+    if (access.fileSystem !== null && !(await mountAt(target)))
+      await this.#restageIfStopped(request)
     const device = await this.#mounter.deviceOf(volume)
     // Binding an empty staging directory would let the pod write to the node's own disk.
     const isStaged =
@@ -133,6 +138,19 @@ export class NodeService implements Methods {
     return {}
   }
 
+  /**
+   * A new pod must not get a file system that has stopped. Kubernetes does not stage a volume again
+   * while it counts as staged, so this also repeats a mount that has failed here.
+   */
+  async #restageIfStopped(request: Request<'NodePublishVolume'>): Promise<void> {
+    const { volume_id, staging_target_path: staging } = request
+    const device = await this.#mounter.deviceOf(volume_id)
+    if (!device || device.state === 'fenced') return
+    const isInterrupted = (await this.#mounter.leftAttachedAt(staging)) === volume_id
+    if (isInterrupted || (await hasStopped(await deviceNumber(device.path))))
+      await this.NodeStageVolume(request)
+  }
+
   async NodeUnpublishVolume({ volume_id, target_path }: Request<'NodeUnpublishVolume'>) {
     required('volume_id', volume_id)
     const target = await canonicalDir(required('target_path', target_path))
@@ -148,15 +166,26 @@ export class NodeService implements Methods {
 
   async NodeGetVolumeStats({ volume_id, volume_path }: Request<'NodeGetVolumeStats'>) {
     const { device, path } = await this.#findPublished(volume_id, volume_path)
-    if (!(await fileSystemOf(device)))
-      return { usage: [{ total: (await deviceBytes(device.path)) ?? 0, unit: units.bytes }] }
-    const { bytes, inodes } = await bindMounts.usageOf(path)
-    return {
-      usage: [
-        { ...bytes, unit: units.bytes },
-        { ...inodes, unit: units.inodes },
-      ],
+    const fault = await faultOf(device)
+    const volume_condition = { abnormal: fault !== null, message: fault?.message ?? 'it works' }
+    if (!(await fileSystemOf(device))) {
+      const total = (await deviceBytes(device.path)) ?? 0
+      return { usage: [{ total, unit: units.bytes }], volume_condition }
     }
+    const { bytes, inodes } = await bindMounts.usageOf(path)
+    const usage = [
+      { ...bytes, unit: units.bytes },
+      { ...inodes, unit: units.inodes },
+    ]
+    return { usage, volume_condition }
+  }
+
+  async NodeGetVolumeHealth({ volume_id }: Request<'NodeGetVolumeHealth'>) {
+    const device = await this.#mounter.deviceOf(required('volume_id', volume_id))
+    if (!device) throw new CsiError('NOT_FOUND', `${volume_id} is not staged on this node`)
+    const fault = await faultOf(device)
+    const health_statuses = fault ? [{ status: inaccessible, ...fault }] : []
+    return { volume_health: { volume_id, health_statuses } }
   }
 
   async NodeExpandVolume({ volume_id, volume_path, capacity_range }: Request<'NodeExpandVolume'>) {
@@ -195,6 +224,16 @@ export class NodeService implements Methods {
     const own = [device.path, ...(await bindMounts.readOnlyViews(device.path))]
     return bound !== null && (await Promise.all(own.map(deviceNumber))).includes(bound)
   }
+}
+
+/** Returns why the pods on this node cannot use a volume, or null. */
+async function faultOf({ volume, state, path }: Device) {
+  const remedy = 'delete all pods on this node that use it'
+  if (state === 'fenced')
+    return { reason: 'Fenced', message: `another node has taken ${volume} over; ${remedy}` }
+  if (!(await hasStopped(await deviceNumber(path)))) return null
+  const message = `the file system of ${volume} ${stoppedText}; correct that, then ${remedy}`
+  return { reason: 'FileSystemStopped', message }
 }
 
 /** @throws CsiError `FAILED_PRECONDITION` if the file system or the device is bound outside `staging`. */

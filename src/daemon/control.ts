@@ -48,6 +48,7 @@ import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
 import { tableLimits } from './reconcile/tables.ts'
 import { addressesOf, selfOf, watchAddresses } from './self.ts'
+import { StoppedMounts } from './stopped-mounts.ts'
 
 /** Configuration and injected dependencies of `Control`. */
 export interface ControlInit {
@@ -91,7 +92,7 @@ export class Control {
   #relay: LogRelay | undefined
   #stopMonitoring: (() => Promise<void>) | undefined
   #stopFloatingServices: (() => Promise<void>) | undefined
-  #addressWatch: Loop | undefined
+  #watches: Loop[] = []
 
   constructor(init: ControlInit) {
     this.#init = init
@@ -110,12 +111,7 @@ export class Control {
     // The lock and the socket come first, so that a second daemon fails before it changes anything.
     this.#lock = lockDirectory(paths.dir)
     preserveNewerFiles(paths.dir, log)
-    const group = await findGroup(config['api.group'])
-    if (group === undefined) {
-      const message =
-        "api.group does not exist; only root and the daemon's user can use the sockets"
-      log.info({ group: config['api.group'] }, message)
-    }
+    const group = await this.#findGroup()
     const link = new DataLink({
       socketPath: paths.dataSocket,
       configPath: paths.dataConfig,
@@ -133,8 +129,10 @@ export class Control {
       onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random })
+    const mounts = new StoppedMounts(cluster)
     const services = buildServices({
       ...this.#init,
+      findings: () => mounts.findings(),
       cluster,
       self: selfOf(config),
       peer: this.peer,
@@ -172,7 +170,19 @@ export class Control {
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
     this.peer.onChange(() => this.#wakeAll())
     const onChange = () => this.#maintenance?.wake()
-    this.#addressWatch = watchAddresses({ loops, addresses: () => addressesOf(config), onChange })
+    const addresses = () => addressesOf(config)
+    this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
+  }
+
+  async #findGroup(): Promise<number | undefined> {
+    const { config, log } = this.#init
+    const group = await findGroup(config['api.group'])
+    if (group === undefined) {
+      const message =
+        "api.group does not exist; only root and the daemon's user can use the sockets"
+      log.info({ group: config['api.group'] }, message)
+    }
+    return group
   }
 
   #wakeAll(): void {
@@ -217,7 +227,7 @@ export class Control {
     this.#binExpiry?.stop()
     this.#feed?.stop()
     this.#grower?.stop()
-    this.#addressWatch?.stop()
+    for (const watch of this.#watches) watch.stop()
     this.#remote?.stop()
     this.#sites?.stop()
     await this.#plugin?.close()

@@ -11,7 +11,8 @@ import type { Loop, Loops } from '../common/loop.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import * as fileSystems from '../mount/file-systems.ts'
 import { allMounts, type MountEntry, mountAt } from '../mount/mount-table.ts'
-import { canonicalDir, type Mounter } from '../mount/mounter.ts'
+import { canonicalDir, type Mounter, stoppedError } from '../mount/mounter.ts'
+import { hasStopped } from '../mount/stopped.ts'
 import { type DockerVolume, hashedName } from './options.ts'
 import type { Claim, PluginFile } from './plugin-file.ts'
 
@@ -61,6 +62,12 @@ export class ContainerMounts {
   async pathOf(name: string): Promise<string | null> {
     const mounted = await this.#mountOf(name)
     return mounted ? join(mounted.dir, dataDir) : null
+  }
+
+  /** Returns whether the volume is mounted on this peer, but has stopped after an error. */
+  async hasStopped(name: string): Promise<boolean> {
+    const mounted = await this.#mountOf(name)
+    return mounted !== undefined && hasStopped(mounted.device)
   }
 
   /**
@@ -132,15 +139,18 @@ export class ContainerMounts {
 
   /**
    * Returns whether the volume is mounted and usable, which needs no cluster. A device that was
-   * fenced or detached by force is released, so that the volume can return to this peer.
+   * fenced or detached by force is released, so that the volume can return to this peer. So is one
+   * whose file system has stopped, which only a new mount recovers.
    */
   async #prepare(name: string, volume: string): Promise<boolean> {
     const isMounted = (await this.#mountOf(name)) !== undefined
     // While the data process is down, an existing mount is trusted; its I/O only waits.
     const device = await this.#init.mounter.deviceOf(volume).catch(() => null)
     const isFenced = device?.state === 'fenced'
-    if (!isFenced && !(isMounted && device === undefined)) return isMounted
+    const isLost = isFenced || (isMounted && device === undefined)
+    if (!isLost && !(await this.hasStopped(name))) return isMounted
     if (await this.#hasContainer(name, await allMounts())) {
+      if (!isLost) throw stoppedError(name, ['a container'])
       const message = isFenced ? `another peer took ${name} over` : `${name} has lost its device`
       throw new ShoalError('conflict', message, {
         next: 'stop the containers on this machine that still use it',

@@ -5,6 +5,7 @@ import fastify, { type FastifyInstance } from 'fastify'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import { formatSize } from '../common/units.ts'
+import { stoppedText } from '../mount/stopped.ts'
 import type { VolumeDriver } from './driver.ts'
 import type { DockerVolume } from './options.ts'
 
@@ -48,7 +49,15 @@ function handlers(driver: VolumeDriver): Record<string, Handler> {
     Name: name,
     Mountpoint: peer === null ? '' : ((await mounts.pathOf(name)) ?? ''),
     CreatedAt: new Date(created_ms).toISOString(),
-    Status: { volume, size: formatSize(size), fs, policy, attached: peer },
+    Status: {
+      volume,
+      size: formatSize(size),
+      fs,
+      policy,
+      attached: peer,
+      ...(peer !== null &&
+        (await mounts.hasStopped(name)) && { problem: `its file system ${stoppedText}` }),
+    },
   })
   return {
     'Plugin.Activate': async () => ({ Implements: ['VolumeDriver'] }),

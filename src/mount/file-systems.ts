@@ -1,4 +1,4 @@
-// Runs the system's tools to probe, create, mount and grow file systems, and converts their
+// Runs the system's tools to probe, create, check, mount and grow file systems, and converts their
 // failures to errors for the operator. It decides nothing; `Mounter` does.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
@@ -32,6 +32,8 @@ const requirements = {
 
 const blkidFoundNothing = 2
 const findmntFoundNothing = 1
+/** A bit of the exit status. The lower ones mean that all errors were corrected. */
+const e2fsckLeftErrors = 4
 
 /**
  * Checks that this machine can create a file system of `type` and `sizeBytes`.
@@ -119,6 +121,39 @@ function afterFailedMount(options: readonly string[]): string {
   const advice = 'see the reason in dmesg'
   if (!options.includes('ro') || options.includes('norecovery')) return advice
   return `${advice}; if the journal needs recovery, mount once without ro, or skip it with -o ro,norecovery`
+}
+
+/** What the superblock of an ext2, ext3 or ext4 file system asks for. */
+export interface ExtState {
+  hasErrors: boolean
+  /** Its journal has not been replayed, or it is mounted. */
+  needsRecovery: boolean
+}
+
+/** Returns null for other types, and if the superblock cannot be read. */
+export async function extState(device: string, type: string): Promise<ExtState | null> {
+  if (!/^ext[234]$/.test(type)) return null
+  const header = await run('dumpe2fs', ['-h', device]).catch(() => null)
+  if (header === null) return null
+  return {
+    hasErrors: /^Filesystem state:.* with errors/m.test(header),
+    needsRecovery: /^Filesystem features:.* needs_recovery/m.test(header),
+  }
+}
+
+/**
+ * Runs the automatic repairs of e2fsck(8) on a file system that is not mounted. Its journal must have
+ * been replayed, because e2fsck discards one that it cannot replay (findings/e2fsck-drops-journal.sh).
+ */
+export function check(device: string): Promise<'clean' | 'damaged' | 'unchecked'> {
+  return promisify(execFile)('e2fsck', ['-p', device]).then(
+    () => 'clean',
+    ({ code }) => {
+      if (typeof code !== 'number') return 'unchecked'
+      if (code & e2fsckLeftErrors) return 'damaged'
+      return code < e2fsckLeftErrors ? 'clean' : 'unchecked'
+    },
+  )
 }
 
 /** Returns the mount points that have the `markerOption`. */

@@ -13,9 +13,10 @@ import { shellQuote } from '../common/text/shell-quote.ts'
 import * as fileSystems from './file-systems.ts'
 import { FormatMarker } from './format-marker.ts'
 import { withLock } from './lock.ts'
-import { deviceNumber, type MountEntry, mountAt, ownMounts } from './mount-table.ts'
+import { allMounts, deviceNumber, type MountEntry, mountAt, ownMounts } from './mount-table.ts'
 import { foreignMountsOf, processesUsing } from './mount-users.ts'
 import { clearPendingDetach, readPendingDetach, setPendingDetach } from './pending-detach.ts'
+import { hasStopped, stoppedText } from './stopped.ts'
 
 type Device = Reply<'device.attach'>
 type Volume = Reply<'volume.show'>
@@ -36,7 +37,7 @@ export interface MountRequest {
   attach?: { via: 'auto' | 'ublk' | 'nbd'; transient: boolean; no_probe: boolean }
   /**
    * Only the caller attaches and detaches the volume. A failure then leaves it attached, so that a
-   * device that is slow to come up is ready for a later call.
+   * device that is slow to come up is ready for a later call. A file system that has stopped stays mounted.
    */
   ownsAttachment?: boolean
 }
@@ -71,10 +72,12 @@ export class Mounter {
   /**
    * Mounts a volume and grows its file system to the size of the device. Idempotent. After a
    * failure, the volume is detached again unless it was attached before, or the caller owns that.
+   * A file system that has stopped after an error is mounted again, and an ext4 with errors is checked.
    *
-   * @throws ShoalError `busy` if another peer holds the volume; `conflict` if something else is
-   *   mounted at the directory or the device is fenced; `refused` if there is no file system and
-   *   none may be created; `no_space`, `unsupported` or `io` if a tool fails.
+   * @throws ShoalError `busy` if another peer holds the volume, or a stopped file system is in use;
+   *   `conflict` if something else is mounted at the directory or the device is fenced; `refused` if
+   *   there is no file system and none may be created, or it needs a manual repair;
+   *   `no_space`, `unsupported` or `io` if a tool fails.
    */
   async mount(wanted: MountRequest): Promise<MountView> {
     const request = readOnlyIfSnapshot(wanted)
@@ -84,11 +87,17 @@ export class Mounter {
       const before = await this.deviceOf(volume.name)
       const mounted = await mountAt(dir)
       if (before?.state === 'fenced') throw fencedError(volume.name, dir)
-      if (mounted) return describeExisting(request, mounted, before)
+      if (mounted) {
+        const existing = await describeExisting(request, mounted, before)
+        if (request.ownsAttachment || !(await hasStopped(mounted.device))) return existing
+      }
       refuseUnusable(volume)
       refuseShared(volume)
+      if (mounted && before) await unmountStopped(before, mounted)
       try {
-        return await this.#attachAndMount(request, volume)
+        const view = await this.#attachAndMount(request, volume)
+        await clearPendingDetach(dir)
+        return view
       } catch (thrown) {
         // An attach that timed out may still have taken effect.
         if (!before && !request.ownsAttachment)
@@ -193,13 +202,41 @@ export class Mounter {
     const type = found?.type ?? (await this.#format(volume, { path, generation }, request.mkfs))
     makeMountPoint(request.dir)
     const dir = await canonicalDir(request.dir)
-    await fileSystems.mount(path, dir, type, mountOptions(request, volume, type))
+    const mount = () =>
+      fileSystems
+        .mount(path, dir, type, mountOptions(request, volume, type))
+        .catch(async thrown => {
+          throw (!read_only && (await this.#noSpaceError(`mount ${volume.name}`))) || thrown
+        })
+    await mount()
     if (found && !read_only) {
+      await refuseIfStopped(volume.name, path, dir)
+      if (await this.#unmountAndCheck(volume.name, path, dir, type)) await mount()
       await fileSystems.grow(path, dir, type).catch((error: ShoalError) => {
         this.#warn(`the file system of ${volume.name} was not grown: ${error.why ?? error.message}`)
       })
     }
     return { volume: volume.name, device, dir, type, formatted: !found }
+  }
+
+  /**
+   * Checks a file system that has just been mounted, if it has recorded errors. The mount comes first,
+   * because the kernel keeps a journal that it cannot replay. Returns whether it has unmounted it.
+   */
+  async #unmountAndCheck(name: string, path: string, dir: string, type: string): Promise<boolean> {
+    if (!(await fileSystems.extState(path, type))?.hasErrors) return false
+    await retry('busy', () => fileSystems.unmount(dir))
+    const isReplayed = (await fileSystems.extState(path, type))?.needsRecovery === false
+    const outcome = isReplayed ? await fileSystems.check(path) : 'unchecked'
+    if (outcome === 'damaged') {
+      throw new ShoalError('refused', `the file system of ${name} needs a manual repair`, {
+        why: 'e2fsck has found errors that it cannot correct safely',
+        next: `take a snapshot, and run e2fsck on its device: shoal attach ${name}`,
+      })
+    }
+    const what = outcome === 'clean' ? 'has been checked' : 'could not be checked'
+    this.#warn(`the file system of ${name} had recorded errors, and ${what}`)
+    return true
   }
 
   /**
@@ -226,7 +263,7 @@ export class Mounter {
       await fileSystems.format(path, type)
       await marker.clear()
     } catch (thrown) {
-      const noSpace = await this.#noSpaceError(volume.name)
+      const noSpace = await this.#noSpaceError(`format ${volume.name}`)
       // The remains of this attempt would count as data and prevent the next one.
       await fileSystems.discard(path).catch(error => this.#warn(error.why ?? error.message))
       throw noSpace ?? thrown
@@ -243,12 +280,20 @@ export class Mounter {
     })
   }
 
-  /** Returns null unless a disk is full. By the time ENOSPC reaches mkfs, it may have become EIO. */
-  async #noSpaceError(volume: string): Promise<ShoalError | null> {
-    const status = await this.#api.call('status.show').catch(() => null)
-    const full = status?.reasons.find(one => ['disk_full', 'disk_tables_full'].includes(one.code))
+  /**
+   * Returns the finding of the status if a disk is full.
+   * @throws ShoalError if the daemon cannot report the status.
+   */
+  async fullDiskFinding() {
+    const { reasons } = await this.#api.call('status.show')
+    return reasons.find(one => ['disk_full', 'disk_tables_full'].includes(one.code))
+  }
+
+  /** Returns null unless a disk is full. By the time ENOSPC reaches a tool, it may have become EIO. */
+  async #noSpaceError(action: string): Promise<ShoalError | null> {
+    const full = await this.fullDiskFinding().catch(() => undefined)
     if (!full) return null
-    return new ShoalError('no_space', `cannot format ${volume} because the pool is full`, {
+    return new ShoalError('no_space', `cannot ${action} because the pool is full`, {
       why: full.message,
       next: full.next,
     })
@@ -291,6 +336,35 @@ async function undoUnfinishedFormat(
   const isUnfinished = await marker.isUnfinished((await fileSystems.probe(path))?.type)
   if (isUnfinished && lastUsers.includes(formatter)) await fileSystems.discard(path)
   else await marker.clear()
+}
+
+/**
+ * Unmounts a file system that has stopped, unless it is in use. If the next mount fails, `leftAttachedAt`
+ * still finds the volume.
+ */
+async function unmountStopped({ volume, generation }: Device, mounted: MountEntry): Promise<void> {
+  const { device, dir } = mounted
+  const other = (await allMounts()).find(one => one.device === device && one.dir !== dir)
+  if (other) throw stoppedError(volume, [`the mount at ${other.dir}`])
+  await setPendingDetach(dir, { volume, generation })
+  await fileSystems.unmount(dir).catch(async (thrown: ShoalError) => {
+    throw thrown.code === 'busy' ? stoppedError(volume, await processesUsing(dir)) : thrown
+  })
+}
+
+/** A new mount shares the stopped file system for as long as any other mount of it is left. */
+async function refuseIfStopped(volume: string, path: string, dir: string): Promise<void> {
+  if (!(await hasStopped(await deviceNumber(path)))) return
+  await fileSystems.unmount(dir)
+  throw stoppedError(volume, await foreignMountsOf(path))
+}
+
+/** Returns the error for a file system that has stopped, and that `holders` keep from a new mount. */
+export function stoppedError(volume: string, holders: readonly string[]): ShoalError {
+  return new ShoalError('busy', `the file system of ${volume} ${stoppedText}`, {
+    why: holders.length > 0 ? `it is still used by ${holders.join(', ')}` : null,
+    next: 'correct the cause, and stop all its users on this machine; the next mount then recovers it',
+  })
 }
 
 async function explainBusyMount(thrown: ShoalError, dir: string): Promise<never> {

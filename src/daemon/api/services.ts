@@ -96,6 +96,8 @@ export interface ServicesInit {
   gossip: Gossip
   clock: Clock
   loops: Loops
+  /** Returns the problems that other parts of this control process have found. */
+  findings?: () => Finding[]
 }
 
 /** Creates all services. It performs no I/O. */
@@ -296,7 +298,11 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
 function localFacts(init: ServicesInit, remote: RemoteApi, health: DiskHealthMonitor) {
   const { config, paths, peer, loops } = init
   const loopFailures = new Map([...peer.remoteLoopFailures(), [peer.peerId, loops.failures()]])
-  const ownFindings = [...diskListFindings(paths.dir), ...remoteApiFindings(remote)]
+  const ownFindings = [
+    ...diskListFindings(paths.dir),
+    ...remoteApiFindings(remote),
+    ...(init.findings?.() ?? []),
+  ]
   const smart = smartData(init, health)
   return { addresses: addressesNow(config), ownFindings, loopFailures, smart }
 }

@@ -1,7 +1,7 @@
 // Replays the request sequences of Docker and Podman against the volume plugin. Volumes are loop
 // devices with real file systems, and a container is a process with a bind mount in its own mount
 // namespace.
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
   closeSync,
@@ -339,5 +339,25 @@ plugin('finds a volume that another peer has just created', async () => {
   }
   assert.is((await ok('Get', { Name: 'db' })).Volume.Name, 'db')
 })
+
+plugin(
+  'a file system that has stopped is reported, and mounted again once it is unused',
+  async () => {
+    const problem = async () => (await ok('Get', { Name: 'db' })).Volume.Status.problem
+    await create()
+    const path = await mount('a')
+    const stop = await startContainer(path)
+    assert.is(await problem(), undefined)
+    execFileSync('mount', ['-o', 'remount,abort', join(path, '..')])
+    assert.match(await problem(), 'has stopped writing')
+    assert.match(
+      await refused('Mount', { Name: 'db', ID: 'b' }),
+      /has stopped.*used by a container/,
+    )
+    await stop()
+    writeFileSync(join(await mount('b'), 'file'), 'written')
+    assert.is(await problem(), undefined)
+  },
+)
 
 plugin.run()
