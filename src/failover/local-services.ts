@@ -99,7 +99,8 @@ export class LocalServices {
     // This peer must not activate the hosts' LVM volumes.
     const request = { volume: service.name, ...options, no_probe: true }
     const attach = async () => (await devices.attach(request)).path
-    return new NvmeServer({ ...service, attach, holdMs, clock })
+    const logPath = join(paths.logDir, `export-${service.name}.log`)
+    return new NvmeServer({ ...service, attach, runDir: dir, logPath, holdMs, clock })
   }
 
   /** Deletes the record of a service, and the files of its server. */

@@ -1,6 +1,8 @@
 // Makes this peer do for one floating service what the cluster state says (docs/internals/failover.md).
 // `step` never waits for the volume's I/O, so that it can always cut the clients off. Whatever may
 // block runs in the background, one operation at a time.
+
+import { Backoff } from '../common/backoff.ts'
 import type { Clock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
@@ -50,6 +52,8 @@ const retryMs = 1_000
 const releaseAttemptsMax = 5
 /** A start fails after this many further timeouts once the volume is attached. Each takes 20 s. */
 const firstTimeoutsMax = 2
+/** Each repair interrupts the clients, so a service that keeps stopping is repaired ever less often. */
+const repairBackoff = new Backoff(30_000, 3_600_000)
 
 /** Owns the progress of one service on this peer. */
 export class ServiceRunner {
@@ -70,6 +74,8 @@ export class ServiceRunner {
   #failure: { error: string; untilMs: number } | null = null
   #unfit: { error: string | null; untilMs: number } = { error: null, untilMs: 0 }
   #impairment: { error: string | null; untilMs: number } = { error: null, untilMs: 0 }
+  /** The number of recent repairs, and the time of the last. */
+  #repairs = { count: 0, lastMs: Number.NEGATIVE_INFINITY }
   #isReady = false
 
   constructor(init: RunnerInit) {
@@ -131,8 +137,7 @@ export class ServiceRunner {
     this.#unfit = { error, untilMs: nowMs + this.#init.holdMs / 2 }
   }
 
-  /** An impaired service continues, because a new mount may fail where this one still reads (rule S5). */
-  async #checkImpairment(): Promise<void> {
+  async #checkImpairment(facts: RunnerFacts): Promise<void> {
     const { server, clock, holdMs, log } = this.#init
     const nowMs = clock.monotonicMs()
     if (nowMs < this.#impairment.untilMs) return
@@ -140,6 +145,20 @@ export class ServiceRunner {
     if (error !== null && error !== this.#impairment.error)
       log.error({ why: error }, 'a service is impaired')
     this.#impairment = { error, untilMs: nowMs + holdMs / 2 }
+    const { count, lastMs } = this.#repairs
+    if (error !== null && nowMs - lastMs >= repairBackoff.delayMs(count))
+      this.#inBackground(facts, () => this.#repair())
+  }
+
+  /** Until the cause is gone, the service continues: a new mount fails where this one reads (rule S5). */
+  async #repair(): Promise<void> {
+    const { server, clock, log } = this.#init
+    if (!(await server.isRepairable()) || this.#stage !== 'prepared') return
+    const nowMs = clock.monotonicMs()
+    const isRecurrence = nowMs - this.#repairs.lastMs < 2 * repairBackoff.maxMs
+    this.#repairs = { count: isRecurrence ? this.#repairs.count + 1 : 1, lastMs: nowMs }
+    log.warn('restarting an impaired service')
+    this.#stage = 'releasing'
   }
 
   /** A kernel that cannot grow an attached device needs a new one after a resize. */
@@ -158,7 +177,7 @@ export class ServiceRunner {
       const wasReady = this.#isReady
       this.#isReady = await server.expose(context, facts.device?.size_bytes ?? 0)
       if (this.#isReady && !wasReady) this.#init.log.info('this peer serves a service')
-      return this.#checkImpairment()
+      return this.#checkImpairment(facts)
     }
     this.#isReady = false
     this.#inBackground(facts, async () => {

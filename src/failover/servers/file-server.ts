@@ -39,5 +39,7 @@ export interface FileServer {
   systemService: string
   /** Returns why the program would not work on this machine, with the remedy, or null. */
   whyUnfit(): string | null
+  /** Matches what the program logs before it listens without the share. Null if it has no such state. */
+  exportFailure: RegExp | null
   launch(share: LocalShare): Launch
 }

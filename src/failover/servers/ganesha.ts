@@ -36,6 +36,7 @@ export const ganesha: FileServer = {
   port: 2049,
   systemService: 'nfs-ganesha nfs-server',
   whyUnfit: () => (existsSync(ipv6Table) ? whyCannotBind(readFileSync(ipv6Table, 'utf8')) : null),
+  exportFailure: /(Could not create export|No export entries found|Lookup failed on path).*/,
   launch: share => {
     const [config, pidFile] = [
       join(share.runDir, 'ganesha.conf'),

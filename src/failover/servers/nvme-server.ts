@@ -1,6 +1,7 @@
 // Serves an NVMe export on this peer, as its active or as a passive path (docs/internals/failover.md,
-// rules N1 to N4).
+// rules N1 to N5).
 import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { isServed } from '../../data/services.ts'
@@ -8,12 +9,16 @@ import type { NvmeSettings } from '../../data/state.ts'
 import { run } from '../../mount/file-systems.ts'
 import { whyUnsupported } from '../requirements.ts'
 import { nvmetDir, Subsystem, type SubsystemInit } from './nvmet.ts'
+import { PortWatchdog } from './port-watchdog.ts'
 import type { Server, ServiceContext } from './server.ts'
 
 /** The unchanging properties of an export, and the dependencies of its server. */
 export interface NvmeServerInit extends SubsystemInit {
   /** Attaches the volume, and returns the path of its device. */
   attach: () => Promise<string>
+  /** An existing directory for the watchdog's files. */
+  runDir: string
+  logPath: string
   holdMs: number
   clock: Clock
 }
@@ -22,6 +27,9 @@ export interface NvmeServerInit extends SubsystemInit {
 export class NvmeServer implements Server {
   readonly #init: NvmeServerInit
   readonly #subsystem: Subsystem
+  readonly #watchdog: PortWatchdog
+  /** The path of the device, once it has been prepared. */
+  #device = ''
   /** Whether the namespace may be enabled; undefined until the kernel has been asked. */
   #isEngaged: boolean | undefined
   /** The hosts with which the ports were last linked; null while that is unknown or they are not. */
@@ -33,6 +41,7 @@ export class NvmeServer implements Server {
   constructor(init: NvmeServerInit) {
     this.#init = init
     this.#subsystem = new Subsystem(init)
+    this.#watchdog = new PortWatchdog({ ...init, portsDir: join(nvmetDir, 'ports') })
   }
 
   async whyUnfit(): Promise<string | null> {
@@ -46,13 +55,14 @@ export class NvmeServer implements Server {
   }
 
   async prepare(): Promise<void> {
-    const path = await this.#init.attach()
+    this.#device = await this.#init.attach()
     this.#isEngaged = true
     await this.#subsystem.create()
-    await this.#subsystem.enable(path)
+    await this.#subsystem.enable(this.#device)
   }
 
   async expose(context: ServiceContext, sizeBytes: number): Promise<boolean> {
+    if (await this.#watchdog.feed(this.#device)) this.#linkedFor = null
     await this.#listen(context)
     if (sizeBytes !== this.#sizeBytes) await this.#subsystem.revalidateSize()
     this.#sizeBytes = sizeBytes
@@ -63,11 +73,17 @@ export class NvmeServer implements Server {
     return Promise.resolve(null)
   }
 
+  isRepairable(): Promise<boolean> {
+    return Promise.resolve(false)
+  }
+
   async withdraw(): Promise<void> {
     this.#isEngaged ??= await this.#subsystem.isEnabled()
-    if (!this.#isEngaged) return
-    this.#linkedFor = null
-    await this.#subsystem.unlink()
+    if (this.#isEngaged) {
+      this.#linkedFor = null
+      await this.#subsystem.unlink()
+    }
+    this.#watchdog.stop()
   }
 
   async release(): Promise<void> {

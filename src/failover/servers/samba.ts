@@ -16,6 +16,7 @@ export const samba: FileServer = {
   port: 445,
   systemService: 'smbd',
   whyUnfit: () => null,
+  exportFailure: null,
   launch: share => {
     const { runDir, settings, hashes } = share
     const users = settings.users.filter(one => hashes.has(one.name))

@@ -87,6 +87,12 @@ export class ServerProcess {
     return `${line.trim().slice(-120)} (${this.#logPath})`
   }
 
+  /** Returns the first match of `pattern` in the log and the log's path, or null. */
+  firstWords(pattern: RegExp | null): string | null {
+    const found = pattern?.exec(readFileSync(this.#logPath, 'utf8'))
+    return found ? `${found[0].slice(0, 120)} (${this.#logPath})` : null
+  }
+
   /** Returns whether any file has changed. */
   #writeFiles({ files, grants }: Launch): boolean {
     const all = { ...files, [grantsFile]: { text: grants.join('\n'), mode: 0o600 } }

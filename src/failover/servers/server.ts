@@ -14,7 +14,7 @@ export interface ServiceContext {
 /**
  * One service on this peer. Every method is idempotent, and continues what an earlier control
  * process has begun. Only `prepare` and `release` may wait for the volume's I/O, and only `withdraw`
- * may be called while one of those runs.
+ * may be called while one of those runs. `isRepairable` may wait for the daemon's API.
  */
 export interface Server {
   /** Returns why this machine cannot run the service, with the remedy, or null. */
@@ -25,6 +25,8 @@ export interface Server {
   expose(context: ServiceContext, sizeBytes: number): Promise<boolean>
   /** Returns why the clients of an exposed service get errors, with the remedy, or null. */
   whyImpaired(): Promise<string | null>
+  /** Returns whether `release` and `prepare` would probably end the impairment now. It never throws. */
+  isRepairable(): Promise<boolean>
   /** Cuts the clients off in such a way that they retry, and get no error. */
   withdraw(): Promise<void>
   /** Stops using the device, after `withdraw`. `isDeviceGone` means that it has been detached. */

@@ -104,6 +104,13 @@ export class ShareServer implements Server {
     return this.#volume.whyImpaired()
   }
 
+  isRepairable(): Promise<boolean> {
+    return this.#init.mounter.fullDiskFinding().then(
+      finding => finding === undefined,
+      () => false,
+    )
+  }
+
   async expose(context: ServiceContext): Promise<boolean> {
     const { clock, holdMs } = this.#init
     await this.#address.hold(context.expiresAtMs)
@@ -123,11 +130,15 @@ export class ShareServer implements Server {
     const { clock, holdMs } = this.#init
     if (this.#startedMs === null) return true
     const sockets = await socketsOn(this.#program.port)
-    if (sockets.some(one => one.state === 'listening' && one.host === this.#address.host))
+    if (sockets.some(one => one.state === 'listening' && one.host === this.#address.host)) {
+      const why = this.#process.firstWords(this.#program.exportFailure)
+      if (why !== null) throw new ShoalError('io', 'the server has not loaded the share', { why })
       this.#startedMs = null
-    else if (clock.monotonicMs() - this.#startedMs > 6 * holdMs)
+      return true
+    }
+    if (clock.monotonicMs() - this.#startedMs > 6 * holdMs)
       throw new ShoalError('io', 'the server does not listen', { why: this.#process.lastWords() })
-    return this.#startedMs === null
+    return false
   }
 
   #recordCrash(): void {

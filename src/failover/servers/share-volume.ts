@@ -1,10 +1,10 @@
 // The mounted file system of a share: its layout, and whether it still works (docs/internals/failover.md,
 // rules S1 and S5). `ShareServer` calls it.
-import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ShoalError } from '../../common/errors.ts'
 import { run } from '../../mount/file-systems.ts'
 import { mountAt } from '../../mount/mount-table.ts'
+import { hasStopped, stoppedText } from '../../mount/stopped.ts'
 
 /** Matches the state directory of any share, as a pattern for find(1). */
 const anyStateDir = `server-${'[0-9a-f]'.repeat(32)}`
@@ -55,15 +55,8 @@ export class ShareVolume {
 
   /** Returns the remedy if the file system has stopped after an error, or null. It causes no I/O. */
   async whyImpaired(): Promise<string | null> {
-    // XFS shows a shutdown only by failing every call.
-    const isShutDown = await stat(this.mountPoint).then(
-      () => false,
-      error => error.code === 'EIO',
-    )
-    if (!isShutDown && !(await mountAt(this.mountPoint))?.refusesWrites) return null
-    return (
-      'its file system has stopped writing after an error, such as a full pool; ' +
-      'correct that, then move the share, or disable and enable it'
-    )
+    const mounted = await mountAt(this.mountPoint)
+    if (!mounted?.refusesWrites && !(await hasStopped(mounted?.device ?? null))) return null
+    return `its file system ${stoppedText}; it is mounted again once no disk is full`
   }
 }

@@ -21,6 +21,7 @@ class Recorded {
   readonly runner: ServiceRunner
   calls: string[] = []
   impairment: string | null = null
+  isRepairable = false
   /** The error of the last step. */
   error: string | null = null
   facts: Partial<RunnerFacts> = {}
@@ -40,6 +41,7 @@ class Recorded {
     const server = {
       whyUnfit: async () => null,
       whyImpaired: async () => this.impairment,
+      isRepairable: async () => this.isRepairable,
       prepare: record(
         'prepare',
         setDevice({ state: 'active', generation: 1, size_bytes: 2 ** 30 }),
@@ -110,6 +112,22 @@ test('a file system that has stopped is reported until it is mounted again, and 
   assert.equal([await one.steps(3), one.error], ['standby', null])
   one.facts = {}
   assert.equal([await one.steps(2), one.error], ['serving', null])
+})
+
+test('a stopped file system is mounted again once that can work, and less often each time', async () => {
+  const one = await serving()
+  const repairsIn = async (seconds: number) => {
+    await one.steps(2 * seconds)
+    return one.calls.filter(call => call === 'prepare').length
+  }
+  one.impairment = 'read-only'
+  assert.is(await repairsIn(60), 0)
+  one.isRepairable = true
+  assert.is(await repairsIn(10), 1)
+  assert.equal(one.calls, ['expose', 'withdraw', 'release', 'detach', 'prepare', 'expose'])
+  assert.is(await repairsIn(240), 3, 'after 30, 60 and 120 s')
+  one.impairment = null
+  assert.equal([await repairsIn(600), one.error], [0, null])
 })
 
 test('a restarted daemon leaves a running server alone until the leader answers', async () => {

@@ -18,6 +18,7 @@ server_pid() { cut -d ' ' -f 1 "$(dirname "$(grep -l "\"name\":\"$1\"" /run/shoa
 has_nfs_client() { ls /run/shoal/shares/*/volume/server-*/v4recov/node0 | grep -q .; }
 has_address() { ip -4 address | grep -q "inet $1/"; }
 lacks_address() { ! has_address "$1"; }
+has_no_nvme_port() { [ -z "$(find /sys/kernel/config/nvmet/ports -type l)" ]; }
 has_no_device() { [ "$(api devices)" = '[]' ] && ! grep -q /run/shoal/shares /proc/mounts; }
 
 # crash_server NAME: kills the server of a share, and waits until its successor has begun to start.

@@ -125,6 +125,7 @@ async function pause(rig: Rig): Promise<void> {
   await rig.n2.run('kill -STOP $(peer_pid control) $(peer_pid data)')
   await rig.servedBy(rig.n1, all)
   await rig.n2.run(`eventually lacks_address ${nfsAddress}; eventually lacks_address ${smbAddress}`)
+  await rig.n2.run('eventually has_no_nvme_port')
   // The data process learns of the takeover first, and must not fail the requests that it holds.
   await rig.n2.run(`kill -CONT $(peer_pid data); sleep 10; kill -CONT $(peer_pid control)`)
   await rig.client.run(`continues ${loads}`)
