@@ -11,6 +11,7 @@ import type {
   CertificateRequest,
   ChainEpoch,
   CommandFailure,
+  DamagedBackup,
   DiskClass,
   DiskId,
   Domains,
@@ -53,6 +54,7 @@ import type {
   SpaceNeed,
   SweepProgress,
   TokenScope,
+  VerifySchedule,
   Via,
   VolumeId,
   WrappedKey,
@@ -1577,6 +1579,22 @@ export type Command =
       /** The command and its failure. */
       failure: CommandFailure
     }
+  | {
+      /** Records that a backup is damaged, or that it has been repaired or deleted. Idempotent. */
+      type: 'mark_backup'
+      /** The backup. */
+      backup: DamagedBackup
+      /** Whether it is damaged. */
+      is_damaged: boolean
+    }
+  | {
+      /** Applies one step to the periodic verification of a backup target. */
+      type: 'change_verification'
+      /** The name of the target. */
+      target: string
+      /** The step. */
+      change: VerifyStep
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -2282,6 +2300,25 @@ export type UnitAuthor = {
   /** The number of the request. */
   number: number
 }
+
+/** A change of a [`VerifyJob`]. */
+export type VerifyStep =
+  | {
+      step: 'schedule'
+      /** The new schedule. */
+      schedule: VerifySchedule | null
+    }
+  | {
+      step: 'advance'
+      /** The new position. */
+      position: string
+    }
+  | {
+      step: 'report'
+      /** The new status. */
+      status: JobStatus
+    }
+  | { step: 'finish' }
 
 /** A volume that a mirror or a restore creates. */
 export type VolumeCopy = {

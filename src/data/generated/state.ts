@@ -223,6 +223,10 @@ export type BackupSchedule = {
   full_every_ms: number
   /** The highest rate in bytes per second. */
   limit: number | null
+  /** The retention tiers, as (period in ms, count). They keep backups beyond `keep_ms`. */
+  tiers?: Array<[number, number]> | null
+  /** The number of intact backups that is kept at any age, unless it is the default. */
+  keep_min?: number | null
 }
 
 /** A bucket or a directory that stores backups. */
@@ -235,6 +239,10 @@ export type BackupTargetRecord = {
   is_encrypted: boolean
   /** The encrypted credentials and key. */
   sealed: string
+  /** For how long the bucket's object lock protects each backup that is kept. */
+  lock_ms?: number | null
+  /** Makes this a read-only view of the bucket as it was then, in ms of the bucket's time. */
+  as_of_ms?: number | null
 }
 
 /** A peer that may serve a floating service. */
@@ -462,6 +470,18 @@ export type DamageRecord = {
    * scrub clears the count.
    */
   unlisted_scrub: number
+}
+
+/** A backup whose own objects are missing or corrupt. The later ones of its chain build on it. */
+export type DamagedBackup = {
+  /** The name of the target. */
+  target: string
+  /** The name of the volume in the target. */
+  volume: string
+  /** The name of the chain. */
+  chain: string
+  /** The position in the chain; 0 for the full backup. */
+  sequence: number
 }
 
 /** The type of storage behind a disk. */
@@ -1325,6 +1345,8 @@ export type RestoreSource = {
   snapshot: string
   /** Whether damaged objects are skipped instead of failing the restore. */
   skips_damage: boolean
+  /** Makes this a test restore, whose volume is compared with this digest and then deleted. */
+  digest?: string | null
 }
 
 /** A peer that continues from a different recovery of the cluster than this one. */
@@ -1496,6 +1518,10 @@ export type Sites = {
   backups: Array<BackupJobRecord>
   /** The restores that have not ended, and those that have skipped damaged ranges. */
   restores: Array<RestoreJobRecord>
+  /** The backups in which this cluster has found damage, until they are deleted or repaired. */
+  damaged: Array<DamagedBackup>
+  /** At most one job for each target. */
+  verifications: Array<VerifyJobRecord>
 }
 
 /** Snapshots that are being taken at one instant (rules S5–S7). */
@@ -1619,6 +1645,32 @@ export type Undo = {
   base: SnapshotId | null
   /** The name of the end snapshot. Once it exists, the receive is complete. */
   to: string
+}
+
+/** The periodic verification of all backups in one target. */
+export type VerifyJobRecord = {
+  /** The name of the target. */
+  target: string
+  /** What the operator has chosen. */
+  schedule: VerifySchedule
+  /** When it was created, in ms of cluster time. The first pass is due then. */
+  created_ms: number
+  /** When the latest pass ended, in ms of cluster time. */
+  finished_ms: number | null
+  /** The key of the last object that the running pass has read. It is empty between passes. */
+  position: string
+  /** The status of the pass. */
+  status: JobStatus
+}
+
+/** The settings of a [`VerifyJob`]. */
+export type VerifySchedule = {
+  /** The interval between the end of one pass and the start of the next. */
+  every_ms: number
+  /** The highest rate in bytes per second. */
+  limit: number
+  /** Whether a pass also restores the newest backup of each volume into a scratch volume. */
+  restores: boolean
 }
 
 /** The kind of device through which a peer exposes a volume, in addition to any exports. */

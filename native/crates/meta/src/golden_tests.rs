@@ -52,6 +52,7 @@ pub fn every_command() -> Vec<Command> {
         compression_commands(),
         option_commands(),
         failure_commands(),
+        verification_commands(),
     ]
     .concat()
 }
@@ -218,18 +219,28 @@ fn site_commands() -> Vec<Command> {
     let settings = MirrorSettings { every_ms: 1_000, limit: Some(7), keep: vec![(2_000, 8)], is_paused: false, auto_yield: false };
     let point = RecoveryPoint { id: Hex([2; 16]), taken_ms: 9, is_final: true };
     let place = BackupPlace::S3 { bucket: "b".into(), prefix: "p/".into(), endpoint: None, region: "r".into(), ca: None };
-    let schedule = Some(BackupSchedule { every_ms: 10, keep_ms: 11, full_every_ms: 12, limit: None });
-    let source = RestoreSource { target: name(), volume: "db".into(), chain: "c".into(), sequence: 13, snapshot: "s".into(), skips_damage: true };
+    let schedule = Some(BackupSchedule { every_ms: 10, keep_ms: 11, full_every_ms: 12, ..Default::default() });
+    let source = RestoreSource { target: name(), volume: "db".into(), chain: "c".into(), sequence: 13, snapshot: "s".into(), skips_damage: true, digest: None };
     vec![
         Command::SetRemote { remote },
         Command::RemoveRemote { name: name() },
         Command::CreateMirror { name: name(), key, partner: Hex([3; 16]), partner_name: name(), volumes, settings },
         Command::ChangeMirror { key, change: MirrorStep::Begin { revision: 14, term: 15, from: Some(key), point, sizes: vec![4096] } },
-        Command::SetBackupTarget { target: BackupTarget { name: name(), place, is_encrypted: true, sealed: "c2VhbGVk".into() } },
+        Command::SetBackupTarget { target: BackupTarget { name: name(), place, is_encrypted: true, sealed: "c2VhbGVk".into(), lock_ms: None, as_of_ms: None } },
         Command::RemoveBackupTarget { name: name() },
         Command::ChangeBackup { volume, target: name(), change: BackupStep::Schedule { schedule } },
         Command::StartRestore { volume: copy, source },
         Command::ChangeRestore { volume, change: RestoreStep::Advance { transfer: Hex([4; 8]), position: (16, 17), missing: vec![(18, 19)], is_done: true } },
+    ]
+}
+
+fn verification_commands() -> Vec<Command> {
+    let [target, volume, chain] = ["far", "db", "c"].map(String::from);
+    let backup = DamagedBackup { target: target.clone(), volume, chain, sequence: 1 };
+    let schedule = Some(VerifySchedule { every_ms: 2, limit: 3, restores: true });
+    vec![
+        Command::MarkBackup { backup, is_damaged: true },
+        Command::ChangeVerification { target, change: VerifyStep::Schedule { schedule } },
     ]
 }
 

@@ -14,6 +14,7 @@ use crate::state::{NewerState, Outcome, Proposal};
 
 /// A message between two services, encoded as a level byte, a tag byte and the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a message lives only until it is sent or handled")]
 pub enum ServiceMessage {
     /// Carries a Raft message.
     Raft {

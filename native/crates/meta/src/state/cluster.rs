@@ -321,6 +321,11 @@ impl ClusterState {
         self.volumes.named(name).find(is_usable)
     }
 
+    /// Returns the records of mirrors, backups and restores.
+    pub fn sites(&self) -> &super::Sites {
+        &self.sites
+    }
+
     /// Returns all exports by ID.
     pub fn exports(&self) -> &BTreeMap<u64, Export> {
         &self.exports

@@ -19,12 +19,13 @@ use crate::hex::{ClusterId, Hex, KeyId, ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
     Address, AttachOptions, BackupStep, BackupTarget, BlockRange, CancellableTask,
-    CertificateRequest, ClassRule, CloneOptions, Domains, Endpoint, ExportOwner, FailureDomain,
-    FenceReason, HeldLayers, InSyncItem, IoLimits, JoinItem, LayerReport, MemberState,
-    MirrorSettings, MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy, NewSnapshot,
-    NewerState, PausableTask, ReadMode, Redundancy, Remote, RemovalReason, RequestReport,
-    RestoreSource, RestoreStep, Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind,
-    TableDelta, TakeBasis, Target, TokenScope, Via, VolumeCopy, WrappedKey,
+    CertificateRequest, ClassRule, CloneOptions, DamagedBackup, Domains, Endpoint, ExportOwner,
+    FailureDomain, FenceReason, HeldLayers, InSyncItem, IoLimits, JoinItem, LayerReport,
+    MemberState, MirrorSettings, MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy,
+    NewSnapshot, NewerState, PausableTask, ReadMode, Redundancy, Remote, RemovalReason,
+    RequestReport, RestoreSource, RestoreStep, Role, Rules, Schedule, ScrubResult, Settings,
+    Severity, StepKind, TableDelta, TakeBasis, Target, TokenScope, VerifyStep, Via, VolumeCopy,
+    WrappedKey,
 };
 
 commands! {
@@ -1326,6 +1327,22 @@ commands! {
         /// The command and its failure.
         failure: super::CommandFailure,
     } => cluster.record_failed_command(failure);
+
+    /// Records that a backup is damaged, or that it has been repaired or deleted. Idempotent.
+    320 since 2 => MarkBackup {
+        /// The backup.
+        backup: DamagedBackup,
+        /// Whether it is damaged.
+        is_damaged: bool,
+    } => cluster.mark_backup(backup, *is_damaged);
+
+    /// Applies one step to the periodic verification of a backup target.
+    321 since 2 => ChangeVerification {
+        /// The name of the target.
+        target: String,
+        /// The step.
+        change: VerifyStep,
+    } => cluster.change_verification(target, change);
 }
 
 impl Command {

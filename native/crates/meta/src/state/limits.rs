@@ -42,6 +42,8 @@ pub const MIRRORS_MAX: usize = 1_024;
 pub const MIRROR_VOLUMES_MAX: usize = 256;
 /// The number of backup jobs, and the number of restores.
 pub const BACKUP_JOBS_MAX: usize = 16_384;
+/// The number of damaged backups that the state records. Their targets record all of them.
+pub const DAMAGED_BACKUPS_MAX: usize = 1_024;
 /// The number of damaged ranges that one restore records.
 pub const MISSING_RANGES_MAX: usize = 256;
 /// The number of exports.

@@ -87,6 +87,7 @@ pub use records::tasks::{
     CancellableTask, PausableTask, ScrubControl, SweepStatus, Sweeps, TaskControls,
 };
 pub use records::token::Token;
+pub use records::verification::{DamagedBackup, VerifyJob, VerifySchedule, VerifyStep};
 pub use records::volume::{
     Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, Via, Volume, VolumeState,
 };

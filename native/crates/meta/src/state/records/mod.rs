@@ -32,6 +32,7 @@ pub(super) mod sites;
 pub(super) mod snapshot_work;
 pub(super) mod tasks;
 pub mod token;
+pub mod verification;
 pub mod volume;
 pub mod volume_table;
 pub mod voters;

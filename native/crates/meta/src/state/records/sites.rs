@@ -9,7 +9,7 @@ use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ClusterId, Hex, SnapshotIdentity, TransferId};
-use crate::state::{Endpoint, MirrorState, MirrorSummary, RecoveryPoint};
+use crate::state::{DamagedBackup, Endpoint, MirrorState, MirrorSummary, RecoveryPoint, VerifyJob};
 
 /// All records, each list in order of creation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -24,6 +24,12 @@ pub struct Sites {
     pub backups: Vec<BackupJob>,
     /// The restores that have not ended, and those that have skipped damaged ranges.
     pub restores: Vec<RestoreJob>,
+    /// The backups in which this cluster has found damage, until they are deleted or repaired.
+    #[serde(default)]
+    pub damaged: Vec<DamagedBackup>,
+    /// At most one job for each target.
+    #[serde(default)]
+    pub verifications: Vec<VerifyJob>,
 }
 
 /// Another cluster, and the means to call its remote API.
@@ -250,6 +256,14 @@ pub struct BackupTarget {
     pub is_encrypted: bool,
     /// The encrypted credentials and key.
     pub sealed: String,
+    /// For how long the bucket's object lock protects each backup that is kept.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub lock_ms: Option<u64>,
+    /// Makes this a read-only view of the bucket as it was then, in ms of the bucket's time.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub as_of_ms: Option<u64>,
 }
 
 /// The location of a backup target.
@@ -297,7 +311,7 @@ pub struct BackupJob {
 }
 
 /// Backs a volume up periodically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct BackupSchedule {
     /// The interval between two backups.
@@ -308,6 +322,14 @@ pub struct BackupSchedule {
     pub full_every_ms: u64,
     /// The highest rate in bytes per second.
     pub limit: Option<u64>,
+    /// The retention tiers, as (period in ms, count). They keep backups beyond `keep_ms`.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub tiers: Option<Vec<(u64, u32)>>,
+    /// The number of intact backups that is kept at any age, unless it is the default.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub keep_min: Option<u32>,
 }
 
 /// The options of one backup.
@@ -402,6 +424,10 @@ pub struct RestoreSource {
     pub snapshot: String,
     /// Whether damaged objects are skipped instead of failing the restore.
     pub skips_damage: bool,
+    /// Makes this a test restore, whose volume is compared with this digest and then deleted.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub digest: Option<Hex<32>>,
 }
 
 /// A change of a restore.
@@ -440,7 +466,7 @@ impl Sites {
     }
 }
 
-codec_struct!(Sites { remotes, mirrors, targets, backups, restores });
+codec_struct!(Sites { remotes, mirrors, targets, backups, restores, damaged since 2, verifications since 2 });
 codec_struct!(Remote { name, cluster, urls, ca, sealed });
 codec_struct!(JobStatus { progress, error });
 codec_struct!(JobError { code, message, next });
@@ -475,10 +501,17 @@ codec_enum!(MirrorStep: u8 {
     12 => Resync {},
     13 => Delete {},
 });
-codec_struct!(BackupTarget { name, place, is_encrypted, sealed });
+codec_struct!(BackupTarget { name, place, is_encrypted, sealed, lock_ms since 2, as_of_ms since 2 });
 codec_enum!(BackupPlace: u8 { 1 => Directory { path }, 2 => S3 { bucket, prefix, endpoint, region, ca } });
 codec_struct!(BackupJob { volume, target, schedule, request, base, current, status });
-codec_struct!(BackupSchedule { every_ms, keep_ms, full_every_ms, limit });
+codec_struct!(BackupSchedule {
+    every_ms,
+    keep_ms,
+    full_every_ms,
+    limit,
+    tiers since 2,
+    keep_min since 2,
+});
 codec_struct!(BackupRequest { is_full, limit });
 codec_struct!(BackupRun { identity, name, started_ms, request });
 codec_enum!(BackupStep: u8 {
@@ -490,7 +523,15 @@ codec_enum!(BackupStep: u8 {
     6 => Cancel {},
 });
 codec_struct!(RestoreJob { volume, source, position, missing, is_done, status });
-codec_struct!(RestoreSource { target, volume, chain, sequence, snapshot, skips_damage });
+codec_struct!(RestoreSource {
+    target,
+    volume,
+    chain,
+    sequence,
+    snapshot,
+    skips_damage,
+    digest since 2,
+});
 codec_enum!(RestoreStep: u8 {
     1 => Open { export },
     2 => Advance { transfer, position, missing, is_done },

@@ -154,7 +154,14 @@ fn deleting_a_secondary_keeps_complete_data_only() {
 fn with_target() -> Cluster {
     let mut cluster = Cluster::new(3);
     let place = BackupPlace::Directory { path: "/backups".into() };
-    let target = BackupTarget { name: "t".into(), place, is_encrypted: false, sealed: "x".into() };
+    let target = BackupTarget {
+        name: "t".into(),
+        place,
+        is_encrypted: false,
+        sealed: "x".into(),
+        lock_ms: None,
+        as_of_ms: None,
+    };
     cluster.ok(Command::SetBackupTarget { target });
     cluster
 }
@@ -163,8 +170,12 @@ fn with_target() -> Cluster {
 fn a_backup_job_moves_its_hold_when_a_backup_is_complete() {
     let mut cluster = with_target();
     let step = |change| Command::ChangeBackup { volume: VOLUME, target: "t".into(), change };
-    let schedule =
-        BackupSchedule { every_ms: 1_000, keep_ms: 1_000, full_every_ms: 1_000, limit: None };
+    let schedule = BackupSchedule {
+        every_ms: 1_000,
+        keep_ms: 1_000,
+        full_every_ms: 1_000,
+        ..Default::default()
+    };
     cluster.ok(step(BackupStep::Schedule { schedule: Some(schedule) }));
     for n in 1..=2 {
         let (identity, name): (SnapshotIdentity, _) = (Hex([n; 16]), format!("b{n}"));
@@ -190,7 +201,15 @@ fn a_backup_job_moves_its_hold_when_a_backup_is_complete() {
 
 fn source() -> RestoreSource {
     let [target, volume, chain, snapshot] = ["t", "v", "c", "s"].map(String::from);
-    RestoreSource { target, volume, chain, sequence: 0, snapshot, skips_damage: false }
+    RestoreSource {
+        target,
+        volume,
+        chain,
+        sequence: 0,
+        snapshot,
+        skips_damage: false,
+        digest: None,
+    }
 }
 
 #[test]
@@ -207,6 +226,50 @@ fn a_restored_volume_is_released_only_by_the_newest_attempt() {
     assert_reserved(&mut cluster, [attach(COPIES[0], 2, None)]);
     cluster.ok(finish(2));
     cluster.ok(attach(COPIES[0], 1, None));
+}
+
+#[test]
+fn the_volume_of_a_test_restore_is_never_released() {
+    let mut cluster = with_target();
+    let source = RestoreSource { digest: Some(Hex([1; 32])), ..source() };
+    cluster.ok(Command::StartRestore { volume: copy("new"), source });
+    let step = |change| Command::ChangeRestore { volume: COPIES[0], change };
+    cluster.ok(step(RestoreStep::Open { export: job_export(1) }));
+    let (transfer, position) = (job_export(1).transfer, (1, 0));
+    cluster.refused(step(RestoreStep::Advance {
+        transfer,
+        position,
+        missing: vec![],
+        is_done: true,
+    }));
+    cluster.ok(step(RestoreStep::Cancel {}));
+    assert!(cluster.state.volume_by_name("new").is_none());
+}
+
+fn verify(change: VerifyStep) -> Command {
+    Command::ChangeVerification { target: "t".into(), change }
+}
+
+fn schedule_verification() -> Command {
+    let schedule = Some(VerifySchedule { every_ms: HOUR_MS, limit: 1, restores: false });
+    verify(VerifyStep::Schedule { schedule })
+}
+
+#[test]
+fn damage_is_reported_once_and_forgotten_with_its_target() {
+    let mut cluster = with_target();
+    let [target, volume, chain] = ["t", "v", "c"].map(String::from);
+    let backup = DamagedBackup { target, volume, chain, sequence: 1 };
+    let mark = |is_damaged| Command::MarkBackup { backup: backup.clone(), is_damaged };
+    for is_damaged in [true, true, false, true] {
+        cluster.ok(mark(is_damaged));
+        assert_eq!(cluster.state.sites.damaged.len(), usize::from(is_damaged));
+    }
+    assert_eq!(cluster.state.events.iter().filter(|one| one.code == "backup_damaged").count(), 2);
+    cluster.refused(verify(VerifyStep::Finish {}));
+    cluster.ok(schedule_verification());
+    cluster.ok(Command::RemoveBackupTarget { name: "t".into() });
+    assert_eq!(cluster.state.sites, Sites::default());
 }
 
 /// Returns a mirror's former primary. Its iSCSI export is disabled, and it has received the handover.

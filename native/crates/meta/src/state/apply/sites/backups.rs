@@ -5,12 +5,24 @@ use shoal_types::VolumeId;
 
 use super::{check, check_long_texts, check_room, check_status};
 use crate::hex::SnapshotIdentity;
-use crate::state::limits::{BACKUP_JOBS_MAX, MISSING_RANGES_MAX, REMOTES_MAX, SCHEDULE_MS_MIN};
+use crate::state::limits::{
+    BACKUP_JOBS_MAX, MISSING_RANGES_MAX, REMOTES_MAX, SCHEDULE_MS_MIN, SCHEDULES_MAX,
+};
 use crate::state::{
     Applied, BackupJob, BackupPlace, BackupRun, BackupSchedule, BackupStep, BackupTarget,
     ClusterState, ExportOwner, Fault, JobStatus, Kind, Outcome, Rejection, RestoreJob,
     RestoreSource, RestoreStep, Severity, VolumeCopy, check_name, check_text,
 };
+
+impl BackupSchedule {
+    fn is_valid(&self) -> bool {
+        let tiers = self.tiers.as_deref().unwrap_or_default();
+        self.every_ms.min(self.keep_ms).min(self.full_every_ms) >= SCHEDULE_MS_MIN
+            && self.keep_min != Some(0)
+            && tiers.len() <= SCHEDULES_MAX
+            && tiers.iter().all(|(period_ms, count)| *period_ms >= SCHEDULE_MS_MIN && *count > 0)
+    }
+}
 
 impl BackupJob {
     /// Returns whether the job needs the snapshot. The base of an idle job without a schedule may be
@@ -27,11 +39,12 @@ impl BackupJob {
     fn take(&mut self, step: &BackupStep, now_ms: u64) -> Result<(), Rejection> {
         match step {
             BackupStep::Schedule { schedule } => {
-                let is_valid = |one: BackupSchedule| {
-                    one.every_ms.min(one.keep_ms).min(one.full_every_ms) >= SCHEDULE_MS_MIN
-                };
-                check(Kind::Backup, Fault::Schedule, schedule.is_none_or(is_valid))?;
-                self.schedule = *schedule;
+                check(
+                    Kind::Backup,
+                    Fault::Schedule,
+                    schedule.iter().all(BackupSchedule::is_valid),
+                )?;
+                self.schedule.clone_from(schedule);
             }
             BackupStep::Request { request } => {
                 self.request = Some(*request);
@@ -106,11 +119,13 @@ impl ClusterState {
             jobs().filter_map(|j| Some((j.volume, j.base.as_ref()?.identity))).collect();
         bases.into_iter().for_each(|(id, identity)| self.release_snapshot(id, identity));
         self.sites.backups.retain(|job| job.target != name);
+        self.sites.damaged.retain(|backup| backup.target != name);
+        self.sites.verifications.retain(|job| job.target != name);
         self.sites.targets.retain(|target| target.name != name);
         Ok(Applied::Done)
     }
 
-    fn check_target(&self, name: &str) -> Result<(), Rejection> {
+    pub(super) fn check_target(&self, name: &str) -> Result<(), Rejection> {
         let found = self.sites.targets.iter().find(|target| target.name == name);
         found.map(drop).ok_or(Rejection::NotFound { what: Kind::Target, id: 0 })
     }
@@ -192,6 +207,8 @@ impl ClusterState {
                 check(Kind::Restore, Fault::State, is_open)?;
                 check(Kind::Restore, Fault::Count, missing.len() <= MISSING_RANGES_MAX)?;
                 let job = &mut self.sites.restores[at];
+                // The volume of a test restore is never released.
+                check(Kind::Restore, Fault::State, !*is_done || job.source.digest.is_none())?;
                 job.position = *position;
                 job.missing.clone_from(missing);
                 if *is_done {

@@ -3,6 +3,7 @@
 
 mod backups;
 mod mirrors;
+mod verification;
 
 use std::collections::BTreeSet;
 

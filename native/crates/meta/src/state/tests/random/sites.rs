@@ -149,19 +149,22 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
     let restored = draw.any(&sites.restores).map_or(VolumeId(1), |job| job.volume);
     let backup = |change| Command::ChangeBackup { volume, target: "t".into(), change };
     let restore = |change| Command::ChangeRestore { volume: restored, change };
-    match if sites.targets.is_empty() { 0 } else { draw.below(18) } {
-        0 => Command::SetBackupTarget { target: BackupTarget { name: target, place: BackupPlace::Directory { path: "/b".into() }, is_encrypted: false, sealed: "box".into() } },
+    match if sites.targets.is_empty() { 0 } else { draw.below(21) } {
+        0 => Command::SetBackupTarget { target: BackupTarget { name: target, place: BackupPlace::Directory { path: "/b".into() }, is_encrypted: false, sealed: "box".into(), lock_ms: draw.maybe(10, 5_000), as_of_ms: None } },
         1 => Command::RemoveBackupTarget { name: target },
-        2 => backup(BackupStep::Schedule { schedule: draw.maybe(60, BackupSchedule { every_ms: 1_000, keep_ms: 2_000, full_every_ms: 3_000, limit: None }) }),
+        2 => backup(BackupStep::Schedule { schedule: draw.maybe(60, BackupSchedule { every_ms: 1_000, keep_ms: 2_000, full_every_ms: 3_000, ..Default::default() }) }),
         3 => backup(BackupStep::Request { request: BackupRequest::default() }),
         4 | 5 => backup(BackupStep::Start { identity, name: draw.name("s", 5) }),
         6 => backup(BackupStep::Report { status }),
         7 | 8 => backup(BackupStep::Finish { identity }),
         9 => backup(BackupStep::Cancel {}),
-        10 | 11 => Command::StartRestore { volume: copy(draw), source: RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: draw.flag() } },
+        10 | 11 => Command::StartRestore { volume: copy(draw), source: RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: draw.flag(), digest: draw.maybe(10, Hex([5; 32])) } },
         12 | 13 => restore(RestoreStep::Open { export: job_export(draw) }),
         14 | 15 => restore(RestoreStep::Advance { transfer: Hex([4; 8]), position: (0, 0), missing: draw.some(30, [(0, 4096)]), is_done: draw.flag() }),
         16 => restore(RestoreStep::Report { status }),
+        17 => Command::MarkBackup { backup: DamagedBackup { target, volume: "v".into(), chain: draw.name("c", 2), sequence: 1 }, is_damaged: draw.flag() },
+        18 => Command::ChangeVerification { target, change: VerifyStep::Schedule { schedule: draw.maybe(80, VerifySchedule { every_ms: 1_000, limit: 1, restores: false }) } },
+        19 => Command::ChangeVerification { target, change: draw.one_of([VerifyStep::Advance { position: "p".into() }, VerifyStep::Report { status }, VerifyStep::Finish {}]) },
         _ => restore(RestoreStep::Cancel {}),
     }
 }
