@@ -3,8 +3,8 @@
 
 use crate::state::limits::TIME_MS_MAX;
 use crate::state::{
-    Applied, ClockRecord, ClusterState, Fault, Kind, Outcome, Recycled, Rejection, Severity,
-    Snapshot, StepKind, Touched,
+    Applied, ClockRecord, ClusterState, Fault, Kind, MirrorRole, Outcome, Recycled, Rejection,
+    Severity, Snapshot, StepKind, Touched,
 };
 
 /// One step of the cluster time.
@@ -27,6 +27,13 @@ impl Step {
             StepKind::Outage => false,
             StepKind::Accept => time_ms > self.confirmed_ms,
             StepKind::Correct => true,
+        }
+    }
+
+    /// Moves the time of something that has happened, if the cluster time was wrong then.
+    fn shift_past(self, time_ms: &mut u64) {
+        if self.was_wrong_at(*time_ms) {
+            self.shift(time_ms);
         }
     }
 
@@ -103,6 +110,11 @@ impl ClusterState {
         let step = Step { kind, by_ms, confirmed_ms: self.expiry_time_ms() };
         self.shift_data_deadlines(step);
         self.shift_other_deadlines(step);
+        // Level 1 leaves these times where they are, and its peers must reach the same state.
+        if self.level >= 2 {
+            self.shift_job_times(step);
+            self.shift_waits(step);
+        }
         self.time_ms = to_ms;
         self.clock = ClockRecord { steps: expected + 1, suspended_ms: None };
         let (severity, reason) = match kind {
@@ -150,6 +162,57 @@ impl ClusterState {
         self.maintenance.disks_down.values_mut().for_each(|since_ms| step.shift(since_ms));
         for peer in self.peers.values_mut().filter(|peer| peer.maintenance_until_ms > 0) {
             step.shift(&mut peer.maintenance_until_ms);
+            self.derived.touched.insert(Touched::Peer(peer.id));
+        }
+    }
+
+    /// Moves the times from which mirrors, backups and verifications are due and late.
+    fn shift_job_times(&mut self, step: Step) {
+        for mirror in &mut self.sites.mirrors {
+            step.shift_past(&mut mirror.created_ms);
+            if mirror.requested_ms > 0 {
+                step.shift_past(&mut mirror.requested_ms);
+            }
+            // The points of a secondary have the time of the other cluster.
+            if mirror.state.role != MirrorRole::Secondary {
+                let state = &mut mirror.state;
+                let points = [&mut state.base, &mut state.current, &mut state.cutting];
+                points.into_iter().flatten().for_each(|point| step.shift_past(&mut point.taken_ms));
+            }
+        }
+        for job in &mut self.sites.backups {
+            let runs = job.base.iter_mut().chain(&mut job.current);
+            runs.for_each(|run| step.shift_past(&mut run.started_ms));
+        }
+        for job in &mut self.sites.verifications {
+            step.shift_past(&mut job.created_ms);
+            job.finished_ms.iter_mut().for_each(|time_ms| step.shift_past(time_ms));
+        }
+    }
+
+    /// Moves the silences, backoffs and timeouts. Time that has really passed counts for all of them.
+    fn shift_waits(&mut self, step: Step) {
+        if step.kind != StepKind::Correct {
+            return;
+        }
+        self.alerts.silences.iter_mut().for_each(|silence| step.shift(&mut silence.until_ms));
+        self.services.iter_mut().for_each(|service| step.shift(&mut service.assigned_ms));
+        let faults = &mut self.faults;
+        let lists =
+            [&mut faults.peer_evictions, &mut faults.disk_evictions, &mut faults.failed_joins];
+        for incident in lists.into_iter().flatten() {
+            step.shift(&mut incident.began_ms);
+            step.shift(&mut incident.last_ms);
+        }
+        for volume in self.volumes.select_mut(|volume| volume.plan.is_some()) {
+            volume.plan.iter_mut().for_each(|plan| step.shift(&mut plan.until_ms));
+        }
+        // A peer is reported if it lacks the cluster key for some time after either of these.
+        if self.keys.current.is_some() {
+            step.shift(&mut self.keys.created_ms);
+        }
+        for peer in self.peers.values_mut() {
+            step.shift(&mut peer.joined_ms);
             self.derived.touched.insert(Touched::Peer(peer.id));
         }
     }

@@ -1,9 +1,12 @@
 //! Tests of the commands that step the cluster time. `service/tests/clock.rs` covers snapshots.
 
-use shoal_types::{PeerId, VolumeId};
+use std::collections::BTreeSet;
 
+use shoal_types::{DiskId, PeerId, VolumeId};
+
+use super::services;
 use crate::hex::Hex;
-use crate::state::fixture::{Cluster, begin_snapshots, key};
+use crate::state::fixture::{Cluster, POLICY, begin_snapshots, key};
 use crate::state::*;
 
 const DAY_MS: u64 = 86_400_000;
@@ -22,6 +25,83 @@ fn create_api_token(cluster: &mut Cluster, name: &str, hash: u8) {
         scope: None,
         parent: None,
     });
+}
+
+/// Corrects the time by a day in each direction, and asserts that all of `times` move with it.
+pub(super) fn assert_corrections_move(cluster: &mut Cluster, times: fn(&ClusterState) -> Vec<u64>) {
+    for by_ms in [-(DAY_MS as i64), 2 * DAY_MS as i64] {
+        let moved = times(&cluster.state).into_iter().map(|ms| ms.saturating_add_signed(by_ms));
+        let expected: Vec<u64> = moved.collect();
+        cluster.ok(step(cluster, StepKind::Correct, by_ms));
+        assert_eq!(times(&cluster.state), expected, "a correction by {by_ms} ms");
+    }
+}
+
+/// Adds the path and the value of each field of `json` whose name ends in `_ms`.
+fn collect_times(json: &serde_json::Value, path: &str, found: &mut Vec<(String, u64)>) {
+    for (name, value) in json.as_object().into_iter().flatten() {
+        let path = format!("{path}.{name}");
+        if name.ends_with("_ms") {
+            found.extend(value.as_u64().map(|ms| (path.clone(), ms)));
+        }
+        collect_times(value, &path, found);
+    }
+    json.as_array().into_iter().flatten().for_each(|item| collect_times(item, path, found));
+}
+
+/// A new field with a time fails this test until `step_time` moves it, or it is declared a timestamp
+/// (`docs/internals/time.md`, "Every deadline").
+#[test]
+fn a_correction_moves_every_time_in_the_state_that_is_no_mere_timestamp() {
+    const START_MS: u64 = 20_000 * DAY_MS;
+    const TIMESTAMPS: [&str; 3] =
+        [".time_ms", ".volumes.created_ms", ".integrity.scrubs.requested_ms"];
+    fn times(state: &ClusterState) -> Vec<(String, u64)> {
+        let mut found = Vec::new();
+        collect_times(&serde_json::to_value(state.view()).unwrap(), "", &mut found);
+        // The other fields are durations.
+        found.retain(|(path, ms)| {
+            *ms > START_MS / 2 && !TIMESTAMPS.iter().any(|end| path.ends_with(end))
+        });
+        found
+    }
+    let mut cluster = Cluster::new(3);
+    cluster.ok(step(&cluster, StepKind::Correct, START_MS as i64));
+    let now_ms = cluster.state.time_ms();
+    create_api_token(&mut cluster, "api", 1);
+    cluster.ok(Command::CreateToken { hash: key(7), expires_ms: now_ms + DAY_MS, witness: false });
+    cluster.ok(begin_snapshots(&[VolumeId(1)], "locked", Some(DAY_MS)));
+    let [deleted, busy] = ["deleted", "busy"].map(|name| cluster.create_volume(name));
+    cluster.ok(Command::RecycleVolume { volume: deleted });
+    cluster.attach(busy, 1).unwrap();
+    cluster.begin_snapshot(&[busy], "pending");
+    let shared = cluster.create_volume("shared");
+    cluster.ok(services::create(shared, services::share(&[1, 2], "10.0.0.50/24")));
+    let state = &mut cluster.state;
+    let need = SpaceNeed { size_bytes: 1 << 20, policy: POLICY, replaces_top: false };
+    let plan = ReservationPlan { need, is_confirmed: false, until_ms: now_ms + DAY_MS };
+    state.volumes.get_mut(&shared).unwrap().plan = Some(plan);
+    state.keys.current = Some(Hex([1; 8]));
+    state.keys.created_ms = now_ms;
+    state.alerts.silences.push(AlertSilence { code: None, until_ms: now_ms, reason: "r".into() });
+    state.faults.record_eviction(Target::Peer(PeerId(2)), now_ms);
+    state.faults.record_eviction(Target::Disk(DiskId(2)), now_ms);
+    state.faults.record_failed_join(DiskId(2), now_ms);
+    state.maintenance.peers_down.insert(PeerId(2), now_ms);
+    state.maintenance.disks_down.insert(DiskId(3), now_ms);
+    state.peers.get_mut(&PeerId(3)).unwrap().maintenance_until_ms = now_ms + DAY_MS;
+    let paths: BTreeSet<String> = times(state).into_iter().map(|(path, _)| path).collect();
+    assert!(paths.len() >= 18, "{paths:?}");
+    assert_corrections_move(&mut cluster, |state| times(state).iter().map(|one| one.1).collect());
+}
+
+#[test]
+fn a_correction_at_level_1_moves_only_what_release_1_0_moves() {
+    let mut cluster = Cluster::new(3);
+    cluster.state = cluster.state.at_level(1);
+    let peers = cluster.state.peers.clone();
+    cluster.ok(step(&cluster, StepKind::Correct, DAY_MS as i64));
+    assert_eq!(cluster.state.peers, peers);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::state::*;
 const VOLUME: VolumeId = VolumeId(1);
 const SERVED: Rejection = Rejection::Invalid { what: Kind::Volume, fault: Fault::Service };
 
-fn share(peers: &[u64], address: &str) -> ServiceSettings {
+pub(super) fn share(peers: &[u64], address: &str) -> ServiceSettings {
     let candidate = |peer: &u64| Candidate { peer: PeerId(*peer), portal: None, slot: 0 };
     let protocol = ServiceProtocol::Nfs(ShareSettings {
         address: address.into(),
@@ -26,7 +26,7 @@ fn share(peers: &[u64], address: &str) -> ServiceSettings {
     }
 }
 
-fn create(volume: VolumeId, settings: ServiceSettings) -> Command {
+pub(super) fn create(volume: VolumeId, settings: ServiceSettings) -> Command {
     Command::CreateService { volume, identity: Hex([1; 16]), settings }
 }
 

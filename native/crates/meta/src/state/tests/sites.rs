@@ -272,6 +272,33 @@ fn damage_is_reported_once_and_forgotten_with_its_target() {
     assert_eq!(cluster.state.sites, Sites::default());
 }
 
+#[test]
+fn a_correction_keeps_the_age_of_every_job() {
+    let mut cluster = with_target();
+    cluster.state.time_ms += 100 * HOUR_MS;
+    let backup = |change| Command::ChangeBackup { volume: VOLUME, target: "t".into(), change };
+    for identity in [Hex([1; 16]), Hex([2; 16])] {
+        cluster.ok(backup(BackupStep::Request { request: BackupRequest::default() }));
+        cluster.ok(backup(BackupStep::Start { identity, name: "b".into() }));
+        if identity == Hex([1; 16]) {
+            cluster.ok(backup(BackupStep::Finish { identity }));
+        }
+    }
+    cluster.ok(create(MirrorVolumes::Primary { volumes: vec![VOLUME] }));
+    cluster.ok(step(MirrorStep::Cut { id: KEY, name: "p".into() }));
+    cluster.ok(step(MirrorStep::Request {}));
+    cluster.ok(schedule_verification());
+    cluster.ok(verify(VerifyStep::Finish {}));
+    super::clock::assert_corrections_move(&mut cluster, |state| {
+        let Sites { backups, mirrors, verifications, .. } = &state.sites;
+        let runs = backups[0].base.iter().chain(&backups[0].current).map(|run| run.started_ms);
+        let point = mirrors[0].state.current.unwrap();
+        let check = &verifications[0];
+        let others = [point.taken_ms, mirrors[0].requested_ms, check.created_ms];
+        runs.chain(others).chain(check.finished_ms).collect()
+    });
+}
+
 /// Returns a mirror's former primary. Its iSCSI export is disabled, and it has received the handover.
 fn demoted_with_a_target(level: u32) -> Cluster {
     crate::level::act_as(level);
