@@ -79,8 +79,12 @@ function dueSnapshots(
   return volume.schedules.flatMap(({ every_ms, lock_ms }) => {
     const startMs = nowMs - (nowMs % every_ms)
     const [first, end] = [startMs, startMs + every_ms].map(ms => scheduledName(every_ms, ms))
-    if (volume.tree.snapshots.some(({ name }) => name >= first! && name < end!)) return []
-    const name = scheduledName(every_ms, nowMs - startMs < lateMs ? startMs : nowMs)
+    const named = volume.tree.snapshots.filter(({ name }) => name >= first! && name < end!)
+    const usual = scheduledName(every_ms, nowMs - startMs < lateMs ? startMs : nowMs)
+    const name = named.length === 0 ? usual : `${usual}-${state.clock.steps}`
+    // After the time was set back, snapshots from before then have the names of the coming intervals.
+    const isMisnamed = (one: SnapshotRecord) => state.clock.steps > 0 && one.created_ms < startMs
+    if (named.some(one => one.name === name || !isMisnamed(one))) return []
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
     const lockMs = Math.min(lock_ms ?? 0, state.settings.longest_lock_ms)
     return [{ volume, name, every_ms, lock_ms: lockMs > 0 ? lockMs : null }]

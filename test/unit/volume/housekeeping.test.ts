@@ -71,6 +71,18 @@ test('an outage causes one snapshot, and does not age the others out', () => {
   assert.is(planHousekeeping(state, startMs + 90 * dayMs + 2).nextMs, startMs + 90 * dayMs + hourMs)
 })
 
+test('a schedule takes every snapshot after a correction in either direction', () => {
+  for (const byHours of [-3, 3]) {
+    const { state, settle, names } = world('24h')
+    for (const hour of [0, 1, 2, 3]) settle(startMs + hour * hourMs)
+    state.clock.steps++
+    for (const one of state.volumes.at(-1)!.tree.snapshots) one.created_ms += byHours * hourMs
+    const taken = [3, 4, 5, 6, 7].map(hour => settle(startMs + (hour + byHours) * hourMs))
+    assert.equal(taken.slice(1), [1, 1, 1, 1])
+    assert.is(new Set(names()).size, names().length)
+  }
+})
+
 test('the replacement of a deleted scheduled snapshot has another name', () => {
   const { state, settle, names } = world('3h')
   settle(startMs + 2_000)
