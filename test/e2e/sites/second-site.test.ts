@@ -9,13 +9,14 @@ import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
+import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import {
   goldenImage,
   goldenKey,
   goldenTargets,
   unpackGoldenTarget,
 } from '../../helpers/fixtures/golden-backups.ts'
-import { shoalPath } from '../../helpers/run-shoal.ts'
+import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('second site')
@@ -173,6 +174,22 @@ test('send and receive work through the remote API', async () => {
   const receive = `"$0" snapshot receive piped ${await access(b)}`
   await tool('bash', '-o', 'pipefail', '-c', `${send} | ${receive}`, shoalPath)
   await b.assertContent(`piped@${point}`, image)
+})
+
+test('a rescue of a secondary that stopped in the middle of a point yields the previous one', async () => {
+  const point = await b.sync('m')
+  await b.run('mirror set m --limit 64KiB')
+  await b.write('db', Buffer.from(image), 0, noise(6, 8 * MiB))
+  const sent = b.sentBytes
+  await b.api.call('mirror.sync', { params })
+  await until('a part of the point', () => b.sentBytes > sent + 128 * 1024)
+  await waitForStateBackups(a)
+  await a.killAtOnce('p1')
+  const [disk, to] = [join(a.peer('p1').dir, 'disks/disk1'), join(a.dir, 'rescued')]
+  const { code, stdout } = await runShoal(['rescue', 'extract', disk, '--volume=db', '--to', to])
+  assert.ok(readFileSync(to).equals(image))
+  assert.match(stdout, `extracted db@${point} to`)
+  assert.is(code, 0)
 })
 
 test.run()

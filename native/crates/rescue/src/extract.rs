@@ -59,7 +59,10 @@ pub fn extract(request: &Extraction, progress: &Progress) -> Result<Extracted, C
     output.iter().try_for_each(|output| output.set_size(image.size_bytes))?;
     let mut report = Extracted {
         cluster: disks.report(),
-        volume: request.volume.clone(),
+        volume: match &image.snapshot {
+            Some(snapshot) => format!("{}@{snapshot}", volume.name),
+            None => volume.name.clone(),
+        },
         size: image.size_bytes,
         data_bytes: 0,
         zero_bytes: 0,

@@ -19,11 +19,14 @@ use crate::block::{Block, Content};
 use crate::disk_set::DiskSet;
 use crate::group::{self, GroupKey, Source};
 use crate::replicas;
+use crate::selection::{Selection, select};
 use crate::shards::Shards;
 
 /// A volume or a snapshot on a set of disks.
 pub struct Image<'a> {
     pub size_bytes: u64,
+    /// The name of the snapshot that is read, which may stand for its volume (rule X8).
+    pub snapshot: Option<String>,
     /// Doubts that concern all of it.
     pub warnings: Vec<String>,
     /// The nearest first.
@@ -65,6 +68,17 @@ impl<'a> Image<'a> {
             return Err(ControlError::new(ErrorCode::Internal, message));
         };
         let missed = missed_layers(disks, volume);
+        let has_missed_layers = snapshot.is_none() && !missed.is_empty();
+        let mut warnings = Vec::new();
+        let snapshot =
+            match snapshot.map_or_else(|| select(&disks.state, volume), Selection::Snapshot) {
+                Selection::Current => None,
+                Selection::Snapshot(snapshot) => Some(snapshot),
+                Selection::Incomplete(why) => {
+                    warnings.push(format!("it is incomplete: {why}"));
+                    None
+                }
+            };
         let layers = match snapshot {
             Some(snapshot) => volume.tree.chain(snapshot.layer),
             None => with_missed_layers(&chain.readable, &missed),
@@ -73,10 +87,7 @@ impl<'a> Image<'a> {
         let own = Ancestor { volume: volume.id, epoch, layers, lost, key, placement };
         let levels = [own].into_iter().chain(chain.ancestors);
         let levels: Vec<Level<'a>> = levels.map(|one| Level::new(disks, volume, one)).collect();
-        let has_changed = (snapshot.is_none() && !missed.is_empty())
-            || levels.iter().any(Level::has_deleted_layer);
-        let mut warnings = Vec::new();
-        if has_changed {
+        if has_missed_layers || levels.iter().any(Level::has_deleted_layer) {
             warnings.push("its layers changed after the newest cluster state on these disks; it is intact after a snapshot, but may be outdated or mixed after a rollback, a deletion or a change of policy or key".to_owned());
         }
         if disks.state.is_held(volume) {
@@ -89,7 +100,8 @@ impl<'a> Image<'a> {
             );
         }
         let size_bytes = snapshot.map_or(volume.size_bytes, |snapshot| snapshot.size_bytes);
-        Ok(Self { size_bytes, warnings, levels })
+        let snapshot = snapshot.map(|snapshot| snapshot.name.clone());
+        Ok(Self { size_bytes, snapshot, warnings, levels })
     }
 
     /// Reads blocks into `out`, which must be zeroed and is left so where a block has no data. The

@@ -14,6 +14,7 @@ mod image;
 mod listing;
 mod medium;
 mod replicas;
+mod selection;
 mod shards;
 mod store;
 #[cfg(test)]

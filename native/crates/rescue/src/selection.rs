@@ -1,0 +1,62 @@
+//! Decides what stands for a volume into which a job was copying data when the cluster stopped. Such a
+//! volume mixes two contents, although each of its blocks is intact (rule X8).
+
+use shoal_meta::state::{
+    ClusterState, ExportOwner, MirrorRole, Snapshot, Undo, Volume, member_identity,
+};
+
+/// What is read in place of a volume's current content.
+pub(crate) enum Selection<'a> {
+    /// No job was writing to it.
+    Current,
+    /// Its newest complete content is this snapshot.
+    Snapshot(&'a Snapshot),
+    /// It has no complete content, for this reason.
+    Incomplete(String),
+}
+
+/// Selects the content of `volume` that a running cluster would offer to the operator.
+pub(crate) fn select<'a>(state: &'a ClusterState, volume: &'a Volume) -> Selection<'a> {
+    of_mirror(state, volume)
+        .or_else(|| of_restore(state, volume))
+        .or_else(|| of_receive(state, volume))
+        .unwrap_or(Selection::Current)
+}
+
+/// The state on the disks may predate the start of a point, so the volume of a secondary is never read.
+fn of_mirror<'a>(state: &'a ClusterState, volume: &'a Volume) -> Option<Selection<'a>> {
+    let mirrors = state.sites().mirrors.iter();
+    let (mirror, index) = mirrors
+        .filter(|mirror| mirror.state.role == MirrorRole::Secondary)
+        .find_map(|one| Some((one, one.volumes.iter().position(|id| *id == volume.id)?)))?;
+    let newest = mirror.state.current.or(mirror.state.base).and_then(|point| {
+        volume.tree.sealed().find(|one| one.identity == member_identity(point.id, index))
+    });
+    let why = || format!("mirror {} had not completed its first recovery point", mirror.name);
+    Some(newest.map_or_else(|| Selection::Incomplete(why()), Selection::Snapshot))
+}
+
+fn of_restore<'a>(state: &ClusterState, volume: &Volume) -> Option<Selection<'a>> {
+    let job = state.sites().restores.iter().find(|job| job.volume == volume.id)?;
+    let source = &job.source;
+    let backup = format!("{}/{}@{}", source.target, source.volume, source.snapshot);
+    Some(Selection::Incomplete(if job.is_done {
+        format!("it was restored from {backup} without {} damaged ranges", job.missing.len())
+    } else {
+        format!("its restore from {backup} had not finished; restore that backup again")
+    }))
+}
+
+fn of_receive<'a>(state: &'a ClusterState, volume: &'a Volume) -> Option<Selection<'a>> {
+    let mut exports = state.exports().values().filter(|export| export.volume == volume.id);
+    let Undo { base, to } = exports.find_map(|export| match &export.owner {
+        ExportOwner::Transfer { undo, .. } => undo.as_ref(),
+        _ => None,
+    })?;
+    if volume.tree.sealed().any(|snapshot| snapshot.name == *to) {
+        return None;
+    }
+    let why = || "the import or receive that created it had not finished".to_owned();
+    let base = base.and_then(|id| volume.tree.snapshot(id));
+    Some(base.map_or_else(|| Selection::Incomplete(why()), Selection::Snapshot))
+}
