@@ -99,7 +99,18 @@ export interface BackupObject {
   readFile(path: string): Promise<ObjectStatus | Failure>
   /** Creates the file durably and atomically, through the file name `temporary`. */
   writeFile(root: string, key: string, temporary: string): Promise<ObjectStatus | Failure>
+  listDirectory(path: string): Promise<DirectoryEntry[] | Failure>
+  /** Succeeds also if there is no such file. It removes the folders of a chain with their last file. */
+  removeFile(root: string, key: string): Promise<ObjectStatus | Failure>
+  /** Returns a number that changes while an operation on a file or a directory advances. */
+  progress(): number
   close(): void
+}
+
+/** A file with its size, or a directory. */
+export interface DirectoryEntry {
+  name: string
+  bytes?: number
 }
 
 interface Failure {

@@ -7,6 +7,7 @@ import { nearest } from './text/nearest.ts'
 export const healthCodes: readonly string[] = [
   'addresses_changed',
   'alert_target_failed',
+  'backup_damaged',
   'backup_failed',
   'backup_late',
   'blocks_lost',

@@ -88,15 +88,23 @@ export function restoreJobId({ volume }: RestoreJobRecord): string {
 }
 
 /** Returns the age in ms of the newest point that the secondary has, or null before the first. */
-export function mirrorLagMs({ state }: MirrorRecord, nowMs: number): number | null {
-  return state.base && Math.max(0, nowMs - state.base.taken_ms)
+export function mirrorLagMs(
+  state: ClusterState,
+  mirror: MirrorRecord,
+  nowMs: number,
+): number | null {
+  const { base } = mirror.state
+  if (!base) return null
+  // A point was taken before it arrived here, whatever the clock of its sender showed.
+  const arrivedMs = snapshotWith(volumeById(state, mirror.volumes[0]!), base.id)?.created_ms
+  return Math.max(0, nowMs - Math.min(base.taken_ms, arrivedMs ?? Infinity))
 }
 
 /** Whether a mirror has missed two intervals. One whose primary was demoted is never late. */
-export function isMirrorLate(mirror: MirrorRecord, nowMs: number): boolean {
+export function isMirrorLate(state: ClusterState, mirror: MirrorRecord, nowMs: number): boolean {
   const { role, base } = mirror.state
   if (role === 'secondary' && base?.is_final) return false
-  return (mirrorLagMs(mirror, nowMs) ?? 0) > 2 * mirror.settings.every_ms + graceMs
+  return (mirrorLagMs(state, mirror, nowMs) ?? 0) > 2 * mirror.settings.every_ms + graceMs
 }
 
 /** Whether a scheduled backup has missed two intervals. */

@@ -17,6 +17,7 @@ const mirrorBackoff = new Backoff(1_000, 30_000)
 /** A backup that keeps failing may download or upload a part each time, which a provider charges for. */
 const backupBackoff = new Backoff(1_000, 300_000)
 const reportMs = 3_000
+/** The limits for each destination, so that one which hangs delays no other. */
 const runningMax = { mirror: 16, backup: 4, restore: 4 }
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
@@ -100,8 +101,10 @@ export class JobRunner {
     return nextMs
   }
 
-  #hasRoom({ kind }: Job): boolean {
-    const running = [...this.#running.values()].filter(one => one.job.kind === kind)
+  #hasRoom({ kind, destination }: Job): boolean {
+    const running = [...this.#running.values()].filter(
+      ({ job }) => job.kind === kind && job.destination === destination,
+    )
     return this.#log !== undefined && running.length < runningMax[kind]
   }
 

@@ -14,6 +14,8 @@ import type { Secrets } from './secrets.ts'
 export interface Job {
   id: string
   kind: 'mirror' | 'backup' | 'restore'
+  /** The target or the cluster on which it may hang. Each has its own limit of running jobs. */
+  destination: string
   /** The cluster time from which it should run. */
   dueMs: number
   /** A running attempt is interrupted when this changes. */

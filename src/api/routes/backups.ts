@@ -27,7 +27,9 @@ const BackupSchema = Type.Object({
   snapshot: Type.String(),
   chain: Type.String(),
   sequence: Type.Integer({ description: 'the position in the chain; 0 for a full backup' }),
-  state: Type.Enum(['ok', 'damaged'], { description: 'according to the manifests alone' }),
+  state: Type.Enum(['ok', 'damaged'], {
+    description: 'damaged if a backup, a restore or a verification has found damage',
+  }),
   taken_at: Nullable(Type.String()),
   size: Nullable(Type.Integer({ description: 'bytes of the volume' })),
   stored: Nullable(Type.Integer({ description: 'bytes in the target' })),
@@ -126,13 +128,14 @@ export const backupRoutes = {
       query: Type.Object({ volume: Type.Optional(Name), ...firstRowsFields }),
       reply: Type.Array(BackupSchema),
     },
-    async ({ services, params, query }) =>
-      firstRows(
-        await services.sites.backups.list(params.name, query.volume ?? null),
-        query,
-        one => [one.volume, one.snapshot, one.state],
-        one => (one.taken_at === null ? 0 : -Date.parse(one.taken_at)),
-      ),
+    async ({ services, params, query }) => {
+      const all = await services.sites.backups.list(params.name, query.volume ?? null)
+      // The newest backup of every volume comes first.
+      const volumes = [...Map.groupBy(all, one => one.volume).values()]
+      const ranks = new Map(volumes.flatMap(own => own.map((one, at) => [one, own.length - at])))
+      const textsOf = (one: (typeof all)[number]) => [one.volume, one.snapshot, one.state]
+      return firstRows(all, query, textsOf, one => ranks.get(one)!)
+    },
   ),
   'backup.status': define(
     {
@@ -226,6 +229,7 @@ export const backupRoutes = {
         ok: Type.Boolean(),
         bytes: Type.Integer(),
         manifest_ok: Type.Boolean(),
+        base_listed: Type.Boolean({ description: 'whether all objects that it builds on exist' }),
         damaged: Ranges,
       }),
     },

@@ -16,8 +16,9 @@ const findingsPerCodeMax = 3
 export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
   const { mirrors, backups, restores } = state.sites
   const all = [
-    ...mirrors.flatMap(mirror => mirrorFinding(mirror, nowMs) ?? []),
+    ...mirrors.flatMap(mirror => mirrorFinding(state, mirror, nowMs) ?? []),
     ...backups.flatMap(job => backupFinding(state, job, nowMs) ?? []),
+    ...damageFindings(state),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
   ]
   return [...Map.groupBy(all, one => one.code).values()].flatMap(same => {
@@ -28,7 +29,11 @@ export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
   })
 }
 
-function mirrorFinding(mirror: MirrorRecord, nowMs: number): Finding | undefined {
+function mirrorFinding(
+  cluster: ClusterState,
+  mirror: MirrorRecord,
+  nowMs: number,
+): Finding | undefined {
   const { name, state, status, settings } = mirror
   if (state.is_diverged) {
     const message = `both sides of mirror ${name} are primaries, and nothing is copied`
@@ -36,9 +41,9 @@ function mirrorFinding(mirror: MirrorRecord, nowMs: number): Finding | undefined
     return { health: 'error', code: 'mirror_diverged', message, next }
   }
   const show = `shoal mirror show ${name}`
-  if (isMirrorLate(mirror, nowMs)) {
+  if (isMirrorLate(cluster, mirror, nowMs)) {
     const why = settings.is_paused ? 'it is paused' : status.error?.message
-    const message = `mirror ${name} is ${formatDuration(mirrorLagMs(mirror, nowMs)!)} behind${why ? `: ${why}` : ''}`
+    const message = `mirror ${name} is ${formatDuration(mirrorLagMs(cluster, mirror, nowMs)!)} behind${why ? `: ${why}` : ''}`
     const advice =
       state.role === 'secondary' ? `at cluster ${mirror.partner_name}: ${show}` : status.error?.next
     const next = settings.is_paused ? `shoal mirror resume ${name}` : (advice ?? show)
@@ -74,6 +79,16 @@ function backupFinding(
     message,
     next: 'check its progress and its limit: shoal backup status',
   }
+}
+
+function damageFindings({ sites }: ClusterState): Finding[] {
+  const names = new Set(sites.damaged.map(one => `${one.target}/${one.volume}`))
+  return [...names].map(name => ({
+    health: 'warn',
+    code: 'backup_damaged',
+    message: `some backups of ${name} are damaged, and cannot be restored completely`,
+    next: `take a new backup; then delete those that "shoal backup list ${name}" shows as damaged, or repair them and run: shoal backup verify ${name}`,
+  }))
 }
 
 function restoreFinding(state: ClusterState, job: RestoreJobRecord): Finding | undefined {

@@ -23,12 +23,17 @@ export default class BackupList extends ShoalCommand {
     const [target, volume] = args.where?.split('/') ?? []
     const names = target ? [target] : (await api.call('backup_target.list')).map(one => one.name)
     const query = volume ? { volume } : {}
-    const all = (
-      await Promise.all(names.map(name => api.call('backup.list', { params: { name }, query })))
-    ).flat()
+    const replies = await Promise.allSettled(
+      names.map(name => api.call('backup.list', { params: { name }, query })),
+    )
+    const all = replies.flatMap(one => (one.status === 'fulfilled' ? one.value : []))
+    const failure = replies.find(one => one.status === 'rejected')
+    // One target that fails must not hide the backups in the others.
+    if (failure && (all.length === 0 || flags.json)) throw failure.reason
     const options = this.listOptions(flags)
     this.print(false, all, () =>
       renderList(all, backupColumns(options.isExact), one => one.name, options),
     )
+    if (failure) throw failure.reason
   }
 }

@@ -38,7 +38,7 @@ export default class BackupVerify extends ShoalCommand {
       const found = await api.call('backup.verify', {
         body: { target, volume, snapshot: backup.snapshot },
       })
-      if (!found.ok || backup.state !== 'ok') broken.add(backup.chain)
+      if (!found.ok || !found.base_listed) broken.add(backup.chain)
       const restorable = !broken.has(backup.chain)
       results.push({ ...found, restorable })
       const fault = found.ok

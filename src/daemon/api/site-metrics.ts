@@ -33,12 +33,12 @@ export function siteLines(state: ClusterState, self: number, nowMs: number): str
     gauge(
       'shoal_mirror_lag_seconds',
       'Age of the newest recovery point that both sides have.',
-      ofMirrors(one => seconds(mirrorLagMs(one, nowMs))),
+      ofMirrors(one => seconds(mirrorLagMs(state, one, nowMs))),
     ),
     gauge(
       'shoal_mirror_late',
       'Whether the mirror has missed two intervals.',
-      ofMirrors(one => isMirrorLate(one, nowMs)),
+      ofMirrors(one => isMirrorLate(state, one, nowMs)),
     ),
     gauge(
       'shoal_mirror_failing',

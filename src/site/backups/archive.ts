@@ -11,22 +11,29 @@ import {
 } from '../../native.ts'
 import { whileOpen } from '../job.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
+import { catalogOf, type Entry } from './catalog.ts'
 import {
   type BackupId,
   backupsIn,
+  type Changes,
   chainPrefix,
   cover,
+  isFrom,
   type Manifest,
   manifestKey,
+  noteKey,
+  notesIn,
   type Part,
+  type Position,
+  parseChanges,
   parseManifest,
   partPrefix,
   partsIn,
-  type Range,
 } from './layout.ts'
+import type { Range } from './ranges.ts'
 
 const markerKey = 'shoal-target.json'
-/** `backup verify` leaves this object in a chain, so that no further backup builds on it. */
+/** Release 1.0 left this object in a chain in which it had found damage. */
 const damageName = 'damaged'
 const parallelRequests = 8
 
@@ -46,7 +53,7 @@ export interface Chain {
   size: number
   /** Every manifest and every part exists. Their content has not been read. */
   isComplete: boolean
-  /** An earlier verification has found damage. */
+  /** Release 1.0 has found damage in it. */
   isMarked: boolean
 }
 
@@ -64,8 +71,10 @@ export class Archive {
   }
 
   /**
-   * Checks that the place is a target, and that the key fits. With `mayCreate`, it makes it one.
-   * @throws ShoalError `not_found` if it is none; `refused` for a wrong key.
+   * Checks that the place is a target, and that the key fits. With `mayCreate`, an empty place becomes one.
+   * The backups decide if the marker is missing or names another key: it is the oldest object, and so the
+   * first that a bucket's expiry rule removes.
+   * @throws ShoalError `not_found` if it is none; `refused` for a wrong key; `unsupported`.
    */
   async checkMarker(mayCreate: boolean): Promise<void> {
     const key_id =
@@ -73,33 +82,52 @@ export class Archive {
       createHash('sha256').update('shoal-backup-key\0').update(this.#key).digest('hex').slice(0, 32)
     const expected = `${JSON.stringify({ format: 1, key_id })}\n`
     const object = new (native().BackupObject)(null, null)
-    if (!(await this.bucket.get(markerKey, object))) {
-      if (mayCreate) return this.bucket.put(markerKey, object, object.setText(expected))
-      throw new ShoalError('not_found', `backup target ${this.name} lacks its file ${markerKey}`, {
-        next: 'mount its directory on every voter; if the file was deleted, add the target again with --replace',
+    const found = (await this.bucket.get(markerKey, object)) ? (object.text() ?? '') : null
+    if (found === expected) return
+    this.#checkFormat(found)
+    const manifests = await this.bucket.list('manifests/')
+    const ids = backupsIn(manifests)
+    const mark = () => this.bucket.put(markerKey, object, object.setText(expected))
+    if (await this.#opensAny(ids)) {
+      // The credentials may only permit reading.
+      if (found === null || mayCreate) await mark().catch(() => undefined)
+      return
+    }
+    if (found !== null || ids.length > 0) throw this.#wrongKeyError(found, manifests)
+    if (mayCreate) return mark()
+    throw new ShoalError('not_found', `backup target ${this.name} lacks its file ${markerKey}`, {
+      next: 'mount its directory on every voter; if the file was deleted, add the target again with --replace',
+    })
+  }
+
+  #checkFormat(marker: string | null): void {
+    const format = Number(/^\{"format":(\d+)[,}]/.exec(marker ?? '')?.[1] ?? 1)
+    if (format <= 1) return
+    const message = `backup target ${this.name} needs a newer version of Shoal`
+    throw new ShoalError('unsupported', message, {
+      why: `it has the format ${format}, and this version supports only format 1`,
+      next: 'upgrade this cluster, or choose another prefix',
+    })
+  }
+
+  async #opensAny(ids: readonly BackupId[]): Promise<boolean> {
+    for (let at = 0; at < ids.length; at += parallelRequests)
+      if ((await this.manifests(ids.slice(at, at + parallelRequests))).some(Boolean)) return true
+    return false
+  }
+
+  #wrongKeyError(marker: string | null, manifests: readonly ObjectEntry[]): ShoalError {
+    const isPlain =
+      marker?.includes('"key_id":null') ?? manifests.every(one => !one.key.endsWith('.age'))
+    const message = `the key does not fit backup target ${this.name}`
+    if (marker?.startsWith('{"format":1,') === false || (isPlain && !this.#key)) {
+      return new ShoalError('refused', message, {
+        why: `${markerKey} is missing or damaged, and no manifest can be read`,
+        next: 'pass the key of these backups with --key-file, or choose another prefix',
       })
     }
-    const found = object.text() ?? ''
-    if (found === expected) return
-    const format = Number(/^\{"format":(\d+)[,}]/.exec(found)?.[1])
-    if (format > 1) {
-      throw new ShoalError(
-        'unsupported',
-        `backup target ${this.name} needs a newer version of Shoal`,
-        {
-          why: `it has the format ${format}, and this version supports only format 1`,
-          next: 'upgrade this cluster, or choose another prefix',
-        },
-      )
-    }
-    const isPlain = found.includes('"key_id":null')
-    const why = !found.startsWith('{"format":1,')
-      ? `${markerKey} is damaged`
-      : isPlain
-        ? 'its backups are not encrypted'
-        : 'its backups are encrypted with another key'
-    throw new ShoalError('refused', `the key does not fit backup target ${this.name}`, {
-      why,
+    return new ShoalError('refused', message, {
+      why: isPlain ? 'its backups are not encrypted' : 'its backups are encrypted with another key',
       next: isPlain
         ? 'omit --key-file, or choose another prefix'
         : 'pass the key of these backups with --key-file, or choose another prefix',
@@ -183,9 +211,54 @@ export class Archive {
     return cover(partsIn(await this.bucket.list(prefix), prefix), size)
   }
 
-  async markDamaged(id: BackupId): Promise<void> {
+  /** Lists the backups of one volume or of all with their state. `damaged` is what the cluster knows. */
+  async catalog(volume: string | null, damaged: readonly Position[]): Promise<Entry[]> {
+    const ids = await this.backups(volume)
+    const notes = notesIn(await this.bucket.list(volume === null ? 'notes/' : `notes/${volume}/`))
+    const fulls = ids.filter(one => one.sequence === 0)
+    const isMarked = await inParallel(fulls, one =>
+      this.bucket.get(`${chainPrefix(one)}${damageName}`, this.newObject()),
+    )
+    const marked = fulls.filter((_, at) => isMarked[at])
+    return catalogOf({ ids, manifests: await this.manifests(ids), notes, marked }, damaged)
+  }
+
+  /** Returns the chains of `all`, and those that an abandoned attempt has left without a manifest. */
+  async chains(volume: string, all: readonly BackupId[]): Promise<string[]> {
+    const folders = await this.bucket.folders(`data/${volume}/`)
+    return [...new Set([...all.map(one => one.chain), ...folders])]
+  }
+
+  /** Returns the texts of the notes of a chain's backups, by their sequence. */
+  async notes({ volume, chain }: Position): Promise<Map<number, string[]>> {
+    const all = notesIn(await this.bucket.list(`notes/${volume}/${chain}/`))
+    const groups = Map.groupBy(all, one => one.sequence)
+    return new Map([...groups].map(([sequence, own]) => [sequence, own.map(one => one.text)]))
+  }
+
+  async addNote(at: Position, text: string): Promise<void> {
     const object = new (native().BackupObject)(null, null)
-    await this.bucket.put(`${chainPrefix(id)}${damageName}`, object, object.setText('damaged\n'))
+    await this.bucket.put(noteKey(at, text), object, object.setText('\n'))
+  }
+
+  /** Removes the notes of a backup that start with `prefix`, but not `except`. */
+  async removeNotes(at: Position, prefix: string, except?: string): Promise<void> {
+    for (const text of (await this.notes(at)).get(at.sequence) ?? [])
+      if (text.startsWith(prefix) && text !== except) await this.bucket.delete(noteKey(at, text))
+  }
+
+  async putChanges(at: Position, identity: string, changes: Changes): Promise<void> {
+    const object = this.newObject()
+    const key = noteKey(at, `${identity}.changes.json`)
+    await this.put(key, object, object.setText(`${JSON.stringify(changes)}\n`))
+  }
+
+  /** Returns the ranges that a backup writes. If they are unknown, that may be any. */
+  async changes(at: Position, identity: string | null): Promise<Changes> {
+    const object = this.newObject()
+    const key = this.#suffixed(noteKey(at, `${identity}.changes.json`))
+    const found = (await this.bucket.get(key, object)) ? parseChanges(object.text()) : null
+    return found ?? { exact: false, ranges: [[0, Number.MAX_SAFE_INTEGER]] }
   }
 
   /** Loads a part, or returns null if it has disappeared. */
@@ -195,13 +268,19 @@ export class Archive {
   }
 
   /** Deletes the backups of a chain from `sequence` on. The manifests go first, newest first. */
-  async deleteFrom(start: Omit<BackupId, 'snapshot'>, all: readonly BackupId[]): Promise<void> {
-    const ids = all.filter(one => one.chain === start.chain && one.sequence >= start.sequence)
-    for (const id of ids.toReversed()) await this.bucket.delete(this.#suffixed(manifestKey(id)))
+  async deleteFrom(start: Position, all: readonly BackupId[]): Promise<void> {
+    for (const id of all.filter(one => isFrom(one, start)).toReversed())
+      await this.bucket.delete(this.#suffixed(manifestKey(id)))
+    const notes = await this.bucket.list(`notes/${start.volume}/${start.chain}/`)
     const isDeleted = ({ key }: ObjectEntry) =>
       start.sequence === 0 || (key >= partPrefix(start) && !key.endsWith(damageName))
-    const entries = (await this.bucket.list(chainPrefix(start))).filter(isDeleted)
-    await inParallel(entries, one => this.bucket.delete(one.key))
+    const data = await this.bucket.list(chainPrefix(start))
+    // The data goes last, because it is what shows an interrupted deletion to the next one.
+    for (const entries of [
+      notes.filter(one => one.key >= noteKey(start, '')),
+      data.filter(isDeleted),
+    ])
+      await inParallel(entries, one => this.bucket.delete(one.key))
   }
 
   #suffixed(key: string): string {

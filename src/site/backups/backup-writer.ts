@@ -3,13 +3,13 @@
 // retention. The target itself records how far an interrupted attempt has come.
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../data/command.ts'
 import { backupJobId, reservedVolumes, snapshotWith, volumeById } from '../../data/sites.ts'
 import {
   type BackupJobRecord,
   type BackupRun,
   type ClusterState,
-  expiryTimeMs,
   isActive,
   isEncrypted,
   type SnapshotRecord,
@@ -32,8 +32,18 @@ import {
   withSnapshot,
 } from '../job.ts'
 import { explainLostData } from '../lost-data.ts'
-import type { Archive } from './archive.ts'
-import { type BackupId, clusterTag, expiredChains, partKey, partPrefix, timeIn } from './layout.ts'
+import type { Archive, Link } from './archive.ts'
+import { DamageLog, damagedIn } from './damage.ts'
+import { expireBackups } from './expiry.ts'
+import {
+  type BackupId,
+  type Changes,
+  clusterTag,
+  nextChain,
+  partKey,
+  partPrefix,
+} from './layout.ts'
+import { mergeRanges, type Range } from './ranges.ts'
 import type { Targets } from './targets.ts'
 
 const MiB = 2 ** 20
@@ -42,6 +52,8 @@ const partBytes = { min: MiB, max: 32 * MiB }
 const partSeconds = 2
 /** Bounds the number of objects that a restore and each backup have to list. */
 const chainLengthMax = 1_000
+/** Bounds the list of a backup's changes to about 1 MiB. */
+const changedRangesMax = 50_000
 
 /** Returns the command that applies a step to a backup job. */
 export function backupStep(
@@ -52,11 +64,13 @@ export function backupStep(
 }
 
 /** Returns the cluster time at which the job has work. A schedule starts at multiples of its interval. */
-export function backupDueMs({ current, request, schedule, base }: BackupJobRecord): number {
-  if (current || request || (schedule && !base)) return 0
-  return schedule && base
-    ? base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms
-    : Infinity
+export function backupDueMs(state: ClusterState, job: BackupJobRecord): number {
+  const { current, request, schedule, base } = job
+  if (current || request) return 0
+  if (!schedule) return Infinity
+  // A correction of the time at level 1 leaves the base in the future.
+  if (!base || base.started_ms > state.time_ms) return 0
+  return base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms
 }
 
 /** Plans and runs the backup jobs. */
@@ -75,11 +89,12 @@ export class BackupWriter {
     const isUsable = (job: BackupJobRecord) =>
       isActive(volumeById(state, job.volume)) && !reserved.has(job.volume)
     return state.sites.backups
-      .filter(job => backupDueMs(job) < Infinity && isUsable(job))
+      .filter(job => backupDueMs(state, job) < Infinity && isUsable(job))
       .map(job => ({
         id: backupJobId(job),
         kind: 'backup',
-        dueMs: backupDueMs(job),
+        destination: job.target,
+        dueMs: backupDueMs(state, job),
         version: [
           job.current?.identity,
           job.schedule?.limit,
@@ -108,7 +123,7 @@ export class BackupWriter {
     const all = await archive.backups(volumeById(state, job.volume).name)
     let id = all.find(one => one.snapshot === run.name)
     if (!id) {
-      const planned = await planBackup(state, job, archive, all)
+      const planned = await planBackup(cluster, job, archive, all)
       const { volume, from, to } = planned.span
       const stored_bytes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload(
@@ -167,37 +182,13 @@ export class BackupWriter {
   }
 
   /** A failure is only reported, because a target that refuses deletions must still get backups. */
-  async #expire(
-    { schedule }: BackupJobRecord,
-    archive: Archive,
-    { volume, chain: newest }: BackupId,
-  ): Promise<void> {
+  async #expire({ schedule }: BackupJobRecord, archive: Archive, newest: BackupId): Promise<void> {
     if (!schedule) return
     const { cluster } = this.#context
     try {
-      const [state, nowMs] = await Promise.all([cluster.state(), cluster.nowMs()])
-      const backups = await archive.backups(volume)
-      const chains = [
-        ...new Set([
-          ...(await archive.bucket.folders(`data/${volume}/`)),
-          ...backups.map(one => one.chain),
-        ]),
-      ]
-      const cutoffMs = expiryTimeMs(state, nowMs) - schedule.keep_ms
-      for (const chain of expiredChains({
-        chains,
-        backups,
-        newest,
-        clusterId: state.cluster_id,
-        cutoffMs,
-      })) {
-        const isRead = (await cluster.state()).sites.restores.some(
-          one => !one.is_done && one.source.chain === chain,
-        )
-        if (!isRead) await archive.deleteFrom({ volume, chain, sequence: 0 }, backups)
-      }
+      await expireBackups(cluster, archive, newest, schedule)
     } catch (thrown) {
-      const message = `old backups of ${volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
+      const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
       await cluster.propose({
         type: 'record_event',
         severity: 'warn',
@@ -209,41 +200,56 @@ export class BackupWriter {
   }
 }
 
-/** Continues the chain that ends in the job's base if it is intact, young and small, or starts one. */
+/**
+ * Continues the chain that ends in the job's base if it is this cluster's newest, intact, young and small.
+ * Otherwise it starts one.
+ */
 async function planBackup(
-  state: ClusterState,
+  cluster: ClusterPort,
   job: BackupJobRecord,
   archive: Archive,
   all: BackupId[],
 ): Promise<{ id: BackupId; span: Span }> {
+  const state = await cluster.state()
   const run = job.current!
   const volume = volumeById(state, job.volume)
   const to = snapshotWith(volume, run.identity)!
   const from = chainOf(volume, to.layer).find(one => one.identity === job.base?.identity)
-  const last = all.find(one => one.snapshot === job.base?.name)
-  if (
-    from &&
-    last &&
-    !run.request.is_full &&
-    all.findLast(one => one.chain === last.chain) === last
-  ) {
-    const { links, isComplete, isMarked } = await archive.chain(last, all)
-    const [full = 0, ...increments] = links.map(link => link.manifest?.stored_bytes ?? 0)
-    const isLarge =
-      increments.reduce((sum, bytes) => sum + bytes, 0) > full || links.length >= chainLengthMax
-    const isOld = run.started_ms - timeIn(last.chain) >= (job.schedule?.full_every_ms ?? Infinity)
-    const isBase = links.at(-1)?.identity === from.identity
-    if (isBase && isComplete && !isMarked && !isLarge && !isOld)
+  const last = all.findLast(one => one.chain.includes(clusterTag(state.cluster_id)))
+  if (from && last && last.snapshot === job.base?.name && !run.request.is_full) {
+    const chain = await archive.chain(last, all)
+    await new DamageLog(cluster, archive).addGaps(last, chain)
+    const isDamaged =
+      !chain.isComplete ||
+      chain.isMarked ||
+      damagedIn(state, job.target).some(one => one.chain === last.chain) ||
+      [...(await archive.notes(last)).values()].flat().includes('damaged')
+    if (!isDamaged && chain.links.at(-1)!.identity === from.identity && mayGrow(chain.links, job))
       return {
         id: { ...last, sequence: last.sequence + 1, snapshot: run.name },
         span: { volume, from, to },
       }
   }
-  const chain = `${timeStamp(run.started_ms)}${clusterTag(state.cluster_id)}${run.identity.slice(0, 4)}`
+  const chain = nextChain(all, state.cluster_id, run)
   return {
     id: { volume: volume.name, chain, sequence: 0, snapshot: run.name },
     span: { volume, from: null, to },
   }
+}
+
+/** Returns whether a complete chain is small and young enough for the job's running backup. */
+function mayGrow(links: readonly Link[], { base, current, schedule }: BackupJobRecord): boolean {
+  const [full = 0, ...increments] = links.map(link => link.manifest!.stored_bytes)
+  const isLarge =
+    increments.reduce((sum, bytes) => sum + bytes, 0) > full || links.length >= chainLengthMax
+  // The intervals are added up, because the clock may have been set back between two backups.
+  const times = links.map(link => Date.parse(link.manifest!.taken_at))
+  const intervals = times.slice(1).map((ms, at) => ms - times[at]!)
+  const ageMs = [...intervals, current!.started_ms - base!.started_ms].reduce(
+    (sum, ms) => sum + Math.max(ms, 0),
+    0,
+  )
+  return !isLarge && ageMs < (schedule?.full_every_ms ?? Infinity)
 }
 
 /**
@@ -307,5 +313,27 @@ async function upload(
     start = end
   }
   await uploading
+  await archive.putChanges(id, span.to.identity, await listChanges(source, span, signal))
   return stored
+}
+
+/** Lists what a backup writes. The loss of a part affects only these ranges, not all that it covers. */
+function listChanges(
+  source: TransferExport,
+  { from }: Span,
+  signal: AbortSignal,
+): Promise<Changes> {
+  return inBackground(signal, null, async transfer => {
+    const changes: Changes = { exact: true, ranges: [] }
+    for (let offset = 0; ; ) {
+      const page = unwrap(
+        await transfer.changes(source, from?.name ?? null, offset, changedRangesMax),
+      )
+      const all = [...changes.ranges, ...page.map((one): Range => [one.offset, one.length])]
+      changes.exact &&= all.length <= changedRangesMax
+      changes.ranges = mergeRanges(all, changedRangesMax)
+      if (page.length < changedRangesMax) return changes
+      offset = page.at(-1)!.offset + page.at(-1)!.length
+    }
+  })
 }

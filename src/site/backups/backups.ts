@@ -21,14 +21,9 @@ import type { SiteContext } from '../job.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { type Archive, unpackPart } from './archive.ts'
 import { backupDueMs, backupStep } from './backup-writer.ts'
-import {
-  type BackupId,
-  clusterTag,
-  hasSeveralWriters,
-  mergeRanges,
-  type Range,
-  timeIn,
-} from './layout.ts'
+import { DamageLog, damagedIn } from './damage.ts'
+import { type BackupId, clusterTag, fullName, hasSeveralWriters, isFrom, timeIn } from './layout.ts'
+import { clip, mergeRanges, type Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import { findTarget, type Targets } from './targets.ts'
 
@@ -44,7 +39,7 @@ export interface BackupView extends BackupId {
   /** `TARGET/VOLUME@SNAPSHOT`. */
   name: string
   target: string
-  /** `damaged` if its manifest or that of a backup before it in its chain is missing or unreadable. */
+  /** `damaged` if damage is known in it, or in a backup before it in its chain. */
   state: 'ok' | 'damaged'
   taken_at: string | null
   size: number | null
@@ -80,6 +75,8 @@ export interface VerifyView {
   ok: boolean
   bytes: number
   manifest_ok: boolean
+  /** Whether all objects of the backups that it builds on exist. */
+  base_listed: boolean
   damaged: { offset: number; length: number }[]
 }
 
@@ -168,18 +165,16 @@ export class Backups {
     return { cancelled: 'backup' }
   }
 
-  /** Lists the backups in a target, by volume and oldest first. It reads only their manifests. */
+  /** Lists the backups in a target, by volume and oldest first. It reads none of their data. */
   async list(target: string, volume: string | null): Promise<BackupView[]> {
     const archive = await this.#targets.open(target)
-    const ids = await archive.backups(volume && checkName('volume', volume))
-    const manifests = await archive.manifests(ids)
-    const ownTag = clusterTag((await this.#context.cluster.state()).cluster_id)
-    const intact = new Set<string | undefined>()
-    return ids.map((id, index) => {
-      const manifest = manifests[index]
-      const isIntact =
-        Boolean(manifest) && (id.sequence === 0 || intact.has(`${id.chain}/${manifest?.from}`))
-      if (isIntact) intact.add(`${id.chain}/${manifest?.identity}`)
+    const state = await this.#context.cluster.state()
+    const ownTag = clusterTag(state.cluster_id)
+    const all = await archive.catalog(
+      volume && checkName('volume', volume),
+      damagedIn(state, target),
+    )
+    return all.map(({ manifest, isIntact, isPinned, verifiedMs, restoredMs, ...id }) => {
       return {
         name: fullName(target, id),
         target,
@@ -198,21 +193,25 @@ export class Backups {
   /** Reads and checks every object of one backup. Damage makes the next backup start a new chain. */
   async verify(selector: BackupSelector, signal: AbortSignal): Promise<VerifyView> {
     const { archive, all, id } = await this.#find(selector)
-    const link = (await archive.chain(id, all)).links.at(-1)!
+    const chain = await archive.chain(id, all)
+    const link = chain.links.at(-1)!
     const damaged = [...link.gaps]
     for (const part of link.parts)
       if (!(await unpackPart(await archive.load(part), link, part, null, signal)))
         damaged.push([part.start, part.end - part.start])
     const ok = link.manifest !== null && damaged.length === 0
-    // The credentials may only permit reading.
-    if (!ok) await archive.markDamaged(id).catch(() => undefined)
+    const log = new DamageLog(this.#context.cluster, archive)
+    await log.addGaps(id, chain)
+    await (ok ? log.clear(id) : log.add(id))
+    const { ranges } = ok ? { ranges: [] } : await archive.changes(id, link.identity)
     const bytes = link.parts.reduce((sum, part) => sum + part.bytes, 0)
     return {
       name: fullName(selector.target, id),
       ok,
       bytes,
       manifest_ok: link.manifest !== null,
-      damaged: mergeRanges(damaged).map(rangeView),
+      base_listed: chain.links.slice(0, -1).every(one => one.manifest && one.gaps.length === 0),
+      damaged: mergeRanges(damaged.flatMap(one => clip(ranges, one))).map(rangeView),
     }
   }
 
@@ -230,20 +229,17 @@ export class Backups {
         next: `find the unwanted full backups with "shoal backup list ${target}/${volume}", and delete each with its chain: shoal backup delete ${target}/${volume}@SNAPSHOT`,
       })
     }
-    // An abandoned attempt has left data without a manifest.
-    const chains = new Set([
-      ...all.map(one => one.chain),
-      ...(await archive.bucket.folders(`data/${volume}/`)),
-    ])
+    const log = new DamageLog(this.#context.cluster, archive)
+    await log.forgetDeleted()
+    const chains = await archive.chains(volume, all)
     const starts =
-      snapshot === null && chains.size > 0
-        ? [...chains].map(chain => ({ volume, chain, sequence: 0 }))
+      snapshot === null && chains.length > 0
+        ? chains.map(chain => ({ volume, chain, sequence: 0 }))
         : [select(selector, all)]
     refuseInUse(await this.#context.cluster.state(), selector)
     if (!isDryRun) for (const start of starts) await archive.deleteFrom(start, all)
-    const isDeleted = (id: BackupId) =>
-      starts.some(one => one.chain === id.chain && one.sequence <= id.sequence)
-    return all.filter(isDeleted).map(id => fullName(target, id))
+    await log.forgetDeleted()
+    return all.filter(id => starts.some(one => isFrom(id, one))).map(id => fullName(target, id))
   }
 
   /**
@@ -263,8 +259,7 @@ export class Backups {
     const state = await cluster.state()
     refuseTaken(state, checkNewVolumeName(name))
     const { archive, all, id } = await this.#find(selector)
-    const isOwn = id.chain.includes(clusterTag(state.cluster_id))
-    if (selector.snapshot === null && !isOwn && hasSeveralWriters(all)) {
+    if (selector.snapshot === null && isNewestInDoubt(all, state.cluster_id)) {
       const where = `${selector.target}/${selector.volume}`
       throw new ShoalError('conflict', `the newest backup of ${where} is from another cluster`, {
         why: 'several clusters have backed up a volume of this name',
@@ -272,6 +267,7 @@ export class Backups {
       })
     }
     const chain = await archive.chain(id, all)
+    await new DamageLog(cluster, archive).addGaps(id, chain)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
       throw damagedError(fullName(selector.target, id), describeDamage(chain))
     const block_size = chain.links.findLast(link => link.manifest)?.manifest?.block_size ?? 512
@@ -340,10 +336,19 @@ function findJobOwner(state: ClusterState, name: string): VolumeRecord {
   return isUnambiguous ? deleted[0]! : findIntactVolume(state, name)
 }
 
+/**
+ * No sequence orders the backups of several clusters, because each continues its own chain. The newest is
+ * certain only if it is this cluster's both by chain and by time.
+ */
+function isNewestInDoubt(all: BackupId[], clusterId: string): boolean {
+  const byTime = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
+  const isOwn = (ids: BackupId[]) => ids.at(-1)!.chain.includes(clusterTag(clusterId))
+  return hasSeveralWriters(all) && !(isOwn(all) && isOwn(byTime))
+}
+
 /** Returns the named backup, or else the newest. */
 function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): BackupId {
-  const byAge = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
-  const found = byAge.findLast(one => snapshot === null || one.snapshot === snapshot)
+  const found = all.findLast(one => snapshot === null || one.snapshot === snapshot)
   if (found) return found
   throw new ShoalError(
     'not_found',
@@ -374,13 +379,6 @@ function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): v
   )
 }
 
-function fullName(
-  target: string,
-  { volume, snapshot }: Pick<BackupId, 'volume' | 'snapshot'>,
-): string {
-  return `${target}/${volume}@${snapshot}`
-}
-
 function rangeView([offset, length]: Range) {
   return { offset, length }
 }
@@ -392,7 +390,7 @@ function backupJobView(
 ): BackupJobView {
   const { name, recycled } = volumeById(state, job.volume)
   const { target, schedule, base, status } = job
-  const dueMs = backupDueMs(job)
+  const dueMs = backupDueMs(state, job)
   const activity = status.error ? 'failed' : dueMs === 0 ? 'running' : 'idle'
   return {
     volume: name,

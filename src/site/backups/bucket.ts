@@ -1,10 +1,15 @@
 // The storage of a backup target: named objects that are written whole. This module has the interface
 // and the implementation for a directory; `s3.ts` has that for a bucket.
-import { readdir, rm, rmdir, stat } from 'node:fs/promises'
-import { dirname, join, relative } from 'node:path'
+import { join } from 'node:path'
+import { type Clock, systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
-import type { BackupObject, ObjectContent } from '../../native.ts'
+import { type BackupObject, type DirectoryEntry, native, type ObjectContent } from '../../native.ts'
+
+/** An operation on a directory fails after this time without progress. */
+const stallMs = 30_000
+/** A file shows no progress while it is flushed, which may take a millisecond for this many bytes. */
+const flushedBytesPerMs = 128
 
 /** The key of an object, relative to the target, and its size. */
 export interface ObjectEntry {
@@ -26,55 +31,85 @@ export interface Bucket {
   delete(key: string): Promise<void>
 }
 
-/** A target in a file system. */
+/**
+ * A target in a file system. A system call on a file server that hangs cannot be interrupted, so each runs
+ * on a thread of its own, which is abandoned if it stalls. No other starts until it has returned.
+ */
 export class DirectoryBucket implements Bucket {
   readonly #root: string
+  readonly #clock: Clock
+  /** The number of abandoned operations that have not returned. */
+  #stalled = 0
 
-  constructor(root: string) {
+  constructor(root: string, clock: Clock = systemClock) {
     this.#root = root
+    this.#clock = clock
   }
 
-  async put(key: string, object: BackupObject): Promise<void> {
-    const result = await object.writeFile(this.#root, key, `.${systemRandom.hex(8)}.tmp`)
+  async put(key: string, object: BackupObject, { bytes }: ObjectContent): Promise<void> {
+    const write = () => object.writeFile(this.#root, key, `.${systemRandom.hex(8)}.tmp`)
+    const result = await this.#watch(object, write, stallMs + bytes / flushedBytesPerMs)
     if ('code' in result) throw this.#error(`write ${key} in`, result)
   }
 
   async get(key: string, object: BackupObject): Promise<boolean> {
-    const result = await object.readFile(join(this.#root, key))
+    const result = await this.#watch(object, () => object.readFile(join(this.#root, key)))
     if ('code' in result && result.code !== 'not_found') throw this.#error(`read ${key} in`, result)
     return !('code' in result)
   }
 
   async list(prefix: string): Promise<ObjectEntry[]> {
-    const entries: ObjectEntry[] = []
-    for (const one of (await this.#read(prefix, true)).filter(one => one.isFile())) {
-      const path = join(one.parentPath, one.name)
-      const found = await stat(path).catch(unlessMissing(null))
-      if (found) entries.push({ key: relative(this.#root, path), bytes: found.size })
+    const found: ObjectEntry[][] = []
+    for (const { name, bytes } of await this.#read(prefix)) {
+      const key = `${prefix}${name}`
+      found.push(bytes === undefined ? await this.list(`${key}/`) : [{ key, bytes }])
     }
-    return entries
+    return found.flat()
   }
 
   async folders(prefix: string): Promise<string[]> {
-    return (await this.#read(prefix, false)).filter(one => one.isDirectory()).map(one => one.name)
+    return (await this.#read(prefix)).filter(one => one.bytes === undefined).map(one => one.name)
   }
 
   async delete(key: string): Promise<void> {
-    await rm(join(this.#root, key), { force: true })
-    const isRemoved = (folder: string) =>
-      rmdir(join(this.#root, folder)).then(
-        () => true,
-        () => false,
-      )
-    // The folders of chains and backups go with their last object; those of volumes may be in use.
-    for (let folder = dirname(key); folder.split('/').length > 2 && (await isRemoved(folder)); )
-      folder = dirname(folder)
+    const object = new (native().BackupObject)(null, null)
+    const result = await this.#watch(object, () => object.removeFile(this.#root, key))
+    if ('code' in result) throw this.#error(`delete ${key} in`, result)
   }
 
-  #read(prefix: string, recursive: boolean) {
-    return readdir(join(this.#root, prefix), { recursive, withFileTypes: true }).catch(
-      unlessMissing([]),
-    )
+  async #read(prefix: string): Promise<DirectoryEntry[]> {
+    const object = new (native().BackupObject)(null, null)
+    const result = await this.#watch(object, () => object.listDirectory(join(this.#root, prefix)))
+    if (!('code' in result)) return result
+    if (result.code === 'not_found') return []
+    throw this.#error(`list ${prefix} in`, result)
+  }
+
+  /** Runs an operation of `object`. @throws ShoalError `unavailable` after `limitMs` without progress. */
+  async #watch<T>(object: BackupObject, start: () => Promise<T>, limitMs = stallMs): Promise<T> {
+    if (this.#stalled > 0) throw this.#stallError()
+    const running = start()
+    const stall = Promise.withResolvers<never>()
+    let seen = object.progress()
+    const check = () => {
+      if (object.progress() !== seen) {
+        seen = object.progress()
+        cancel = this.#clock.after(limitMs, check)
+        return
+      }
+      this.#stalled++
+      object.close()
+      void Promise.allSettled([running]).then(() => this.#stalled--)
+      stall.reject(this.#stallError())
+    }
+    let cancel = this.#clock.after(limitMs, check)
+    return Promise.race([running, stall.promise]).finally(() => cancel())
+  }
+
+  #stallError(): ShoalError {
+    return new ShoalError('unavailable', `the file system of ${this.#root} does not respond`, {
+      next: 'check its server; if you had to mount it again, add the target again with --replace',
+    })
   }
 
   #error(action: string, { code, message }: { code: string; message: string }): ShoalError {
@@ -85,12 +120,5 @@ export class DirectoryBucket implements Bucket {
         ? 'free space there, or delete backups: shoal backup list'
         : 'check that the directory exists and is writable on every voter',
     })
-  }
-}
-
-function unlessMissing<T>(fallback: T) {
-  return (thrown: NodeJS.ErrnoException): T => {
-    if (thrown.code === 'ENOENT') return fallback
-    throw thrown
   }
 }

@@ -1,13 +1,30 @@
 // The names and the manifests of the objects in a backup target, and what follows from them
 // (docs/internals/formats/backup-target.md). These are pure functions.
+import { timeStamp } from '../job.ts'
 import type { ObjectEntry } from './bucket.ts'
+import type { Range } from './ranges.ts'
 
 /** The place of a backup in a target. Sequence 0 is the full backup of its chain. */
-export interface BackupId {
+export interface Position {
   volume: string
   chain: string
   sequence: number
+}
+
+/** A backup. Those of a volume are ordered by chain and sequence, and never by their times. */
+export interface BackupId extends Position {
   snapshot: string
+}
+
+/** A fact about a backup, which the name of an object states. */
+export interface Note extends Position {
+  text: string
+}
+
+/** The ranges that a backup writes, in ascending order. Unless `exact`, they also cover others. */
+export interface Changes {
+  exact: boolean
+  ranges: Range[]
 }
 
 /** The object that is written last, and makes a backup complete. Sizes are in bytes. */
@@ -31,13 +48,11 @@ export interface Part extends ObjectEntry {
   end: number
 }
 
-/** A range of a volume, as offset and length in bytes. */
-export type Range = [offset: number, length: number]
-
 const name = '[a-z0-9][a-z0-9._-]{0,62}'
 const manifestPattern = new RegExp(
   `^manifests/(${name})/(${name})/(\\d{6})\\.(${name})\\.json(?:\\.age)?$`,
 )
+const notePattern = new RegExp(`^notes/(${name})/(${name})/(\\d{6})\\.([^/]+)$`)
 const partPattern = /\/([0-9a-f]{12})-([0-9a-f]{12})-(\d+)\.zst(?:\.age)?$/
 
 const pad = (sequence: number) => String(sequence).padStart(6, '0')
@@ -81,7 +96,7 @@ export function chainPrefix({ volume, chain }: Pick<BackupId, 'volume' | 'chain'
 }
 
 /** Returns the prefix of the parts of the snapshot `identity`; without one, of any at that position. */
-export function partPrefix(id: Omit<BackupId, 'snapshot'>, identity?: string): string {
+export function partPrefix(id: Position, identity?: string): string {
   return `${chainPrefix(id)}${pad(id.sequence)}.${identity ? `${identity}/` : ''}`
 }
 
@@ -122,18 +137,6 @@ export function cover(all: readonly Part[], size: number): { parts: Part[]; gaps
   return { parts, gaps }
 }
 
-/** Sorts and joins ranges. If more than `max` remain, the last one covers the rest. */
-export function mergeRanges(ranges: readonly Range[], max = 256): Range[] {
-  const merged: Range[] = []
-  for (const [offset, length] of ranges.toSorted((one, other) => one[0] - other[0])) {
-    const last = merged.at(-1)
-    if (last && (offset <= last[0] + last[1] || merged.length === max))
-      last[1] = Math.max(last[1], offset + length - last[0])
-    else merged.push([offset, length])
-  }
-  return merged
-}
-
 /** Returns the time in ms that the name of a chain or of a backup contains, or NaN. */
 export function timeIn(text: string): number {
   const [, y, m, d, hh, mm, ss] = /(\d{4})(\d\d)(\d\d)-(\d\d)(\d\d)(\d\d)/.exec(text) ?? []
@@ -150,30 +153,53 @@ export function hasSeveralWriters(backups: readonly BackupId[]): boolean {
   return new Set(backups.map(one => one.chain.split('-')[2])).size > 1
 }
 
-/** The input of `expiredChains`. */
-export interface Retention {
-  /** All chains of one volume, including those without a manifest. */
-  chains: readonly string[]
-  backups: readonly BackupId[]
-  /** The chain that has just received a complete backup. */
-  newest: string
-  clusterId: string
-  /** No backup that is newer than this time may be deleted. */
-  cutoffMs: number
+/**
+ * Returns the name of a new chain, which sorts after those of `all` even if the clock was set back.
+ * `run` is its full backup. The name stays the same for every attempt to write that.
+ */
+export function nextChain(
+  all: readonly BackupId[],
+  clusterId: string,
+  run: { name: string; identity: string },
+): string {
+  const earlier = all.map(one => timeIn(one.chain)).filter(Number.isFinite)
+  const timeMs = earlier.reduce((max, ms) => Math.max(max, ms + 1_000), timeIn(run.name))
+  return `${timeStamp(timeMs)}${clusterTag(clusterId)}${run.identity.slice(0, 4)}`
 }
 
-/** Returns the chains that retention deletes. It leaves those of other clusters alone. */
-export function expiredChains({
-  chains,
-  backups,
-  newest,
-  clusterId,
-  cutoffMs,
-}: Retention): string[] {
-  // A name states its time in whole seconds.
-  const isOld = (one: BackupId) => timeIn(one.snapshot) + 1_000 <= cutoffMs
-  const own = chains.filter(
-    chain => chain.includes(clusterTag(clusterId)) && timeIn(chain) < timeIn(newest),
-  )
-  return own.filter(chain => backups.filter(one => one.chain === chain).every(isOld))
+/** Returns whether a backup is the one at `start`, or builds on it. */
+export function isFrom(backup: Position, start: Position): boolean {
+  return backup.chain === start.chain && backup.sequence >= start.sequence
+}
+
+/** Returns `TARGET/VOLUME@SNAPSHOT`. */
+export function fullName(target: string, id: Pick<BackupId, 'volume' | 'snapshot'>): string {
+  return `${target}/${id.volume}@${id.snapshot}`
+}
+
+/** Returns the key of a note. */
+export function noteKey({ volume, chain, sequence }: Position, text: string): string {
+  return `notes/${volume}/${chain}/${pad(sequence)}.${text}`
+}
+
+/** Returns the notes among `entries`, in the order of their keys. */
+export function notesIn(entries: readonly ObjectEntry[]): Note[] {
+  return entries
+    .map(one => one.key)
+    .sort()
+    .flatMap(key => {
+      const [, volume, chain, sequence, text] = notePattern.exec(key) ?? []
+      return volume ? [{ volume, chain: chain!, sequence: Number(sequence), text: text! }] : []
+    })
+}
+
+/** Returns the list of changes in `text`, or null if it is invalid. */
+export function parseChanges(text: string | null): Changes | null {
+  try {
+    const found: Changes = JSON.parse(text ?? '')
+    const isRange = (one: Range) => one.length === 2 && one.every(Number.isSafeInteger)
+    return found.ranges.every(isRange) ? found : null
+  } catch {
+    return null
+  }
 }

@@ -6,8 +6,10 @@ import type { Command, RestoreStep } from '../../data/command.ts'
 import { restoreJobId, volumeById } from '../../data/sites.ts'
 import type { ClusterState, RestoreJobRecord } from '../../data/state.ts'
 import { type Attempt, type Job, jobExport, type SiteContext, whileTicking } from '../job.ts'
-import { type Archive, type Chain, unpackPart } from './archive.ts'
-import { mergeRanges, type Range } from './layout.ts'
+import { type Archive, type Chain, type Link, unpackPart } from './archive.ts'
+import { DamageLog } from './damage.ts'
+import { type Changes, fullName, type Part } from './layout.ts'
+import { clip, mergeRanges, type Range, subtract } from './ranges.ts'
 import type { Targets } from './targets.ts'
 
 const checkpointMs = 3_000
@@ -48,6 +50,7 @@ export class Restorer {
       .map(job => ({
         id: restoreJobId(job),
         kind: 'restore',
+        destination: job.source.target,
         dueMs: 0,
         version: sites.targets.find(one => one.name === job.source.target)?.sealed ?? '',
         status: job.status,
@@ -60,6 +63,8 @@ export class Restorer {
     const { cluster, sessions, socketPath } = this.#context
     const archive = await this.#targets.open(source.target)
     const chain = await archive.chain(source, await archive.backups(source.volume))
+    const damage = new DamageLog(cluster, archive)
+    await damage.addGaps(source, chain)
     await sessions.run(attempt.signal, async transfer => {
       await cluster.propose(
         restoreStep(volume, { step: 'open', export: jobExport(this.#context, transfer) }),
@@ -74,61 +79,96 @@ export class Restorer {
             step: 'advance',
             transfer,
             position: job.position,
-            missing: mergeRanges(job.missing),
+            missing: job.missing,
             is_done,
           }),
         )
       await whileTicking(
         checkpointMs,
         () => advance(false),
-        () => applyChain(archive, chain, job, { socket: socketPath, name }, attempt),
+        () => applyChain({ archive, chain, damage }, job, { socket: socketPath, name }, attempt),
       )
       await advance(true)
     })
   }
 }
 
+/** A part of a backup, or a range for which its part is missing. */
+interface Step {
+  link: Link
+  part: Part | null
+  range: Range
+}
+
+/** Returns the steps of a chain, in the order in which they are applied. */
+function stepsOf({ links }: Chain): Step[] {
+  return links.flatMap(link => {
+    const steps = [
+      ...link.parts.map(
+        (part): Step => ({ link, part, range: [part.start, part.end - part.start] }),
+      ),
+      ...link.gaps.map((range): Step => ({ link, part: null, range })),
+    ]
+    return steps.sort((one, other) => one.range[0] - other.range[0])
+  })
+}
+
 /** Updates the position and the missing ranges in `job`. It loads each part during the previous one. */
 async function applyChain(
-  archive: Archive,
-  chain: Chain,
+  { archive, chain, damage }: { archive: Archive; chain: Chain; damage: DamageLog },
   job: RestoreJobRecord,
   target: { socket: string; name: string },
   attempt: Attempt,
 ): Promise<void> {
   const { source } = job
-  const skip = (ranges: Range[], why: string) => {
-    const name = `${source.target}/${source.volume}@${source.snapshot}`
-    if (!source.skips_damage)
-      throw damagedError(name, why, `run "shoal backup cancel ${target.name}"; then `)
-    job.missing.push(...ranges)
+  const refuseUnlessSkipping = (why: string) => {
+    const first = `run "shoal backup cancel ${target.name}"; then `
+    if (!source.skips_damage) throw damagedError(fullName(source.target, source), why, first)
   }
-  if (!chain.isComplete)
-    skip(
-      chain.links.flatMap(link => link.gaps),
-      describeDamage(chain),
-    )
-  const all = chain.links.flatMap(link => link.parts.map(part => ({ link, part })))
+  if (!chain.isComplete) refuseUnlessSkipping(describeDamage(chain))
+  const all = stepsOf(chain)
   const [sequence, offset] = job.position
   const rest = all.filter(
-    ({ link, part }) =>
-      link.sequence > sequence || (link.sequence === sequence && part.end > offset),
+    ({ link, range }) =>
+      link.sequence > sequence || (link.sequence === sequence && range[0] + range[1] > offset),
   )
-  const bytesOf = (items: typeof all) => items.reduce((sum, { part }) => sum + part.bytes, 0)
+  const bytesOf = (steps: Step[]) => steps.reduce((sum, { part }) => sum + (part?.bytes ?? 0), 0)
   const total = bytesOf(all)
   let done = total - bytesOf(rest)
   attempt.progress = () => [done, total]
-  let loaded = rest[0] ? await archive.load(rest[0].part) : null
-  for (const [index, { link, part }] of rest.entries()) {
-    const following = rest[index + 1]
-    const unpacking = unpackPart(loaded, link, part, target, attempt.signal)
+  const load = (step: Step | undefined) => (step?.part ? archive.load(step.part) : null)
+  let loaded = await load(rest[0])
+  let known: { link: Link; changes: Changes } | undefined
+  for (const [index, { link, part, range }] of rest.entries()) {
+    const unpacking = part && unpackPart(loaded, link, part, target, attempt.signal)
     // A failed download must not end the attempt while a write of it is still in flight.
-    const loading = following ? archive.load(following.part) : null
+    const loading = load(rest[index + 1])
     await Promise.allSettled([unpacking, loading])
-    if (!(await unpacking))
-      skip([[part.start, part.end - part.start]], `the object ${part.key} fails its checks`)
-    job.position = [link.sequence, part.end]
-    done += part.bytes
+    const isApplied = (await unpacking) === true
+    const position = { ...source, sequence: link.sequence }
+    if (part && !isApplied) {
+      await damage.add(position)
+      refuseUnlessSkipping(`the object ${part.key} fails its checks`)
+    }
+    if (!isApplied || job.missing.length > 0) {
+      if (known?.link !== link)
+        known = { link, changes: await archive.changes(position, link.identity) }
+      job.missing = missingAfter(job.missing, known.changes, range, isApplied)
+    }
+    job.position = [link.sequence, range[0] + range[1]]
+    done += part?.bytes ?? 0
     loaded = await loading
   }
+}
+
+/** A lost part loses only what it would have changed, and a later part that overwrites that makes it good. */
+function missingAfter(
+  missing: Range[],
+  changes: Changes,
+  part: Range,
+  isApplied: boolean,
+): Range[] {
+  const written = clip(changes.ranges, part)
+  if (!isApplied) return mergeRanges([...missing, ...written])
+  return changes.exact ? mergeRanges(subtract(missing, written)) : missing
 }

@@ -14,7 +14,7 @@ import { checkCertificates } from '../certificates.ts'
 import type { SiteContext } from '../job.ts'
 import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
-import { DirectoryBucket } from './bucket.ts'
+import { type Bucket, DirectoryBucket } from './bucket.ts'
 import type { S3Credentials } from './s3.ts'
 
 /** A target without its secrets. */
@@ -48,6 +48,8 @@ interface TargetSecrets {
 /** The target service. */
 export class Targets {
   readonly #context: SiteContext
+  /** The bucket of each target that has been opened. It is replaced when the target is. */
+  readonly #buckets = new Map<string, { sealed: string; bucket: Bucket }>()
 
   constructor(context: SiteContext) {
     this.#context = context
@@ -83,7 +85,7 @@ export class Targets {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
     }
-    await (await connect(name, place, own)).checkMarker(true)
+    await new Archive(name, await connect(place, own), keyOf(own)).checkMarker(true)
     const target = { name, place, is_encrypted: own.key !== null, sealed: await secrets.seal(own) }
     await cluster.propose({ type: 'set_backup_target', target })
     return targetView(target)
@@ -97,18 +99,19 @@ export class Targets {
   async remove(name: string): Promise<void> {
     findTarget(await this.#context.cluster.state(), name)
     await this.#context.cluster.propose({ type: 'remove_backup_target', name })
+    this.#buckets.delete(name)
   }
 
   /** @throws ShoalError `not_found`; the errors of `Archive.checkMarker`. */
   async open(name: string): Promise<Archive> {
     const { place, sealed } = findTarget(await this.#context.cluster.state(), name)
     const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
-    const archive = await connect(
-      name,
-      place,
-      await this.#context.secrets.open<TargetSecrets>(sealed, renewal),
-    )
-    await archive.checkMarker(false)
+    const own = await this.#context.secrets.open<TargetSecrets>(sealed, renewal)
+    if (this.#buckets.get(name)?.sealed !== sealed)
+      this.#buckets.set(name, { sealed, bucket: await connect(place, own) })
+    const archive = new Archive(name, this.#buckets.get(name)!.bucket, keyOf(own))
+    // An empty directory is probably not mounted, whereas an empty bucket has only lost its objects.
+    await archive.checkMarker(place.type === 's3')
     return archive
   }
 }
@@ -138,16 +141,13 @@ export function findTarget({ sites }: ClusterState, name: string): BackupTargetR
   })
 }
 
-async function connect(
-  name: string,
-  place: BackupPlace,
-  { s3, key }: TargetSecrets,
-): Promise<Archive> {
-  const bucket =
-    place.type === 'directory'
-      ? new DirectoryBucket(place.path)
-      : new (await import('./s3.ts')).S3Bucket(place, s3!)
-  return new Archive(name, bucket, key === null ? null : Buffer.from(key, 'hex'))
+async function connect(place: BackupPlace, { s3 }: TargetSecrets): Promise<Bucket> {
+  if (place.type === 'directory') return new DirectoryBucket(place.path)
+  return new (await import('./s3.ts')).S3Bucket(place, s3!)
+}
+
+function keyOf({ key }: TargetSecrets): Buffer | null {
+  return key === null ? null : Buffer.from(key, 'hex')
 }
 
 function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {

@@ -16,7 +16,7 @@ import {
   type MirrorRole,
   peerName,
 } from '../../data/state.ts'
-import { baseTimeMs } from './points.ts'
+import { isRequested } from './points.ts'
 
 const minuteMs = 60_000
 
@@ -91,7 +91,7 @@ export function mirrorView(state: ClusterState, mirror: MirrorRecord, nowMs: num
   return {
     name: mirror.name,
     role,
-    state: conditionOf(mirror, nowMs),
+    state: conditionOf(state, mirror, nowMs),
     partner: mirror.partner_name,
     remote: state.sites.remotes.find(one => one.cluster === mirror.partner)?.name ?? null,
     volumes: volumes.map(one => one.name),
@@ -103,8 +103,8 @@ export function mirrorView(state: ClusterState, mirror: MirrorRecord, nowMs: num
       snapshot: snapshotWith(volumes[0]!, base.id)?.name ?? null,
       taken_at: new Date(base.taken_ms).toISOString(),
     },
-    lag_ms: mirrorLagMs(mirror, nowMs),
-    sync_pending: role !== 'secondary' && baseTimeMs(state, mirror) <= mirror.requested_ms,
+    lag_ms: mirrorLagMs(state, mirror, nowMs),
+    sync_pending: role !== 'secondary' && isRequested(state, mirror),
     handed_over: is_handed_over,
     ...jobView(
       state,
@@ -114,12 +114,16 @@ export function mirrorView(state: ClusterState, mirror: MirrorRecord, nowMs: num
   }
 }
 
-function conditionOf(mirror: MirrorRecord, nowMs: number): MirrorView['state'] {
+function conditionOf(
+  state: ClusterState,
+  mirror: MirrorRecord,
+  nowMs: number,
+): MirrorView['state'] {
   const { role, base, current, incoming, is_diverged } = mirror.state
   if (is_diverged) return 'diverged'
   if (mirror.settings.is_paused) return 'paused'
   if (mirror.status.error) return 'failed'
-  if (isMirrorLate(mirror, nowMs)) return 'late'
+  if (isMirrorLate(state, mirror, nowMs)) return 'late'
   if (!base) return 'initial'
   const isBusy = role === 'secondary' ? incoming : current || role !== 'primary'
   return isBusy ? 'syncing' : 'ok'

@@ -77,3 +77,12 @@ export function planSpans(
 export function baseTimeMs(state: ClusterState, mirror: MirrorRecord): number {
   return snapshotWith(volumeById(state, mirror.volumes[0]!), mirror.state.base?.id)?.created_ms ?? 0
 }
+
+/**
+ * Returns whether the operator has asked for a point that is newer than the base. A request from the future
+ * predates a correction of the time at level 1, and would keep the mirror sending until that time.
+ */
+export function isRequested(state: ClusterState, mirror: MirrorRecord): boolean {
+  const requestedMs = mirror.requested_ms > state.time_ms ? 0 : mirror.requested_ms
+  return baseTimeMs(state, mirror) <= requestedMs
+}

@@ -32,7 +32,7 @@ import {
   type ReplicaReport,
   summaryOf,
 } from './partner.ts'
-import { baseTimeMs, findByKey, planSpans, pointName } from './points.ts'
+import { baseTimeMs, findByKey, isRequested, planSpans, pointName } from './points.ts'
 import { type Remotes, remoteOf } from './remotes.ts'
 
 /** Returns the command that applies a step to a mirror. */
@@ -44,7 +44,7 @@ export function stepOf({ key }: Pick<MirrorRecord, 'key'>, change: MirrorStep): 
 function dueMsOf(state: ClusterState, mirror: MirrorRecord): number {
   const { role, current, is_diverged } = mirror.state
   const baseMs = baseTimeMs(state, mirror)
-  const isIdle = role === 'primary' && !current && !is_diverged && baseMs > mirror.requested_ms
+  const isIdle = role === 'primary' && !current && !is_diverged && !isRequested(state, mirror)
   return isIdle ? baseMs + mirror.settings.every_ms : 0
 }
 
@@ -70,6 +70,7 @@ export class Sender {
     return active.map(mirror => ({
       id: mirrorJobId(mirror),
       kind: 'mirror',
+      destination: mirror.partner,
       dueMs: dueMsOf(cluster, mirror),
       version: [mirror.key, mirror.state.role, mirror.state.term, mirror.settings.limit].join(),
       status: mirror.status,

@@ -3,7 +3,9 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { siteFindings } from '../../../src/cluster/health/site-findings.ts'
 import { siteLines } from '../../../src/daemon/api/site-metrics.ts'
-import type { ClusterState } from '../../../src/data/state.ts'
+import type { ClusterState, SnapshotRecord } from '../../../src/data/state.ts'
+import { backupDueMs } from '../../../src/site/backups/backup-writer.ts'
+import { isRequested } from '../../../src/site/mirrors/points.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('health of the second site')
@@ -69,6 +71,26 @@ test('a job is late after two intervals and a minute, and one peer reports it', 
     'shoal_mirror_lag_seconds{mirror="m",role="primary"} 720',
     'shoal_mirror_late{mirror="m",role="primary"} 1',
   ])
+})
+
+test('a secondary is late although the clock of its sender was ahead', () => {
+  const state = withJobs()
+  const mirror = state.sites.mirrors[0]!
+  mirror.state.role = 'secondary'
+  mirror.state.base!.taken_ms = 1_000 * minuteMs
+  const point = { identity: id, state: 'sealed', created_ms: 0 } as SnapshotRecord
+  state.volumes.at(-1)!.tree.snapshots.push(point)
+  assert.ok(codes(state, 12 * minuteMs).includes('mirror_late'))
+})
+
+test('times that a correction at level 1 has left in the future stop no job', () => {
+  const state = withJobs()
+  const [mirror, job] = [state.sites.mirrors[0]!, state.sites.backups[0]!]
+  const point = { identity: id, state: 'sealed', created_ms: state.time_ms + 1 } as SnapshotRecord
+  state.volumes.at(-1)!.tree.snapshots.push(point)
+  mirror.requested_ms = job.base!.started_ms = state.time_ms + 1_000 * minuteMs
+  assert.is(backupDueMs(state, job), 0)
+  assert.not(isRequested(state, mirror))
 })
 
 test('a failed attempt is reported at once, with its next step', () => {

@@ -21,6 +21,7 @@ test('a job that finishes during a pass is not started again from the earlier st
   const job: Job = {
     id: 'backup-1-nas',
     kind: 'backup',
+    destination: 'nas',
     dueMs: 0,
     version: '',
     status: { progress: null, error: null },

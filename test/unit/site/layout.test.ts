@@ -3,14 +3,8 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseCredentials } from '../../../src/cli/parse/site-flags.ts'
 import { parseAgeKey } from '../../../src/site/backups/age-key.ts'
-import {
-  cover,
-  expiredChains,
-  mergeRanges,
-  partKey,
-  partsIn,
-  timeIn,
-} from '../../../src/site/backups/layout.ts'
+import { cover, partKey, partsIn } from '../../../src/site/backups/layout.ts'
+import { clip, mergeRanges, type Range, subtract } from '../../../src/site/backups/ranges.ts'
 
 const test = suite('backup layout')
 const entry = (start: number, end: number, bytes = 9) => ({
@@ -49,39 +43,14 @@ test('too many missing ranges are reported as a larger one, never as fewer bytes
   )
 })
 
-test('retention deletes only own, older chains whose newest backup has expired', () => {
-  const chain = (day: number, cluster = 'aaaaaaaa') => `2030010${day}-000000-${cluster}-0000`
-  const backup = (chain: string, day: number) => ({
-    volume: 'db',
-    chain,
-    sequence: 0,
-    snapshot: `backup-2030010${day}-000000-0000`,
-  })
-  const [expired, abandoned, mixed, foreign, newest] = [
-    chain(1),
-    chain(2),
-    chain(3),
-    chain(1, 'bbbbbbbb'),
-    chain(7),
+test('ranges are clipped and subtracted', () => {
+  const ranges: Range[] = [
+    [0, 10],
+    [20, 10],
   ]
-  const backups = [
-    backup(expired, 1),
-    backup(mixed, 3),
-    backup(mixed, 6),
-    backup(foreign, 1),
-    backup(newest, 7),
-  ]
-  const chains = [expired, abandoned, mixed, foreign, newest, chain(8)]
-  const at = (day: number) =>
-    expiredChains({
-      chains,
-      backups,
-      newest,
-      clusterId: 'a'.repeat(32),
-      cutoffMs: timeIn(chain(day)),
-    })
-  assert.equal(at(6), [expired, abandoned])
-  assert.equal(at(9), [expired, abandoned, mixed])
+  assert.equal(clip(ranges, [5, 20]).flat(), [5, 5, 20, 5])
+  assert.equal(subtract([[5, 40]], ranges).flat(), [10, 10, 30, 15])
+  assert.equal(subtract(ranges, [[0, 30]]), [])
 })
 
 test('an age identity is decoded, and a mistyped one is refused', () => {

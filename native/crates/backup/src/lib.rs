@@ -26,7 +26,7 @@ pub use compression::{compressed, decompressed};
 pub use descriptor::Descriptor;
 pub use digest::{Coverage, digest};
 pub use job::{Export, Job};
-pub use object_io::{HttpClient, read_file, write_file};
+pub use object_io::{HttpClient, list_directory, read_file, remove_file, write_file};
 pub use part::{PART_BYTES_MAX, Part, pack, unpack};
 pub use receive::receive;
 pub use send::{Selection, forward, send};

@@ -9,8 +9,10 @@ use std::time::Duration;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, http};
 
-use crate::PART_BYTES_MAX;
+use crate::{Job, PART_BYTES_MAX};
 
+/// A file is read and written in pieces of this size, so that a slow server shows progress.
+const PIECE_BYTES: usize = 1 << 20;
 /// How long a server may stay silent, or refuse to take data.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -61,22 +63,70 @@ impl HttpClient {
     }
 }
 
-/// Reads a file, but not beyond the size of the largest object.
-pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(PART_BYTES_MAX).read_to_end(&mut bytes)?;
+/// Reads a file, but not beyond the size of the largest object. Progress counts its bytes.
+pub fn read_file(job: &Job, path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(path)?.take(PART_BYTES_MAX), Vec::new());
+    while file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut bytes)? > 0 {
+        job.set_progress(bytes.len() as u64, 0);
+    }
     Ok(bytes)
 }
 
+/// Returns the names in a directory, each with the size of its file, or `None` for a directory.
+/// Progress counts the entries.
+pub fn list_directory(job: &Job, path: &Path) -> io::Result<Vec<(String, Option<u64>)>> {
+    let mut entries = Vec::new();
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        match entry.metadata() {
+            Ok(found) if found.is_dir() => entries.push((name, None)),
+            Ok(found) if found.is_file() => entries.push((name, Some(found.len()))),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            // It is a special file, or has been deleted meanwhile.
+            _ => {}
+        }
+        job.set_progress(entries.len() as u64, 0);
+    }
+    Ok(entries)
+}
+
+/// Deletes the file `key` below `root` if it exists, and the folders of chains and backups that this
+/// leaves empty. Those of volumes stay, because another job may be about to use them.
+pub fn remove_file(root: &Path, key: &str) -> io::Result<()> {
+    if let Err(error) = fs::remove_file(root.join(key))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
+    }
+    let mut folders = Path::new(key).ancestors().skip(1).filter(|one| one.iter().count() > 2);
+    _ = folders.try_for_each(|folder| fs::remove_dir(root.join(folder)));
+    Ok(())
+}
+
 /// Creates the file `key` below the existing directory `root`, durably and atomically. It is written
-/// under the name `temporary` in the same directory first.
-pub fn write_file(root: &Path, key: &str, temporary: &str, bytes: &[u8]) -> io::Result<()> {
+/// under the name `temporary` in the same directory first. Progress counts its bytes.
+pub fn write_file(
+    job: &Job,
+    root: &Path,
+    key: &str,
+    temporary: &str,
+    bytes: &[u8],
+) -> io::Result<()> {
     let path = root.join(key);
     let directories = || path.ancestors().skip(1).take_while(|one| one.starts_with(root));
     fs::metadata(root)?;
     directories().next().map_or(Ok(()), fs::create_dir_all)?;
     let temporary = path.with_file_name(temporary);
-    let write = |mut file: File| file.write_all(bytes).and_then(|()| file.sync_all());
+    let write = |mut file: File| {
+        for (index, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
+            file.write_all(piece)?;
+            job.set_progress((index * PIECE_BYTES + piece.len()) as u64, 0);
+        }
+        file.sync_all()?;
+        // The caller has given up on a write that stalled, and may have deleted the backup since.
+        job.check()
+    };
     if let Err(error) =
         File::create_new(&temporary).and_then(write).and_then(|()| fs::rename(&temporary, &path))
     {

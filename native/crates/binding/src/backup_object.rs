@@ -52,6 +52,13 @@ pub struct ObjectStatus {
     pub text: String,
 }
 
+/// A file with its size, or a directory.
+#[napi(object)]
+pub struct DirectoryEntry {
+    pub name: String,
+    pub bytes: Option<f64>,
+}
+
 const DONE: ObjectStatus = ObjectStatus { status: 200, text: String::new() };
 
 /// The connections to one server.
@@ -180,11 +187,51 @@ impl BackupObject {
     #[napi]
     pub async fn read_file(&self, path: String) -> Result<Either<ObjectStatus, TransferFailure>> {
         let slot = self.bytes.clone();
-        run(&self.job, move |_| {
-            *lock(&slot) = shoal_backup::read_file(Path::new(&path)).map_err(StreamError::Io)?;
+        run(&self.job, move |job| {
+            let bytes = shoal_backup::read_file(job, Path::new(&path)).map_err(StreamError::Io)?;
+            *lock(&slot) = bytes;
             Ok(DONE)
         })
         .await
+    }
+
+    /// Lists a directory. Node's own functions would occupy one of the few threads that its whole
+    /// process shares, for as long as a file server hangs.
+    #[napi]
+    pub async fn list_directory(
+        &self,
+        path: String,
+    ) -> Result<Either<Vec<DirectoryEntry>, TransferFailure>> {
+        run(&self.job, move |job| {
+            let all =
+                shoal_backup::list_directory(job, Path::new(&path)).map_err(StreamError::Io)?;
+            let convert = |(name, bytes): (String, Option<u64>)| DirectoryEntry {
+                name,
+                bytes: bytes.map(|bytes| bytes as f64),
+            };
+            Ok(all.into_iter().map(convert).collect())
+        })
+        .await
+    }
+
+    /// Deletes a file; see [`shoal_backup::remove_file`].
+    #[napi]
+    pub async fn remove_file(
+        &self,
+        root: String,
+        key: String,
+    ) -> Result<Either<ObjectStatus, TransferFailure>> {
+        run(&self.job, move |_| {
+            shoal_backup::remove_file(Path::new(&root), &key).map_err(StreamError::Io)?;
+            Ok(DONE)
+        })
+        .await
+    }
+
+    /// Returns a number that changes while an operation on a file or a directory advances.
+    #[napi]
+    pub fn progress(&self) -> f64 {
+        self.job.progress().0 as f64
     }
 
     /// Writes the object to a file; see [`shoal_backup::write_file`].
@@ -196,8 +243,8 @@ impl BackupObject {
         temporary: String,
     ) -> Result<Either<ObjectStatus, TransferFailure>> {
         let slot = self.bytes.clone();
-        run(&self.job, move |_| {
-            shoal_backup::write_file(Path::new(&root), &key, &temporary, &lock(&slot))
+        run(&self.job, move |job| {
+            shoal_backup::write_file(job, Path::new(&root), &key, &temporary, &lock(&slot))
                 .map_err(StreamError::Io)?;
             Ok(DONE)
         })

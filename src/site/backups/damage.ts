@@ -1,0 +1,68 @@
+// Records which backups are damaged. The note in the target informs every cluster that reads it. The
+// record in the cluster state raises the alert, and also works with credentials that only permit reading.
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState, DamagedBackup } from '../../data/state.ts'
+import type { Archive, Chain } from './archive.ts'
+import type { Position } from './layout.ts'
+
+/** Returns the backups in a target in which this cluster has found damage. */
+export function damagedIn({ sites }: ClusterState, target: string): DamagedBackup[] {
+  return sites.damaged.filter(one => one.target === target)
+}
+
+/** The records of the damage in one target. */
+export class DamageLog {
+  readonly #cluster: ClusterPort
+  readonly #archive: Archive
+
+  constructor(cluster: ClusterPort, archive: Archive) {
+    this.#cluster = cluster
+    this.#archive = archive
+  }
+
+  /** Records that objects of a backup are missing or corrupt, unless it has been deleted meanwhile. */
+  async add({ volume, chain, sequence }: Position): Promise<void> {
+    const backup = { target: this.#archive.name, volume, chain, sequence }
+    if (!(await this.#exists(backup))) return
+    await this.#archive.addNote(backup, 'damaged').catch(() => undefined)
+    const state = await this.#cluster.state()
+    if (state.level < 2 || this.#isRecorded(state, backup)) return
+    await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
+      // A full list has raised the alert already.
+      if (thrown.data?.code !== 'limit') throw thrown
+    })
+  }
+
+  /** Records each backup of a chain that lacks its manifest or one of its parts. */
+  async addGaps(end: Position, { links }: Chain): Promise<void> {
+    for (const { sequence, manifest, gaps } of links)
+      if (!manifest || gaps.length > 0) await this.add({ ...end, sequence })
+  }
+
+  /** Records that all objects of a backup have passed their checks. */
+  async clear({ volume, chain, sequence }: Position): Promise<void> {
+    const backup = { target: this.#archive.name, volume, chain, sequence }
+    await this.#archive.removeNotes(backup, 'damaged').catch(() => undefined)
+    if (this.#isRecorded(await this.#cluster.state(), backup))
+      await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
+  }
+
+  /** Drops the records of backups that no longer exist. */
+  async forgetDeleted(): Promise<void> {
+    for (const backup of damagedIn(await this.#cluster.state(), this.#archive.name))
+      if (!(await this.#exists(backup)))
+        await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
+  }
+
+  /** A backup without its manifest still counts while a later one builds on it. */
+  async #exists({ volume, chain, sequence }: Position): Promise<boolean> {
+    const all = await this.#archive.backups(volume)
+    return all.some(one => one.chain === chain && one.sequence >= sequence)
+  }
+
+  #isRecorded(state: ClusterState, { volume, chain, sequence }: Position): boolean {
+    return damagedIn(state, this.#archive.name).some(
+      one => one.volume === volume && one.chain === chain && one.sequence === sequence,
+    )
+  }
+}

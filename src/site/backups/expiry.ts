@@ -1,0 +1,53 @@
+// Deletes the backups that a schedule no longer keeps. `retention.ts` decides which those are.
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState } from '../../data/state.ts'
+import type { Archive } from './archive.ts'
+import type { Entry } from './catalog.ts'
+import { DamageLog, damagedIn } from './damage.ts'
+import { type BackupId, clusterTag, isFrom } from './layout.ts'
+import { expiredPositions, type RetentionRules } from './retention.ts'
+
+/** Returns the backups of a volume to which retention applies: those that this cluster has written. */
+export async function ownBackups(
+  state: ClusterState,
+  archive: Archive,
+  volume: string,
+): Promise<Entry[]> {
+  const all = await archive.catalog(volume, damagedIn(state, archive.name))
+  return all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
+}
+
+/**
+ * Applies the retention to the chains before that of `newest`, a backup that has just been completed.
+ * Nothing is deleted while expiry is suspended, or while a restore reads it.
+ */
+export async function expireBackups(
+  cluster: ClusterPort,
+  archive: Archive,
+  newest: BackupId,
+  rules: RetentionRules,
+): Promise<void> {
+  const { volume } = newest
+  const state = await cluster.state()
+  if (state.clock.suspended_ms !== null) return
+  const own = await ownBackups(state, archive, volume)
+  const chains = (await archive.chains(volume, own)).filter(
+    chain => chain.includes(clusterTag(state.cluster_id)) && chain < newest.chain,
+  )
+  let count = 0
+  for (const start of expiredPositions(volume, chains, own, rules)) {
+    const { restores } = (await cluster.state()).sites
+    if (restores.some(one => !one.is_done && isFrom(one.source, start))) continue
+    await archive.deleteFrom(start, own)
+    count += own.filter(one => isFrom(one, start)).length
+  }
+  if (count === 0) return
+  await cluster.propose({
+    type: 'record_event',
+    severity: 'info',
+    code: 'backups_expired',
+    subject: `backup target ${archive.name}`,
+    message: `retention has deleted ${count} of the ${own.length} backups of ${volume} in ${archive.name}`,
+  })
+  await new DamageLog(cluster, archive).forgetDeleted()
+}

@@ -1,0 +1,196 @@
+// Checks in a real cluster of one peer that backups restore what they claim: across corrections of the
+// time, with damaged objects, without the target's marker, and beside a file server that hangs.
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { before } from '../../helpers/before.ts'
+import { createVolume } from '../../helpers/cluster/api.ts'
+import { askData, propose } from '../../helpers/cluster/data-socket.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { noise, Site } from '../../helpers/cluster/site.ts'
+import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
+
+const test = suite('backup integrity')
+const site = new Site()
+const [KiB, MiB, dayMs] = [2 ** 10, 2 ** 20, 86_400_000]
+const directory = join(site.dir, 'nas')
+
+async function addTarget(name: string): Promise<void> {
+  mkdirSync(join(site.dir, name))
+  await site.run(`backup target add ${name} file://${join(site.dir, name)}`)
+}
+
+const list = (volume: string) =>
+  site.api.call('backup.list', { params: { name: 'nas' }, query: { volume } })
+const jobOf = async (volume: string) =>
+  (await site.api.call('backup.status')).backups.find(one => one.volume === volume)!
+const restoreOf = async (name: string) =>
+  (await site.api.call('backup.status')).restores.find(one => one.volume === name)
+const codes = async () => (await site.api.call('status.show')).reasons.map(one => one.code)
+const clusterState = () => askData<ClusterState>(site.peer('p1').dir, 'state.get')
+
+function startRestore(volume: string, snapshot: string | null, name: string, skips = false) {
+  const body = { target: 'nas', volume, snapshot, name, policy: null, skip_damaged: skips }
+  return site.api.call('backup.restore', { body })
+}
+
+async function backUpFully(volume: string): Promise<string> {
+  await site.api.call('backup.create', { body: { volume, target: 'nas', full: true, limit: null } })
+  await until('the backup', async () => (await jobOf(volume)).state === 'idle')
+  return (await jobOf(volume)).last!.snapshot
+}
+
+/** Flips a bit in the first part of a backup. A second call repairs it. */
+async function flipBit(volume: string, snapshot: string): Promise<void> {
+  const { chain, sequence, identity } = (await list(volume)).find(one => one.snapshot === snapshot)!
+  const folder = join(directory, 'data', volume, chain, `00000${sequence}.${identity}`)
+  const path = join(folder, readdirSync(folder)[0]!)
+  const bytes = readFileSync(path)
+  bytes[1000]! ^= 1
+  writeFileSync(path, bytes)
+}
+
+async function correctTime(by_ms: number): Promise<void> {
+  const expected = (await clusterState()).clock.steps
+  const command = { type: 'step_time', kind: 'correct', by_ms, expected }
+  assert.is(await propose(site.peer('p1').dir, command), 'applied')
+}
+
+before(test, async () => {
+  await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
+  await addTarget('nas')
+})
+test.after(() => site.down())
+
+test('the first backup after a pause deletes nothing, and retention reports what it deletes', async () => {
+  await createVolume(site.api, 'paused', MiB)
+  const old = [await backUpFully('paused'), await backUpFully('paused')]
+  const { started_at } = (await jobOf('paused')).last!
+  await until('a pause', () => Date.now() > Date.parse(started_at) + 3_000)
+  const rules = { every_ms: 365 * dayMs, keep_ms: 1_000, full_every_ms: 1_000, limit: null }
+  await site.api.call('backup.schedule', { body: { volume: 'paused', target: 'nas', ...rules } })
+  const newest = await site.backUp('paused', 'nas')
+  assert.equal(
+    (await list('paused')).map(one => one.snapshot),
+    [...old, newest],
+  )
+  const body = { volume: 'paused', target: 'nas', ...rules, every_ms: 1_000 }
+  await site.api.call('backup.schedule', { body })
+  await until('the expiry', async () =>
+    (await site.api.call('event.list')).some(one => one.code === 'backups_expired'),
+  )
+  await site.api.call('backup.unschedule', { params: { volume: 'paused', target: 'nas' } })
+  const left = await list('paused')
+  assert.ok(left.length >= 3 && left[0]!.snapshot !== old[0])
+})
+
+test('a restore that meets damage marks the backups, raises an alert and ends the chain', async () => {
+  const image = Buffer.alloc(8 * MiB)
+  await createVolume(site.api, 'db', image.length)
+  await site.write('db', image, 0, noise(1, MiB))
+  await site.backUp('db', 'nas')
+  await site.write('db', image, 4 * MiB, noise(2, 64 * KiB))
+  const damaged = await site.backUp('db', 'nas')
+  await site.write('db', image, 4 * MiB, noise(3, 16 * KiB))
+  const later = await site.backUp('db', 'nas')
+  await flipBit('db', damaged)
+  await startRestore('db', later, 'stuck')
+  await until('the failure', async () => (await restoreOf('stuck'))?.error)
+  const states = async () => (await list('db')).map(one => `${one.sequence} ${one.state}`)
+  assert.ok((await codes()).includes('backup_damaged'))
+  await site.backUp('db', 'nas')
+  assert.equal(await states(), ['0 ok', '1 damaged', '2 damaged', '0 ok'])
+
+  // The damaged part covers the whole volume, but changed only 64 KiB, of which 16 were overwritten.
+  await startRestore('db', later, 'rest', true)
+  await until('the restore', async () => (await restoreOf('rest'))?.state === 'incomplete')
+  const [offset, length] = [4 * MiB + 16 * KiB, 48 * KiB]
+  assert.equal((await restoreOf('rest'))!.missing, [{ offset, length }])
+  await site.assertContent('rest', Buffer.from(image).fill(0, offset, offset + length))
+
+  await site.api.call('backup.cancel', { body: { volume: 'stuck' } })
+  await flipBit('db', damaged)
+  await site.run('backup verify nas/db')
+  assert.equal(await states(), ['0 ok', '1 ok', '2 ok', '0 ok'])
+  assert.not((await codes()).includes('backup_damaged'))
+})
+
+test('deleting the backups in which a verification has found damage ends the alert', async () => {
+  const { snapshot } = (await list('db'))[2]!
+  await flipBit('db', snapshot)
+  const selector = { target: 'nas', volume: 'db', snapshot }
+  const { damaged } = await site.api.call('backup.verify', { body: selector })
+  assert.equal(damaged, [{ offset: 4 * MiB, length: 16 * KiB }])
+  assert.ok((await codes()).includes('backup_damaged'))
+  await site.api.call('backup.delete', { body: { ...selector, dry_run: false } })
+  assert.not((await codes()).includes('backup_damaged'))
+})
+
+test('a target without its marker is still restored from', async () => {
+  rmSync(join(directory, 'shoal-target.json'))
+  await site.restore('nas', 'db', (await list('db'))[0]!.snapshot, 'unmarked')
+})
+
+test('a file server that hangs delays no backup to another target', async () => {
+  await addTarget('hung')
+  // Opening a FIFO blocks like any call on such a server.
+  const marker = join(site.dir, 'hung/shoal-target.json')
+  rmSync(marker)
+  await tool('mkfifo', marker)
+  const volumes = ['h1', 'h2', 'h3', 'h4']
+  for (const volume of volumes) {
+    await createVolume(site.api, volume, MiB)
+    const body = { volume, target: 'hung', full: false, limit: null }
+    await site.api.call('backup.create', { body })
+  }
+  await site.backUp('db', 'nas')
+  for (const volume of volumes) await site.api.call('backup.cancel', { body: { volume } })
+  await site.api.call('backup_target.remove', { params: { name: 'hung' } })
+  await failure(site.api.call('backup.list', { params: { name: 'hung' } }), 'not_found')
+})
+
+test('after a correction of the time, the last backup is the newest and the schedule continues', async () => {
+  const image = Buffer.alloc(MiB)
+  await createVolume(site.api, 'clock', image.length)
+  const rules = { every_ms: dayMs, keep_ms: 30 * dayMs, full_every_ms: null, limit: null }
+  const taken: string[] = []
+  for (const [round, days] of [400, -400, -400, 400].entries()) {
+    await correctTime(days * dayMs)
+    await site.write('clock', image, round * 4096, noise(round, round === 0 ? 64 * KiB : 4096))
+    taken.push(await (round === 2 ? backUpFully('clock') : site.backUp('clock', 'nas')))
+    assert.is((await startRestore('clock', null, `at${round}`)).backup, `nas/clock@${taken.at(-1)}`)
+    await until('the restore', async () => !(await restoreOf(`at${round}`)))
+  }
+  await site.assertContent('at3', image)
+  assert.equal(
+    (await list('clock')).map(one => one.snapshot),
+    taken,
+  )
+  await site.api.call('backup.schedule', { body: { volume: 'clock', target: 'nas', ...rules } })
+  for (const days of [-3, 3]) {
+    await correctTime(days * dayMs)
+    await until('the schedule', async () => (await jobOf('clock')).state === 'idle')
+    const { time_ms } = await clusterState()
+    assert.ok(Math.abs(Date.parse((await jobOf('clock')).next_at!) - time_ms) <= dayMs)
+  }
+})
+
+test('a rescue does not call the volume of an unfinished restore complete', async () => {
+  const { snapshot } = (await list('db'))[1]!
+  await flipBit('db', snapshot)
+  await startRestore('db', snapshot, 'half')
+  await until('the failure', async () => (await restoreOf('half'))?.error)
+  await waitForStateBackups(site)
+  await site.killAtOnce('p1')
+  const disk = join(site.peer('p1').dir, 'disks/disk1')
+  const { code, stdout } = await runShoal(['rescue', 'extract', disk, '--volume=half', '--dry-run'])
+  assert.match(stdout, `its restore from nas/db@${snapshot} had not finished`)
+  assert.is(code, 10)
+})
+
+test.run()

@@ -1,0 +1,79 @@
+// Tests a target in a real directory: its key without the marker, the marks of release 1.0, and a file
+// system that hangs.
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { parseAgeKey } from '../../../src/site/backups/age-key.ts'
+import { Archive } from '../../../src/site/backups/archive.ts'
+import { DirectoryBucket } from '../../../src/site/backups/bucket.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { goldenKey, unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+import { until } from '../../helpers/until.ts'
+
+const test = suite('backup archive')
+const dir = mkdtempSync(join(tmpdir(), 'shoal-archive-'))
+const marker = join(dir, 'shoal-target.json')
+const [rightKey, wrongKey] = [parseAgeKey(goldenKey), Buffer.alloc(32, 7)]
+const open = (key: Buffer | null) => new Archive('t', new DirectoryBucket(dir), key)
+
+test.before.each(() => {
+  mkdirSync(dir, { recursive: true })
+})
+test.after.each(() => rmSync(dir, { recursive: true }))
+
+test('without the marker, the manifests decide whether a key fits', async () => {
+  unpackGoldenTarget('encrypted', dir)
+  rmSync(marker)
+  for (const key of [wrongKey, null])
+    assert.match((await failure(open(key).checkMarker(true), 'refused')).why!, 'another key')
+  assert.not(existsSync(marker))
+  await open(rightKey).checkMarker(false)
+  assert.ok(existsSync(marker))
+})
+
+test('a plain target without the marker refuses a key', async () => {
+  unpackGoldenTarget('plain', dir)
+  rmSync(marker)
+  assert.match((await failure(open(rightKey).checkMarker(true), 'refused')).why!, 'not encrypted')
+})
+
+test('the right key is accepted after release 1.0 has marked the target with a wrong one', async () => {
+  unpackGoldenTarget('encrypted', dir)
+  writeFileSync(marker, `{"format":1,"key_id":"${'0'.repeat(32)}"}\n`)
+  await open(rightKey).checkMarker(true)
+  await failure(open(wrongKey).checkMarker(true), 'refused')
+})
+
+test('an empty directory is no target, because it may not be mounted', async () => {
+  await failure(open(null).checkMarker(false), 'not_found')
+})
+
+test('a chain that release 1.0 has marked is damaged until it is verified', async () => {
+  unpackGoldenTarget('plain', dir)
+  const archive = open(null)
+  const intact = async () => (await archive.catalog('gold', [])).map(one => one.isIntact)
+  assert.equal(await intact(), [true, true])
+  const [full] = await archive.backups('gold')
+  writeFileSync(join(dir, 'data/gold', full!.chain, 'damaged'), 'damaged\n')
+  assert.equal(await intact(), [false, false])
+  await archive.addNote(full!, 'verified-20300101-000000')
+  assert.equal(await intact(), [true, false])
+})
+
+test('a call that hangs times out, and no other starts until it has returned', async () => {
+  const clock = new SteppedClock(10_000)
+  const archive = new Archive('t', new DirectoryBucket(dir, clock), null)
+  execFileSync('mkfifo', [marker])
+  const hung = failure(archive.checkMarker(false), 'unavailable')
+  await clock.pass(60_000)
+  assert.match((await hung).message, 'does not respond')
+  await failure(archive.backups(null), 'unavailable')
+  writeFileSync(marker, '')
+  await until('the end of the call', async () => (await archive.backups(null)).length === 0)
+})
+
+test.run()

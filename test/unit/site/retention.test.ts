@@ -1,0 +1,90 @@
+// Tests which backups a schedule keeps, and the order of chains.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { Entry } from '../../../src/site/backups/catalog.ts'
+import { nextChain } from '../../../src/site/backups/layout.ts'
+import { expiredPositions, type RetentionRules } from '../../../src/site/backups/retention.ts'
+import { timeStamp } from '../../../src/site/job.ts'
+
+const test = suite('backup retention')
+const dayMs = 86_400_000
+const startMs = Date.parse('2030-01-03T00:00:00Z')
+
+/** A target with the daily backups of one volume. */
+class History {
+  entries: (Entry & { day: number })[] = []
+  readonly #rules: RetentionRules
+  readonly #chainLength: number
+
+  constructor(keepDays: number, chainLength: number, more: Partial<RetentionRules> = {}) {
+    this.#rules = { every_ms: dayMs, keep_ms: keepDays * dayMs, ...more }
+    this.#chainLength = chainLength
+  }
+
+  get days(): number[] {
+    return this.entries.map(one => one.day)
+  }
+
+  /** Takes a backup on each of `days`, and applies the retention after it. */
+  backUp(days: number[], fields: Partial<Entry> = {}): this {
+    for (const day of days) {
+      const name = `backup-${timeStamp(startMs + day * dayMs)}-0000`
+      const last = this.entries.at(-1)
+      const position =
+        last && last.sequence + 1 < this.#chainLength
+          ? { chain: last.chain, sequence: last.sequence + 1 }
+          : {
+              chain: nextChain(this.entries, 'a'.repeat(32), { name, identity: '0000' }),
+              sequence: 0,
+            }
+      const known = { isIntact: true, isPinned: false, verifiedMs: null, restoredMs: null }
+      const entry = { volume: 'db', snapshot: name, manifest: null, day, ...position }
+      this.entries.push({ ...entry, ...known, ...fields })
+      const older = [...new Set(this.entries.map(one => one.chain))].slice(0, -1)
+      for (const start of expiredPositions('db', older, this.entries, this.#rules))
+        this.entries = this.entries.filter(
+          one => one.chain !== start.chain || one.sequence < start.sequence,
+        )
+    }
+    return this
+  }
+}
+
+const range = (first: number, last: number) =>
+  Array.from({ length: last - first + 1 }, (_, at) => first + at)
+
+test('every backup is kept for the whole time, with those that it builds on', () => {
+  assert.equal(new History(5, 1).backUp(range(0, 20)).days, range(15, 20))
+  assert.equal(new History(5, 4).backUp(range(0, 20)).days, range(12, 20))
+})
+
+test('a pause or a clock that jumps ahead counts as one interval', () => {
+  assert.equal(new History(5, 1).backUp([...range(0, 9), 900]).days, [...range(5, 9), 900])
+})
+
+test('a clock that is set back neither reorders the backups nor keeps them for ever', () => {
+  const history = new History(3, 1).backUp([900, 901, 0, 1])
+  const chains = history.entries.map(one => one.chain)
+  assert.equal(chains.toSorted(), chains)
+  assert.equal(history.backUp([2]).days, [901, 0, 1, 2])
+})
+
+test('many backups in one interval push no older one out', () => {
+  const { days } = new History(2, 1).backUp([0, 1, 2, 2.1, 2.2, 2.3, 2.4])
+  assert.equal(days.slice(0, 2), [0, 1])
+})
+
+test('a minimum is always kept, and damaged backups do not count', () => {
+  assert.equal(new History(1, 1).backUp(range(0, 9)).days, [7, 8, 9])
+  const history = new History(1, 1).backUp(range(0, 3)).backUp(range(4, 9), { isIntact: false })
+  assert.equal(history.days, [1, 2, 3, 8, 9])
+})
+
+test('an abandoned attempt is deleted', () => {
+  const rules = { every_ms: dayMs, keep_ms: dayMs }
+  assert.equal(expiredPositions('db', ['c'], [], rules), [
+    { volume: 'db', chain: 'c', sequence: 0 },
+  ])
+})
+
+test.run()
