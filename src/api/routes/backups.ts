@@ -1,16 +1,35 @@
 // The API routes for backup targets, backups and restores. The handlers delegate to src/site/backups.
 import { Type } from 'typebox'
+import { keepReasons } from '../../site/backups/retention.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import { Decrypt, Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
-const monthMs = 30 * 86_400_000
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'suspended', 'idle']
 const Text = Type.String({ minLength: 1, maxLength: 255 })
 const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
 const selector = { target: Name, volume: Name, snapshot: OrNull(Name) }
+
+const Tier = Strict({
+  period_ms: Interval('the first backup of each such period is kept'),
+  count: Type.Integer({ minimum: 1, maximum: 100_000, description: 'the number of periods' }),
+})
+const retentionFields = {
+  volume: Name,
+  target: Name,
+  every_ms: Interval('the interval between two backups'),
+  keep_ms: Interval('every backup is kept at least this long'),
+  tiers: Type.Optional(Type.Array(Tier, { maxItems: 8, description: 'keep some backups longer' })),
+  keep_min: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: 100_000,
+      description: 'intact backups of any age; default: 3',
+    }),
+  ),
+}
 
 const TargetSchema = Type.Object({
   name: Type.String(),
@@ -36,6 +55,7 @@ const BackupSchema = Type.Object({
   identity: Nullable(Type.String()),
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
   own: Type.Boolean({ description: 'whether this cluster has written it' }),
+  pinned: Type.Boolean(),
 })
 
 const JobSchema = Type.Object({
@@ -46,6 +66,8 @@ const JobSchema = Type.Object({
     Type.Object({
       every_ms: Type.Integer(),
       keep_ms: Type.Integer(),
+      tiers: Type.Array(Tier),
+      keep_min: Type.Integer(),
       full_every_ms: Type.Integer(),
       limit: Nullable(Type.Integer()),
     }),
@@ -177,13 +199,12 @@ export const backupRoutes = {
       endpoint: 'POST /v1/backup-schedules',
       summary: 'Back a volume up periodically, or replace its schedule for the target',
       body: Type.Object({
-        volume: Name,
-        target: Name,
-        every_ms: Interval('the interval between two backups'),
-        keep_ms: Interval('every backup is kept at least this long'),
+        ...retentionFields,
         decrypt: Decrypt,
         full_every_ms: OrNull(
-          Interval('the age at which a new chain starts; default: keep_ms, at most 30 days'),
+          Interval(
+            'the age at which a new chain starts; default: the longest retention, at most 30 days',
+          ),
         ),
         limit: OrNull(Rate),
       }),
@@ -191,9 +212,40 @@ export const backupRoutes = {
     },
     async ({ services, body: { volume, target, decrypt, ...schedule } }) => {
       if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
-      const full_every_ms = schedule.full_every_ms ?? Math.min(schedule.keep_ms, monthMs)
-      return services.sites.backups.schedule(volume, target, { ...schedule, full_every_ms })
+      return services.sites.backups.schedule(volume, target, schedule)
     },
+  ),
+  'backup.preview_retention': define(
+    {
+      endpoint: 'POST /v1/backup-schedules/preview',
+      role: 'operator',
+      isReadOnly: true,
+      needsVoter: true,
+      summary: "Show which of this cluster's backups of a volume a retention would keep",
+      body: Type.Object(retentionFields),
+      reply: Type.Array(
+        Type.Object({
+          name: Type.String(),
+          kept_as: Nullable(
+            Type.Enum([...keepReasons], { description: 'null: it would be deleted' }),
+          ),
+        }),
+      ),
+    },
+    ({ services, body }) => services.sites.backups.previewRetention(body.volume, body.target, body),
+  ),
+  'backup.pin': define(
+    {
+      endpoint: 'POST /v1/backups/pin',
+      needsVoter: true,
+      summary: 'Protect a backup, by default the newest, from retention and deletion, or end that',
+      body: Type.Object({ ...selector, pinned: Type.Boolean() }),
+      reply: Type.Object({ name: Type.String(), pinned: Type.Boolean() }),
+    },
+    async ({ services, body }) => ({
+      name: await services.sites.backups.pin(body, body.pinned),
+      pinned: body.pinned,
+    }),
   ),
   'backup.unschedule': define(
     {

@@ -1,6 +1,7 @@
 // Formats remotes, mirrors, backup targets and backups for the operator.
 import type { Reply } from '../../api/contract.ts'
 import { formatDuration, formatInterval } from '../../common/duration.ts'
+import { formatBackupRetention } from '../../common/retention.ts'
 import type { Column } from '../../common/text/table.ts'
 import { formatSize } from '../../common/units.ts'
 import { formatSizeCell, renderFields } from './output.ts'
@@ -74,7 +75,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'kind', value: row => (row.sequence === 0 ? 'full' : 'incremental') },
     { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
     { header: 'stored', value: row => formatSizeCell(row.stored, isExact), align: 'right' },
-    { header: 'state', value: row => row.state },
+    { header: 'state', value: row => (row.pinned ? `${row.state},pinned` : row.state) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
     { header: 'chain', value: row => row.chain, isWide: true },
     { header: 'identity', value: row => row.identity ?? '', isWide: true },
@@ -88,7 +89,7 @@ export const backupJobColumns: Column<BackupJob>[] = [
   { header: 'volume', value: row => row.volume },
   { header: 'target', value: row => row.target },
   { header: 'every', value: row => interval(row.schedule?.every_ms) },
-  { header: 'keep', value: row => interval(row.schedule?.keep_ms) },
+  { header: 'keep', value: row => (row.schedule ? formatBackupRetention(row.schedule) : '') },
   { header: 'last', value: row => formatTime(row.last?.started_at ?? null) },
   { header: 'next', value: row => formatTime(row.next_at) },
   { header: 'state', value: row => row.state },

@@ -22,10 +22,22 @@ import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { type Archive, unpackPart } from './archive.ts'
 import { backupDueMs, backupStep } from './backup-writer.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { type BackupId, clusterTag, fullName, hasSeveralWriters, isFrom, timeIn } from './layout.ts'
+import { ownBackups } from './expiry.ts'
+import {
+  type BackupId,
+  clusterTag,
+  fullName,
+  hasSeveralWriters,
+  isFrom,
+  type Position,
+  timeIn,
+} from './layout.ts'
 import { clip, mergeRanges, type Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
+import { defaultKeepMin, type KeepReason, keptBackups, type RetentionRules } from './retention.ts'
 import { findTarget, type Targets } from './targets.ts'
+
+const fullEveryMsMax = 30 * 86_400_000
 
 /** Selects the backups of a volume in a target, or one of them. */
 export interface BackupSelector {
@@ -49,14 +61,33 @@ export interface BackupView extends BackupId {
   cluster: string | null
   /** Whether that is this cluster. */
   own: boolean
+  pinned: boolean
 }
+
+/** What a schedule keeps. By default it has no tiers, and keeps `defaultKeepMin` backups at any age. */
+export interface Retention {
+  every_ms: number
+  keep_ms: number
+  tiers?: { period_ms: number; count: number }[]
+  keep_min?: number
+}
+
+/** A schedule to set. */
+export interface NewSchedule extends Retention {
+  /** By default, the longest time of the retention, but at most 30 days. */
+  full_every_ms: number | null
+  limit: number | null
+}
+
+/** A schedule, with its defaults filled in. */
+export type ScheduleView = Required<NewSchedule> & { full_every_ms: number }
 
 /** The backups of one volume to one target. */
 export interface BackupJobView extends JobView {
   volume: string
   target: string
   state: 'idle' | 'running' | 'failed' | 'suspended'
-  schedule: BackupSchedule | null
+  schedule: ScheduleView | null
   last: { snapshot: string; started_at: string } | null
   next_at: string | null
 }
@@ -118,8 +149,40 @@ export class Backups {
   }
 
   /** Adds or replaces the schedule of a volume and a target. */
-  schedule(volume: string, target: string, schedule: BackupSchedule): Promise<BackupJobView> {
+  async schedule(volume: string, target: string, wanted: NewSchedule): Promise<BackupJobView> {
+    const spansMs = (wanted.tiers ?? []).map(one => one.period_ms * one.count)
+    const full_every_ms =
+      wanted.full_every_ms ?? Math.min(Math.max(wanted.keep_ms, ...spansMs), fullEveryMsMax)
+    const schedule = { ...rulesOf(wanted), full_every_ms, limit: wanted.limit }
     return this.#change(volume, target, { step: 'schedule', schedule })
+  }
+
+  /** Returns why a retention would keep each of this cluster's backups of a volume, or null if not. */
+  async previewRetention(
+    volume: string,
+    target: string,
+    retention: Retention,
+  ): Promise<{ name: string; kept_as: KeepReason | null }[]> {
+    const archive = await this.#targets.open(target)
+    const state = await this.#context.cluster.state()
+    const own = await ownBackups(state, archive, checkName('volume', volume))
+    const kept = keptBackups(own, rulesOf(retention))
+    return own.map(one => ({ name: fullName(target, one), kept_as: kept.get(one) ?? null }))
+  }
+
+  /**
+   * Pins a backup or removes its pin, and returns its name. Idempotent.
+   * @throws ShoalError `refused` at level 1, whose peers would ignore the pin.
+   */
+  async pin(selector: BackupSelector, isPinned: boolean): Promise<string> {
+    if ((await this.#context.cluster.state()).level < 2) {
+      throw new ShoalError('refused', 'pins need cluster level 2', {
+        next: 'upgrade every peer, then: shoal cluster upgrade',
+      })
+    }
+    const { archive, id } = await this.#find(selector)
+    await (isPinned ? archive.addNote(id, 'pinned') : archive.removeNotes(id, 'pinned'))
+    return fullName(selector.target, id)
   }
 
   /** Removes a schedule, and keeps its backups. The volume may be in the recycle bin. */
@@ -186,6 +249,7 @@ export class Backups {
         identity: manifest?.identity ?? null,
         cluster: manifest?.cluster ?? null,
         own: id.chain.includes(ownTag),
+        pinned: isPinned,
       }
     })
   }
@@ -218,7 +282,7 @@ export class Backups {
   /**
    * Deletes a backup with those that build on it, or all of a volume. Returns their names.
    * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
-   *   `conflict` for all backups of a name that several clusters have used.
+   *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned.
    */
   async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
     const { target, volume, snapshot } = selector
@@ -237,6 +301,7 @@ export class Backups {
         ? chains.map(chain => ({ volume, chain, sequence: 0 }))
         : [select(selector, all)]
     refuseInUse(await this.#context.cluster.state(), selector)
+    for (const start of starts) await refusePinned(archive, start, all)
     if (!isDryRun) for (const start of starts) await archive.deleteFrom(start, all)
     await log.forgetDeleted()
     return all.filter(id => starts.some(one => isFrom(id, one))).map(id => fullName(target, id))
@@ -359,6 +424,34 @@ function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): 
   )
 }
 
+async function refusePinned(archive: Archive, start: Position, all: BackupId[]): Promise<void> {
+  const notes = await archive.notes(start)
+  const pinned = all.find(one => isFrom(one, start) && notes.get(one.sequence)?.includes('pinned'))
+  if (!pinned) return
+  const name = fullName(archive.name, pinned)
+  throw new ShoalError('refused', `backup ${name} is pinned, and would be deleted`, {
+    next: `shoal backup pin ${name} --remove`,
+  })
+}
+
+/** The fields of level 2 stay unset unless they are used, so that level 1 accepts the schedule. */
+function rulesOf({ every_ms, keep_ms, tiers = [], keep_min }: Retention): RetentionRules {
+  return {
+    every_ms,
+    keep_ms,
+    tiers: tiers.length > 0 ? tiers.map(one => [one.period_ms, one.count]) : null,
+    keep_min: keep_min ?? null,
+  }
+}
+
+function scheduleView({ tiers, keep_min, ...rest }: BackupSchedule): ScheduleView {
+  return {
+    ...rest,
+    tiers: (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count })),
+    keep_min: keep_min ?? defaultKeepMin,
+  }
+}
+
 function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): void {
   const { backups, restores } = state.sites
   const writer = backups.find(
@@ -396,7 +489,7 @@ function backupJobView(
     volume: name,
     target,
     state: recycled || reserved.has(job.volume) ? 'suspended' : activity,
-    schedule,
+    schedule: schedule && scheduleView(schedule),
     last: base && { snapshot: base.name, started_at: new Date(base.started_ms).toISOString() },
     next_at: dueMs > 0 && dueMs < Infinity ? new Date(dueMs).toISOString() : null,
     ...jobView(state, dueMs < Infinity ? backupJobId(job) : null, status),

@@ -1,8 +1,8 @@
 // The actions on backup targets, backup jobs and the backups in a target.
 import type { Reply } from '../../api/contract.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
-import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import { parseBackupRetention } from '../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
 import { counted, someOf } from '../data/text.ts'
 import type { Action, Field } from './action.ts'
@@ -129,21 +129,13 @@ export function scheduleBackups(targets: string[]): Action {
         volume: form.text('volume'),
         target: form.text('target'),
         every_ms,
-        keep_ms: form.parse('keep_ms', text => parseKeep(text, every_ms)),
+        ...form.parse('keep_ms', text => parseBackupRetention(text, every_ms)),
         full_every_ms: null,
         limit: form.optional('limit', parseRate),
       }
       return `Scheduled backups of ${(await client.call('backup.schedule', { body })).volume}`
     },
   }
-}
-
-function parseKeep(text: string, everyMs: number): number {
-  const keepMs = parsePositiveDuration(text)
-  if (keepMs >= everyMs) return keepMs
-  throw new ShoalError('usage', `the retention ${text} is shorter than the interval`, {
-    next: 'm means minutes, so give months in weeks, as in 52w',
-  })
 }
 
 /** `shoal backup schedule remove` */

@@ -1,6 +1,7 @@
 // The backup jobs, restores and targets, and the page that lists the backups in one target.
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
+import { formatBackupRetention } from '../../common/retention.ts'
 import * as actions from '../actions/backups.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { JobState } from '../components/job.tsx'
@@ -26,7 +27,7 @@ const jobColumns: Column<Reply<'backup.create'>>[] = [
     cell: ({ schedule }) =>
       orDash(
         schedule,
-        one => `Every ${formatInterval(one.every_ms)}, kept for ${formatInterval(one.keep_ms)}`,
+        one => `Every ${formatInterval(one.every_ms)}, kept for ${formatBackupRetention(one)}`,
       ),
   },
   { header: 'Latest', class: 'wide short', cell: row => orDash(row.last?.started_at, showTime) },

@@ -89,6 +89,24 @@ test('the first backup after a pause deletes nothing, and retention reports what
   assert.ok(left.length >= 3 && left[0]!.snapshot !== old[0])
 })
 
+test('a pinned backup cannot be deleted, and a dry run shows what a retention keeps', async () => {
+  const [first] = await list('paused')
+  await site.run(`backup pin ${first!.name}`)
+  const body = { target: 'nas', volume: 'paused', snapshot: null, dry_run: false }
+  assert.match(
+    (await failure(site.api.call('backup.delete', { body }), 'refused')).message,
+    'pinned',
+  )
+  const rules = '--every 1s --keep 1s,2d --keep-min 1'
+  const plan = await site.run(`backup schedule add paused --to nas ${rules} --dry-run`)
+  assert.match(plan, new RegExp(`${first!.name} +keep +pinned`))
+  assert.is((await jobOf('paused')).schedule, null)
+  const selector = { target: 'nas', volume: 'paused', snapshot: first!.snapshot }
+  await site.api.call('backup.pin', { body: { ...selector, pinned: false } })
+  await until('the deletion', () => site.api.call('backup.delete', { body }))
+  assert.equal(await list('paused'), [])
+})
+
 test('a restore that meets damage marks the backups, raises an alert and ends the chain', async () => {
   const image = Buffer.alloc(8 * MiB)
   await createVolume(site.api, 'db', image.length)

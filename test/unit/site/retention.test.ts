@@ -1,6 +1,7 @@
 // Tests which backups a schedule keeps, and the order of chains.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { parseBackupRetention } from '../../../src/common/retention.ts'
 import type { Entry } from '../../../src/site/backups/catalog.ts'
 import { nextChain } from '../../../src/site/backups/layout.ts'
 import { expiredPositions, type RetentionRules } from '../../../src/site/backups/retention.ts'
@@ -78,6 +79,25 @@ test('a minimum is always kept, and damaged backups do not count', () => {
   assert.equal(new History(1, 1).backUp(range(0, 9)).days, [7, 8, 9])
   const history = new History(1, 1).backUp(range(0, 3)).backUp(range(4, 9), { isIntact: false })
   assert.equal(history.days, [1, 2, 3, 8, 9])
+})
+
+test('each tier keeps the first backup of its periods, and a chain loses its unneeded end', () => {
+  const { keep_ms, tiers } = parseBackupRetention('2d,3w,3mo', dayMs)
+  const rules = { keep_ms, tiers: tiers.map((one): [number, number] => [one.period_ms, one.count]) }
+  // Day 0 begins a week, and day 13 a month.
+  assert.equal(
+    new History(0, 1, rules).backUp(range(0, 80)).days,
+    [13, 43, 63, 70, 73, 77, 78, 79, 80],
+  )
+  assert.equal(
+    new History(0, 10, rules).backUp(range(0, 80)).days.slice(0, 6),
+    [10, 11, 12, 13, 40, 41],
+  )
+})
+
+test('a pinned backup stays with its base, and the minimum can be chosen', () => {
+  const history = new History(1, 3, { keep_min: 4 }).backUp([0]).backUp([1], { isPinned: true })
+  assert.equal(history.backUp(range(2, 12)).days, [0, 1, 9, 10, 11, 12])
 })
 
 test('an abandoned attempt is deleted', () => {
