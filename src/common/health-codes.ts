@@ -10,6 +10,7 @@ export const healthCodes: readonly string[] = [
   'backup_damaged',
   'backup_failed',
   'backup_late',
+  'backup_unverified',
   'blocks_lost',
   'blocks_unrepaired',
   'clock_skew',

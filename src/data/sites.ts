@@ -8,6 +8,7 @@ import {
   type RestoreJobRecord,
   type SnapshotRecord,
   snapshotsOf,
+  type VerifyJobRecord,
   type VolumeRecord,
 } from './state.ts'
 
@@ -85,6 +86,21 @@ export function backupJobId({ volume, target }: BackupJobRecord): string {
 /** Returns the ID of the job that restores a volume. */
 export function restoreJobId({ volume }: RestoreJobRecord): string {
   return `restore-${volume}`
+}
+
+/** Returns the ID of the job that verifies a target. */
+export function verifyJobId(target: string): string {
+  return `verify-${target}`
+}
+
+/** Returns the cluster time from which the next or the running pass of a verification is due. */
+export function verifyDueMs({ created_ms, finished_ms, schedule }: VerifyJobRecord): number {
+  return finished_ms === null ? created_ms : finished_ms + schedule.every_ms
+}
+
+/** Whether a pass has not ended within an interval after it was due. */
+export function isVerifyLate(job: VerifyJobRecord, nowMs: number): boolean {
+  return nowMs - verifyDueMs(job) > job.schedule.every_ms + graceMs
 }
 
 /** Returns the age in ms of the newest point that the secondary has, or null before the first. */

@@ -13,7 +13,7 @@ import type { Secrets } from './secrets.ts'
 /** Work that the cluster state asks for. An attempt may be interrupted and repeated at any point. */
 export interface Job {
   id: string
-  kind: 'mirror' | 'backup' | 'restore'
+  kind: 'mirror' | 'backup' | 'restore' | 'verify'
   /** The target or the cluster on which it may hang. Each has its own limit of running jobs. */
   destination: string
   /** The cluster time from which it should run. */
@@ -44,6 +44,8 @@ export interface SiteContext {
   /** The path of this peer's NBD socket. */
   socketPath: string
   selfId: () => number | null
+  /** Returns the bytes that can be written to a policy, or null if that is unknown. */
+  availableBytes: (policy: string) => Promise<number | null>
 }
 
 /** The snapshots between which a job copies the changes of a volume. */

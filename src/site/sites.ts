@@ -17,6 +17,8 @@ import { BackupWriter } from './backups/backup-writer.ts'
 import { Backups } from './backups/backups.ts'
 import { Restorer } from './backups/restorer.ts'
 import { Targets } from './backups/targets.ts'
+import { TestRestores } from './backups/test-restores.ts'
+import { Verifier } from './backups/verifier.ts'
 import { Channels } from './channels.ts'
 import { type SiteContext, whileOpen } from './job.ts'
 import { JobRunner } from './job-runner.ts'
@@ -34,6 +36,7 @@ export class SiteServices {
   readonly receiver: Receiver
   readonly targets: Targets
   readonly backups: Backups
+  readonly verifier: Verifier
   readonly #context: SiteContext
   readonly #runner: JobRunner
 
@@ -44,11 +47,14 @@ export class SiteServices {
     this.mirrors = new Mirrors(context, this.remotes)
     this.receiver = new Receiver(context, this.channels)
     this.targets = new Targets(context)
-    this.backups = new Backups(context, this.targets)
+    const tests = new TestRestores(context, this.targets)
+    this.verifier = new Verifier(context, this.targets, tests)
+    this.backups = new Backups(context, this.targets, this.verifier, tests)
     const planners = [
       new Sender(context, this.remotes),
       new BackupWriter(context, this.targets),
       new Restorer(context, this.targets),
+      this.verifier,
     ]
     this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
   }

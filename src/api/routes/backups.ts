@@ -7,6 +7,8 @@ import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
 import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
+/** The default rate of a periodic verification, in bytes per second. */
+const verifyLimit = 50 * 2 ** 20
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'suspended', 'idle']
 const Text = Type.String({ minLength: 1, maxLength: 255 })
 const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
@@ -56,6 +58,12 @@ const BackupSchema = Type.Object({
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
   own: Type.Boolean({ description: 'whether this cluster has written it' }),
   pinned: Type.Boolean(),
+  verified_at: Nullable(
+    Type.String({
+      description: 'the oldest of the last verifications of the objects that it needs',
+    }),
+  ),
+  tested_at: Nullable(Type.String({ description: 'the last test restore that has passed' })),
 })
 
 const JobSchema = Type.Object({
@@ -89,6 +97,17 @@ const RestoreSchema = Type.Object({
     description: 'a restore that has succeeded completely is no longer listed',
   }),
   missing: Ranges,
+  ...jobFields,
+})
+
+const VerifyJobSchema = Type.Object({
+  target: Type.String(),
+  state: Type.Enum(['idle', 'running', 'failed']),
+  every_ms: Type.Integer(),
+  limit: Type.Integer(),
+  restores: Type.Boolean(),
+  finished_at: Nullable(Type.String()),
+  next_at: Nullable(Type.String()),
   ...jobFields,
 })
 
@@ -141,6 +160,24 @@ export const backupRoutes = {
       return null
     },
   ),
+  'backup_target.verify': define(
+    {
+      endpoint: 'POST /v1/backup-targets/:name/verification',
+      summary: 'Verify all backups in a target periodically, or end that',
+      params: Type.Object({ name: Name }),
+      body: Type.Object({
+        every_ms: Nullable(Interval('the interval between two passes; null ends them')),
+        limit: OrNull(Rate),
+        restores: Flag('also restore the newest backup of each volume into a scratch volume'),
+      }),
+    },
+    async ({ services, params, body: { every_ms, limit, restores } }) => {
+      const schedule =
+        every_ms === null ? null : { every_ms, limit: limit ?? verifyLimit, restores }
+      await services.sites.verifier.schedule(params.name, schedule)
+      return null
+    },
+  ),
   'backup.list': define(
     {
       endpoint: 'GET /v1/backup-targets/:name/backups',
@@ -162,16 +199,21 @@ export const backupRoutes = {
   'backup.status': define(
     {
       endpoint: 'GET /v1/backup-jobs',
-      summary: 'List the backup jobs with their schedules, and the restores',
+      summary: 'List the backup jobs with their schedules, the restores and the verifications',
       query: Type.Object(firstRowsFields),
-      reply: Type.Object({ backups: Type.Array(JobSchema), restores: Type.Array(RestoreSchema) }),
+      reply: Type.Object({
+        backups: Type.Array(JobSchema),
+        restores: Type.Array(RestoreSchema),
+        verifications: Type.Array(VerifyJobSchema),
+      }),
     },
     async ({ services, query }) => {
-      const { backups, restores } = await services.sites.backups.status()
+      const { backups, restores, verifications } = await services.sites.backups.status()
       const rankOf = ({ state }: { state: string }) => jobStatesWorstFirst.indexOf(state)
       return {
         backups: firstRows(backups, query, one => [one.volume, one.target, one.state], rankOf),
         restores: firstRows(restores, query, one => [one.volume, one.backup, one.state], rankOf),
+        verifications,
       }
     },
   ),
@@ -286,6 +328,23 @@ export const backupRoutes = {
       }),
     },
     ({ services, body, signal }) => services.sites.backups.verify(body, signal),
+  ),
+  'backup.test_restore': define(
+    {
+      endpoint: 'POST /v1/backups/test-restore',
+      role: 'operator',
+      needsVoter: true,
+      summary:
+        "Start to restore a volume's newest backup into a scratch volume, and compare their digests",
+      body: Type.Object({ target: Name, volume: Name }),
+      reply: Type.Object({
+        backup: Type.String(),
+        volume: Type.String({ description: 'the scratch volume, which is deleted at the end' }),
+        started_at: Type.String(),
+      }),
+    },
+    ({ services, body, signal }) =>
+      services.sites.backups.testRestore(body.volume, body.target, signal),
   ),
   'backup.delete': define(
     {

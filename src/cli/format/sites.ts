@@ -76,7 +76,9 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
     { header: 'stored', value: row => formatSizeCell(row.stored, isExact), align: 'right' },
     { header: 'state', value: row => (row.pinned ? `${row.state},pinned` : row.state) },
+    { header: 'verified', value: row => formatTime(row.verified_at) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
+    { header: 'tested', value: row => formatTime(row.tested_at), isWide: true },
     { header: 'chain', value: row => row.chain, isWide: true },
     { header: 'identity', value: row => row.identity ?? '', isWide: true },
   ]
@@ -102,6 +104,18 @@ export const backupJobColumns: Column<BackupJob>[] = [
 export const restoreColumns: Column<Restore>[] = [
   { header: 'restoring', value: row => row.volume },
   { header: 'from', value: row => row.backup },
+  { header: 'state', value: row => row.state },
+  { header: 'progress', value: formatProgress },
+]
+
+/** The columns of the verifications in `backup status`. */
+export const verifyColumns: Column<Reply<'backup.status'>['verifications'][number]>[] = [
+  { header: 'verifying', value: row => row.target },
+  { header: 'every', value: row => formatInterval(row.every_ms) },
+  { header: 'limit', value: row => `${formatSize(row.limit)}/s` },
+  { header: 'test restores', value: row => (row.restores ? 'yes' : 'no') },
+  { header: 'last', value: row => formatTime(row.finished_at) },
+  { header: 'next', value: row => formatTime(row.next_at) },
   { header: 'state', value: row => row.state },
   { header: 'progress', value: formatProgress },
 ]

@@ -1,11 +1,18 @@
 // Health findings about mirrors, backups and restores. `clusterStatus` collects them.
 import { formatDuration } from '../../common/duration.ts'
-import { isBackupLate, isMirrorLate, mirrorLagMs, volumeById } from '../../data/sites.ts'
+import {
+  isBackupLate,
+  isMirrorLate,
+  isVerifyLate,
+  mirrorLagMs,
+  volumeById,
+} from '../../data/sites.ts'
 import type {
   BackupJobRecord,
   ClusterState,
   MirrorRecord,
   RestoreJobRecord,
+  VerifyJobRecord,
 } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
@@ -19,6 +26,7 @@ export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
     ...mirrors.flatMap(mirror => mirrorFinding(state, mirror, nowMs) ?? []),
     ...backups.flatMap(job => backupFinding(state, job, nowMs) ?? []),
     ...damageFindings(state),
+    ...state.sites.verifications.flatMap(job => verifyFinding(job, nowMs) ?? []),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
   ]
   return [...Map.groupBy(all, one => one.code).values()].flatMap(same => {
@@ -89,6 +97,23 @@ function damageFindings({ sites }: ClusterState): Finding[] {
     message: `some backups of ${name} are damaged, and cannot be restored completely`,
     next: `take a new backup; then delete those that "shoal backup list ${name}" shows as damaged, or repair them and run: shoal backup verify ${name}`,
   }))
+}
+
+function verifyFinding(job: VerifyJobRecord, nowMs: number): Finding | undefined {
+  const { target, status } = job
+  if (status.error) {
+    const message = `the verification of ${target} is retrying: ${status.error.message}`
+    const next = status.error.next ?? 'shoal backup status'
+    return { health: 'warn', code: 'backup_unverified', message, next }
+  }
+  if (!isVerifyLate(job, nowMs)) return undefined
+  const age = formatDuration(nowMs - (job.finished_ms ?? job.created_ms))
+  return {
+    health: 'warn',
+    code: 'backup_unverified',
+    message: `no verification of the backups in ${target} has been completed for ${age}`,
+    next: 'check its progress and its limit: shoal backup status',
+  }
 }
 
 function restoreFinding(state: ClusterState, job: RestoreJobRecord): Finding | undefined {

@@ -1,35 +1,110 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { followJob } from '../../cli/follow-job.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
-import { parseBackupName } from '../../cli/parse/site-flags.ts'
+import { parseBackupName, parseLimit } from '../../cli/parse/site-flags.ts'
+import { parsePositiveDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 
 export default class BackupVerify extends ShoalCommand {
-  static override summary = 'Read and check backups'
+  static override summary = 'Read and check backups, now or periodically'
   static override description =
     'The command downloads every object that a restore would need, and checks its ' +
-    'authentication and its checksums. It fails if one is missing or damaged. The next backup ' +
-    'then starts a new chain.'
-  static override examples = ['<%= config.bin %> backup verify offsite/db0']
+    'authentication and its checksums. It fails if one is missing or damaged. The damage is ' +
+    'recorded, and the next backup starts a new chain. With --every, the cluster does this for ' +
+    'a whole target in the background.\n\n' +
+    'With --restore, the newest backup of a volume is restored into a scratch volume, whose ' +
+    'digest must equal that of the snapshot from which the backup was taken.'
+  static override examples = [
+    '<%= config.bin %> backup verify offsite/db0',
+    '<%= config.bin %> backup verify offsite/db0 --restore',
+    '<%= config.bin %> backup verify offsite --every 7d --limit 20MiB',
+  ]
   static override args = {
     backup: Args.string({
       required: true,
-      description: 'TARGET/VOLUME for all of its backups, or TARGET/VOLUME@SNAPSHOT',
+      description:
+        'TARGET/VOLUME for all of its backups, TARGET/VOLUME@SNAPSHOT, or TARGET with --every',
     }),
+  }
+  static override flags = {
+    every: Flags.string({
+      description: 'verify the target now and then at this interval; "never" ends that',
+      helpValue: 'DURATION',
+    }),
+    limit: Flags.string({
+      description: 'highest rate per second of the periodic verification (default: 50MiB)',
+      helpValue: 'SIZE',
+      dependsOn: ['every'],
+    }),
+    restore: Flags.boolean({ description: 'test a restore of the newest backup', default: false }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupVerify)
     const api = this.client(flags)
-    const { target, volume, snapshot } = parseBackupName(args.backup)
+    if (flags.every === undefined) {
+      return flags.restore
+        ? this.#testRestore(api, args.backup, flags.json)
+        : this.#verify(api, args.backup, flags.json)
+    }
+    const [name, volume] = args.backup.split('/') as [string, string?]
+    if (volume !== undefined) {
+      throw new ShoalError('usage', '--every applies to a whole target', {
+        next: `shoal backup verify ${name} --every ${flags.every}`,
+      })
+    }
+    const every_ms = flags.every === 'never' ? null : parsePositiveDuration(flags.every)
+    const body = { every_ms, limit: parseLimit(flags.limit), restores: flags.restore }
+    await api.call('backup_target.verify', { params: { name }, body })
+    this.print(flags.json, { target: name, every_ms }, () =>
+      every_ms === null
+        ? `ended the periodic verification of ${name}`
+        : `verifying ${name} now and every ${flags.every}: shoal backup status`,
+    )
+  }
+
+  async #testRestore(api: ApiClient, name: string, isJson: boolean): Promise<void> {
+    const { target, volume, snapshot } = parseBackupName(name)
+    if (snapshot !== null) {
+      throw new ShoalError('usage', 'only the newest backup still has a snapshot to compare with', {
+        next: `shoal backup verify ${target}/${volume} --restore`,
+      })
+    }
+    const test = await api.call('backup.test_restore', { body: { target, volume } })
+    // The request may have run on a voter, whose state can be ahead. A lookup that misses catches up.
+    await api.call('volume.show', { params: { name: test.volume } }).catch(() => undefined)
+    const read = async () =>
+      (await api.call('backup.status')).restores.find(one => one.volume === test.volume)
+    await followJob(isJson ? null : `test restore of ${volume}`, read, one => !one)
+    const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
+    const backup = all.find(one => one.name === test.backup)
+    // A note states its time in whole seconds.
+    const hasPassed = Date.parse(backup?.tested_at ?? '') + 1_000 > Date.parse(test.started_at)
+    if (backup?.state === 'damaged') {
+      throw new ShoalError('would_lose_data', `backup ${test.backup} is damaged`, {
+        next: `take a new one: shoal backup create ${volume} --to ${target} --full`,
+      })
+    }
+    if (!hasPassed) {
+      throw new ShoalError('conflict', `the test restore of ${test.backup} did not finish`, {
+        next: 'it was cancelled, or an event has the reason: shoal event list',
+      })
+    }
+    this.print(isJson, backup, () => `${test.backup} restores to the content of its snapshot`)
+  }
+
+  async #verify(api: ApiClient, name: string, isJson: boolean): Promise<void> {
+    const { target, volume, snapshot } = parseBackupName(name)
     const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
     const end = all.find(one => one.snapshot === snapshot)
     const wanted = all.filter(
       one => snapshot === null || (one.chain === end?.chain && one.sequence <= end.sequence),
     )
     if (wanted.length === 0)
-      throw new ShoalError('not_found', `there is no backup ${args.backup}`, {
+      throw new ShoalError('not_found', `there is no backup ${name}`, {
         next: `list the backups: shoal backup list ${target}`,
       })
     const results = []
@@ -43,15 +118,15 @@ export default class BackupVerify extends ShoalCommand {
       results.push({ ...found, restorable })
       const fault = found.ok
         ? 'builds on a damaged backup'
-        : `damaged: ${formatRanges(found.damaged) || 'its manifest'}`
-      if (!flags.json)
+        : `damaged: ${formatRanges(found.damaged) || (found.manifest_ok ? 'its content' : 'its manifest')}`
+      if (!isJson)
         this.print(
           false,
           null,
           () => `${found.name}  ${restorable ? `ok, ${formatSize(found.bytes)}` : fault}`,
         )
     }
-    if (flags.json) this.print(true, results, () => '')
+    if (isJson) this.print(true, results, () => '')
     if (broken.size === 0) return
     throw new ShoalError(
       'would_lose_data',

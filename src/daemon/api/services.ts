@@ -118,6 +118,7 @@ export function buildServices(init: ServicesInit): Services {
   const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
+  const capacity = new Capacity(cluster, { spaces, seen, usage })
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
   const snapshots = new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen })
   const tasks = () => allTasks(cluster, peer, movement)
@@ -131,7 +132,7 @@ export function buildServices(init: ServicesInit): Services {
     disks: diskService(init, diskHealth),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
-    ...monitoringServices(init, new Capacity(cluster, { spaces, seen, usage }), usage, tasks),
+    ...monitoringServices(init, capacity, usage, tasks),
     volumes,
     compression: new Compression(cluster),
     recycleBin: new RecycleBin(cluster, usage),
@@ -140,7 +141,7 @@ export function buildServices(init: ServicesInit): Services {
     snapshots,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
-    ...transferServices(init, volumes),
+    ...transferServices(init, volumes, capacity),
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachmentServices(init, access.forwarder),
@@ -174,11 +175,13 @@ async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
   return withNamedSubjects(state, state.events.filter(event => event.id > after).slice(-limit))
 }
 
-function transferServices({ cluster, clock, paths, peer }: ServicesInit, volumes: Volumes) {
+function transferServices(init: ServicesInit, volumes: Volumes, capacity: Capacity) {
+  const { cluster, clock, paths, peer } = init
   const local = { clock, socketPath: paths.nbdSocket, selfId: () => peer.peerId }
   const transfers = new Transfers(cluster, { ...local, random: systemRandom, volumes })
   const secrets = new Secrets(cluster, paths.authority)
-  const context = { ...local, cluster, secrets, sessions: transfers.sessions }
+  const availableBytes = async (policy: string) => (await capacity.ofPolicy(policy)).available
+  const context = { ...local, cluster, secrets, sessions: transfers.sessions, availableBytes }
   return { transfers, sites: new SiteServices(context, dialPartner) }
 }
 

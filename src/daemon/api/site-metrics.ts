@@ -4,9 +4,11 @@ import {
   backupJobId,
   isBackupLate,
   isMirrorLate,
+  isVerifyLate,
   mirrorJobId,
   mirrorLagMs,
   runnerOf,
+  verifyJobId,
   volumeById,
 } from '../../data/sites.ts'
 import { type ClusterState, isActive } from '../../data/state.ts'
@@ -64,6 +66,34 @@ export function siteLines(state: ClusterState, self: number, nowMs: number): str
       'shoal_backup_failing',
       'Whether the latest attempt has failed.',
       ofBackups(one => one.status.error !== null),
+    ),
+    targetLines(state, self, nowMs),
+  ].flat()
+}
+
+function targetLines(state: ClusterState, self: number, nowMs: number): string[] {
+  const { targets, damaged, verifications } = state.sites
+  const own = targets
+    .map(one => one.name)
+    .filter(name => runnerOf(state, verifyJobId(name)) === self)
+  const jobs = verifications.filter(job => own.includes(job.target))
+  const ofJobs = (value: (job: (typeof jobs)[number]) => Sample[1]) =>
+    jobs.map((job): Sample => [`target="${job.target}"`, value(job)])
+  return [
+    gauge(
+      'shoal_backups_damaged',
+      'Backups in whose own objects damage has been found.',
+      own.map(name => [`target="${name}"`, damaged.filter(one => one.target === name).length]),
+    ),
+    gauge(
+      'shoal_backup_verify_age_seconds',
+      'Time since the last complete verification of the target.',
+      ofJobs(job => (job.finished_ms === null ? null : (nowMs - job.finished_ms) / 1000)),
+    ),
+    gauge(
+      'shoal_backup_unverified',
+      'Whether the verification is failing or overdue.',
+      ofJobs(job => job.status.error !== null || isVerifyLate(job, nowMs)),
     ),
   ].flat()
 }

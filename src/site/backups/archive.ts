@@ -241,10 +241,17 @@ export class Archive {
     await this.bucket.put(noteKey(at, text), object, object.setText('\n'))
   }
 
-  /** Removes the notes of a backup that start with `prefix`, but not `except`. */
-  async removeNotes(at: Position, prefix: string, except?: string): Promise<void> {
+  /** Removes the notes of a backup that `isRemoved` selects. */
+  async removeNotes(at: Position, isRemoved: (text: string) => boolean): Promise<void> {
     for (const text of (await this.notes(at)).get(at.sequence) ?? [])
-      if (text.startsWith(prefix) && text !== except) await this.bucket.delete(noteKey(at, text))
+      if (isRemoved(text)) await this.bucket.delete(noteKey(at, text))
+  }
+
+  /** Notes when a backup has passed a check, in place of the previous time. */
+  async stamp(at: Position, check: 'verified' | 'restored', time: string): Promise<void> {
+    const text = `${check}-${time}`
+    await this.addNote(at, text)
+    await this.removeNotes(at, other => other.startsWith(check) && other !== text)
   }
 
   async putChanges(at: Position, identity: string, changes: Changes): Promise<void> {

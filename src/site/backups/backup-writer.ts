@@ -39,6 +39,7 @@ import {
   type BackupId,
   type Changes,
   clusterTag,
+  isDamageNote,
   nextChain,
   partKey,
   partPrefix,
@@ -223,7 +224,7 @@ async function planBackup(
       !chain.isComplete ||
       chain.isMarked ||
       damagedIn(state, job.target).some(one => one.chain === last.chain) ||
-      [...(await archive.notes(last)).values()].flat().includes('damaged')
+      [...(await archive.notes(last)).values()].flat().some(isDamageNote)
     if (!isDamaged && chain.links.at(-1)!.identity === from.identity && mayGrow(chain.links, job))
       return {
         id: { ...last, sequence: last.sequence + 1, snapshot: run.name },

@@ -6,12 +6,21 @@ import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { BackupStep } from '../../data/command.ts'
 import { newKey, plaintextError } from '../../data/keys.ts'
 import { findIntactVolume, findVolume, recycledNamed } from '../../data/lookups.ts'
-import { backupJobId, reservedVolumes, restoreJobId, volumeById } from '../../data/sites.ts'
+import {
+  backupJobId,
+  reservedVolumes,
+  restoreJobId,
+  verifyDueMs,
+  verifyJobId,
+  volumeById,
+} from '../../data/sites.ts'
 import type {
   BackupJobRecord,
   BackupSchedule,
   ClusterState,
   RestoreJobRecord,
+  VerifyJobRecord,
+  VerifySchedule,
   VolumeRecord,
 } from '../../data/state.ts'
 import { isEncrypted } from '../../data/state.ts'
@@ -19,7 +28,7 @@ import { volumeNamed } from '../../data/state-delta.ts'
 import { choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../job.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
-import { type Archive, unpackPart } from './archive.ts'
+import type { Archive } from './archive.ts'
 import { backupDueMs, backupStep } from './backup-writer.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { ownBackups } from './expiry.ts'
@@ -32,10 +41,12 @@ import {
   type Position,
   timeIn,
 } from './layout.ts'
-import { clip, mergeRanges, type Range } from './ranges.ts'
+import type { Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import { defaultKeepMin, type KeepReason, keptBackups, type RetentionRules } from './retention.ts'
 import { findTarget, type Targets } from './targets.ts'
+import type { TestRestores } from './test-restores.ts'
+import type { Verifier, VerifyView } from './verifier.ts'
 
 const fullEveryMsMax = 30 * 86_400_000
 
@@ -62,6 +73,10 @@ export interface BackupView extends BackupId {
   /** Whether that is this cluster. */
   own: boolean
   pinned: boolean
+  /** Every object that it needs has passed a verification at this time or later. */
+  verified_at: string | null
+  /** When a test restore last gave the right content. */
+  tested_at: string | null
 }
 
 /** What a schedule keeps. By default it has no tiers, and keeps `defaultKeepMin` backups at any age. */
@@ -100,15 +115,12 @@ export interface RestoreView extends JobView {
   missing: { offset: number; length: number }[]
 }
 
-/** The result of reading the objects of one backup, without those before it in its chain. */
-export interface VerifyView {
-  name: string
-  ok: boolean
-  bytes: number
-  manifest_ok: boolean
-  /** Whether all objects of the backups that it builds on exist. */
-  base_listed: boolean
-  damaged: { offset: number; length: number }[]
+/** The periodic verification of a target. */
+export interface VerifyJobView extends JobView, VerifySchedule {
+  target: string
+  state: 'idle' | 'running' | 'failed'
+  finished_at: string | null
+  next_at: string | null
 }
 
 /** A restore to start. */
@@ -124,10 +136,14 @@ export interface NewRestore extends BackupSelector {
 export class Backups {
   readonly #context: SiteContext
   readonly #targets: Targets
+  readonly #verifier: Verifier
+  readonly #tests: TestRestores
 
-  constructor(context: SiteContext, targets: Targets) {
+  constructor(context: SiteContext, targets: Targets, verifier: Verifier, tests: TestRestores) {
     this.#context = context
     this.#targets = targets
+    this.#verifier = verifier
+    this.#tests = tests
   }
 
   /** @throws ShoalError `refused` if the volume is encrypted, and the target is not. */
@@ -181,7 +197,9 @@ export class Backups {
       })
     }
     const { archive, id } = await this.#find(selector)
-    await (isPinned ? archive.addNote(id, 'pinned') : archive.removeNotes(id, 'pinned'))
+    await (isPinned
+      ? archive.addNote(id, 'pinned')
+      : archive.removeNotes(id, text => text === 'pinned'))
     return fullName(selector.target, id)
   }
 
@@ -198,12 +216,18 @@ export class Backups {
     await this.#context.cluster.propose(backupStep(job, { step: 'schedule', schedule: null }))
   }
 
-  async status(): Promise<{ backups: BackupJobView[]; restores: RestoreView[] }> {
+  async status(): Promise<{
+    backups: BackupJobView[]
+    restores: RestoreView[]
+    verifications: VerifyJobView[]
+  }> {
+    const nowMs = await this.#context.cluster.nowMs()
     const state = await this.#context.cluster.state()
     const reserved = reservedVolumes(state)
     return {
       backups: state.sites.backups.map(job => backupJobView(state, job, reserved)),
       restores: state.sites.restores.map(job => restoreView(state, job)),
+      verifications: state.sites.verifications.map(job => verifyJobView(state, job, nowMs)),
     }
   }
 
@@ -250,6 +274,8 @@ export class Backups {
         cluster: manifest?.cluster ?? null,
         own: id.chain.includes(ownTag),
         pinned: isPinned,
+        verified_at: isoTime(verifiedMs),
+        tested_at: isoTime(restoredMs),
       }
     })
   }
@@ -257,26 +283,15 @@ export class Backups {
   /** Reads and checks every object of one backup. Damage makes the next backup start a new chain. */
   async verify(selector: BackupSelector, signal: AbortSignal): Promise<VerifyView> {
     const { archive, all, id } = await this.#find(selector)
-    const chain = await archive.chain(id, all)
-    const link = chain.links.at(-1)!
-    const damaged = [...link.gaps]
-    for (const part of link.parts)
-      if (!(await unpackPart(await archive.load(part), link, part, null, signal)))
-        damaged.push([part.start, part.end - part.start])
-    const ok = link.manifest !== null && damaged.length === 0
-    const log = new DamageLog(this.#context.cluster, archive)
-    await log.addGaps(id, chain)
-    await (ok ? log.clear(id) : log.add(id))
-    const { ranges } = ok ? { ranges: [] } : await archive.changes(id, link.identity)
-    const bytes = link.parts.reduce((sum, part) => sum + part.bytes, 0)
-    return {
-      name: fullName(selector.target, id),
-      ok,
-      bytes,
-      manifest_ok: link.manifest !== null,
-      base_listed: chain.links.slice(0, -1).every(one => one.manifest && one.gaps.length === 0),
-      damaged: mergeRanges(damaged.flatMap(one => clip(ranges, one))).map(rangeView),
-    }
+    return this.#verifier.verify(archive, id, all, signal)
+  }
+
+  /** Starts a test restore of the newest backup of one of this cluster's volumes; see `TestRestores`. */
+  async testRestore(volume: string, target: string, signal: AbortSignal) {
+    const { cluster } = this.#context
+    const { id } = findVolume(await cluster.state(), volume)
+    const started_at = new Date(await cluster.nowMs()).toISOString()
+    return { ...(await this.#tests.start(target, id, signal)), started_at }
   }
 
   /**
@@ -504,4 +519,20 @@ function restoreView(state: ClusterState, job: RestoreJobRecord): RestoreView {
     missing: job.missing.map(rangeView),
     ...jobView(state, job.is_done ? null : restoreJobId(job), job.status),
   }
+}
+
+function verifyJobView(state: ClusterState, job: VerifyJobRecord, nowMs: number): VerifyJobView {
+  const isDue = verifyDueMs(job) <= nowMs
+  return {
+    target: job.target,
+    ...job.schedule,
+    state: job.status.error ? 'failed' : isDue ? 'running' : 'idle',
+    finished_at: isoTime(job.finished_ms),
+    next_at: isDue ? null : isoTime(verifyDueMs(job)),
+    ...jobView(state, verifyJobId(job.target), job.status),
+  }
+}
+
+function isoTime(ms: number | null): string | null {
+  return ms === null ? null : new Date(ms).toISOString()
 }

@@ -1,5 +1,12 @@
 // Derives the state of each backup from the manifests and the notes in its target, as a pure function.
-import { type BackupId, type Manifest, type Note, type Position, timeIn } from './layout.ts'
+import {
+  type BackupId,
+  isDamageNote,
+  type Manifest,
+  type Note,
+  type Position,
+  timeIn,
+} from './layout.ts'
 
 /** A backup, and what is known about it. Times are in ms of cluster time. */
 export interface Entry extends BackupId {
@@ -40,7 +47,7 @@ export function catalogOf(
     const checkedMs = timeOfNote(texts, 'verified')
     const isSuspect = checkedMs === null && markedAt!.has(positionKey({ ...id, sequence: 0 }))
     const isDamaged =
-      !manifest || isSuspect || texts.includes('damaged') || damagedAt!.has(positionKey(id))
+      !manifest || isSuspect || texts.some(isDamageNote) || damagedAt!.has(positionKey(id))
     const base =
       id.sequence === 0
         ? { isIntact: true, verifiedMs: Infinity }

@@ -3,7 +3,7 @@
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, DamagedBackup } from '../../data/state.ts'
 import type { Archive, Chain } from './archive.ts'
-import type { Position } from './layout.ts'
+import { isDamageNote, type Position } from './layout.ts'
 
 /** Returns the backups in a target in which this cluster has found damage. */
 export function damagedIn({ sites }: ClusterState, target: string): DamagedBackup[] {
@@ -20,11 +20,17 @@ export class DamageLog {
     this.#archive = archive
   }
 
-  /** Records that objects of a backup are missing or corrupt, unless it has been deleted meanwhile. */
-  async add({ volume, chain, sequence }: Position): Promise<void> {
+  /**
+   * Records that objects of a backup are missing or corrupt, unless it has been deleted meanwhile. A backup
+   * that `differs` from its snapshot has intact objects, so no verification clears that.
+   */
+  async add(
+    { volume, chain, sequence }: Position,
+    note: 'damaged' | 'differs' = 'damaged',
+  ): Promise<void> {
     const backup = { target: this.#archive.name, volume, chain, sequence }
     if (!(await this.#exists(backup))) return
-    await this.#archive.addNote(backup, 'damaged').catch(() => undefined)
+    await this.#archive.addNote(backup, note).catch(() => undefined)
     const state = await this.#cluster.state()
     if (state.level < 2 || this.#isRecorded(state, backup)) return
     await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
@@ -42,9 +48,17 @@ export class DamageLog {
   /** Records that all objects of a backup have passed their checks. */
   async clear({ volume, chain, sequence }: Position): Promise<void> {
     const backup = { target: this.#archive.name, volume, chain, sequence }
-    await this.#archive.removeNotes(backup, 'damaged').catch(() => undefined)
-    if (this.#isRecorded(await this.#cluster.state(), backup))
+    const notes = (await this.#archive.notes(backup)).get(sequence) ?? []
+    if (notes.includes('damaged'))
+      await this.#archive.removeNotes(backup, text => text === 'damaged').catch(() => undefined)
+    if (!notes.includes('differs') && this.#isRecorded(await this.#cluster.state(), backup))
       await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
+  }
+
+  /** Returns whether damage has been recorded for the backup itself. */
+  async has(at: Position): Promise<boolean> {
+    const notes = (await this.#archive.notes(at)).get(at.sequence) ?? []
+    return notes.some(isDamageNote) || this.#isRecorded(await this.#cluster.state(), at)
   }
 
   /** Drops the records of backups that no longer exist. */

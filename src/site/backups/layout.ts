@@ -182,6 +182,11 @@ export function noteKey({ volume, chain, sequence }: Position, text: string): st
   return `notes/${volume}/${chain}/${pad(sequence)}.${text}`
 }
 
+/** Returns whether a note says that its backup cannot be restored as it was taken. */
+export function isDamageNote(text: string): boolean {
+  return text === 'damaged' || text === 'differs'
+}
+
 /** Returns the notes among `entries`, in the order of their keys. */
 export function notesIn(entries: readonly ObjectEntry[]): Note[] {
   return entries

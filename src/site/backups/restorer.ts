@@ -1,16 +1,24 @@
 // The job that restores a backup into a new volume. It applies the parts of the chain in order, and
 // records its position in the cluster state, from which any peer can resume.
-import { ShoalError } from '../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import type { Command, RestoreStep } from '../../data/command.ts'
 import { restoreJobId, volumeById } from '../../data/sites.ts'
 import type { ClusterState, RestoreJobRecord } from '../../data/state.ts'
-import { type Attempt, type Job, jobExport, type SiteContext, whileTicking } from '../job.ts'
+import {
+  type Attempt,
+  type Job,
+  jobExport,
+  type SiteContext,
+  timeStamp,
+  whileTicking,
+} from '../job.ts'
 import { type Archive, type Chain, type Link, unpackPart } from './archive.ts'
 import { DamageLog } from './damage.ts'
 import { type Changes, fullName, type Part } from './layout.ts'
 import { clip, mergeRanges, type Range, subtract } from './ranges.ts'
 import type { Targets } from './targets.ts'
+import { digestOf } from './test-restores.ts'
 
 const checkpointMs = 3_000
 
@@ -55,8 +63,32 @@ export class Restorer {
         version: sites.targets.find(one => one.name === job.source.target)?.sealed ?? '',
         status: job.status,
         report: status => restoreStep(job.volume, { step: 'report', status }),
-        run: attempt => this.#restore(job, attempt),
+        run: attempt => this.#run(job, attempt),
       }))
+  }
+
+  /** A test restore that cannot succeed gives its space back at once. */
+  async #run(job: RestoreJobRecord, attempt: Attempt): Promise<void> {
+    try {
+      await this.#restore(job, attempt)
+    } catch (thrown) {
+      const { code, message, why } = toShoalError(thrown)
+      if (!job.source.digest || (code !== 'would_lose_data' && code !== 'no_space')) throw thrown
+      await this.#endTest(job, why ? `${message}: ${why}` : message)
+    }
+  }
+
+  async #endTest({ volume, source }: RestoreJobRecord, failure: string | null): Promise<void> {
+    const { cluster } = this.#context
+    const what = `the test restore of ${fullName(source.target, source)}`
+    await cluster.propose({
+      type: 'record_event',
+      severity: failure ? 'warn' : 'info',
+      code: failure ? 'test_restore_failed' : 'test_restore_passed',
+      subject: `backup target ${source.target}`,
+      message: failure ? `${what} has failed: ${failure.slice(0, 250)}` : `${what} has passed`,
+    })
+    await cluster.propose(restoreStep(volume, { step: 'cancel' }))
   }
 
   async #restore({ volume, source }: RestoreJobRecord, attempt: Attempt): Promise<void> {
@@ -88,7 +120,14 @@ export class Restorer {
         () => advance(false),
         () => applyChain({ archive, chain, damage }, job, { socket: socketPath, name }, attempt),
       )
-      await advance(true)
+      await advance(!source.digest)
+      if (!source.digest) return
+      if ((await digestOf({ socket: socketPath, name }, attempt.signal)) !== source.digest) {
+        await damage.add(source, 'differs')
+        throw damagedError(fullName(source.target, source), 'its content differs from its snapshot')
+      }
+      await archive.stamp(source, 'restored', timeStamp(await cluster.nowMs()))
+      await this.#endTest(job, null)
     })
   }
 }

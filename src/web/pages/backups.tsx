@@ -139,6 +139,7 @@ const backupColumns: Column<Backup>[] = [
   { header: 'Backup', cell: row => `${row.volume}@${row.snapshot}` },
   { header: 'State', cell: row => <StateBadge state={row.state} /> },
   { header: 'Taken', class: 'wide short', cell: row => orDash(row.taken_at, showTime) },
+  { header: 'Verified', class: 'wide short', cell: row => orDash(row.verified_at, showTime) },
   { header: 'Kind', class: 'wide', cell: row => (row.sequence === 0 ? 'full' : 'incremental') },
   { header: 'Size', class: 'number wide', cell: row => orDash(row.size, show.size) },
   { header: 'Stored', class: 'number wide', cell: row => orDash(row.stored, show.size) },

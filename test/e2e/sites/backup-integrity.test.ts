@@ -1,10 +1,13 @@
 // Checks in a real cluster of one peer that backups restore what they claim: across corrections of the
 // time, with damaged objects, without the target's marker, and beside a file server that hangs.
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Reply } from '../../../src/api/contract.ts'
+import { exitCode } from '../../../src/common/exit-code.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { type BackupId, manifestKey, partPrefix } from '../../../src/site/backups/layout.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'
@@ -14,6 +17,8 @@ import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
+
+type Backup = Reply<'backup.list'>[number]
 
 const test = suite('backup integrity')
 const site = new Site()
@@ -147,6 +152,58 @@ test('deleting the backups in which a verification has found damage ends the ale
   assert.ok((await codes()).includes('backup_damaged'))
   await site.api.call('backup.delete', { body: { ...selector, dry_run: false } })
   assert.not((await codes()).includes('backup_damaged'))
+})
+
+test('a periodic verification finds damage, and tests a restore of the newest backup', async () => {
+  const { snapshot } = (await list('db'))[1]!
+  await flipBit('db', snapshot)
+  const newest = await site.backUp('db', 'nas')
+  await site.run('backup verify nas --every 1d --restore')
+  await until(
+    'the pass',
+    async () => (await site.api.call('backup.status')).verifications[0]!.finished_at,
+  )
+  assert.equal(
+    (await list('db')).map(one => [
+      one.state,
+      one.verified_at !== null,
+      one.tested_at && one.snapshot,
+    ]),
+    [
+      ['ok', true, null],
+      ['damaged', false, null],
+      ['ok', true, null],
+      ['ok', true, newest],
+    ],
+  )
+  assert.ok((await codes()).includes('backup_damaged'))
+  assert.not((await site.api.call('volume.list')).some(one => one.name.startsWith('test-restore')))
+  await flipBit('db', snapshot)
+})
+
+test('a test restore finds a backup whose objects are intact, but whose content is wrong', async () => {
+  await createVolume(site.api, 'forged', MiB)
+  await site.write('forged', Buffer.alloc(MiB), 0, noise(4, 64 * KiB))
+  await site.backUp('forged', 'nas')
+  await site.write('forged', Buffer.alloc(MiB), 0, noise(5, 4 * KiB))
+  await site.backUp('forged', 'nas')
+  await site.backUp('forged', 'nas')
+  // The third backup takes the place of the second, whose change is then lost.
+  const [full, second, third] = (await list('forged')) as [Backup, Backup, Backup]
+  const pathOf = (id: BackupId) => join(directory, manifestKey(id))
+  const dataOf = (id: BackupId) => join(directory, partPrefix(id, third.identity!))
+  const moved = { ...third, sequence: 1 }
+  const manifest = JSON.parse(readFileSync(pathOf(third), 'utf8'))
+  writeFileSync(pathOf(moved), JSON.stringify({ ...manifest, sequence: 1, from: full.identity }))
+  renameSync(dataOf(third), dataOf(moved))
+  for (const id of [second, third]) rmSync(pathOf(id))
+  const body = { target: 'nas', volume: 'forged', snapshot: null }
+  assert.ok((await site.api.call('backup.verify', { body })).ok)
+  assert.match(
+    await site.run('backup verify nas/forged --restore', exitCode.wouldLose),
+    'is damaged',
+  )
+  assert.not((await site.api.call('backup.verify', { body })).ok)
 })
 
 test('a target without its marker is still restored from', async () => {

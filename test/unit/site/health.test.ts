@@ -93,6 +93,28 @@ test('times that a correction at level 1 has left in the future stop no job', ()
   assert.not(isRequested(state, mirror))
 })
 
+test('a verification is overdue one interval and a minute after it was due', () => {
+  const state = threePeers()
+  const place = { type: 'directory', path: '/t' } as const
+  state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
+  state.sites.verifications.push({
+    target: 't',
+    schedule: { every_ms: 5 * minuteMs, limit: 1, restores: false },
+    created_ms: 0,
+    finished_ms: 0,
+    position: '',
+    status: { progress: null, error: null },
+  })
+  assert.equal(codes(state, 11 * minuteMs), [])
+  state.sites.damaged.push({ target: 't', volume: 'db', chain: 'c', sequence: 0 })
+  assert.equal(codes(state, 12 * minuteMs), ['backup_damaged', 'backup_unverified'])
+  assert.equal(samples(state, 12 * minuteMs), [
+    'shoal_backup_unverified{target="t"} 1',
+    'shoal_backup_verify_age_seconds{target="t"} 720',
+    'shoal_backups_damaged{target="t"} 1',
+  ])
+})
+
 test('a failed attempt is reported at once, with its next step', () => {
   const state = withJobs()
   for (const job of [...state.sites.mirrors, ...state.sites.backups])
