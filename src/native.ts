@@ -183,6 +183,7 @@ interface Addon {
   /** The connections to one server, whose certificate one of `ca` must have issued. */
   HttpConnections: new (
     ca: string,
+    proxy?: string,
   ) => object
   /** The version of the Rust workspace that the addon was built from. */
   version(): string

@@ -15,7 +15,7 @@ declare module 'fastify' {
   }
 }
 
-const secretField = /token|secret|key|pass|webhook|smtp/i
+const secretField = /token|secret|key|pass|webhook|smtp|proxy/i
 /** These errors have a status of 500 or more, but are raised before anything is changed. */
 const harmlessCodes: ReadonlySet<string> = new Set(['no_space', 'unsupported'])
 

@@ -39,6 +39,8 @@ const TargetSchema = Type.Object({
   endpoint: Nullable(Type.String()),
   region: Nullable(Type.String()),
   encrypted: Type.Boolean(),
+  lock_ms: Nullable(Type.Integer({ description: 'for how long its backups are immutable' })),
+  as_of: Nullable(Type.String({ description: 'the time at which it shows its bucket' })),
 })
 
 const BackupSchema = Type.Object({
@@ -58,6 +60,7 @@ const BackupSchema = Type.Object({
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
   own: Type.Boolean({ description: 'whether this cluster has written it' }),
   pinned: Type.Boolean(),
+  locked_until: Nullable(Type.String({ description: 'in an immutable target' })),
   verified_at: Nullable(
     Type.String({
       description: 'the oldest of the last verifications of the objects that it needs',
@@ -131,6 +134,21 @@ export const backupRoutes = {
         secret_access_key: OrNull(Text),
         key: OrNull(
           Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' }),
+        ),
+        proxy: Type.Optional(
+          Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' }),
+        ),
+        virtual_hosted: Type.Optional(
+          Type.Boolean({ description: 'put the bucket before the host of the endpoint' }),
+        ),
+        lock_ms: Type.Optional(
+          Interval('lock the backups that are kept for this long after each backup'),
+        ),
+        as_of: Type.Optional(
+          Type.String({
+            maxLength: 64,
+            description: 'show the bucket as it was at this time, in RFC 3339 format',
+          }),
         ),
         replace: Flag('replace the target of this name'),
       }),

@@ -64,8 +64,15 @@ export const targetColumns: Column<Reply<'backup_target.add'>>[] = [
   { header: 'url', value: row => row.url },
   { header: 'endpoint', value: row => row.endpoint ?? '' },
   { header: 'encrypted', value: row => (row.encrypted ? 'yes' : 'no') },
+  { header: 'mode', value: formatTargetMode },
   { header: 'region', value: row => row.region ?? '', isWide: true },
 ]
+
+/** Says whether a target is immutable or shows the past. It is empty for an ordinary one. */
+export function formatTargetMode({ lock_ms, as_of }: Reply<'backup_target.add'>): string {
+  if (as_of !== null) return `as of ${formatTime(as_of)}`
+  return lock_ms === null ? '' : `immutable for ${formatInterval(lock_ms)}`
+}
 
 /** The columns of `backup list`. */
 export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[number]>[] {
@@ -78,6 +85,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'state', value: row => (row.pinned ? `${row.state},pinned` : row.state) },
     { header: 'verified', value: row => formatTime(row.verified_at) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
+    { header: 'locked until', value: row => formatTime(row.locked_until), isWide: true },
     { header: 'tested', value: row => formatTime(row.tested_at), isWide: true },
     { header: 'chain', value: row => row.chain, isWide: true },
     { header: 'identity', value: row => row.identity ?? '', isWide: true },

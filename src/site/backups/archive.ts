@@ -1,6 +1,6 @@
 // Reads and writes the backups in one target (docs/internals/formats/backup-target.md). It needs
 // nothing from the cluster that has written them.
-import { createHash } from 'node:crypto'
+import { createHash, randomInt } from 'node:crypto'
 import { ShoalError } from '../../common/errors.ts'
 import {
   type BackupObject,
@@ -288,6 +288,53 @@ export class Archive {
       data.filter(isDeleted),
     ])
       await inParallel(entries, one => this.bucket.delete(one.key))
+  }
+
+  /** Returns when the lock of each backup ends, or null if it has none. */
+  lockEnds(ids: readonly BackupId[]): Promise<(number | null)[]> {
+    const { locks } = this.bucket
+    return inParallel(
+      ids,
+      async id => (await locks?.endOf(this.#suffixed(manifestKey(id)))) ?? null,
+    )
+  }
+
+  /** Returns until when a lock prevents `deleteFrom`, or null if none does. */
+  async lockedUntil(start: Position, all: readonly BackupId[]): Promise<number | null> {
+    const { locks } = this.bucket
+    if (!locks) return null
+    const ends = await this.lockEnds(all.filter(one => isFrom(one, start)))
+    // An abandoned attempt has parts without a manifest.
+    const last = (await this.#dataKeys(start)).findLast(key => key >= partPrefix(start))
+    if (last) ends.push(await locks.endOf(last))
+    return Math.max(0, ...ends.map(endMs => endMs ?? 0)) || null
+  }
+
+  /**
+   * Extends the locks of all objects that a restore of `end` needs. The first part comes last, so its lock
+   * shows that this has been done. `isForced` does it regardless.
+   */
+  async extendLocks(end: BackupId, all: readonly BackupId[], isForced = false): Promise<void> {
+    const { locks } = this.bucket
+    if (!locks) return
+    const endMs = locks.nextEndMs()
+    const bound = partPrefix({ ...end, sequence: end.sequence + 1 })
+    const ids = all.filter(one => one.chain === end.chain && one.sequence <= end.sequence)
+    const [first, ...others] = [
+      ...(await this.#dataKeys(end)).filter(key => key < bound),
+      ...ids.map(id => this.#suffixed(manifestKey(id))),
+    ]
+    if (!isForced && (await locks.endOf(first!)) === endMs) {
+      // An intruder could extend the first lock alone, and wait for the others to end.
+      const sample = others[randomInt(Math.max(others.length, 1))] ?? first!
+      if (((await locks.endOf(sample)) ?? 0) >= endMs) return
+    }
+    await inParallel(others, key => locks.extend(key, endMs))
+    await locks.extend(first!, endMs)
+  }
+
+  async #dataKeys(of: Position): Promise<string[]> {
+    return (await this.bucket.list(chainPrefix(of))).map(one => one.key).sort()
   }
 
   #suffixed(key: string): string {

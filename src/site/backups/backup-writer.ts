@@ -34,7 +34,7 @@ import {
 import { explainLostData } from '../lost-data.ts'
 import type { Archive, Link } from './archive.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { expireBackups } from './expiry.ts'
+import { expireBackups, protectBackups } from './expiry.ts'
 import {
   type BackupId,
   type Changes,
@@ -151,6 +151,7 @@ export class BackupWriter {
         ...(isEncrypted(volume) && { volume_encrypted: true }),
       })
     }
+    await protectBackups(cluster, archive, id, job.schedule)
     await this.#expire(job, archive, id)
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
   }

@@ -1,6 +1,7 @@
 // The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
 // only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
 
+import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { BackupStep } from '../../data/command.ts'
@@ -17,6 +18,7 @@ import {
 import type {
   BackupJobRecord,
   BackupSchedule,
+  BackupTargetRecord,
   ClusterState,
   RestoreJobRecord,
   VerifyJobRecord,
@@ -44,9 +46,10 @@ import {
 import type { Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import { defaultKeepMin, type KeepReason, keptBackups, type RetentionRules } from './retention.ts'
-import { findTarget, type Targets } from './targets.ts'
+import { findTarget, requireLevel2, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
+import { pastError } from './versions.ts'
 
 const fullEveryMsMax = 30 * 86_400_000
 
@@ -73,6 +76,7 @@ export interface BackupView extends BackupId {
   /** Whether that is this cluster. */
   own: boolean
   pinned: boolean
+  locked_until: string | null
   /** Every object that it needs has passed a verification at this time or later. */
   verified_at: string | null
   /** When a test restore last gave the right content. */
@@ -191,12 +195,9 @@ export class Backups {
    * @throws ShoalError `refused` at level 1, whose peers would ignore the pin.
    */
   async pin(selector: BackupSelector, isPinned: boolean): Promise<string> {
-    if ((await this.#context.cluster.state()).level < 2) {
-      throw new ShoalError('refused', 'pins need cluster level 2', {
-        next: 'upgrade every peer, then: shoal cluster upgrade',
-      })
-    }
-    const { archive, id } = await this.#find(selector)
+    requireLevel2(await this.#context.cluster.state(), 'pins')
+    const { archive, all, id } = await this.#find(selector)
+    if (isPinned) await archive.extendLocks(id, all, true)
     await (isPinned
       ? archive.addNote(id, 'pinned')
       : archive.removeNotes(id, text => text === 'pinned'))
@@ -261,7 +262,8 @@ export class Backups {
       volume && checkName('volume', volume),
       damagedIn(state, target),
     )
-    return all.map(({ manifest, isIntact, isPinned, verifiedMs, restoredMs, ...id }) => {
+    const lockEnds = await archive.lockEnds(all)
+    return all.map(({ manifest, isIntact, isPinned, verifiedMs, restoredMs, ...id }, at) => {
       return {
         name: fullName(target, id),
         target,
@@ -274,6 +276,7 @@ export class Backups {
         cluster: manifest?.cluster ?? null,
         own: id.chain.includes(ownTag),
         pinned: isPinned,
+        locked_until: isoTime(lockEnds[at]!),
         verified_at: isoTime(verifiedMs),
         tested_at: isoTime(restoredMs),
       }
@@ -297,7 +300,8 @@ export class Backups {
   /**
    * Deletes a backup with those that build on it, or all of a volume. Returns their names.
    * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
-   *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned.
+   *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned
+   *   or locked.
    */
   async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
     const { target, volume, snapshot } = selector
@@ -316,7 +320,7 @@ export class Backups {
         ? chains.map(chain => ({ volume, chain, sequence: 0 }))
         : [select(selector, all)]
     refuseInUse(await this.#context.cluster.state(), selector)
-    for (const start of starts) await refusePinned(archive, start, all)
+    for (const start of starts) await refuseKept(archive, start, all)
     if (!isDryRun) for (const start of starts) await archive.deleteFrom(start, all)
     await log.forgetDeleted()
     return all.filter(id => starts.some(one => isFrom(id, one))).map(id => fullName(target, id))
@@ -390,7 +394,7 @@ export class Backups {
     const { cluster } = this.#context
     const before = await cluster.state()
     const { id } = findVolume(before, name)
-    findTarget(before, target)
+    refuseUnfit(findTarget(before, target), step)
     if (step.step === 'request' && reservedVolumes(before).has(id)) {
       throw new ShoalError('busy', `${name} is being restored, or is the secondary of a mirror`, {
         next: 'back up the primary, or a clone of one of its snapshots',
@@ -439,7 +443,15 @@ function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): 
   )
 }
 
-async function refusePinned(archive: Archive, start: Position, all: BackupId[]): Promise<void> {
+async function refuseKept(archive: Archive, start: Position, all: BackupId[]): Promise<void> {
+  const endMs = await archive.lockedUntil(start, all)
+  if (endMs !== null) {
+    const message = `these backups of ${start.volume} are locked until ${isoTime(endMs)}`
+    throw new ShoalError('refused', message, {
+      why: `backup target ${archive.name} is immutable`,
+      next: 'wait until then; each new backup extends the locks of its chain, and of those that a schedule keeps',
+    })
+  }
   const notes = await archive.notes(start)
   const pinned = all.find(one => isFrom(one, start) && notes.get(one.sequence)?.includes('pinned'))
   if (!pinned) return
@@ -465,6 +477,15 @@ function scheduleView({ tiers, keep_min, ...rest }: BackupSchedule): ScheduleVie
     tiers: (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count })),
     keep_min: keep_min ?? defaultKeepMin,
   }
+}
+
+function refuseUnfit({ name, as_of_ms, lock_ms }: BackupTargetRecord, step: BackupStep): void {
+  if (typeof as_of_ms === 'number') throw pastError(as_of_ms)
+  if (!lock_ms || step.step !== 'schedule' || step.schedule!.every_ms < lock_ms) return
+  throw new ShoalError('refused', `the locks of ${name} would end between two backups`, {
+    why: `they last ${formatInterval(lock_ms)}, and only a backup extends them`,
+    next: 'use a shorter --every, or add the target again with --replace and a longer --immutable-for',
+  })
 }
 
 function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): void {

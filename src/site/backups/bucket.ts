@@ -29,6 +29,18 @@ export interface Bucket {
   folders(prefix: string): Promise<string[]>
   /** Succeeds also if there is no such object. */
   delete(key: string): Promise<void>
+  /** Present if the bucket locks the parts and the manifests that are put. */
+  readonly locks?: Locks
+}
+
+/** The object lock of a bucket. Times are in ms since the Unix epoch. */
+export interface Locks {
+  /** Returns until when an object should be locked now. It advances in steps. */
+  nextEndMs(): number
+  /** Returns when the lock of an object ends, or null if it has none any more. */
+  endOf(key: string): Promise<number | null>
+  /** Locks an object until at least `endMs`. */
+  extend(key: string, endMs: number): Promise<void>
 }
 
 /**

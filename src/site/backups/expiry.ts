@@ -1,11 +1,12 @@
-// Deletes the backups that a schedule no longer keeps. `retention.ts` decides which those are.
+// Deletes the backups that a schedule no longer keeps, and extends the locks of the others. `retention.ts`
+// decides which those are.
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { type BackupId, clusterTag, isFrom } from './layout.ts'
-import { expiredPositions, type RetentionRules } from './retention.ts'
+import { expiredPositions, keptBackups, type RetentionRules } from './retention.ts'
 
 /** Returns the backups of a volume to which retention applies: those that this cluster has written. */
 export async function ownBackups(
@@ -19,7 +20,7 @@ export async function ownBackups(
 
 /**
  * Applies the retention to the chains before that of `newest`, a backup that has just been completed.
- * Nothing is deleted while expiry is suspended, or while a restore reads it.
+ * Nothing is deleted while expiry is suspended, while it is locked, or while a restore reads it.
  */
 export async function expireBackups(
   cluster: ClusterPort,
@@ -38,6 +39,7 @@ export async function expireBackups(
   for (const start of expiredPositions(volume, chains, own, rules)) {
     const { restores } = (await cluster.state()).sites
     if (restores.some(one => !one.is_done && isFrom(one.source, start))) continue
+    if ((await archive.lockedUntil(start, own)) !== null) continue
     await archive.deleteFrom(start, own)
     count += own.filter(one => isFrom(one, start)).length
   }
@@ -50,4 +52,22 @@ export async function expireBackups(
     message: `retention has deleted ${count} of the ${own.length} backups of ${volume} in ${archive.name}`,
   })
   await new DamageLog(cluster, archive).forgetDeleted()
+}
+
+/**
+ * In an immutable target, extends the locks of `newest`, of the pinned backups and of those that `rules`
+ * keep, each with all that it builds on.
+ */
+export async function protectBackups(
+  cluster: ClusterPort,
+  archive: Archive,
+  newest: BackupId,
+  rules: RetentionRules | null,
+): Promise<void> {
+  if (!archive.bucket.locks) return
+  const own = await ownBackups(await cluster.state(), archive, newest.volume)
+  const kept = rules && keptBackups(own, rules)
+  const needed = own.filter(one => one.isPinned || kept?.has(one) || isFrom(one, newest))
+  for (const members of Map.groupBy(needed, one => one.chain).values())
+    await archive.extendLocks(members.at(-1)!, own)
 }

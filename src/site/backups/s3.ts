@@ -4,18 +4,52 @@ import { getCACertificates } from 'node:tls'
 import { AwsV4Signer } from 'aws4fetch'
 import { Backoff } from '../../common/backoff.ts'
 import { sleep } from '../../common/clock.ts'
-import { ShoalError } from '../../common/errors.ts'
 import type { BackupPlace } from '../../data/state.ts'
 import { type BackupObject, native, type ObjectContent, type ObjectStatus } from '../../native.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
+import { replyError, transportError } from './s3-errors.ts'
+import { elements, textOf } from './xml.ts'
 
-/** The credentials for an S3 service. */
-export interface S3Credentials {
+/** How an S3 service is reached. */
+export interface S3Access {
   access_key_id: string
   secret_access_key: string
+  /** The URL of an HTTP proxy. By default, the daemon's environment names it. */
+  proxy?: string
+  /** Whether the name of the bucket precedes the host of the endpoint, instead of the path. */
+  is_virtual_hosted?: boolean
+}
+
+/** A version of an object, or the mark of its deletion. `timeMs` is the server's time. */
+export interface Version extends ObjectEntry {
+  id: string
+  timeMs: number
+  isDeleteMarker: boolean
+}
+
+/** A request for an object, or without a key for the bucket. */
+interface Request {
+  method: 'GET' | 'PUT' | 'DELETE'
+  key?: string
+  query?: Record<string, string>
+  headers?: Record<string, string>
 }
 
 type Place = Extract<BackupPlace, { type: 's3' }>
+
+/** How objects and versions are listed. `cursor` has the element of a page that each parameter repeats. */
+const listings = {
+  objects: {
+    query: { 'list-type': '2' },
+    end: '</ListBucketResult>',
+    cursor: { 'continuation-token': 'NextContinuationToken' },
+  },
+  versions: {
+    query: { versions: '' },
+    end: '</ListVersionsResult>',
+    cursor: { 'key-marker': 'NextKeyMarker', 'version-id-marker': 'NextVersionIdMarker' },
+  },
+}
 
 const attemptsMax = 4
 const backoff = new Backoff(200, 5_000)
@@ -24,154 +58,160 @@ const emptySha256 = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b785
 /** Owns the connections to one bucket. */
 export class S3Bucket implements Bucket {
   readonly #place: Place
-  readonly #credentials: S3Credentials
+  readonly #access: S3Access
   readonly #connections: object
   /** The URL of the bucket, with a final slash. */
   readonly #url: string
 
-  constructor(place: Place, credentials: S3Credentials) {
-    const { endpoint, bucket, region, ca } = place
+  constructor(place: Place, access: S3Access) {
     this.#place = place
-    this.#credentials = credentials
-    // Amazon's certificate does not cover a host name with further dots.
-    const service = endpoint ?? (bucket.includes('.') ? `https://s3.${region}.amazonaws.com` : null)
-    this.#url = service ? `${service}/${bucket}/` : `https://${bucket}.s3.${region}.amazonaws.com/`
+    this.#access = access
+    this.#url = bucketUrl(place, access.is_virtual_hosted ?? false)
     const trusted = () =>
-      ca ?? [...getCACertificates('default'), ...getCACertificates('system')].join('\n')
-    this.#connections = new (native().HttpConnections)(
-      this.#url.startsWith('https:') ? trusted() : '',
-    )
+      place.ca ?? [...getCACertificates('default'), ...getCACertificates('system')].join('\n')
+    const needsTrust = [this.#url, access.proxy].some(url => url?.startsWith('https:'))
+    this.#connections = new (native().HttpConnections)(needsTrust ? trusted() : '', access.proxy)
   }
 
-  async put(key: string, object: BackupObject, { sha256 }: ObjectContent): Promise<void> {
+  async put(
+    key: string,
+    object: BackupObject,
+    { sha256 }: ObjectContent,
+    more = {},
+  ): Promise<void> {
     // The server verifies both digests, and a bucket with object lock requires the second.
     const checksum = Buffer.from(sha256, 'hex').toString('base64')
-    const headers = { 'x-amz-content-sha256': sha256, 'x-amz-checksum-sha256': checksum }
-    this.#check(await this.#send('PUT', this.#pathOf(key), object, headers))
+    const headers = { 'x-amz-content-sha256': sha256, 'x-amz-checksum-sha256': checksum, ...more }
+    await this.call({ method: 'PUT', key, headers }, object)
   }
 
-  async get(key: string, object: BackupObject): Promise<boolean> {
-    const reply = await this.#send('GET', this.#pathOf(key), object)
-    if (elements(reply.text, 'Code')[0] === 'NoSuchKey') return false
-    this.#check(reply)
-    return true
+  get(key: string, object: BackupObject, versionId?: string): Promise<boolean> {
+    const query: Record<string, string> = versionId === undefined ? {} : { versionId }
+    return this.call({ method: 'GET', key, query }, object, ['NoSuchKey', 'NoSuchVersion'])
   }
 
   async list(prefix: string): Promise<ObjectEntry[]> {
-    const contents = (await this.#pages(prefix, {})).flatMap(page => elements(page, 'Contents'))
-    return contents.map(one => ({
-      key: textOf(one, 'Key').slice(this.#place.prefix.length),
-      bytes: Number(textOf(one, 'Size')),
-    }))
+    const pages = await this.#pages('objects', prefix)
+    return pages.flatMap(page => elements(page, 'Contents')).map(one => this.#entryOf(one))
   }
 
-  async folders(prefix: string): Promise<string[]> {
-    const pages = await this.#pages(prefix, { delimiter: '/' })
+  /** Lists all versions of the objects whose keys start with `prefix`, the newest first. */
+  async versions(prefix: string): Promise<Version[]> {
+    const pages = await this.#pages('versions', prefix)
+    const all = pages.flatMap(page => [...page.matchAll(/<(Version|DeleteMarker)>(.*?)<\/\1>/gs)])
+    const versions = all.map(([, kind, one]) => ({
+      ...this.#entryOf(one!),
+      id: textOf(one!, 'VersionId'),
+      timeMs: Date.parse(textOf(one!, 'LastModified')),
+      isDeleteMarker: kind === 'DeleteMarker',
+    }))
+    // Some servers list the delete markers of a page apart from its versions.
+    return versions.sort((one, other) => other.timeMs - one.timeMs)
+  }
+
+  async folders(prefix: string, of: keyof typeof listings = 'objects'): Promise<string[]> {
+    const pages = await this.#pages(of, prefix, { delimiter: '/' })
     const start = this.#place.prefix.length + prefix.length
     return pages
       .flatMap(page => elements(page, 'CommonPrefixes'))
       .map(one => textOf(one, 'Prefix').slice(start, -1))
   }
 
-  async delete(key: string): Promise<void> {
-    this.#check(
-      await this.#send('DELETE', this.#pathOf(key), new (native().BackupObject)(null, null)),
-    )
+  async delete(key: string, versionId?: string): Promise<void> {
+    const query: Record<string, string> = versionId === undefined ? {} : { versionId }
+    const object = new (native().BackupObject)(null, null)
+    await this.call({ method: 'DELETE', key, query }, object, ['NoSuchKey', 'NoSuchVersion'])
   }
 
-  async #pages(prefix: string, more: Record<string, string>): Promise<string[]> {
-    const pages: string[] = []
-    const query = new URLSearchParams({
-      'list-type': '2',
+  /**
+   * Sends a request. Returns false if it fails with one of the codes in `absent`.
+   * @throws ShoalError as `replyError` and `transportError` describe.
+   */
+  async call(request: Request, object: BackupObject, absent: string[] = []): Promise<boolean> {
+    const reply = await this.#send(request, object)
+    if (reply.status >= 200 && reply.status < 300) return true
+    if (absent.includes(textOf(reply.text, 'Code'))) return false
+    throw this.#error(request, reply)
+  }
+
+  async #pages(of: keyof typeof listings, prefix: string, more = {}): Promise<string[]> {
+    const { end, cursor } = listings[of]
+    const query: Record<string, string> = {
+      ...listings[of].query,
       prefix: `${this.#place.prefix}${prefix}`,
       ...more,
-    })
-    for (;;) {
+    }
+    const request = { method: 'GET', query } as const
+    for (const pages: string[] = []; ; ) {
       const object = new (native().BackupObject)(null, null)
-      this.#check(await this.#send('GET', `?${query}`, object))
+      await this.call(request, object)
       const page = object.text() ?? ''
       // A reply that was cut short must not pass for a list without the other objects.
-      if (!page.includes('</ListBucketResult>')) this.#check({ status: 502, text: '' })
+      const isCut = page.includes(`<${end.slice(2, -1)}`)
+      if (!page.includes(end)) throw this.#error(request, { status: isCut ? 502 : 200, text: '' })
       pages.push(page)
       if (textOf(page, 'IsTruncated') !== 'true') return pages
-      query.set('continuation-token', textOf(page, 'NextContinuationToken'))
+      for (const [name, element] of Object.entries(cursor)) {
+        query[name] = textOf(page, element)
+        if (query[name] === '') delete query[name]
+      }
     }
   }
 
-  #pathOf(key: string): string {
-    return `${this.#place.prefix}${key}`.split('/').map(encodeURIComponent).join('/')
+  #entryOf(xml: string): ObjectEntry {
+    const key = textOf(xml, 'Key').slice(this.#place.prefix.length)
+    return { key, bytes: Number(textOf(xml, 'Size')) }
   }
 
   /** Every request is idempotent, so one whose outcome is unknown is repeated. */
   async #send(
-    method: string,
-    path: string,
+    { method, key, query, headers }: Request,
     object: BackupObject,
-    headers = {},
   ): Promise<ObjectStatus> {
-    const { access_key_id: accessKeyId, secret_access_key: secretAccessKey } = this.#credentials
-    const access = { accessKeyId, secretAccessKey, service: 's3', region: this.#place.region }
+    const { access_key_id: accessKeyId, secret_access_key: secretAccessKey } = this.#access
+    const path = key === undefined ? '' : `${this.#place.prefix}${key}`
+    const url = new URL(`${this.#url}${path.split('/').map(encodeURIComponent).join('/')}`)
+    url.search = String(new URLSearchParams(query))
+    const request = {
+      method,
+      url: url.href,
+      headers: { 'x-amz-content-sha256': emptySha256, ...headers },
+      service: 's3',
+      region: this.#place.region,
+    }
     object.useConnections(this.#connections)
     for (let attempt = 1; ; attempt++) {
-      const request = {
-        method,
-        url: `${this.#url}${path}`,
-        headers: { 'x-amz-content-sha256': emptySha256, ...headers },
-      }
-      const signed = await new AwsV4Signer({ ...access, ...request }).sign()
+      const signed = await new AwsV4Signer({ accessKeyId, secretAccessKey, ...request }).sign()
       const reply = await object.request(
         method,
         signed.url.href,
         Object.fromEntries(signed.headers),
       )
-      if (
-        'status' in reply &&
-        ((reply.status < 500 && reply.status !== 429) || attempt === attemptsMax)
-      )
+      const isLast = attempt === attemptsMax
+      if ('status' in reply && (isLast || (reply.status < 500 && reply.status !== 429)))
         return reply
-      if ('code' in reply && attempt === attemptsMax) {
-        throw new ShoalError('unavailable', `cannot reach ${this.#url}`, {
-          why: reply.message.replace(/^I\/O on the stream failed: /, ''),
-          next: 'check the endpoint, the link, and for https the CA certificate of the target',
-        })
-      }
+      if ('code' in reply && isLast) throw transportError(this.#url, reply.message)
       await sleep(backoff.delayMs(attempt))
     }
   }
 
-  #check({ status, text }: ObjectStatus): void {
-    if (status >= 200 && status < 300) return
-    const why = [`HTTP ${status}`, textOf(text, 'Code'), textOf(text, 'Message')]
-      .filter(Boolean)
-      .join(': ')
+  #error(request: Request, reply: ObjectStatus) {
     const { bucket } = this.#place
-    if (textOf(text, 'Code') === 'NoSuchBucket')
-      throw new ShoalError('not_found', `bucket ${bucket} does not exist`, {
-        next: 'check its name, or create it at the provider',
-      })
-    if (status >= 500 || status === 429)
-      throw new ShoalError('unavailable', `${this.#url} has failed`, {
-        why,
-        next: 'check the health and the free space of that service',
-      })
-    throw new ShoalError('refused', `bucket ${bucket} has refused a request`, {
-      why,
-      next: 'check the credentials, their permissions, the region and the clock; to change a target, add it again with --replace',
-    })
+    return replyError(reply, { bucket, url: this.#url, action: `s3:${actionOf(request)}` })
   }
 }
 
-/** Returns the content of each element of this name. S3's replies nest no element in its namesake. */
-function elements(xml: string, name: string): string[] {
-  return [...xml.matchAll(new RegExp(`<${name}>(.*?)</${name}>`, 'gs'))].map(match => match[1]!)
+function bucketUrl({ endpoint, bucket, region }: Place, isVirtualHosted: boolean): string {
+  const service = endpoint ?? `https://s3.${region}.amazonaws.com`
+  // Amazon's certificate does not cover a host name with further dots.
+  const isInHost = isVirtualHosted || (endpoint === null && !bucket.includes('.'))
+  return isInHost ? `${service.replace('://', `://${bucket}.`)}/` : `${service}/${bucket}/`
 }
 
-const entities: Record<string, string> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" }
-
-function textOf(xml: string, name: string): string {
-  const decode = (whole: string, entity: string) =>
-    entity.startsWith('#')
-      ? String.fromCodePoint(Number(`0${entity.slice(1)}`))
-      : (entities[entity] ?? whole)
-  return (elements(xml, name)[0] ?? '').replace(/&(#x[\da-f]{1,5}|#\d{1,6}|\w+);/gi, decode)
+/** Returns the name of the permission that a request needs. */
+function actionOf({ method, key, query = {} }: Request): string {
+  if (key === undefined) return 'versions' in query ? 'ListBucketVersions' : 'ListBucket'
+  const verb = { GET: 'Get', PUT: 'Put', DELETE: 'Delete' }[method]
+  if ('retention' in query) return `${verb}ObjectRetention`
+  return 'versionId' in query ? `${verb}ObjectVersion` : `${verb}Object`
 }

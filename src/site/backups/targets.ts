@@ -1,5 +1,6 @@
 // Manages the buckets and directories that store backups, and opens them.
 
+import { isIP } from 'node:net'
 import { normalize } from 'node:path'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
@@ -10,12 +11,14 @@ import {
   type ClusterState,
   isEncrypted,
 } from '../../data/state.ts'
+import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { checkCertificates } from '../certificates.ts'
 import type { SiteContext } from '../job.ts'
 import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
-import type { S3Credentials } from './s3.ts'
+import type { S3Access, S3Bucket } from './s3.ts'
+import { LockedBucket, PastBucket } from './versions.ts'
 
 /** A target without its secrets. */
 export interface TargetView {
@@ -24,6 +27,8 @@ export interface TargetView {
   endpoint: string | null
   region: string | null
   encrypted: boolean
+  lock_ms: number | null
+  as_of: string | null
 }
 
 /** A target to add. `key` is the content of an age identity file. */
@@ -37,11 +42,17 @@ export interface NewTarget {
   secret_access_key: string | null
   key: string | null
   replace: boolean
+  proxy?: string
+  virtual_hosted?: boolean
+  /** Makes the backups immutable for this time after each backup that still keeps them. */
+  lock_ms?: number
+  /** Makes the target a read-only view of its bucket at this time, in RFC 3339 format. */
+  as_of?: string
 }
 
 /** The content of a record's `sealed`. The key is in hex. */
 interface TargetSecrets {
-  s3: S3Credentials | null
+  s3: S3Access | null
   key: string | null
 }
 
@@ -65,6 +76,8 @@ export class Targets {
     const place = parsePlace(wanted)
     const state = await cluster.state()
     const { targets } = state.sites
+    if (wanted.proxy !== undefined || wanted.virtual_hosted) requireLevel2(state, 'these options')
+    const versioning = parseVersioning(state, place, wanted)
     if (!wanted.replace && targets.some(one => one.name === name)) {
       throw new ShoalError('exists', `backup target ${name} already exists`, {
         next: 'to change its address or its credentials, repeat the command with --replace',
@@ -73,6 +86,7 @@ export class Targets {
     const twin = targets.find(
       one =>
         one.name !== name &&
+        (one.as_of_ms ?? null) === versioning.as_of_ms &&
         urlOf(one.place) === urlOf(place) &&
         endpointOf(one.place) === endpointOf(place),
     )
@@ -85,8 +99,16 @@ export class Targets {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
     }
-    await new Archive(name, await connect(place, own), keyOf(own)).checkMarker(true)
-    const target = { name, place, is_encrypted: own.key !== null, sealed: await secrets.seal(own) }
+    const sealed = await secrets.seal(own)
+    const target = { name, place, is_encrypted: own.key !== null, sealed, ...versioning }
+    const bucket = viewOf(await connect(place, own), target)
+    if (bucket instanceof LockedBucket) await bucket.prove()
+    if (bucket instanceof PastBucket && (await bucket.list('manifests/')).length === 0) {
+      throw new ShoalError('not_found', `${wanted.url} had no backups at ${wanted.as_of}`, {
+        next: 'choose another time; only a bucket with versioning or object lock keeps deleted objects',
+      })
+    }
+    await new Archive(name, bucket, keyOf(own)).checkMarker(true)
     await cluster.propose({ type: 'set_backup_target', target })
     return targetView(target)
   }
@@ -104,12 +126,13 @@ export class Targets {
 
   /** @throws ShoalError `not_found`; the errors of `Archive.checkMarker`. */
   async open(name: string): Promise<Archive> {
-    const { place, sealed } = findTarget(await this.#context.cluster.state(), name)
+    const target = findTarget(await this.#context.cluster.state(), name)
+    const { place, sealed } = target
     const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
     const own = await this.#context.secrets.open<TargetSecrets>(sealed, renewal)
     if (this.#buckets.get(name)?.sealed !== sealed)
       this.#buckets.set(name, { sealed, bucket: await connect(place, own) })
-    const archive = new Archive(name, this.#buckets.get(name)!.bucket, keyOf(own))
+    const archive = new Archive(name, viewOf(this.#buckets.get(name)!.bucket, target), keyOf(own))
     // An empty directory is probably not mounted, whereas an empty bucket has only lost its objects.
     await archive.checkMarker(place.type === 's3')
     return archive
@@ -132,6 +155,14 @@ function refuseDroppingKey(state: ClusterState, name: string): void {
   })
 }
 
+/** @throws ShoalError `refused` while voters may run release 1.0, which would ignore `what`. */
+export function requireLevel2({ level }: ClusterState, what: string): void {
+  if (level >= 2) return
+  throw new ShoalError('refused', `${what} need cluster level 2`, {
+    next: 'upgrade every peer, then: shoal cluster upgrade',
+  })
+}
+
 /** @throws ShoalError `not_found`. */
 export function findTarget({ sites }: ClusterState, name: string): BackupTargetRecord {
   const target = sites.targets.find(one => one.name === name)
@@ -144,6 +175,34 @@ export function findTarget({ sites }: ClusterState, name: string): BackupTargetR
 async function connect(place: BackupPlace, { s3 }: TargetSecrets): Promise<Bucket> {
   if (place.type === 'directory') return new DirectoryBucket(place.path)
   return new (await import('./s3.ts')).S3Bucket(place, s3!)
+}
+
+/** Only the record of a bucket has a lock or a time. */
+function viewOf(bucket: Bucket, { lock_ms, as_of_ms }: BackupTargetRecord): Bucket {
+  if (typeof as_of_ms === 'number') return new PastBucket(bucket as S3Bucket, as_of_ms)
+  return lock_ms ? new LockedBucket(bucket as S3Bucket, lock_ms) : bucket
+}
+
+function parseVersioning(state: ClusterState, place: BackupPlace, { lock_ms, as_of }: NewTarget) {
+  if (lock_ms === undefined && as_of === undefined) return { lock_ms: null, as_of_ms: null }
+  if (place.type !== 's3' || (lock_ms !== undefined && as_of !== undefined)) {
+    throw new ShoalError(
+      'usage',
+      '--immutable-for and --as-of need a bucket, and exclude each other',
+      {
+        next: 'use one of them, with an address such as s3://BUCKET/PREFIX',
+      },
+    )
+  }
+  refuseLongLock(state, lock_ms ?? null)
+  if (as_of === undefined) return { lock_ms: lock_ms!, as_of_ms: null }
+  const as_of_ms = /^\d{4}-\d\d-\d\d(T.*(Z|[+-]\d\d:\d\d))?$/.test(as_of)
+    ? Date.parse(as_of)
+    : Number.NaN
+  if (as_of_ms >= 0) return { lock_ms: null, as_of_ms }
+  throw new ShoalError('usage', `invalid time "${as_of}"`, {
+    next: 'use a time with its zone, such as 2030-01-31T14:00:00Z',
+  })
 }
 
 function keyOf({ key }: TargetSecrets): Buffer | null {
@@ -181,10 +240,21 @@ function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {
 
 function credentialsOf(
   place: BackupPlace,
-  { access_key_id, secret_access_key }: NewTarget,
-): S3Credentials | null {
+  { access_key_id, secret_access_key, proxy, virtual_hosted }: NewTarget,
+): S3Access | null {
   if (place.type === 'directory') return null
-  if (access_key_id && secret_access_key) return { access_key_id, secret_access_key }
+  if (proxy !== undefined && !(/^https?:\/\/[!-~]+$/.test(proxy) && URL.canParse(proxy)))
+    throw new ShoalError('usage', 'invalid proxy', { next: 'use http://[USER:PASSWORD@]HOST:PORT' })
+  if (
+    virtual_hosted &&
+    isIP(URL.parse(place.endpoint ?? '')?.hostname.replace(/[[\]]/g, '') ?? '')
+  ) {
+    throw new ShoalError('usage', 'a virtual-hosted bucket needs an endpoint with a host name', {
+      next: 'name the host in --endpoint, or omit --virtual-hosted',
+    })
+  }
+  const route = { ...(proxy && { proxy }), ...(virtual_hosted && { is_virtual_hosted: true }) }
+  if (access_key_id && secret_access_key) return { access_key_id, secret_access_key, ...route }
   throw new ShoalError('usage', 'an S3 target needs credentials', {
     next: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --credentials-file',
   })
@@ -200,7 +270,20 @@ function endpointOf(place: BackupPlace): string | null {
   return place.type === 's3' ? place.endpoint : null
 }
 
-function targetView({ name, place, is_encrypted }: BackupTargetRecord): TargetView {
-  const region = place.type === 's3' ? place.region : null
-  return { name, url: urlOf(place), endpoint: endpointOf(place), region, encrypted: is_encrypted }
+function targetView({
+  name,
+  place,
+  is_encrypted,
+  lock_ms,
+  as_of_ms,
+}: BackupTargetRecord): TargetView {
+  return {
+    name,
+    url: urlOf(place),
+    endpoint: endpointOf(place),
+    region: place.type === 's3' ? place.region : null,
+    encrypted: is_encrypted,
+    lock_ms: lock_ms ?? null,
+    as_of: typeof as_of_ms === 'number' ? new Date(as_of_ms).toISOString() : null,
+  }
 }

@@ -108,7 +108,7 @@ test('a pinned backup cannot be deleted, and a dry run shows what a retention ke
   assert.is((await jobOf('paused')).schedule, null)
   const selector = { target: 'nas', volume: 'paused', snapshot: first!.snapshot }
   await site.api.call('backup.pin', { body: { ...selector, pinned: false } })
-  await until('the deletion', () => site.api.call('backup.delete', { body }))
+  await until('the deletion', () => site.api.call('backup.delete', { body }).then(Boolean))
   assert.equal(await list('paused'), [])
 })
 
@@ -123,7 +123,7 @@ test('a restore that meets damage marks the backups, raises an alert and ends th
   const later = await site.backUp('db', 'nas')
   await flipBit('db', damaged)
   await startRestore('db', later, 'stuck')
-  await until('the failure', async () => (await restoreOf('stuck'))?.error)
+  await until('the failure', async () => (await restoreOf('stuck'))?.state === 'failed')
   const states = async () => (await list('db')).map(one => `${one.sequence} ${one.state}`)
   assert.ok((await codes()).includes('backup_damaged'))
   await site.backUp('db', 'nas')
@@ -161,7 +161,7 @@ test('a periodic verification finds damage, and tests a restore of the newest ba
   await site.run('backup verify nas --every 1d --restore')
   await until(
     'the pass',
-    async () => (await site.api.call('backup.status')).verifications[0]!.finished_at,
+    async () => (await site.api.call('backup.status')).verifications[0]!.finished_at !== null,
   )
   assert.equal(
     (await list('db')).map(one => [
@@ -259,7 +259,7 @@ test('a rescue does not call the volume of an unfinished restore complete', asyn
   const { snapshot } = (await list('db'))[1]!
   await flipBit('db', snapshot)
   await startRestore('db', snapshot, 'half')
-  await until('the failure', async () => (await restoreOf('half'))?.error)
+  await until('the failure', async () => (await restoreOf('half'))?.state === 'failed')
   await waitForStateBackups(site)
   await site.killAtOnce('p1')
   const disk = join(site.peer('p1').dir, 'disks/disk1')

@@ -73,6 +73,11 @@ test('wrong credentials, a wrong bucket and a wrong key each have their error', 
   assert.not.match(await old.run('history'), /AGE-SECRET|only-for-this-test/)
 })
 
+test('a bucket that was created without object lock is not accepted as immutable', async () => {
+  const refusal = await old.run(`${addTarget()} --replace --immutable-for 1h`, exitCode.conflict)
+  assert.match(refusal, 'does not lock objects')
+})
+
 test('a backup resumes on another peer after the loss of its own', async () => {
   await old.run('backup create db --to s3 --limit 512KiB')
   const runner = (await jobOf()).peer!

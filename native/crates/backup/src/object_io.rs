@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
-use ureq::{Agent, http};
+use ureq::{Agent, Proxy, http};
 
 use crate::{Job, PART_BYTES_MAX};
 
@@ -21,8 +21,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct HttpClient(Agent);
 
 impl HttpClient {
-    /// `ca` has the certificates to trust, in PEM format.
-    pub fn new(ca: &str) -> Self {
+    /// `ca` has the certificates to trust, in PEM format. Without the URL of a `proxy`, the variables
+    /// `HTTPS_PROXY` and `NO_PROXY` apply.
+    ///
+    /// # Errors
+    /// If `proxy` is no valid URL.
+    pub fn new(ca: &str, proxy: Option<&str>) -> io::Result<Self> {
+        let proxy = proxy.map(Proxy::new).transpose().map_err(ureq::Error::into_io)?;
         let certificates = parse_pem(ca.as_bytes()).filter_map(|item| match item {
             Ok(PemItem::Certificate(certificate)) => Some(certificate),
             _ => None,
@@ -34,12 +39,13 @@ impl HttpClient {
             .root_certs(RootCerts::new_with_certs(&certificates.collect::<Vec<_>>()));
         let config = Agent::config_builder()
             .tls_config(tls.build())
+            .proxy(proxy.or_else(Proxy::try_from_env))
             .http_status_as_error(false)
             .max_redirects(0)
             .timeout_connect(Some(STALL_TIMEOUT))
             .timeout_per_read(Some(STALL_TIMEOUT))
             .timeout_per_write(Some(STALL_TIMEOUT));
-        Self(config.build().new_agent())
+        Ok(Self(config.build().new_agent()))
     }
 
     /// Sends a request, and returns the status and the body of the reply. Only a PUT has a body.

@@ -67,10 +67,10 @@ pub struct HttpConnections(HttpClient);
 
 #[napi]
 impl HttpConnections {
-    /// `ca` has the certificates to trust, in PEM format.
+    /// See [`HttpClient::new`].
     #[napi(constructor)]
-    pub fn new(ca: String) -> Self {
-        Self(HttpClient::new(&ca))
+    pub fn new(ca: String, proxy: Option<String>) -> Result<Self> {
+        HttpClient::new(&ca, proxy.as_deref()).map(Self).map_err(|error| failure(&error))
     }
 }
 

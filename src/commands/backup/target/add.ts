@@ -1,7 +1,9 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
+import { formatTargetMode } from '../../../cli/format/sites.ts'
 import { parseCredentials } from '../../../cli/parse/site-flags.ts'
 import { readFlagFile } from '../../../cli/server-address.ts'
+import { parsePositiveDuration } from '../../../common/duration.ts'
 
 export default class BackupTargetAdd extends ShoalCommand {
   static override summary = 'Add a bucket or a directory that stores backups'
@@ -11,9 +13,14 @@ export default class BackupTargetAdd extends ShoalCommand {
     'the same path on every voter.\n\n' +
     'The credentials for S3 come from --credentials-file, or else from AWS_ACCESS_KEY_ID and ' +
     'AWS_SECRET_ACCESS_KEY. They and the key are stored in encrypted form, and are never shown. ' +
-    'Keep copies outside the cluster: nothing can be restored without the key.'
+    'Keep copies outside the cluster: nothing can be restored without the key.\n\n' +
+    'With --immutable-for, nothing can delete or change a backup for that time after each backup ' +
+    'that still keeps it, not even the owner of the bucket. The bucket needs object lock, which ' +
+    'this command tests.'
   static override examples = [
     '<%= config.bin %> backup target add offsite s3://backups/site-a --region eu-central-1 --key-file backup.key',
+    '<%= config.bin %> backup target add vault s3://locked/site-a --key-file backup.key --immutable-for 14d',
+    '<%= config.bin %> backup target add past s3://locked/site-a --key-file backup.key --as-of 2030-01-31T14:00:00Z',
     '<%= config.bin %> backup target add nas file:///mnt/nas/shoal',
   ]
   static override args = {
@@ -33,6 +40,14 @@ export default class BackupTargetAdd extends ShoalCommand {
       description: 'CA certificate of the S3 service (default: the public authorities)',
       helpValue: 'PATH',
     }),
+    'virtual-hosted': Flags.boolean({
+      description: 'address the bucket as BUCKET.HOST instead of HOST/BUCKET',
+      default: false,
+    }),
+    proxy: Flags.string({
+      description: "HTTP proxy (default: HTTPS_PROXY in the daemon's environment)",
+      helpValue: 'URL',
+    }),
     'credentials-file': Flags.string({
       description: 'file in the format of ~/.aws/credentials, whose profile "default" is used',
       helpValue: 'PATH',
@@ -41,6 +56,15 @@ export default class BackupTargetAdd extends ShoalCommand {
       description: 'encrypt with the identity in this file, which "age-keygen" creates',
       helpValue: 'PATH',
     }),
+    'immutable-for': Flags.string({
+      description: 'protect the backups with object lock for this time',
+      helpValue: 'DURATION',
+    }),
+    'as-of': Flags.string({
+      description: 'show a versioned bucket read-only, as it was at this time',
+      helpValue: 'TIME',
+      exclusive: ['immutable-for'],
+    }),
     replace: Flags.boolean({ description: 'replace the target of this name', default: false }),
   }
 
@@ -48,6 +72,7 @@ export default class BackupTargetAdd extends ShoalCommand {
     const { args, flags } = await this.parse(BackupTargetAdd)
     const read = (flag: 'endpoint-ca-file' | 'credentials-file' | 'key-file') =>
       flags[flag] === undefined ? null : readFlagFile(`--${flag}`, flags[flag])
+    const lock = flags['immutable-for']
     const body = {
       ...args,
       endpoint: flags.endpoint ?? null,
@@ -58,9 +83,15 @@ export default class BackupTargetAdd extends ShoalCommand {
         : { access_key_id: null, secret_access_key: null }),
       key: read('key-file'),
       replace: flags.replace,
+      ...(flags.proxy !== undefined && { proxy: flags.proxy }),
+      ...(flags['virtual-hosted'] && { virtual_hosted: true }),
+      ...(lock !== undefined && { lock_ms: parsePositiveDuration(lock) }),
+      ...(flags['as-of'] !== undefined && { as_of: flags['as-of'] }),
     }
     const added = await this.client(flags).call('backup_target.add', { body })
-    const kind = added.encrypted ? 'encrypted' : 'not encrypted'
+    const kind = [added.encrypted ? 'encrypted' : 'not encrypted', formatTargetMode(added)]
+      .filter(Boolean)
+      .join(', ')
     this.print(flags.json, added, () => `added backup target ${added.name} (${kind})`)
   }
 }
