@@ -198,6 +198,7 @@ impl ClusterState {
         self.alerts.silences.iter_mut().for_each(|silence| step.shift(&mut silence.until_ms));
         self.services.iter_mut().for_each(|service| step.shift(&mut service.assigned_ms));
         let faults = &mut self.faults;
+        faults.failed_commands.iter_mut().for_each(|failed| step.shift(&mut failed.last_ms));
         let lists =
             [&mut faults.peer_evictions, &mut faults.disk_evictions, &mut faults.failed_joins];
         for incident in lists.into_iter().flatten() {
