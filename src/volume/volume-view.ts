@@ -135,7 +135,8 @@ export function volumeViews(
   listed: readonly VolumeRecord[] = state.volumes.filter(volume => !volume.recycled),
 ): VolumeView[] {
   const stateOf = volumeStates(state, presenceOf)
-  return listed.map(volume => viewOf(state, volume, usage.get(volume.id) ?? null, stateOf))
+  const exported = exportedVolumes(state)
+  return listed.map(one => viewOf(state, one, usage.get(one.id) ?? null, stateOf, exported))
 }
 
 /** Builds the view of one volume. */
@@ -146,7 +147,18 @@ export function volumeView(
   presenceOf: PresenceOf,
 ): VolumeView {
   const policies = state.policies.filter(one => policiesReadBy(state, volume).includes(one.id))
-  return viewOf(state, volume, used, volumeStates(state, presenceOf, policies))
+  return viewOf(
+    state,
+    volume,
+    used,
+    volumeStates(state, presenceOf, policies),
+    exportedVolumes(state),
+  )
+}
+
+/** Returns the IDs of the volumes that may have an export. A disabled one has no attachment. */
+function exportedVolumes({ exports, iscsi, services }: ClusterState): Set<number> {
+  return new Set([...exports, ...iscsi.targets, ...services].map(one => one.volume))
 }
 
 /** Returns the state that a volume's view shows. */
@@ -174,6 +186,7 @@ function viewOf(
   volume: VolumeRecord,
   used: Used | null,
   stateOf: StateOf,
+  exported: ReadonlySet<number>,
 ): VolumeView {
   const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
     peer: peerName(state, peer),
@@ -211,8 +224,7 @@ function viewOf(
     head: volume.head.owner && peerName(state, volume.head.owner.peer),
     fencing: volume.fencing.map(one => peerName(state, one.peer)),
     fenced: volume.fenced.map(one => peerName(state, one.peer)),
-    // Only an attached volume has exports.
-    exports: attachments.length > 0 ? exportsOf(state, volume.id) : [],
+    exports: exported.has(volume.id) ? exportsOf(state, volume.id) : [],
     parent: parent && {
       snapshot: fullName(parent),
       deleted: parent.snapshot.state === 'deleted',

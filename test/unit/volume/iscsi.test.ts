@@ -5,6 +5,7 @@ import { iscsiFindings } from '../../../src/cluster/health/iscsi-findings.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { parsePortal } from '../../../src/volume/iscsi/portals.ts'
 import { chooseGateways } from '../../../src/volume/iscsi/targets.ts'
+import { volumeViews } from '../../../src/volume/volume-view.ts'
 import { addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('iSCSI')
@@ -35,6 +36,13 @@ test('gateways are working peers, first from different racks, then with the fewe
   state.iscsi.portals[2]!.report = { ...report, error: 'in use' }
   assert.equal(chooseGateways(state), [4, 2, 5])
   assert.throws(() => chooseGateways(threePeers()), /no peer has a working iSCSI portal/)
+})
+
+test('a volume lists its export while that is disabled', () => {
+  const state = exported()
+  state.iscsi.targets[0]!.is_enabled = false
+  const [view] = volumeViews(state, () => 'up')
+  assert.equal([view!.attachments, view!.exports.map(one => one.kind)], [[], ['iscsi']])
 })
 
 test('a portal is one IP address, with port 3260 by default', () => {
