@@ -2,10 +2,11 @@
 import type { BlockClient, History } from '../../helpers/clients/history.ts'
 import { blockBytes } from '../../helpers/clients/nbd-socket.ts'
 import type { NetPeer } from '../../helpers/cluster/net-cluster.ts'
+import type { Dice } from '../../helpers/dice.ts'
 import { sleep, within } from '../../helpers/sleep.ts'
 import { type Connection, openSocket, requestLimitMs } from './connections.ts'
 import type { Image } from './image.ts'
-import type { Dice, Run } from './run.ts'
+import type { Run } from './run.ts'
 
 const thinkMsMax = 300
 const sweepBlocks = 64

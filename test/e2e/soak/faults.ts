@@ -2,10 +2,11 @@
 // having been killed.
 import { readFileSync } from 'node:fs'
 import { peerPaths } from '../../../src/common/paths.ts'
+import type { Dice } from '../../helpers/dice.ts'
 import { partitions } from '../../helpers/faults/partitions.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
-import type { Dice, Run } from './run.ts'
+import type { Run } from './run.ts'
 
 /** These peers are paused and partitioned, but never killed, because a restart would hide a leak. */
 export const survivors = ['p1', 'p2']

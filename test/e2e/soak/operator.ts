@@ -5,10 +5,11 @@ import type { Reply } from '../../../src/api/contract.ts'
 import type { EndpointName } from '../../../src/api/endpoints.ts'
 import { type ErrorCode, ShoalError } from '../../../src/common/errors.ts'
 import type { NetPeer } from '../../helpers/cluster/net-cluster.ts'
+import type { Dice } from '../../helpers/dice.ts'
 import { Client } from './clients.ts'
 import { openSocket, overNbd } from './connections.ts'
 import type { Image } from './image.ts'
-import type { Dice, Run } from './run.ts'
+import type { Run } from './run.ts'
 
 /** The commands of an operator at `peer`. */
 export class Operator {

@@ -1,40 +1,12 @@
 // What the activities of a soak test share: the cluster, the counters, and the end of the run, which
 // comes with the first failure at the latest.
 import { ShoalError } from '../../../src/common/errors.ts'
-import { type Random, seededRandom } from '../../../src/common/random.ts'
 import type { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { sleep, within } from '../../helpers/sleep.ts'
 
 /** The limit of every wait. Faults keep interrupting the work, so it exceeds the usual hang guard. */
 export const limitMs = 300_000
 const retryMs = 500
-
-/** Random choices. Each activity has its own, so that they do not depend on the timing of others. */
-export class Dice {
-  readonly #random: Random
-
-  constructor(seed: number) {
-    this.#random = seededRandom(seed)
-  }
-
-  below(bound: number): number {
-    return Math.floor(this.#random.fraction() * bound)
-  }
-
-  pick<T>(items: readonly T[]): T {
-    return items[this.below(items.length)]!
-  }
-
-  shuffle<T>(items: readonly T[]): T[] {
-    const left = [...items]
-    return items.map(() => left.splice(this.below(left.length), 1)[0]!)
-  }
-
-  /** Returns a new generator that is seeded by this one. */
-  fork(): Dice {
-    return new Dice(this.below(2 ** 32))
-  }
-}
 
 /** One run of the soak test. */
 export class Run {

@@ -5,11 +5,12 @@ import { setClusterKey } from '../../../src/cli/recovery-file.ts'
 import type { History } from '../../helpers/clients/history.ts'
 import { blockBytes } from '../../helpers/clients/nbd-socket.ts'
 import { createPolicy } from '../../helpers/cluster/api.ts'
+import type { Dice } from '../../helpers/dice.ts'
 import { goldenKey } from '../../helpers/fixtures/golden-backups.ts'
 import { Client, SharingClient } from './clients.ts'
 import { type Connection, initiator, openSocket, overIscsi, overNbd } from './connections.ts'
 import { Image } from './image.ts'
-import type { Dice, Run } from './run.ts'
+import type { Run } from './run.ts'
 
 const blocks = 2048
 /** The interval of the snapshot schedule of the volume "scheduled". */

@@ -1,10 +1,13 @@
 // A minimal NBD client that can have many requests in flight. Tests use it when they need to know
 // when each request was sent and when it completed. It never reconnects.
+import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { connect as connectTls, type SecureContextOptions } from 'node:tls'
 
 /** The size of a block, in bytes. */
 export const blockBytes = 4096
 const magicOption = 0x49484156454f5054n
+const optionStartTls = 5
 const optionGo = 7
 const replyAck = 1
 const requestMagic = 0x25609513
@@ -26,7 +29,7 @@ interface Waiting {
   resolve: (outcome: Outcome) => void
 }
 
-/** One NBD connection over a Unix socket, which addresses data by block. */
+/** One NBD connection over a Unix socket or TLS, which addresses data by block. */
 export class NbdSocket {
   readonly #socket: Socket
   readonly #waiting = new Map<number, Waiting>()
@@ -52,15 +55,22 @@ export class NbdSocket {
    */
   static async open(uri: string): Promise<NbdSocket | null> {
     const { pathname, searchParams } = new URL(uri)
-    const socket = connect(searchParams.get('socket')!)
-    const client = new NbdSocket(socket)
-    const isOpen = await client.#negotiate(pathname.slice(1))
-    if (!isOpen) {
-      client.close()
-      return null
-    }
-    void client.#receiveReplies()
-    return client
+    const client = new NbdSocket(connect(searchParams.get('socket')!))
+    return (await client.#greet()) ? client.#select(pathname) : null
+  }
+
+  /** Like `open`, for `nbds://HOST:PORT/NAME` with the certificates and the key of a host. */
+  static async openTls(uri: string, credentials: SecureContextOptions): Promise<NbdSocket | null> {
+    const { hostname: host, port, pathname } = new URL(uri)
+    const socket = connect({ host, port: Number(port), noDelay: true })
+    const plain = new NbdSocket(socket)
+    if (!(await plain.#greet()) || !(await plain.#ask(optionStartTls, Buffer.alloc(0)))) return null
+    const secure = connectTls({ socket, host, ...credentials })
+    const client = new NbdSocket(secure)
+    return once(secure, 'secureConnect').then(
+      () => client.#select(pathname),
+      () => null,
+    )
   }
 
   get isGone(): boolean {
@@ -89,16 +99,37 @@ export class NbdSocket {
     this.#end()
   }
 
-  async #negotiate(name: string): Promise<boolean> {
+  /** Receives the greeting, and sends the client's flags. */
+  async #greet(): Promise<boolean> {
     if (!(await this.#receive(helloBytes))) return false
-    const option = Buffer.alloc(4 + 16 + 4 + name.length + 2)
-    option.writeUInt32BE(3, 0)
-    option.writeBigUInt64BE(magicOption, 4)
-    option.writeUInt32BE(optionGo, 12)
-    option.writeUInt32BE(4 + name.length + 2, 16)
-    option.writeUInt32BE(name.length, 20)
-    option.write(name, 24)
-    this.#socket.write(option)
+    this.#socket.write(Buffer.from([0, 0, 0, 3]))
+    return true
+  }
+
+  /** Selects the export that the path of a URI names. */
+  async #select(path: string): Promise<NbdSocket | null> {
+    const name = decodeURIComponent(path.slice(1))
+    const request = Buffer.alloc(4 + name.length + 2)
+    request.writeUInt32BE(name.length, 0)
+    request.write(name, 4)
+    if (!(await this.#ask(optionGo, request))) return null
+    void this.#receiveReplies()
+    return this
+  }
+
+  /** Sends an option, and returns whether it was accepted. Otherwise the connection is closed. */
+  async #ask(option: number, data: Buffer): Promise<boolean> {
+    const header = Buffer.alloc(16)
+    header.writeBigUInt64BE(magicOption, 0)
+    header.writeUInt32BE(option, 8)
+    header.writeUInt32BE(data.length, 12)
+    this.#socket.write(Buffer.concat([header, data]))
+    const isAccepted = await this.#isAcknowledged()
+    if (!isAccepted) this.close()
+    return isAccepted
+  }
+
+  async #isAcknowledged(): Promise<boolean> {
     for (;;) {
       const header = await this.#receive(optionReplyBytes)
       if (!header) return false

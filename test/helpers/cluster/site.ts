@@ -50,7 +50,7 @@ export class Site extends DemoCluster {
         async () => (await apiOf(server).call('remote.show')).urls.length > 0,
       )
     const { token } = await other.api.call('token.create', {
-      body: { name: 'far', role: 'mirror', ttl_ms: 86_400_000 },
+      body: { name: 'far', role: 'mirror', ttl_ms: 365 * 86_400_000 },
     })
     this.links = await Promise.all(
       other.peers.map(peer => CuttingProxy.start(Number(new URL(peer.url).port))),

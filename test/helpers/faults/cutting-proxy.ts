@@ -11,6 +11,8 @@ export class CuttingProxy {
   cuts = 0
   /** The connection that passes a multiple of this many bytes is cut. */
   cutEvery = Infinity
+  /** Called after each such cut. */
+  onCut: () => void = () => undefined
   #isDown = false
   readonly #sockets = new Set<Socket>()
   readonly #server = createServer({ allowHalfOpen: true }, client => this.#forward(client))
@@ -58,6 +60,7 @@ export class CuttingProxy {
         if (Math.floor(this.bytes / this.cutEvery) === before) return
         this.cuts++
         cut()
+        this.onCut()
       })
       from.pipe(to)
     }
