@@ -7,6 +7,9 @@ import { releaseAdvice } from './held-elsewhere.ts'
 import { findSnapshot, findVolume } from './lookups.ts'
 import { type ClusterState, isAttached, type SnapshotRecord, type VolumeRecord } from './state.ts'
 
+/** A reader ends with its last attachment or export, which may be that of a job or another client. */
+export const openAttemptsMax = 5
+
 /** Returns the readers through which peers have attached or exported a snapshot. */
 export function readersOf(state: ClusterState, snapshot: SnapshotRecord): VolumeRecord[] {
   return state.readers.filter(one => isAttached(one) && one.parent?.snapshot === snapshot.id)
@@ -31,21 +34,37 @@ export function findAttachable(
 }
 
 /**
- * Like `findAttachable`, but creates a missing reader. The cluster removes a reader when its
- * attachment ends or its snapshot is deleted.
+ * Runs `attach` with the record that `findAttachable` returns, and first creates a missing reader. If
+ * the reader ends before it is attached, both steps are repeated.
  */
-export async function openAttachable(
+export async function withAttachable<T>(
   cluster: ClusterPort,
   name: string,
   self: number | null,
-): Promise<VolumeRecord> {
+  attach: (volume: VolumeRecord) => Promise<T>,
+): Promise<T> {
+  if (!isSnapshotName(name) || self === null)
+    return attach(findAttachable(await cluster.state(), name, self))
+  for (let attempt = 1; ; attempt++) {
+    const reader = await openReader(cluster, name, self)
+    try {
+      return await attach(reader ?? findAttachable(await cluster.state(), name, self))
+    } catch (thrown) {
+      cluster.invalidate()
+      const code = thrown instanceof ShoalError ? (thrown.data?.code ?? thrown.code) : null
+      const hasEnded = !reader || code === 'not_found'
+      if (!hasEnded || attempt === openAttemptsMax) throw thrown
+    }
+  }
+}
+
+async function openReader(cluster: ClusterPort, name: string, peer: number) {
   const state = await cluster.state()
-  if (!isSnapshotName(name) || self === null || ownReader(state, name, self))
-    return findAttachable(state, name, self)
+  const existing = ownReader(state, name, peer)
+  if (existing) return existing
   const { volume, snapshot } = findSnapshot(state, name)
-  const ids = { volume: volume.id, snapshot: snapshot.id, peer: self }
-  await cluster.propose({ type: 'open_snapshot', ...ids })
-  return findAttachable(await cluster.state(), name, self)
+  await cluster.propose({ type: 'open_snapshot', volume: volume.id, snapshot: snapshot.id, peer })
+  return ownReader(await cluster.state(), name, peer)
 }
 
 /** Whether the record is a reader on a peer that is down, which therefore cannot release it. */

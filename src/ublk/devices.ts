@@ -12,7 +12,7 @@ import {
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
 import type { ServedDevice } from '../data/protocol.ts'
-import { findAttachable, openAttachable } from '../data/readers.ts'
+import { findAttachable, withAttachable } from '../data/readers.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
@@ -87,7 +87,12 @@ export class Devices {
    */
   async attach(wanted: AttachRequest): Promise<DeviceView> {
     refuseIfPeerRemoved(await this.#cluster.state(), this.#selfId())
-    const volume = await openAttachable(this.#cluster, wanted.volume, this.#selfId())
+    return withAttachable(this.#cluster, wanted.volume, this.#selfId(), volume =>
+      this.#attach(volume, wanted),
+    )
+  }
+
+  async #attach(volume: VolumeRecord, wanted: AttachRequest): Promise<DeviceView> {
     const state = await this.#cluster.state()
     const { via, queues, takeover } = wanted
     const read_only = wanted.read_only || volume.reader !== null

@@ -14,7 +14,7 @@ import {
 } from '../data/held-elsewhere.ts'
 import { targetOf } from '../data/iscsi.ts'
 import type { CreateExportParams, TlsExportParams } from '../data/protocol.ts'
-import { findAttachable, openAttachable } from '../data/readers.ts'
+import { findAttachable, withAttachable } from '../data/readers.ts'
 import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from '../data/state.ts'
 import { socketOf } from '../data/tls-exports.ts'
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
@@ -78,10 +78,17 @@ export class Exports {
     takeover = false,
     settings: ExportSettings = {},
   ): Promise<ExportView> {
+    const self = this.#init.selfId()
+    refuseIfPeerRemoved(await this.#cluster.state(), self)
+    return withAttachable(this.#cluster, volumeName, self, volume =>
+      this.#create(volume, takeover, settings),
+    )
+  }
+
+  async #create(volume: VolumeRecord, takeover: boolean, settings: ExportSettings) {
     const state = await this.#cluster.state()
     const self = this.#init.selfId()
-    refuseIfPeerRemoved(state, self)
-    const volume = await openAttachable(this.#cluster, volumeName, self)
+    const volumeName = volume.name
     refuseIfReceiving(state, volume)
     const socket = settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
     const here = lastingExports(state, volume.id).find(

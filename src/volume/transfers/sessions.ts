@@ -5,6 +5,7 @@ import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { openAttemptsMax } from '../../data/readers.ts'
 import { type ExportRecord, isActive, snapshotsOf, type Undo } from '../../data/state.ts'
 import { transferOf } from '../../data/transfer-exports.ts'
 
@@ -27,8 +28,6 @@ interface Session {
 
 /** A client that has not called `hold` after this time is assumed to have died. */
 const holdTimeoutMs = 30_000
-/** A snapshot's reader disappears with its last export, which may be that of another transfer. */
-const openAttemptsMax = 5
 
 /** The running transfers of this peer. */
 export class Sessions {

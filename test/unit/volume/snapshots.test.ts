@@ -18,6 +18,7 @@ import {
   makeVolume,
   threePeers,
 } from '../../helpers/fixtures/cluster-fixture.ts'
+import { PretendError } from '../../helpers/pretend-data.ts'
 
 const identity = '1d'.repeat(16)
 const test = suite('snapshots')
@@ -115,6 +116,27 @@ test('a snapshot that is attached on a dead peer can be deleted by force', async
   assert.match((await failure(remove(['a@s']), 'busy')).next!, 'snapshot delete a@s --force')
   await remove(['a@s'], true)
   assert.equal([fixture.data.state!.readers, await listed()], [[], []])
+})
+
+test("a snapshot is exported or attached although a job's reader ends at that moment", async () => {
+  await create(['a@s', 'b@s'])
+  const { data } = fixture
+  for (const method of ['export.create', 'volume.attach']) {
+    data.overrides.set(method, ({ volume }) => {
+      data.overrides.delete(method)
+      data.state!.readers = data.state!.readers.filter(one => one.name !== volume)
+      data.changed()
+      throw new PretendError('not_found', `there is no volume '${volume}'`)
+    })
+  }
+  await exportHere('a@s')
+  const body = { volume: 'b@s', via: 'auto', read_only: false, queues: 0 } as const
+  await call('device.attach', { body })
+  assert.equal(
+    data.state!.readers.map(one => one.attachments.length),
+    [1, 1],
+  )
+  await failure(exportHere('a@absent'), 'not_found')
 })
 
 test('an attached volume is neither rolled back nor frozen from elsewhere', async () => {
