@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+pub mod backoff;
 pub mod buffer;
 pub mod chain;
 pub mod checksum;
@@ -25,6 +26,7 @@ pub mod rng;
 pub mod split;
 pub mod store_op;
 
+pub use backoff::Backoff;
 pub use buffer::AlignedBuf;
 pub use chain::{LayerSet, Presence};
 pub use epoch::{ChainEpoch, HeadEpoch, MapEpoch, PgEpoch, Seq, Version};

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, PgEpoch, PgId};
+use shoal_types::{Backoff, DiskId, PgEpoch, PgId};
 
 /// The delay after the second consecutive failure. It doubles with each further failure.
-const BACKOFF_MIN_MS: u64 = 250;
-const BACKOFF_MAX_MS: u64 = 8_000;
+const BACKOFF_MS: Backoff = Backoff { first: 250, max: 8_000 };
 /// After this long without a failure, the next failure counts as the first.
 const RESET_AFTER_MS: u64 = 60_000;
 
@@ -33,8 +32,7 @@ impl ResyncBackoff {
         let is_old = now_ms.saturating_sub(failures.last_ms) > RESET_AFTER_MS;
         failures.consecutive = if is_old { 1 } else { failures.consecutive + 1 };
         failures.last_ms = now_ms;
-        let doublings = failures.consecutive.saturating_sub(2).min(16);
-        let delay_ms = (BACKOFF_MIN_MS << doublings).min(BACKOFF_MAX_MS);
+        let delay_ms = BACKOFF_MS.delay(failures.consecutive.saturating_sub(2));
         failures.due = (failures.consecutive > 1).then_some((join_at, now_ms + delay_ms));
         failures.due.is_none()
     }

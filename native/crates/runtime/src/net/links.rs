@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{DiskId, PeerId, Reply, Request};
+use shoal_types::{Backoff, DiskId, PeerId, Reply, Request};
 
 use super::conns::{ConnEvent, PeerConns};
 use super::dialer::{DialError, DialTarget, Dialer};
@@ -14,9 +14,8 @@ use crate::ring::Reactor;
 use crate::ring::Tag;
 use shoal_wire::hello::Purpose;
 
-/// The backoff after the first failed dial. It doubles up to the maximum.
-const BACKOFF_MIN_US: u64 = 50_000;
-const BACKOFF_MAX_US: u64 = 2_000_000;
+/// The backoff after a failed dial.
+const BACKOFF_US: Backoff = Backoff { first: 50_000, max: 2_000_000 };
 /// A store that has replied to any request within this time counts as responsive.
 const RESPONSIVE_US: u64 = 1_000_000;
 
@@ -66,7 +65,8 @@ enum State {
 
 struct Link {
     state: State,
-    backoff_us: u64,
+    /// The failed dials since the backoff was reset.
+    failures: u32,
     /// The time of the store's latest reply to this thread.
     last_reply_us: u64,
 }
@@ -163,8 +163,8 @@ impl Links {
     pub fn reset_backoff(&mut self, now_us: u64, disk: DiskId) {
         let Some(link) = self.links.get_mut(&disk) else { return };
         let State::Down { since_us, retry_at_us } = &mut link.state else { return };
-        *retry_at_us = (*retry_at_us).min(*since_us + BACKOFF_MIN_US);
-        link.backoff_us = BACKOFF_MIN_US;
+        *retry_at_us = (*retry_at_us).min(*since_us + BACKOFF_US.first);
+        link.failures = 0;
         if *retry_at_us <= now_us {
             link.state = State::Dialling { waiting: Vec::new() };
             self.dial(disk);
@@ -192,7 +192,7 @@ impl Links {
                 State::Dialling { waiting: Vec::new() }
             }
         };
-        self.links.insert(disk, Link { state, backoff_us: BACKOFF_MIN_US, last_reply_us: 0 });
+        self.links.insert(disk, Link { state, failures: 0, last_reply_us: 0 });
     }
 
     fn dial(&self, disk: DiskId) {
@@ -297,7 +297,7 @@ impl Links {
         match std::mem::replace(&mut link.state, State::Up { conn }) {
             State::Dialling { waiting } => {
                 self.by_conn.insert(conn, disk);
-                link.backoff_us = BACKOFF_MIN_US;
+                link.failures = 0;
                 events.push(LinkEvent::Connected { disk });
                 for (owner, request_id, request) in waiting {
                     self.send(disk, owner, request_id, request, conns, events);
@@ -313,8 +313,9 @@ impl Links {
 
     fn on_down(&mut self, now_us: u64, disk: DiskId, events: &mut Vec<LinkEvent>) {
         let Some(link) = self.links.get_mut(&disk) else { return };
-        link.state = State::Down { since_us: now_us, retry_at_us: now_us + link.backoff_us };
-        link.backoff_us = (link.backoff_us * 2).min(BACKOFF_MAX_US);
+        let retry_at_us = now_us + BACKOFF_US.delay(link.failures);
+        link.state = State::Down { since_us: now_us, retry_at_us };
+        link.failures = link.failures.saturating_add(1);
         events.push(LinkEvent::Disconnected { disk });
     }
 
@@ -429,7 +430,7 @@ mod tests {
         let stays = DiskId(2);
         for disk in [removed, stays] {
             let state = State::Down { since_us: 1, retry_at_us: 2 };
-            links.links.insert(disk, Link { state, backoff_us: BACKOFF_MAX_US, last_reply_us: 0 });
+            links.links.insert(disk, Link { state, failures: u32::MAX, last_reply_us: 0 });
         }
         book.replace([], [(stays, PeerId(1))]);
         links.on_message(1, LinkMessage::DisksChanged, &mut conns, &mut reactor, &mut events);

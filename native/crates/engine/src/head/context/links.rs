@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_types::{DiskId, LayerId, Request};
+use shoal_types::{Backoff, DiskId, LayerId, Request};
 
 use super::env::Env;
 use super::pg::PgRef;
 use crate::common::{Key, Slab};
 use crate::head::api::{HeadCommand, ReportReason};
 
-/// The read timeout doubles with each resend, up to this many times (a factor of 64), so that
-/// requests do not pile up when every replica is stalled.
-const FETCH_DOUBLINGS_MAX: u32 = 6;
+/// The read timeout doubles with each resend, up to this factor, so that requests do not pile up
+/// when every replica is stalled.
+const FETCH_TIMEOUT_FACTOR: Backoff = Backoff { first: 1, max: 64 };
 /// A request that is outstanding for this multiple of `report_after_us` is reported, even if the
 /// member replies to others.
 const OVERDUE_FACTOR: u64 = 20;
@@ -298,8 +298,8 @@ impl Links {
             match sent.purpose {
                 Purpose::Settle => {}
                 Purpose::Fetch { sub } => {
-                    let doublings = resends(sub).min(FETCH_DOUBLINGS_MAX);
-                    if env.now_us - sent.sent_us >= env.timing.read_retry_us << doublings {
+                    let factor = FETCH_TIMEOUT_FACTOR.delay(resends(sub));
+                    if env.now_us - sent.sent_us >= env.timing.read_retry_us * factor {
                         timeouts.fetches.push((key, sub, sent.disk));
                     }
                 }

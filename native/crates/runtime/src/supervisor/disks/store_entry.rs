@@ -9,7 +9,7 @@ use shoal_control::{ControlError, ErrorCode, Responder, reply};
 use shoal_meta::local::{StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
 use shoal_store::{Identity, RecoveryStats};
-use shoal_types::{DiskId, PgEpoch, PgId, PgView};
+use shoal_types::{Backoff, DiskId, PgEpoch, PgId, PgView};
 
 use super::failed_stores::LossTracker;
 use crate::disk::{DiskFile, Shrinkage};
@@ -20,8 +20,7 @@ use crate::threads::store::StoreMessage;
 /// The delay before a store that failed to open is tried again.
 const RETRY_MS: u64 = 2_000;
 /// The backoff after a first stall. It doubles with each further stall, up to the maximum.
-const BACKOFF_MS: u64 = 3_000;
-const BACKOFF_MS_MAX: u64 = 300_000;
+const BACKOFF_MS: Backoff = Backoff { first: 3_000, max: 300_000 };
 /// The backoff is reset after this long without a stall.
 const BACKOFF_RESET_MS: u64 = 3_600_000;
 /// How long a store thread's report of high latency stays valid.
@@ -419,7 +418,7 @@ impl StoreEntry {
 }
 
 fn backoff_ms(stalls: u32) -> u64 {
-    (BACKOFF_MS << stalls.saturating_sub(1).min(16)).min(BACKOFF_MS_MAX)
+    BACKOFF_MS.delay(stalls.saturating_sub(1))
 }
 
 #[cfg(test)]
@@ -430,9 +429,13 @@ mod tests {
     fn a_fenced_disk_stays_out_when_a_hung_request_completes() {
         let mut entry = StoreEntry::new(Path::new("disk"), false);
         entry.state = StoreState::Open;
-        assert_eq!(entry.on_stalled(1), Some(BACKOFF_MS));
+        assert_eq!(entry.on_stalled(1), Some(BACKOFF_MS.first));
         entry.on_responsive(2);
-        assert_eq!(entry.on_stalled(3), Some(2 * BACKOFF_MS), "a second stall during the backoff");
+        assert_eq!(
+            entry.on_stalled(3),
+            Some(2 * BACKOFF_MS.first),
+            "a second stall during the backoff"
+        );
         assert!(matches!(entry.state, StoreState::Stalled { resume_at_ms: None }));
 
         entry.set_fenced("a write failed");
