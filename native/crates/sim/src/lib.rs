@@ -10,21 +10,30 @@
 
 #![warn(missing_docs)]
 
-mod check;
+mod checks;
 mod cluster;
+mod context;
+mod control_plane;
+mod faults;
+mod history;
+mod operator;
+mod oracle;
 mod plan;
 pub mod report;
+mod run;
 pub mod search;
 mod store;
+mod supervisor;
 mod trace;
 
 use std::collections::BTreeMap;
 
-use cluster::SimCluster;
+use context::Context;
 use plan::Plan;
+use run::Simulation;
 use shoal_engine::{cover, mutants};
 
-pub use cluster::Counts;
+pub use context::Counts;
 pub use plan::{
     FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_PACKING_SEED, FIRST_QOS_SEED,
     FIRST_RECOVERY_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED,
@@ -102,16 +111,16 @@ fn base_of(seed: u64) -> u64 {
 
 fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
     let simulate = || {
-        let mut cluster = SimCluster::new(base_of(seed), plan, verbose);
-        cluster.run(base_of(seed) != seed);
-        cluster.counts.packed_bytes = cluster.packed_bytes();
+        let mut cx = Context::new(base_of(seed), plan, verbose);
+        Simulation::new(base_of(seed), &cx).run(base_of(seed) != seed, &mut cx);
+        let packed_bytes = cx.disks.values().map(|disk| disk.store.packed_bytes()).sum();
         Outcome {
             seed,
-            hash: cluster.trace.hash(),
-            events: cluster.trace.events(),
-            simulated_us: cluster.now_us,
-            counts: cluster.counts.clone(),
-            failure: cluster.failure.clone(),
+            hash: cx.trace.hash(),
+            events: cx.trace.events(),
+            simulated_us: cx.now_us,
+            counts: Counts { packed_bytes, ..cx.counts.clone() },
+            failure: cx.failure().cloned(),
             cover: BTreeMap::new(),
         }
     };

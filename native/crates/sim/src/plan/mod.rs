@@ -1,5 +1,5 @@
 //! The plan of a run: cluster size, workload, latencies and fault rates, all derived from the seed.
-//! This module draws the base plan, and `scenario` specializes it for some seeds. `SimCluster::new`
+//! This module draws the base plan, and `scenario` specializes it for some seeds. `Context::new`
 //! calls [`Plan::from_seed`].
 
 mod erasure;

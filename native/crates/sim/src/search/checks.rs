@@ -4,8 +4,8 @@
 use shoal_engine::head::{ClientReply, Segment};
 
 use super::state::{LAYER, MemberSlot, PG, PendingOp, SearchState};
-use crate::check::value::value_of;
-use crate::check::{Action as Effect, is_linearizable};
+use crate::history::value::value_of;
+use crate::history::{Action as Effect, is_linearizable};
 
 impl SearchState {
     /// Records the end of a client request and checks the history. `result` is `None` if it failed.

@@ -7,7 +7,7 @@ use shoal_types::rng::SeededRng;
 use shoal_types::{Body, DiskId, HeadEpoch, PgEpoch, Raise, Seq, StoreOp, Version, checksum};
 
 use super::state::{Budget, LAYER, PG, SearchState, VOLUME};
-use crate::check::value::{SECTORS, fill};
+use crate::history::value::{SECTORS, fill};
 use crate::store::model::ModelStore;
 
 pub(super) const A: DiskId = DiskId(1);

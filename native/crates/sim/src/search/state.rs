@@ -14,8 +14,8 @@ use shoal_types::{
 };
 
 use super::shared::Shared;
-use crate::check::value::{SECTORS, fill};
-use crate::check::{Action as Effect, Register};
+use crate::history::value::{SECTORS, fill};
+use crate::history::{Action as Effect, Register};
 use crate::store::model::ModelStore;
 
 pub const PG: PgId = PgId::new(1, 0);

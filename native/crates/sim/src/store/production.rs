@@ -20,7 +20,7 @@ use shoal_types::{
 use super::image::BlockKey;
 use super::medium::{Medium, SECTOR_BYTES};
 use super::{DiskFault, OpenError};
-use crate::check::value::value_of;
+use crate::history::value::value_of;
 
 const CLUSTER: [u8; 16] = [7; 16];
 /// Token of the reads that the checkers issue.

@@ -1,0 +1,243 @@
+//! Tracks which guarantees hold for each PG after a cluster recovery. The survivor may count a
+//! replica as in sync although it had been evicted. Such a PG is *at risk*:
+//!
+//! - If a replica that really was in sync reports to the recovered cluster, and stays in sync until
+//!   each volume has a new head, no acknowledged write may be lost and no stale data read. This
+//!   holds even if the survivor did not count that replica.
+//! - Otherwise the PG may continue from a stale replica, as `cluster recover` warns. The checkers
+//!   then only require that every value that is read was once written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_engine::insync::{PgRecord, RECOVERY_JUMP, ReplicaState};
+use shoal_meta::state::ClusterState;
+use shoal_types::{DiskId, HeadEpoch, PgId, PolicyId, VolumeId};
+
+use super::review::Review;
+use crate::context::{Context, Node};
+use crate::history::value::SECTORS;
+
+#[derive(Debug, Default)]
+pub struct Guarantees {
+    /// Number of recoveries so far: the newest incarnation minus one.
+    recoveries: u32,
+    /// Disks are still reporting their replicas, so no eviction is final yet.
+    is_inventory_open: bool,
+    /// At-risk PGs whose replicas have not all been compared yet.
+    unresolved: BTreeMap<PgId, AtRiskPg>,
+    /// Every PG that has ever been at risk.
+    ever_at_risk: BTreeSet<PgId>,
+    /// PGs that may have continued from a stale replica.
+    possibly_stale: BTreeSet<PgId>,
+    /// Each policy that a volume has had. A conversion carries stale data into other PGs.
+    policies: BTreeSet<(VolumeId, PolicyId)>,
+    /// The voters are about to be lost, or have been lost and not recovered yet.
+    is_loss_under_way: bool,
+    pub review: Review,
+}
+
+#[derive(Clone, Debug)]
+struct AtRiskPg {
+    /// The disks that hold every acknowledged write.
+    complete: BTreeSet<DiskId>,
+    /// Volumes that have had no new head since the recovery.
+    waiting: BTreeSet<VolumeId>,
+}
+
+impl Guarantees {
+    pub fn note_record(&mut self, record: &PgRecord) {
+        let pg = record.pg;
+        if !self.is_inventory_open
+            && let Some(at_risk) = self.unresolved.get_mut(&pg)
+        {
+            at_risk.complete.retain(|disk| record.is_in_sync(*disk));
+            if record.count(at_risk.complete.iter().copied()) < record.needed() {
+                self.mark_possibly_stale(pg);
+            }
+        }
+    }
+
+    pub fn set_loss_under_way(&mut self, is_under_way: bool) {
+        self.is_loss_under_way = is_under_way;
+    }
+
+    pub fn note_policies(&mut self, state: &ClusterState) {
+        self.policies.extend(state.volumes().values().map(|volume| (volume.id, volume.policy)));
+    }
+
+    /// Returns whether `pg`, or a PG of another policy that the volume has had, may be stale.
+    fn is_possibly_stale(&self, volume: VolumeId, pg: PgId) -> bool {
+        self.possibly_stale.iter().any(|stale| {
+            let is_former = stale.policy != pg.policy;
+            *stale == pg || (is_former && self.policies.contains(&(volume, stale.policy)))
+        })
+    }
+
+    /// Gives the half of a split the guarantees of its parent.
+    pub fn inherit(&mut self, parent: PgId, half: PgId) {
+        let at_risk = self.unresolved.get(&parent).cloned();
+        self.unresolved.extend(at_risk.map(|at_risk| (half, at_risk)));
+        for set in [&mut self.ever_at_risk, &mut self.possibly_stale] {
+            set.extend(set.contains(&parent).then_some(half));
+        }
+    }
+
+    /// Re-evaluates all PGs once the cluster has chosen the replicas that they continue from.
+    pub fn close_inventory<'a>(&mut self, records: impl Iterator<Item = &'a PgRecord>) {
+        if std::mem::take(&mut self.is_inventory_open) {
+            records.for_each(|record| self.note_record(record));
+        }
+    }
+
+    fn mark_possibly_stale(&mut self, pg: PgId) {
+        self.unresolved.remove(&pg);
+        self.possibly_stale.insert(pg);
+    }
+
+    /// Compares the newest committed record of a PG with the record that the survivor knows.
+    fn compare(&mut self, newest: &PgRecord, known: &PgRecord, volumes: &BTreeSet<VolumeId>) {
+        let pg = known.pg;
+        let in_sync = newest.in_sync.iter().copied();
+        let complete: BTreeSet<DiskId> =
+            in_sync.filter(|disk| newest.has_valid_data(*disk)).collect();
+        let all_complete = known.in_sync.iter().all(|disk| complete.contains(disk));
+        let before = self.unresolved.get_mut(&pg);
+        if before.is_none() && all_complete {
+            return;
+        }
+        // If the previous recovery has not chosen replicas yet, its complete replicas still are.
+        if !self.is_inventory_open
+            && let Some(at_risk) = before
+        {
+            at_risk.complete.retain(|disk| complete.contains(disk));
+        }
+        self.ever_at_risk.insert(pg);
+        let waiting = volumes.clone();
+        let at_risk = self.unresolved.entry(pg).or_insert(AtRiskPg { complete, waiting });
+        at_risk.waiting.clone_from(volumes);
+        if at_risk.complete.len() < known.needed() {
+            self.mark_possibly_stale(pg);
+        }
+    }
+
+    /// Records that a head became active, which means that it has compared all in-sync members.
+    pub fn note_head(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
+        if self.is_old(head_epoch) {
+            return;
+        }
+        self.unresolved
+            .values_mut()
+            .for_each(|at_risk| at_risk.waiting.retain(|other| *other != volume));
+        self.unresolved.retain(|_, at_risk| !at_risk.waiting.is_empty());
+    }
+
+    /// Returns whether the head was granted before the last recovery.
+    fn is_old(&self, head_epoch: HeadEpoch) -> bool {
+        head_epoch.0 / RECOVERY_JUMP < self.recoveries
+    }
+
+    /// Determines the at-risk PGs of a recovery, given the survivor's records.
+    pub fn assess_recovery(&mut self, known: &[PgRecord], recoveries: u32, cx: &mut Context) {
+        let volumes: BTreeSet<VolumeId> = cx.committed.volumes.keys().copied().collect();
+        let records = &cx.committed.records;
+        self.recoveries = recoveries;
+        known.iter().for_each(|record| self.compare(&records[&record.pg], record, &volumes));
+        self.is_inventory_open = true;
+        let (unresolved, stale) = (&self.unresolved, &self.possibly_stale);
+        cx.note(|| format!("PGs at risk: {unresolved:?}, possibly stale: {stale:?}"));
+    }
+
+    /// Ends the run if a recovery has left an erasure-coded PG blocked, as it must in two cases. The
+    /// liveness check then shows that the operator can continue from there.
+    ///
+    /// - A member that has lost its data may have held a shard of the newest writes (rule 32).
+    /// - The PG has continued from k shards, of which one turns out to be stale (rule 34).
+    pub fn end_if_shards_are_in_doubt(&self, record: &PgRecord, cx: &mut Context) {
+        if record.layout.is_none() || record.is_served_by(|_| true) {
+            return;
+        }
+        let blocks = |state: &ClusterState| {
+            state.inventory().blocked.values().any(|pgs| pgs.contains(&record.pg))
+        };
+        let is_undecided = cx.newest(blocks) == Some(true);
+        let is_at_risk = self.ever_at_risk.contains(&record.pg);
+        let has_lost_member =
+            record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
+        let stays_blocked = if is_undecided { has_lost_member } else { is_at_risk };
+        if stays_blocked {
+            cx.needs_operator = true;
+            cx.end_early(0);
+        }
+    }
+
+    /// Ends the run if a head serves under a lost voter that has returned and has found a quorum.
+    /// Two clusters then serve the volume, which is why the operator must keep lost voters off.
+    /// Returns whether that is the case.
+    pub fn end_if_old_cluster_serves(&self, head_epoch: HeadEpoch, cx: &mut Context) -> bool {
+        let leads_old = |peer: &Node| {
+            let is_old = |state: &ClusterState| state.incarnation() <= self.recoveries;
+            peer.is_leader() && peer.state().is_some_and(is_old)
+        };
+        let serves = self.is_old(head_epoch) && cx.nodes.iter().any(leads_old);
+        if serves {
+            cx.end_early(0);
+        }
+        serves
+    }
+
+    /// Returns whether the newest recovery, if there was one, has chosen its replicas.
+    pub fn is_inventory_closed(&self) -> bool {
+        !self.is_inventory_open
+    }
+
+    /// Returns whether a recovery is pending or some PG is at risk. No disk may be wiped then.
+    pub fn is_recovery_unresolved(&self) -> bool {
+        !self.unresolved.is_empty() || self.is_loss_under_way
+    }
+
+    /// Returns whether the sector's PG may have continued from a stale replica, or its volume is
+    /// forfeited.
+    pub fn may_be_stale(&self, volume: VolumeId, sector: u64, cx: &Context) -> bool {
+        let pg = cx.pg_of(volume, sector / SECTORS);
+        self.review.is_forfeited(volume, cx) || self.is_possibly_stale(volume, pg)
+    }
+
+    /// Returns whether the head predates the last recovery and the sector's PG has been at risk, so
+    /// that its in-sync set may differ from the one that the head used.
+    pub fn predates_risky_recovery(
+        &self,
+        volume: VolumeId,
+        sector: u64,
+        head: HeadEpoch,
+        cx: &Context,
+    ) -> bool {
+        let pg = cx.pg_of(volume, sector / SECTORS);
+        self.is_old(head) && self.ever_at_risk.contains(&pg)
+    }
+}
+
+/// Ends the run if a recovery has blocked a replicated PG because its last in-sync member crashed
+/// before it had recorded the end of its resync. A later resync would look the same (rule 32).
+pub fn end_if_last_replica_is_partial(record: &PgRecord, cx: &mut Context) {
+    if record.layout.is_some() || record.is_served_by(|_| true) {
+        return;
+    }
+    let is_partial = |state: &ClusterState| {
+        let of = |disk: &DiskId| state.inventory().replica_state(*disk, record.pg);
+        record.in_sync.iter().map(of).all(|replica| replica == ReplicaState::Partial)
+    };
+    if cx.newest(is_partial) == Some(true) {
+        cx.needs_operator = true;
+        cx.end_early(0);
+    }
+}
+
+/// Checks that the recovery reuses no PG epoch, including those that the survivor never saw.
+pub fn check_epochs_are_new(recovered: &ClusterState, cx: &mut Context) {
+    let mut records = cx.committed.records.iter();
+    let again =
+        records.find(|(pg, old)| recovered.pg(**pg).is_some_and(|new| new.epoch <= old.epoch));
+    if let Some((pg, old)) = again {
+        cx.fail(format!("{pg} reuses an epoch: it had already reached {:?}", old.epoch));
+    }
+}

@@ -1,0 +1,94 @@
+//! Resource checks. Work in flight must be bounded throughout the run, and an idle cluster must
+//! hold no requests, resyncs or space that it does not need.
+
+use shoal_engine::member::JoinPhase;
+use shoal_types::{DiskId, LayerId, PgId};
+
+use crate::context::Context;
+use crate::store::image::BlockKey;
+
+/// Maximum sub-requests of a head per client request in flight.
+const SUB_REQUESTS_PER_OP: u32 = 40;
+/// Maximum sub-requests of a head per PG, for the blocks that it rolls forward at once.
+const SUB_REQUESTS_PER_PG: u32 = 32;
+/// Maximum sub-requests of a head for a merge or a flatten.
+const SUB_REQUESTS_PER_SWEEP: u32 = 200;
+
+/// Checks that the work in flight at the heads is bounded. This must hold under any faults.
+pub fn check_bounds(cx: &mut Context) {
+    let pg_count = cx.committed.pg_counts.values().copied().fold(cx.plan.pg_count, u32::max);
+    for head in cx.heads.values() {
+        let status = head.head.status();
+        let max = SUB_REQUESTS_PER_OP * status.ops_in_flight
+            + SUB_REQUESTS_PER_PG * pg_count
+            + cx.plan.snapshots.map_or(0, |_| SUB_REQUESTS_PER_SWEEP);
+        if status.sub_requests_in_flight > max {
+            return cx.fail(format!("a head has too many sub-requests: {status:?}"));
+        }
+    }
+}
+
+/// Checks that the idle cluster has no requests or resyncs, no data or metadata of deleted
+/// volumes, and no leaked cells or log space.
+pub fn check_nothing_leaks(cx: &mut Context) {
+    for head in cx.heads.values() {
+        let status = head.head.status();
+        // On a full disk, a flatten may retry forever.
+        let may_sweep = cx.plan.snapshots.is_some() && cx.plan.can_run_full();
+        if status.ops_in_flight > 0 || (status.sub_requests_in_flight > 0 && !may_sweep) {
+            return cx.fail(format!("an idle head has requests in flight: {status:?}"));
+        }
+    }
+    for id in cx.disks.keys().copied().collect::<Vec<_>>() {
+        if let Some(reason) = find_disk_leak(id, cx) {
+            return cx.fail(format!("idle disk {id}: {reason}"));
+        }
+    }
+}
+
+/// Finds a block that the disk holds for a PG of which it is no longer a member.
+pub fn find_stray_block(id: DiskId, cx: &Context) -> Option<BlockKey> {
+    let records = &cx.committed.records;
+    if cx.is_disk_removed(id) {
+        return None;
+    }
+    let is_left = |pg: &PgId| records.get(pg).is_none_or(|record| record.member(id).is_none());
+    let image = cx.disks[&id].store.durable()?;
+    image.blocks.keys().find(|(pg, ..)| is_left(pg)).copied()
+}
+
+fn find_disk_leak(id: DiskId, cx: &mut Context) -> Option<String> {
+    // A conversion that waits for space keeps its old layer.
+    let old = cx.newest(|state| {
+        state.volumes().values().filter_map(|volume| volume.conversion?.old_layer()).collect()
+    });
+    let mut live: Vec<LayerId> = old.unwrap_or_default();
+    live.extend(cx.live_layers().into_iter().map(|(_, layer)| layer));
+    let can_run_full = cx.plan.can_run_full();
+    let all_gone = cx.committed.deleted.all_forgotten();
+    if let Some(left) = find_stray_block(id, cx) {
+        return Some(format!("holds {left:?} of a PG that it left"));
+    }
+    let disk = cx.disk(id);
+    let member = disk.member.as_ref()?;
+    // A full disk may retry its resync forever.
+    let running = member.progress().into_iter().find(|p| p.phase != JoinPhase::Done);
+    if !can_run_full && let Some(progress) = running {
+        return Some(format!("still resyncs: {progress:?}"));
+    }
+    if let Some(image) = disk.store.durable() {
+        let stray = image.blocks.keys().find(|(_, layer, _)| !live.contains(layer));
+        if all_gone && let Some(stray) = stray {
+            return Some(format!("holds {stray:?}, which was deleted"));
+        }
+    }
+    if let Some(reason) = disk.store.find_leak() {
+        return Some(reason);
+    }
+    if !all_gone {
+        return None;
+    }
+    let known = disk.store.volumes();
+    let stray = known.into_iter().find(|volume| !cx.is_stored(*volume));
+    stray.map(|volume| format!("has metadata of {volume}, which was deleted"))
+}

@@ -1,0 +1,67 @@
+//! The checkers. Each keeps its own record of what it has seen, reads the [`Context`], and fails
+//! the run on a violation. The cluster calls them as events happen, and they never call it.
+
+mod atlas;
+mod audits;
+mod grants;
+mod guarantees;
+mod histories;
+mod keys;
+mod leaks;
+mod observer;
+mod replicas;
+mod reservations;
+mod review;
+mod shared;
+mod snapshots;
+mod time;
+
+use std::collections::BTreeSet;
+
+use shoal_types::{DiskId, MapEpoch};
+
+use crate::context::Context;
+use audits::Audits;
+use grants::Grants;
+use guarantees::Guarantees;
+use keys::Keys;
+use reservations::Reservations;
+use shared::Ledger;
+use time::TimeOrigin;
+
+pub use atlas::{Atlas, end_if_damaged_replica_is_needed};
+pub use audits::audit_random_chunk;
+pub use guarantees::check_epochs_are_new;
+pub use histories::{Histories, OpKind, PendingOp, Timeline, sector_values};
+pub use leaks::{check_bounds, check_nothing_leaks, find_stray_block};
+pub use replicas::{check_members_agree, check_states_agree, read_stored, stored_blocks};
+pub use review::Review;
+pub use snapshots::reads::is_snapshot_read;
+pub use snapshots::{Snapshots, end_if_reservations_stall_a_flatten, is_open_reader};
+
+#[derive(Default)]
+pub struct Checks {
+    pub histories: Histories,
+    pub atlas: Atlas,
+    pub guarantees: Guarantees,
+    pub snapshots: Snapshots,
+    pub ledger: Ledger,
+    pub keys: Keys,
+    pub reservations: Reservations,
+    pub grants: Grants,
+    pub audits: Audits,
+    time: TimeOrigin,
+    /// The map epoch and the disks of the newest state that was observed.
+    map_epoch: Option<MapEpoch>,
+    known_disks: BTreeSet<DiskId>,
+}
+
+impl Checks {
+    /// Returns whether the disk's content may be destroyed: each PG in which it is in sync has
+    /// another healthy in-sync member, and no cluster recovery is unresolved.
+    pub fn may_lose(&self, disk: DiskId, cx: &Context) -> bool {
+        let other = |record| self.atlas.is_safe_without(record, disk, cx);
+        cx.committed.records.values().all(|r| !r.is_in_sync(disk) || other(r))
+            && !self.guarantees.is_recovery_unresolved()
+    }
+}

@@ -1,0 +1,168 @@
+//! Tracks the newest state that any metadata service has applied. It copies that state into
+//! `Context::committed`, and shows it to the checkers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_engine::insync::PgRecord;
+use shoal_meta::local;
+use shoal_meta::state::{ClusterState, Volume};
+use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgId, PolicyId, VolumeId};
+
+use super::Checks;
+use super::grants::Grant;
+use super::guarantees::end_if_last_replica_is_partial;
+use crate::context::{Context, UNUSED, VolumeRecord, number_of};
+
+/// A larger step in the log index between two observed states is the jump of a cluster recovery.
+const INDEX_STEP_MAX: u64 = 1 << 31;
+
+/// The parts of a newly applied state that the simulator tracks.
+struct StateSummary {
+    index: u64,
+    map_epoch: MapEpoch,
+    records: Vec<PgRecord>,
+    pg_counts: BTreeMap<PolicyId, u32>,
+    volumes: Vec<(VolumeId, HeadEpoch, Option<u64>, u64)>,
+    grants: Vec<Grant>,
+    deleting: Vec<VolumeId>,
+    positions: Vec<(DiskId, u64)>,
+    down: Vec<PeerId>,
+    disks: BTreeSet<DiskId>,
+    /// The cluster was recovered and is still collecting the replica reports of its disks.
+    is_inventory_open: bool,
+}
+
+impl StateSummary {
+    fn of(state: &ClusterState, known_epoch: Option<MapEpoch>) -> Self {
+        let changed = local::changed_views(state, known_epoch);
+        let is_used =
+            |v: &&Volume| v.is_active() && v.reader.is_none() && !v.name.starts_with(UNUSED);
+        let active = state.volumes().values().filter(is_used);
+        let deleting = |v: &&Volume| v.is_tombstone();
+        let owner = |v: &Volume| v.head.owner.map(|o| number_of(o.peer));
+        Self {
+            index: state.index(),
+            map_epoch: state.map_epoch(),
+            records: changed.iter().filter_map(|view| state.pg(view.pg).cloned()).collect(),
+            pg_counts: state
+                .policies()
+                .values()
+                .map(|policy| (policy.id, policy.pg_count))
+                .collect(),
+            volumes: active.map(|v| (v.id, v.head.epoch, owner(v), v.size_bytes)).collect(),
+            grants: state.volumes().values().map(Grant::of).collect(),
+            deleting: state.volumes().values().filter(deleting).map(|v| v.id).collect(),
+            positions: state.disks().values().map(|d| (d.id, d.log_position)).collect(),
+            down: state.maintenance().peers_down.keys().copied().collect(),
+            disks: state.disks().keys().copied().collect(),
+            is_inventory_open: state.inventory().is_open,
+        }
+    }
+}
+
+impl Checks {
+    /// Updates the committed state if `peer` has applied a newer one.
+    pub fn observe_state(&mut self, peer: u64, cx: &mut Context) {
+        let index = cx.committed.index;
+        let state = cx.nodes[peer].state();
+        let Some(state) = state.filter(|state| state.index() != index) else { return };
+        if state.index() < index {
+            return self.guarantees.review.observe_superseded(state);
+        }
+        let summary = StateSummary::of(state, self.map_epoch);
+        let is_recovery = summary.index - index > INDEX_STEP_MAX;
+        self.guarantees.review.observe(state, is_recovery);
+        cx.committed.index = summary.index;
+        self.map_epoch = Some(summary.map_epoch);
+        if is_recovery {
+            // The old voters may have kept committing until they learned of it.
+            self.grants.on_recovery();
+        } else {
+            cx.counts.commands += summary.index - index;
+        }
+        observe_absences(&summary.down, cx);
+        cx.committed.removed_disks.extend(self.known_disks.difference(&summary.disks));
+        self.known_disks = summary.disks;
+        summary
+            .pg_counts
+            .iter()
+            .for_each(|(policy, count)| self.observe_pg_count(*policy, *count, cx));
+        for record in summary.records {
+            for finest in cx.finest_records(&record, summary.pg_counts[&record.pg.policy]) {
+                self.observe_record(finest, cx);
+            }
+        }
+        if !summary.is_inventory_open {
+            self.guarantees.close_inventory(cx.committed.records.values());
+        }
+        cx.committed.positions.extend(summary.positions);
+        summary.grants.into_iter().for_each(|grant| self.grants.check_grant(grant, cx));
+        self.time.check(peer, cx);
+        self.observe_snapshots(peer, cx);
+        self.observe_fences(peer, cx);
+        observe_volumes(&summary.volumes, &summary.deleting, cx);
+    }
+
+    fn observe_record(&mut self, record: PgRecord, cx: &mut Context) {
+        let pg = record.pg;
+        cx.note(|| format!("view {:?}", record.view()));
+        self.guarantees.note_record(&record);
+        self.guarantees.end_if_shards_are_in_doubt(&record, cx);
+        end_if_last_replica_is_partial(&record, cx);
+        if let Some(old) = cx.committed.records.insert(pg, record) {
+            let new = &cx.committed.records[&pg];
+            let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();
+            let joined = new.in_sync.iter().filter(|d| !old.is_in_sync(**d)).count();
+            cx.counts.removals += left as u64;
+            cx.counts.joins += joined as u64;
+        }
+        self.atlas.keep_a_good_replica(pg, cx);
+    }
+
+    /// Gives the halves of the PGs that have split what the checkers know about their parents.
+    pub fn observe_pg_count(&mut self, policy: PolicyId, pg_count: u32, cx: &mut Context) {
+        let before = cx.pg_count(policy);
+        for index in before..pg_count {
+            let (parent, half) = (PgId { policy, index: index % before }, PgId { policy, index });
+            if let Some(record) = cx.committed.records.get(&parent).cloned() {
+                cx.committed.records.insert(half, PgRecord { pg: half, ..record });
+            }
+            self.guarantees.inherit(parent, half);
+            self.atlas.inherit(parent, half);
+        }
+        cx.committed.pg_counts.insert(policy, pg_count.max(before));
+    }
+}
+
+fn observe_absences(down: &[PeerId], cx: &mut Context) {
+    let known = &mut cx.committed.down;
+    known.retain(|peer, _| down.contains(peer));
+    for peer in down {
+        known.entry(*peer).or_insert(cx.peers[number_of(*peer)].boot_id);
+    }
+}
+
+fn observe_volumes(
+    volumes: &[(VolumeId, HeadEpoch, Option<u64>, u64)],
+    deleting: &[VolumeId],
+    cx: &mut Context,
+) {
+    let gone: Vec<VolumeId> = cx.committed.volumes.keys().copied().collect();
+    for volume in gone.into_iter().filter(|v| volumes.iter().all(|(id, ..)| id != v)) {
+        cx.committed.volumes.remove(&volume);
+        cx.committed.deleted.begin(volume);
+    }
+    cx.committed.deleted.forget_all_but(deleting);
+    for (volume, head_epoch, owner, size_bytes) in volumes {
+        let used = cx.used_blocks(*size_bytes);
+        let is_new = !cx.committed.volumes.contains_key(volume);
+        let record = cx.committed.volumes.entry(*volume).or_insert_with(|| VolumeRecord::new(used));
+        cx.counts.takeovers += u64::from(record.head_epoch != *head_epoch);
+        record.head_epoch = *head_epoch;
+        record.owner = owner.map(|peer| (peer, 0));
+        record.used = used;
+        if is_new {
+            cx.start_clients(*volume);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Reads snapshots through the heads of their readers, including heads that were detached and whose
+//! snapshot was deleted. Every sector must always read the same, and a list of changes must cover
+//! every difference.
+
+use shoal_engine::client::OpResult;
+use shoal_engine::head::{ClientError, ClientOp, ClientReply, HeadEvent, Segment};
+use shoal_types::{BLOCK_BYTES, SnapshotId};
+
+use super::Snapshots;
+use crate::checks::Checks;
+use crate::checks::guarantees::Guarantees;
+use crate::checks::histories::{is_sampled, sector_values};
+use crate::context::Context;
+use crate::history::value::{SECTOR_BYTES, SECTORS};
+
+/// Marks the IDs of these requests, which share the heads with those of the clients.
+const READ_ID_BIT: u64 = 1 << 62;
+
+/// A request to the head of a reader.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingRead {
+    head: u64,
+    snapshot: SnapshotId,
+    query: Query,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Query {
+    /// Reads the used block with this index.
+    Block(u64),
+    /// Lists the changes of the whole volume since this snapshot.
+    Changes(SnapshotId),
+}
+
+impl Snapshots {
+    /// Returns the heads of readers that have no request in flight, each with its snapshot.
+    pub fn idle_readers(&self, cx: &Context) -> Vec<(u64, SnapshotId)> {
+        let is_busy = |head: u64| self.reads.values().any(|read| read.head == head);
+        let idle = cx
+            .heads
+            .iter()
+            .filter(|(id, head)| !is_busy(**id) && cx.remaining_pause_us(head.peer).is_none());
+        idle.filter_map(|(id, head)| Some((*id, *self.readers.get(&head.volume)?))).collect()
+    }
+
+    pub fn choose_queries(&self, snapshot: SnapshotId, cx: &mut Context) -> Vec<Query> {
+        let all = &self.taken;
+        let taken = &all[&snapshot];
+        if !taken.is_trusted {
+            return Vec::new();
+        }
+        if !taken.unread.is_empty() || cx.healing {
+            return taken.unread.iter().copied().map(Query::Block).collect();
+        }
+        let earlier = all.range(..snapshot).filter(|(_, other)| {
+            other.exists && other.is_known() && other.timeline.0 == taken.timeline.0
+        });
+        let earlier: Vec<SnapshotId> = earlier.map(|(id, _)| *id).collect();
+        match cx.rng.pick(&earlier).copied() {
+            Some(since) if cx.rng.percent(30) => vec![Query::Changes(since)],
+            _ => vec![Query::Block(cx.rng.below(taken.used))],
+        }
+    }
+
+    /// Records a read, and returns its request to the head.
+    pub fn begin_read(
+        &mut self,
+        head: u64,
+        snapshot: SnapshotId,
+        query: Query,
+        cx: &mut Context,
+    ) -> HeadEvent {
+        let read = PendingRead { head, snapshot, query };
+        let used = self.taken[&read.snapshot].used;
+        let bytes = |blocks: u64| blocks * BLOCK_BYTES as u64;
+        let (name, op) = match read.query {
+            Query::Block(at) => (
+                "snapshot read",
+                ClientOp::Read { offset: bytes(at * cx.plan.stride), len: BLOCK_BYTES as u32 },
+            ),
+            Query::Changes(since) => (
+                "snapshot diff",
+                ClientOp::Changes { since, offset: 0, len: bytes(cx.plan.blocks_spanned(used)) },
+            ),
+        };
+        *cx.counts.op_kinds.entry(name).or_default() += 1;
+        self.next_read += 1;
+        let op_id = READ_ID_BIT | self.next_read;
+        self.reads.insert(op_id, read);
+        cx.note(|| format!("op {op_id}: {read:?}"));
+        HeadEvent::Request { op_id, op }
+    }
+
+    pub fn abort_snapshot_reads_of(&mut self, head: u64) {
+        self.reads.retain(|_, read| read.head != head);
+    }
+
+    fn compare_block(
+        &mut self,
+        snapshot: SnapshotId,
+        at: u64,
+        segments: &[Segment],
+        guarantees: &Guarantees,
+        cx: &Context,
+    ) -> Option<String> {
+        let Some(values) = sector_values(segments).filter(|all| all.len() as u64 == SECTORS) else {
+            return Some("returned wrong bytes".to_owned());
+        };
+        let first = at * cx.plan.stride * SECTORS;
+        let volume = self.volume_of(snapshot);
+        let may_be_stale = guarantees.may_be_stale(volume, first, cx);
+        let taken = self.taken.get_mut(&snapshot).expect("it was sealed");
+        taken.unread.remove(&at);
+        for (sector, value) in (first..).zip(values).filter(|(sector, _)| is_sampled(*sector)) {
+            let known = *taken.content.entry(sector).or_insert(value);
+            if known != value && !may_be_stale {
+                return Some(format!("returned {value} for sector {sector}, which was {known}"));
+            }
+        }
+        None
+    }
+
+    fn compare_changes(
+        &self,
+        since: SnapshotId,
+        snapshot: SnapshotId,
+        segments: &[Segment],
+        guarantees: &Guarantees,
+        cx: &Context,
+    ) -> Option<String> {
+        let all = &self.taken;
+        let old = &all[&since];
+        let new = &all[&snapshot];
+        let mut from = 0;
+        for segment in segments {
+            let to = from + (segment.len() / SECTOR_BYTES) as u64;
+            for (sector, value) in new.content.range(from..to) {
+                let implied = match segment {
+                    Segment::Unchanged(_) => old.content.get(sector).copied().unwrap_or(0),
+                    Segment::Zeros(_) => 0,
+                    Segment::Allocated(_) | Segment::Data(_) => *value,
+                };
+                if implied != *value
+                    && old.is_trusted
+                    && !guarantees.may_be_stale(new.timeline.0, *sector, cx)
+                {
+                    return Some(format!(
+                        "reported sector {sector} as {segment:?}, but it holds {value}"
+                    ));
+                }
+            }
+            from = to;
+        }
+        (from == 0).then(|| "covered nothing".to_owned())
+    }
+}
+
+impl Checks {
+    /// Checks the reply to a request of this module.
+    pub fn on_snapshot_read(&mut self, op_id: u64, result: OpResult, cx: &mut Context) {
+        let Some(read) = self.snapshots.reads.remove(&op_id) else { return };
+        let taken = &self.snapshots.taken[&read.snapshot];
+        let volume = taken.timeline.0;
+        let is_trusted = taken.is_trusted;
+        let problem = match (read.query, result) {
+            _ if !is_trusted => None,
+            (Query::Block(at), Ok(ClientReply::Read(segments))) => {
+                self.snapshots.compare_block(read.snapshot, at, &segments, &self.guarantees, cx)
+            }
+            (Query::Changes(since), Ok(ClientReply::Read(segments))) => self
+                .snapshots
+                .compare_changes(since, read.snapshot, &segments, &self.guarantees, cx),
+            (_, Err(ClientError::Fenced | ClientError::Closed)) => None,
+            // The base may be on another branch, or the head may not know it yet.
+            (Query::Changes(_), Err(ClientError::Deleted)) => None,
+            (_, Err(ClientError::BadBlock { offset }))
+                if self.atlas.may_return_eio(volume, offset / BLOCK_BYTES as u64, cx) =>
+            {
+                None
+            }
+            (_, result) => Some(format!("was answered with {result:?}")),
+        };
+        if let Some(problem) = problem {
+            cx.fail(format!("{read:?} {problem}"));
+        }
+    }
+}
+
+pub fn is_snapshot_read(op_id: u64) -> bool {
+    op_id & READ_ID_BIT != 0
+}

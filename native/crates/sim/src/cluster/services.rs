@@ -1,0 +1,160 @@
+//! Calls each peer's production `MetaService`: it starts and ticks the service, delivers its
+//! messages, and proposes commands through it.
+
+use shoal_meta::local::Input;
+use shoal_meta::raft::Fatal;
+use shoal_meta::service::{MetaService, Now, Output};
+use shoal_meta::state::{ClusterState, Command};
+use shoal_types::PeerId;
+
+use super::SimCluster;
+use super::metadata::{BarrierPurpose, is_delivered};
+use crate::context::{Context, Service, ServiceEvent, id_of, number_of};
+use crate::supervisor::Continuation;
+
+impl SimCluster {
+    /// Starts the peer's metadata service from its log and its cached state.
+    pub fn start_service(&mut self, peer: u64, cx: &mut Context) {
+        let seed = cx.rng.next_u64();
+        self.meta.close_connections(peer);
+        self.processes[peer].shutdown.on_started(cx.now_us);
+        let (dir, nonce) = (cx.nodes[peer].dir.clone(), cx.nodes[peer].nonce);
+        match cx.open_service(peer, dir, nonce, seed) {
+            Ok(service) => cx.nodes[peer].service = Some(service),
+            Err(fatal) => return cx.fail(format!("metadata service of peer {peer}: {fatal}")),
+        }
+        self.drive(peer, cx, |_, _| Ok(()));
+    }
+
+    /// Handles an event for the data process of a running peer.
+    pub fn on_service_event(&mut self, peer: u64, event: ServiceEvent, cx: &mut Context) {
+        match event {
+            ServiceEvent::Tick if self.meta.is_tick_stale(peer, cx.now_us) => {}
+            ServiceEvent::Tick => self.tick_service(peer, cx),
+            ServiceEvent::Message { from, .. } if !is_delivered(peer, from, cx) => {}
+            ServiceEvent::Message { from, bytes } => {
+                self.receive_message(peer, from, &bytes, cx);
+                let (now_ms, service) = (cx.now_of(peer).boot_ms, cx.nodes[peer].service.as_ref());
+                if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
+                    self.tick_service(peer, cx);
+                }
+            }
+            ServiceEvent::Disconnected { from } => {
+                self.drive(peer, cx, |service, now| service.disconnected(from, now));
+            }
+            ServiceEvent::Notifications => self.handle_notifications(peer, cx),
+            ServiceEvent::Probed { disk, probe } => {
+                self.drive(peer, cx, |service, now| service.record_probe(disk, probe, now));
+            }
+            ServiceEvent::Open { disk } => self.open_disk(disk, cx),
+            ServiceEvent::BackoffEnded { disk } => {
+                let step = self.processes[peer].reporter.end_backoff(peer, disk, cx);
+                self.execute(peer, step, cx);
+            }
+            ServiceEvent::Retry => self.sequence(peer, Input::Tick, cx),
+            ServiceEvent::Shutdown => self.advance_shutdown(peer, cx),
+            ServiceEvent::Shared(task) => self.run_shared_task(task, cx),
+            ServiceEvent::LoseLog { .. } | ServiceEvent::Recover => {
+                unreachable!("the simulation handles {event:?}")
+            }
+        }
+    }
+
+    fn tick_service(&mut self, peer: u64, cx: &mut Context) {
+        self.meta.on_tick(peer);
+        self.drive(peer, cx, MetaService::tick);
+        if self.meta.begin_call_to_absent(peer, cx) {
+            self.drive(peer, cx, |service, now| {
+                service.announce_incarnation(now);
+                Ok(())
+            });
+        }
+        self.meta.cache_state(peer, cx);
+        self.tick_supervisor(peer, cx);
+    }
+
+    /// Calls the peer's service and executes its outputs. A fatal error of the service fails the
+    /// run.
+    pub fn drive(
+        &mut self,
+        peer: u64,
+        cx: &mut Context,
+        act: impl FnOnce(&mut Service, Now) -> Result<(), Fatal>,
+    ) {
+        let now = cx.now_of(peer);
+        let Some(service) = &mut cx.nodes[peer].service else { return };
+        let outputs = match act(service, now) {
+            Ok(()) => service.take_outputs(),
+            Err(fatal) => return cx.fail(format!("metadata service of peer {peer}: {fatal}")),
+        };
+        let until_ms = service.lease_until_ms();
+        for output in outputs {
+            match output {
+                Output::SteppedDown => self.fence_all_heads(peer, cx),
+                output => self.meta.execute_output(peer, output, cx),
+            }
+        }
+        self.meta.end_call(peer, until_ms, cx);
+        self.checks.observe_state(peer, cx);
+    }
+
+    /// Proposes a command whose reply does not matter.
+    pub fn propose(&mut self, peer: u64, command: Command, cx: &mut Context) {
+        self.propose_then(peer, command, Continuation::Nothing, cx);
+    }
+
+    pub fn start_barrier(&mut self, peer: u64, purpose: BarrierPurpose, cx: &mut Context) {
+        let token = self.meta.expect_barrier(peer, purpose);
+        self.drive(peer, cx, |service, now| service.barrier(token, now));
+    }
+
+    /// Delivers a metadata message over the existing connection, or a new one if the handshake
+    /// allows it.
+    fn receive_message(&mut self, peer: u64, from: PeerId, bytes: &[u8], cx: &mut Context) {
+        let sender = number_of(from);
+        let Some(incarnation) = self.meta.connection_from(sender, peer, cx) else {
+            let own = cx.nodes[peer].handshake;
+            if own.is_rival(cx.nodes[sender].handshake) {
+                self.drive(sender, cx, |service, now| {
+                    service.report_rival(id_of(peer), own.branch, now)
+                });
+            }
+            return;
+        };
+        if !self.meta.admits_process(peer, sender, cx) {
+            return;
+        }
+        self.drive(peer, cx, |service, now| {
+            let own = service.state().map_or(0, ClusterState::incarnation);
+            if incarnation < own {
+                service.receive_from_old_incarnation(from, bytes, now)
+            } else {
+                service.receive(from, bytes, now)
+            }
+        });
+    }
+
+    pub fn propose_anywhere(&mut self, command: Command, cx: &mut Context) {
+        let peer = cx.random_peer();
+        self.propose(peer, command, cx);
+    }
+
+    pub fn propose_at_leader(&mut self, command: Command, cx: &mut Context) {
+        if let Some(leader) = cx.leader() {
+            self.propose(leader, command, cx);
+        }
+    }
+
+    /// Proposes a command through the peer's service. `continuation` selects the handler of the
+    /// reply.
+    pub fn propose_then(
+        &mut self,
+        peer: u64,
+        command: Command,
+        continuation: Continuation,
+        cx: &mut Context,
+    ) {
+        let id = self.meta.register(peer, &command, continuation, cx);
+        self.drive(peer, cx, |service, now| service.propose(id, command, now));
+    }
+}

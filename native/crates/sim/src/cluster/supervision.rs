@@ -1,0 +1,335 @@
+//! Feeds each peer's supervisor with the notifications of its metadata service and the requests of
+//! its heads and members, and executes the steps that `crate::supervisor` returns.
+
+use shoal_engine::head::{HeadEvent, ReportReason};
+use shoal_engine::member::MemberEvent;
+use shoal_meta::local::{self, Input, VolumeInput};
+use shoal_meta::state::ClusterState;
+use shoal_types::{DiskId, PgView, mutant};
+
+use super::SimCluster;
+use super::metadata::{BarrierPurpose, Notification};
+use super::shared::excuse_endpoints;
+use crate::context::{Context, Event, ServiceEvent, ToCluster, id_of};
+use crate::supervisor::{
+    Answer, Continuation, Step, cancel_join, on_joined, restart_abandoned, restart_join,
+};
+
+/// The interval at which a shutdown is advanced.
+const SHUTDOWN_STEP_US: u64 = 20_000;
+
+impl SimCluster {
+    pub(super) fn handle_notifications(&mut self, peer: u64, cx: &mut Context) {
+        for notification in self.meta.take_notifications(peer, cx) {
+            match notification {
+                Notification::StateChanged => self.sync_state(peer, cx),
+                Notification::Lease { until_ms } => {
+                    let valid_until_us = until_ms * 1000;
+                    self.send_to_heads(peer, HeadEvent::Lease { valid_until_us }, cx);
+                }
+                Notification::ProposalDone { continuation, result } => {
+                    self.run_continuation(peer, continuation, result, cx)
+                }
+                Notification::Volume(volume, input) => {
+                    self.sequence(peer, Input::Volume(volume, input), cx)
+                }
+                Notification::BarrierDone { purpose, is_newest } => {
+                    self.on_barrier_done(peer, purpose, is_newest, cx)
+                }
+            }
+        }
+    }
+
+    fn run_continuation(
+        &mut self,
+        peer: u64,
+        continuation: Continuation,
+        result: Answer,
+        cx: &mut Context,
+    ) {
+        let step = match continuation {
+            Continuation::Nothing | Continuation::Admitted => None,
+            Continuation::Volume(volume, purpose) => {
+                let result = result.map_err(|error| format!("{error:?}"));
+                return self.on_answered(peer, volume, purpose, result, cx);
+            }
+            Continuation::Joined(item) => on_joined(peer, item, result, cx),
+            Continuation::ReplicasReported { .. }
+            | Continuation::PositionQueried { .. }
+            | Continuation::Announced { .. }
+            | Continuation::Unfit { .. }
+            | Continuation::Purged { .. } => {
+                self.stores.on_reply(peer, continuation, result, &self.checks, cx)
+            }
+            Continuation::DiskStateSet { disk } => {
+                self.processes[peer].reporter.on_disk_state_set(disk);
+                if result.is_err() {
+                    self.sync_disk_states(peer, cx);
+                }
+                None
+            }
+            Continuation::Restarted { disk, pg, join_at } => {
+                mutant!(JoinRestartedOnce => return);
+                restart_join(peer, disk, pg, join_at, cx)
+            }
+            Continuation::Cancelled { disk, pg, join_at } => {
+                cancel_join(peer, disk, pg, join_at, cx)
+            }
+            Continuation::Emptied(item) => restart_abandoned(peer, item, cx),
+            Continuation::DiskRemoved { disk } if matches!(result, Ok(Ok(_))) => {
+                return self.crash_member(disk, cx);
+            }
+            Continuation::DiskRemoved { .. } => None,
+            Continuation::Left => return self.processes[peer].shutdown.on_left(cx),
+            Continuation::Returned => return self.processes[peer].shutdown.on_returned(),
+        };
+        self.execute(peer, step, cx);
+    }
+
+    fn on_barrier_done(
+        &mut self,
+        peer: u64,
+        purpose: BarrierPurpose,
+        is_newest: bool,
+        cx: &mut Context,
+    ) {
+        match purpose {
+            BarrierPurpose::Startup => {
+                self.processes[peer].is_barrier_pending = false;
+                self.processes[peer].is_current |= is_newest;
+                self.sync_state(peer, cx);
+            }
+            // Recovery is refused while a quorum exists. Otherwise it ends the process, so it runs
+            // as a separate event after the remaining notifications.
+            BarrierPurpose::Recover if is_newest => {}
+            BarrierPurpose::Recover => cx.schedule_service_event(peer, 0, ServiceEvent::Recover),
+            BarrierPurpose::View { head, pg, refresh_id } => {
+                let volume = cx.heads.get(&head).map(|head| head.volume);
+                if is_newest
+                    && let Some(volume) = volume
+                    && let Some(key) = self.processes[peer].heads.key_of(head)
+                {
+                    let passed = VolumeInput::ViewBarrier { key, pg, refresh_id };
+                    self.sequence(peer, Input::Volume(volume, passed), cx);
+                }
+            }
+        }
+    }
+
+    /// Applies a new cluster state. Each step is idempotent, and the steps run in the same order as in
+    /// the supervisor.
+    pub(super) fn sync_state(&mut self, peer: u64, cx: &mut Context) {
+        for other in self.meta.adopt_handshake(peer, cx) {
+            cx.schedule_service_event(other, 0, ServiceEvent::Disconnected { from: id_of(peer) });
+            self.drive(peer, cx, |service, now| service.disconnected(id_of(other), now));
+        }
+        // Until the startup barrier has passed, the local state may be stale and must not be acted on.
+        let process = &mut self.processes[peer];
+        if !process.is_current && !std::mem::replace(&mut process.is_barrier_pending, true) {
+            self.start_barrier(peer, BarrierPurpose::Startup, cx);
+        }
+        if !self.processes[peer].is_current {
+            return;
+        }
+        // Read the epoch first: with a single voter, the steps below can commit a newer state at
+        // once.
+        let published_epoch = cx.read(peer, ClusterState::map_epoch);
+        self.reopen_disks(peer, cx);
+        let published = self.sync_views(peer, cx);
+        self.sequence(peer, Input::Reconcile, cx);
+        self.sync_deletions(peer, cx);
+        self.sync_disk_states(peer, cx);
+        self.processes[peer].published_epoch = if published { published_epoch } else { None };
+    }
+
+    /// Sends changed views to the members and heads. Returns `false` if views may not be published
+    /// yet.
+    fn sync_views(&mut self, peer: u64, cx: &mut Context) -> bool {
+        let published_epoch = self.processes[peer].published_epoch;
+        let views =
+            cx.read(peer, |state| local::views_to_publish(state, published_epoch)).flatten();
+        let Some(views) = views else { return false };
+        self.sequence(peer, Input::SendChains, cx);
+        for disk in cx.plan.disks_of(peer) {
+            self.send_views_to_disk(peer, disk, &views, cx);
+        }
+        views.iter().for_each(|view| self.send_view_to_heads(peer, view, cx));
+        true
+    }
+
+    fn send_views_to_disk(&mut self, peer: u64, disk: DiskId, views: &[PgView], cx: &mut Context) {
+        if cx.disks[&disk].member.is_none() {
+            return;
+        }
+        self.checks.reservations.send_reservations(peer, disk, cx);
+        self.ports.send_weights(peer, disk, cx);
+        for event in self.stores.adopt_views(peer, disk, views, cx) {
+            self.member_event(disk, event, cx);
+        }
+    }
+
+    fn sync_deletions(&mut self, peer: u64, cx: &mut Context) {
+        let chains = cx.read(peer, local::volume_chains).map(std::sync::Arc::new);
+        for disk in cx.plan.disks_of(peer) {
+            if cx.disks[&disk].member.is_none() {
+                continue;
+            }
+            if let Some(chains) = &chains {
+                self.member_event(disk, MemberEvent::Chains(chains.clone()), cx);
+            }
+            let events = self.stores.purge_layers(peer, disk, cx);
+            self.send_to_members(events, cx);
+        }
+        let events = self.stores.forget_deleted(peer, &self.checks.guarantees.review, cx);
+        self.send_to_members(events, cx);
+    }
+
+    pub(super) fn submit_to_service(&mut self, peer: u64, message: ToCluster, cx: &mut Context) {
+        match message {
+            ToCluster::Report { disk, reason, .. }
+                if !matches!(reason, ReportReason::Full { .. } | ReportReason::Behind { .. }) =>
+            {
+                let kind = local::report_kind(reason);
+                self.drive(peer, cx, |service, now| service.report(disk, kind, now));
+            }
+            ToCluster::Refresh { head, pg, refresh_id } => {
+                self.start_barrier(peer, BarrierPurpose::View { head, pg, refresh_id }, cx);
+            }
+            ToCluster::DiskOut { .. } if !cx.peers[peer].alive => {}
+            // The disk is marked down so that no join starts on it. The report comes first, because
+            // writes wait for the eviction.
+            ToCluster::DiskOut { disk, for_us } => {
+                let kind = local::report_kind(ReportReason::StoreFenced);
+                self.drive(peer, cx, |service, now| service.report(disk, kind, now));
+                let step = self.processes[peer].reporter.set_down(peer, disk, true, cx);
+                self.execute(peer, step, cx);
+                self.processes[peer].reporter.begin_backoff(peer, disk, for_us, cx);
+            }
+            _ => {
+                let step = self.processes[peer].reporter.on_request(peer, message, cx);
+                self.execute(peer, step, cx);
+            }
+        }
+    }
+
+    fn sync_disk_states(&mut self, peer: u64, cx: &mut Context) {
+        for disk in cx.plan.disks_of(peer) {
+            let step = self.processes[peer].reporter.correct_disk_state(peer, disk, cx);
+            self.execute(peer, step, cx);
+        }
+    }
+
+    /// Reopens the stores that were opened before a cluster recovery. This disconnects old heads
+    /// and makes each store report its replicas.
+    fn reopen_disks(&mut self, peer: u64, cx: &mut Context) {
+        let newest = cx.read(peer, ClusterState::incarnation).unwrap_or_default();
+        for disk in cx.plan.disks_of(peer) {
+            if self.stores.predates(disk, newest, cx) {
+                self.crash_member(disk, cx);
+                self.open_disk(disk, cx);
+            }
+        }
+    }
+
+    /// Opens a store, unless it serves or its disk was removed.
+    pub fn open_disk(&mut self, id: DiskId, cx: &mut Context) {
+        if cx.disks[&id].member.is_none() && !cx.is_disk_removed(id) {
+            self.reset_disk(id, cx);
+            let step = self.stores.open(id, &self.checks, cx);
+            self.execute(cx.plan.peer_of(id), step, cx);
+        }
+    }
+
+    fn serve(&mut self, peer: u64, disk: DiskId, cx: &mut Context) {
+        let Some(reset) = self.stores.create_member(disk, cx) else { return };
+        for layer in reset {
+            self.member_event(disk, MemberEvent::ResetLayer { layer }, cx);
+        }
+        if self.processes[peer].is_current {
+            let views = cx.read(peer, |state| local::views_to_publish(state, None)).flatten();
+            self.send_views_to_disk(peer, disk, &views.unwrap_or_default(), cx);
+            self.sync_deletions(peer, cx);
+        }
+        let step = self.processes[peer].reporter.set_down(peer, disk, false, cx);
+        self.execute(peer, step, cx);
+    }
+
+    pub(super) fn advance_shutdown(&mut self, peer: u64, cx: &mut Context) {
+        let is_drained = self.processes[peer].heads.entries().is_empty();
+        let step = self.processes[peer].shutdown.advance(peer, is_drained, cx);
+        self.execute(peer, step, cx);
+        if self.processes[peer].shutdown.is_closing() {
+            cx.schedule_service_event(peer, SHUTDOWN_STEP_US, ServiceEvent::Shutdown);
+        }
+    }
+
+    pub(super) fn execute(&mut self, peer: u64, step: Option<Step>, cx: &mut Context) {
+        match step {
+            None => {}
+            Some(Step::Propose(command, continuation)) => {
+                self.propose_then(peer, command, continuation, cx)
+            }
+            Some(Step::Open(disk)) => self.open_disk(disk, cx),
+            Some(Step::Serve(disk)) => self.serve(peer, disk, cx),
+            Some(Step::Send(events)) => self.send_to_members(events, cx),
+            Some(Step::HandOverLeadership) => {
+                self.drive(peer, cx, |service, now| service.hand_over_leadership(now).map(drop));
+            }
+            // The lease is released only after the heads have stopped serving reads.
+            Some(Step::Exit) => {
+                cx.heads_on(peer).into_iter().for_each(|head| _ = self.drop_head(head, cx));
+                self.drive(peer, cx, |service, now| service.end_session(now));
+                self.crash_peer(peer, cx);
+                let long = !cx.healing && cx.rng.percent(40);
+                let down = cx.rng.range(1_000, if long { 10_000_000 } else { 1_000_000 });
+                cx.schedule(down, Event::Restart { peer });
+            }
+        }
+    }
+
+    fn send_to_members(&mut self, events: Vec<(DiskId, MemberEvent)>, cx: &mut Context) {
+        events.into_iter().for_each(|(disk, event)| self.member_event(disk, event, cx));
+    }
+
+    pub(super) fn tick_supervisor(&mut self, peer: u64, cx: &mut Context) {
+        for (disk, pg, join_at) in self.processes[peer].reporter.take_due_joins(peer, cx) {
+            let step = restart_join(peer, disk, pg, join_at, cx);
+            self.execute(peer, step, cx);
+        }
+        let step = self.processes[peer].shutdown.sync_return(peer, cx);
+        self.execute(peer, step, cx);
+        // Without shared volumes, only a refused head needs a tick.
+        if cx.plan.shared.is_some() && !self.meta.is_stalled(peer, cx.now_us) {
+            self.sequence(peer, Input::Tick, cx);
+        }
+    }
+
+    /// Makes the peer's stores drop the PGs that they have left.
+    pub fn drop_left_data(&mut self, peer: u64, cx: &mut Context) {
+        let events = self.stores.drop_left_pgs(peer, cx);
+        self.send_to_members(events, cx);
+    }
+
+    /// Compares the contents of the peer's running stores with its state, if that is due.
+    pub fn review_contents(&mut self, peer: u64, cx: &mut Context) {
+        let may_act = self.processes[peer].is_current && !self.meta.is_stalled(peer, cx.now_us);
+        if may_act && self.stores.list_contents(peer, cx) {
+            self.sync_deletions(peer, cx);
+        }
+    }
+
+    /// Begins a graceful shutdown. Returns `false` if the peer cannot begin one now.
+    pub fn shut_down(&mut self, peer: u64, cx: &mut Context) -> bool {
+        if !cx.is_awake(peer) || self.processes[peer].shutdown.is_closing() {
+            return false;
+        }
+        let drain_us = self.processes[peer].shutdown.begin(cx);
+        excuse_endpoints(peer, cx);
+        self.sequence(peer, Input::BeginShutdown, cx);
+        for volume in self.processes[peer].heads.entries().keys().copied().collect::<Vec<_>>() {
+            self.sequence(peer, Input::Volume(volume, VolumeInput::Close { drain_us }), cx);
+        }
+        cx.schedule_service_event(peer, 0, ServiceEvent::Shutdown);
+        true
+    }
+}

@@ -1,0 +1,109 @@
+//! The simulated disks. Each has a store and, while its peer runs, a production `Member`.
+
+use shoal_engine::member::{Member, MemberEvent, Recovered};
+use shoal_meta::hex::{Hex, StoreUuid};
+use shoal_types::DiskId;
+
+use super::Context;
+use super::event::Event;
+use crate::store::{OpenError, SimStore, Snapshot};
+
+pub struct DiskState {
+    pub store: SimStore,
+    pub member: Option<Member>,
+    /// Incremented at each start and crash of the member.
+    pub boot_id: u64,
+    /// The store failed, and stays out of service until its process restarts.
+    pub failed: bool,
+    /// Until this time, I/O is slow.
+    pub slow_until_us: u64,
+    /// Until this time, no I/O completes.
+    pub stalled_until_us: u64,
+    /// The disk currently holds the store of another disk.
+    pub swapped: bool,
+    /// A snapshot and its log position, saved for a later rollback fault.
+    pub old_image: Option<(Snapshot, u64)>,
+    /// The correct content while a fault has replaced it. The fault atlas may have to restore it.
+    pub original: Option<Snapshot>,
+    /// `MarkStoreUnfit` was proposed for this disk and may have been committed.
+    pub unfit_proposed: bool,
+    /// The disk failed permanently and was replaced by a blank one.
+    pub is_dead: bool,
+}
+
+impl DiskState {
+    pub fn new(store: SimStore) -> Self {
+        Self {
+            store,
+            member: None,
+            boot_id: 0,
+            failed: false,
+            slow_until_us: 0,
+            stalled_until_us: 0,
+            swapped: false,
+            old_image: None,
+            original: None,
+            unfit_proposed: false,
+            is_dead: false,
+        }
+    }
+
+    /// Returns whether a fault replaced the content that the member wrote.
+    pub fn is_content_replaced(&self) -> bool {
+        self.original.is_some() || self.swapped || self.is_dead
+    }
+
+    /// Replaces the disk by a blank one.
+    pub fn destroy(&mut self) {
+        self.is_dead = true;
+        self.original = None;
+        self.old_image = None;
+        self.store.wipe();
+    }
+}
+
+impl Context {
+    pub fn disk(&mut self, disk: DiskId) -> &mut DiskState {
+        self.disks.get_mut(&disk).expect("every peer has its disk")
+    }
+
+    pub fn is_disk_removed(&self, disk: DiskId) -> bool {
+        self.committed.removed_disks.contains(&disk)
+    }
+
+    pub fn member_event_soon(&mut self, disk: DiskId, event: MemberEvent) {
+        let boot_id = self.disk(disk).boot_id;
+        self.schedule(0, Event::MemberInput { disk, boot_id, event });
+    }
+
+    /// Reverts all faults of a disk whose replicas are needed, and reopens its store.
+    pub fn revert_faults(&mut self, id: DiskId) -> Option<Recovered> {
+        self.note(|| format!("reverting the faults of {id}, whose replicas are needed"));
+        let disk = self.disk(id);
+        // The open that found the damage is reverted too.
+        disk.store.close();
+        if let Some(original) = disk.original.take() {
+            disk.store.restore(original);
+        }
+        disk.store.undo_damage();
+        match disk.store.open(id) {
+            Ok(recovered) => Some(recovered),
+            // The disk was also swapped, and the damage had hidden its identity.
+            Err(OpenError::OtherDisk { found }) => self.reject_foreign_store(id, found),
+            Err(error) => {
+                self.fail(format!("{id} fails to open without any fault: {error:?}"));
+                None
+            }
+        }
+    }
+
+    pub fn reject_foreign_store(&mut self, id: DiskId, found: DiskId) -> Option<Recovered> {
+        self.note(|| format!("{id} holds the store of {found}"));
+        None
+    }
+}
+
+/// Returns the UUID of a disk's store, which a reformat preserves.
+pub fn uuid_of(disk: DiskId) -> StoreUuid {
+    Hex::from_u128(u128::from(disk.0))
+}

@@ -1,0 +1,92 @@
+//! The links between the peers, and the faults that block or delay them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_types::VolumeId;
+
+/// A message size above that of an acknowledgement and below that of a state update.
+const LONG_BYTES: usize = 128;
+/// Extra latency of a long message.
+const LONG_MESSAGE_DELAY_US: u64 = 1_500_000;
+
+#[derive(Debug, Default)]
+pub struct Network {
+    /// Directed links (from, to) that drop all traffic.
+    blocked: BTreeSet<(u64, u64)>,
+    /// Directed links with extra latency, as (from, to) to (end time, extra latency) in
+    /// microseconds.
+    clogged: BTreeMap<(u64, u64), (u64, u64)>,
+    /// The pseudo peer number of the oracle, which follows the real peers.
+    pub voters: u64,
+    /// Until this time, all messages between metadata services are dropped.
+    pub meta_outage_until_us: u64,
+    pub forced_takeover: Option<ForcedTakeover>,
+}
+
+impl Network {
+    pub fn new(peers: u64) -> Self {
+        Self { voters: peers, ..Self::default() }
+    }
+
+    pub fn block(&mut self, from: u64, to: u64) {
+        if from != to {
+            self.blocked.insert((from, to));
+        }
+    }
+
+    pub fn unblock(&mut self, from: u64, to: u64) {
+        self.blocked.remove(&(from, to));
+    }
+
+    pub fn clog(&mut self, from: u64, to: u64, until_us: u64, extra_us: u64) {
+        self.clogged.insert((from, to), (until_us, extra_us));
+    }
+
+    pub fn unblock_all(&mut self) {
+        self.clogged.clear();
+        self.blocked.clear();
+    }
+
+    pub fn carries(&self, from: u64, to: u64) -> bool {
+        !self.blocked.contains(&(from, to))
+    }
+
+    pub fn is_connected(&self, a: u64, b: u64) -> bool {
+        self.carries(a, b) && self.carries(b, a)
+    }
+
+    /// Returns the extra latency of a message that is sent now over a clogged link.
+    pub fn extra_latency_us(&self, from: u64, to: u64, now_us: u64) -> u64 {
+        let clogged = self.clogged.get(&(from, to));
+        clogged.filter(|(until, _)| *until > now_us).map_or(0, |(_, extra)| *extra)
+    }
+
+    /// Returns the extra latency of a metadata message of `bytes` bytes to peer `to`.
+    pub fn long_message_delay_us(&self, to: u64, bytes: usize) -> u64 {
+        let is_hit = |one: &ForcedTakeover| one.partial_heal_us.is_some() && one.side.contains(&to);
+        let is_delayed = bytes > LONG_BYTES && self.forced_takeover.as_ref().is_some_and(is_hit);
+        if is_delayed { LONG_MESSAGE_DELAY_US } else { 0 }
+    }
+
+    /// Returns whether metadata messages already cross the partition, which data messages do not
+    /// yet.
+    pub fn is_partially_healed(&self, from: u64, to: u64, now_us: u64) -> bool {
+        self.forced_takeover.as_ref().is_some_and(|one| {
+            let involves_side = one.side.contains(&from) || one.side.contains(&to);
+            let since = one.partial_heal_us.is_some_and(|from_us| from_us <= now_us);
+            involves_side && since && one.until_us > now_us
+        })
+    }
+}
+
+/// The partition of a head's peer, during which its volume is taken over elsewhere.
+#[derive(Clone, Debug)]
+pub struct ForcedTakeover {
+    pub volume: VolumeId,
+    /// The partitioned peers.
+    pub side: BTreeSet<u64>,
+    pub until_us: u64,
+    /// From this time metadata messages cross the partition again. If set, long messages to the
+    /// partitioned peers are delayed, also after the partition ends.
+    pub partial_heal_us: Option<u64>,
+}

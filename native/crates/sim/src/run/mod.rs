@@ -1,0 +1,290 @@
+//! One run. [`Simulation`] owns the cluster and everything that acts on it from outside: the oracle
+//! or the control plane, the operators and the faults. It passes each event to one of them, and
+//! takes the run through its phases.
+
+mod bootstrap;
+mod convergence;
+mod fault_table;
+mod liveness;
+
+use shoal_types::VolumeId;
+
+use crate::OPS_COUNTED;
+use crate::checks::{
+    check_bounds, end_if_damaged_replica_is_needed, end_if_reservations_stall_a_flatten,
+};
+use crate::cluster::SimCluster;
+use crate::context::{Context, Event, ServiceEvent};
+use crate::control_plane::ControlPlane;
+use crate::faults::{Clones, LogLosses, check_stall, cut_off, swap_back};
+use crate::operator::{
+    Admissions, Operator, Recovery, SnapshotOperator, ThickOperator, advance_deletion, end_drains,
+    keep_attached, keep_shared, observe_volume, operate_keys, pursue_forced_takeover,
+    repeat_lost_splits,
+};
+use crate::oracle::{Oracle, OraclePeers, create_volume, renew, send_all_views};
+use convergence::{Convergence, is_quiescent, scrub};
+use liveness::Liveness;
+
+/// Time within which the healed cluster must converge and answer all requests.
+const HEAL_US: u64 = 60_000_000;
+/// Length of one idle period after convergence, in which the cluster cleans up.
+const IDLE_US: u64 = 3_000_000;
+/// Maximum number of idle periods.
+const IDLE_PERIODS_MAX: u32 = 20;
+
+pub struct Simulation {
+    cluster: SimCluster,
+    oracle: Oracle,
+    oracle_peers: OraclePeers,
+    control: ControlPlane,
+    operator: Operator,
+    snapshot_operator: SnapshotOperator,
+    thick: ThickOperator,
+    admissions: Admissions,
+    recovery: Recovery,
+    log_losses: LogLosses,
+    clones: Clones,
+    convergence: Convergence,
+}
+
+impl Simulation {
+    pub fn new(seed: u64, cx: &Context) -> Self {
+        let plan = &cx.plan;
+        Self {
+            oracle: Oracle::new(plan.lease_ms),
+            oracle_peers: OraclePeers::new(plan.peers),
+            control: ControlPlane::default(),
+            operator: Operator::default(),
+            snapshot_operator: SnapshotOperator::default(),
+            thick: ThickOperator::default(),
+            admissions: Admissions::new(plan.founders()),
+            recovery: Recovery::new(),
+            log_losses: LogLosses::default(),
+            clones: Clones::new(seed),
+            convergence: Convergence::default(),
+            cluster: SimCluster::new(cx),
+        }
+    }
+
+    fn start(&mut self, cx: &mut Context) {
+        if cx.has_services() {
+            cx.counts.service_runs = 1;
+            self.bootstrap(cx);
+        } else {
+            for peer in 0..cx.plan.peers {
+                self.oracle_peers.start(peer, &mut self.cluster, cx);
+                cx.schedule(0, Event::Renew { peer });
+            }
+            (1..=cx.plan.volumes).for_each(|volume| cx.start_clients(VolumeId(volume)));
+        }
+        cx.schedule(1_000, Event::Reconcile);
+        let first = cx.rng.below(cx.plan.fault_every_us * 2);
+        cx.schedule(first, Event::Fault);
+    }
+
+    /// Creates the cluster, injects faults, heals it, waits for convergence and runs the final checks.
+    pub fn run(&mut self, checks_liveness: bool, cx: &mut Context) {
+        self.start(cx);
+        self.run_and_check(cx);
+        if (checks_liveness || cx.needs_operator) && cx.failure().is_none() && cx.has_services() {
+            Liveness::default().check(self, cx);
+        }
+    }
+
+    /// Processes the events of the next `duration_us` microseconds.
+    fn pass(&mut self, duration_us: u64, cx: &mut Context) {
+        let until_us = cx.now_us + duration_us;
+        while cx.failure().is_none() && cx.now_us < until_us {
+            self.step(cx);
+        }
+    }
+
+    fn run_and_check(&mut self, cx: &mut Context) {
+        // A run in which few requests get through is extended, up to three times its length.
+        let max_us = cx.plan.faults_until_us * 3;
+        while cx.is_running()
+            && (cx.now_us < cx.plan.faults_until_us
+                || (cx.counts.ops < OPS_COUNTED && cx.now_us < max_us))
+        {
+            self.step(cx);
+        }
+        if cx.is_running() {
+            self.heal(cx);
+        }
+        let deadline = cx.now_us + HEAL_US;
+        while cx.is_running()
+            && !self.convergence.poll_converged(&self.control, &mut self.cluster, cx)
+        {
+            if cx.now_us > deadline {
+                self.cluster.checks.atlas.end_if_reverted_too_late(cx);
+                end_if_damaged_replica_is_needed(cx);
+                if self.cluster.clients.is_idle() {
+                    end_if_reservations_stall_a_flatten(cx);
+                }
+                if cx.has_ended_early() {
+                    break;
+                }
+                let reason = self.describe_divergence(cx);
+                return cx.fail(format!("no convergence after the faults ended: {reason}"));
+            }
+            self.step(cx);
+        }
+        if cx.has_ended_early() {
+            return self.check_histories(cx);
+        }
+        // With metadata services, each peer sends views to its own disks in order.
+        if cx.is_running() && !cx.has_services() {
+            send_all_views(&mut self.cluster, cx);
+        }
+        self.idle(cx);
+        if cx.plan.audits && cx.is_running() {
+            self.cluster.checks.audits.erase_and_audit_chunk(cx);
+            self.idle(cx);
+        }
+        if cx.has_ended_early() {
+            self.check_histories(cx);
+        } else if cx.failure().is_none() {
+            self.check_end(cx);
+        }
+    }
+
+    /// Lets the cluster idle until a scrub is clean and no repair or resync is running.
+    ///
+    /// One period may not be enough. A lost write only becomes visible after its fold has finished.
+    /// A disk can also be evicted again, because decisions from before the healing arrive late, or
+    /// because a badly drifting clock lets a lease expire.
+    fn idle(&mut self, cx: &mut Context) {
+        cx.idling = true;
+        for _ in 0..IDLE_PERIODS_MAX {
+            let until = cx.now_us + IDLE_US;
+            while cx.is_running() && cx.now_us < until {
+                self.step(cx);
+            }
+            if !cx.is_running()
+                || (scrub(&mut self.cluster, cx)
+                    && is_quiescent(&self.cluster.checks.snapshots, &self.control, cx))
+            {
+                return;
+            }
+        }
+    }
+
+    fn step(&mut self, cx: &mut Context) {
+        match cx.next_event() {
+            Event::ToCluster { peer, message } => {
+                self.oracle.receive(peer, message, &mut self.cluster.checks.atlas, cx)
+            }
+            Event::ToPeer { peer, boot_id, message } => {
+                self.oracle_peers.receive(peer, boot_id, message, &mut self.cluster, cx)
+            }
+            Event::Renew { peer } => renew(peer, &mut self.cluster, cx),
+            Event::Reconcile => self.reconcile(cx),
+            Event::Fault => self.inject_fault(cx),
+            Event::Restart { peer } => self.restart(peer, cx),
+            Event::StallCheck { disk, boot_id } => {
+                check_stall(disk, boot_id, &mut self.cluster, cx)
+            }
+            Event::SwapBack { a, b } => swap_back(a, b, &mut self.cluster, cx),
+            Event::Heal { from, to } => cx.net.unblock(from, to),
+            Event::CutOff { peer, for_us } => {
+                cut_off(peer, for_us, &mut self.cluster.connections, cx)
+            }
+            Event::CloneTick => self.clones.tick(&self.cluster.meta, cx),
+            Event::Create if self.cluster.clients.is_stopped() => {}
+            Event::Create if cx.has_services() => {
+                self.operator.propose_volume(&mut self.cluster, cx)
+            }
+            Event::Create => create_volume(cx),
+            Event::Service { peer, boot_id, event } => {
+                self.on_service_event(peer, boot_id, event, cx)
+            }
+            event => self.cluster.handle(event, cx),
+        }
+    }
+
+    /// Ends fault injection, restores the network, and restarts crashed peers and failed stores.
+    fn heal(&mut self, cx: &mut Context) {
+        cx.note(|| "healing".to_owned());
+        cx.healing = true;
+        cx.net.unblock_all();
+        cx.net.meta_outage_until_us = 0;
+        self.control.suspend_until(0);
+        for peer in 0..cx.plan.peers {
+            // Pauses are left to expire, so that the events deferred by them keep their order.
+            self.restart(peer, cx);
+            for id in cx.plan.disks_of(peer) {
+                self.cluster.ports.end_stall(id, cx);
+                if cx.disk(id).failed {
+                    let boot_id = cx.peers[peer].boot_id;
+                    self.cluster.bounce_peer(peer, boot_id, cx);
+                }
+            }
+        }
+    }
+
+    fn run_operator(&mut self, cx: &mut Context) {
+        pursue_forced_takeover(&mut self.cluster, cx);
+        if cx.healing {
+            end_drains(cx).into_iter().for_each(|end| self.cluster.propose_anywhere(end, cx));
+        }
+        self.recovery.advance(&mut self.operator, &mut self.cluster, cx);
+        self.admissions.admit_next_peer(&mut self.cluster, cx);
+        self.snapshot_operator.operate(&mut self.operator, &mut self.cluster, cx);
+        operate_keys(&mut self.cluster, cx);
+        self.thick.operate_thick_volumes(&mut self.cluster, cx);
+        self.operator.operate_options(&mut self.cluster, cx);
+        for volume in cx.committed.volumes.keys().copied().collect::<Vec<_>>() {
+            let Some(status) = observe_volume(volume, cx) else { continue };
+            if self.operator.is_deleting(volume) {
+                advance_deletion(volume, &status, &mut self.cluster, cx);
+            } else if !self.snapshot_operator.advance_offline_action(
+                volume,
+                &status,
+                &mut self.operator,
+                &mut self.cluster,
+                cx,
+            ) {
+                keep_attached(volume, &status, &mut self.cluster, cx);
+                keep_shared(volume, &mut self.cluster, cx);
+            }
+        }
+    }
+
+    fn on_service_event(&mut self, peer: u64, boot_id: u64, event: ServiceEvent, cx: &mut Context) {
+        if !cx.peers[peer].alive || cx.peers[peer].boot_id != boot_id {
+            return;
+        }
+        if let Some(wait) = cx.remaining_pause_us(peer) {
+            return cx.defer(wait, Event::Service { peer, boot_id, event });
+        }
+        match event {
+            ServiceEvent::LoseLog { voter } => {
+                self.log_losses.lose_log_and_leader(peer, voter, &mut self.cluster, cx)
+            }
+            ServiceEvent::Recover => self.recovery.recover(peer, &mut self.cluster, cx),
+            event => self.cluster.on_service_event(peer, event, cx),
+        }
+    }
+
+    fn restart(&mut self, peer: u64, cx: &mut Context) {
+        if self.cluster.restart_peer(peer, cx) && !cx.has_services() {
+            self.oracle_peers.start(peer, &mut self.cluster, cx);
+        }
+    }
+
+    /// Runs one periodic reconciliation pass and checks the resource bounds.
+    fn reconcile(&mut self, cx: &mut Context) {
+        cx.schedule(cx.plan.reconcile_interval_us, Event::Reconcile);
+        self.cluster.report_damage(cx);
+        if cx.has_services() {
+            repeat_lost_splits(&mut self.cluster, cx);
+            self.control.reconcile(&self.admissions, &mut self.cluster, cx);
+            self.run_operator(cx);
+        } else {
+            self.oracle.reconcile(&mut self.cluster.checks.atlas, cx);
+        }
+        self.cluster.ports.check_unanswered(cx);
+        check_bounds(cx);
+    }
+}
