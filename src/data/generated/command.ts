@@ -32,6 +32,7 @@ import type {
   MemberState,
   MirrorRole,
   MirrorSettings,
+  NameClaim,
   NewerState,
   PeerId,
   PgEpoch,
@@ -1578,6 +1579,18 @@ export type Command =
       type: 'record_failed_command'
       /** The command and its failure. */
       failure: CommandFailure
+    }
+  | {
+      /** Reserves a name for its owner for a day, because clients are about to lose it by force. */
+      type: 'hold_name'
+      /** The name and its owner. */
+      claim: NameClaim
+    }
+  | {
+      /** Ends the holds that keep a name from a new owner. Idempotent. */
+      type: 'reuse_name'
+      /** The name and its new owner. */
+      claim: NameClaim
     }
   | {
       /** Records that a backup is damaged, or that it has been repaired or deleted. Idempotent. */

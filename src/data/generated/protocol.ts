@@ -32,6 +32,7 @@ import type {
   FaultsRecord,
   FloatingService,
   HeadEpoch,
+  HeldName,
   HostAccess,
   HostChap,
   Iscsi,
@@ -1374,6 +1375,8 @@ export type StateView = {
   snapshot_groups: Array<SnapshotGroup>
   /** All exports. */
   exports: Array<ExportRecord>
+  /** The names that are reserved after a forced release, including some whose hold has ended. */
+  held_names: Array<HeldName>
   /** The iSCSI portals, hosts and targets. */
   iscsi: Iscsi
   /** The shares and the NVMe exports, oldest first. */

@@ -358,6 +358,8 @@ export type ClusterState = {
   snapshot_groups: Array<SnapshotGroup>
   /** All exports. */
   exports: Array<ExportRecord>
+  /** The names that are reserved after a forced release, including some whose hold has ended. */
+  held_names: Array<HeldName>
   /** The iSCSI portals, hosts and targets. */
   iscsi: Iscsi
   /** The shares and the NVMe exports, oldest first. */
@@ -776,6 +778,16 @@ export type HeadRecord = {
   owner: HeadOwner | null
 }
 
+/** A name that is reserved for its former owner. */
+export type HeldName = {
+  /** The name and its owner. */
+  claim: NameClaim
+  /** When the hold began, in ms of cluster time. */
+  since_ms: number
+  /** When the hold ends, in ms of expiry time. */
+  until_ms: number
+}
+
 /** The permission of a host to use a target. */
 export type HostAccess = {
   /** The name of the host. */
@@ -1045,6 +1057,19 @@ export type MovementRecord = {
   /** Bytes per second into all disks of one peer; 0 means unlimited. */
   peer_rate: number
 }
+
+/** The use of a name for one volume or snapshot. */
+export type NameClaim = {
+  /** What clients select by the name. */
+  kind: NameKind
+  /** The name, as clients send it. */
+  name: string
+  /** The ID of the volume or, for the NBD name `VOLUME@SNAPSHOT`, of the snapshot. */
+  owner: number
+}
+
+/** A kind of name that clients use when they reconnect. */
+export type NameKind = 'nbd' | 'iscsi' | 'share'
 
 /** A state that is newer than the one from which the cluster was recovered. */
 export type NewerState = {
@@ -1494,6 +1519,8 @@ export type ShareSettings = {
   squashes_root: boolean
   /** For SMB, the accounts. */
   users: Array<ShareUser>
+  /** For NFS, the export ID that is part of every file handle. If it is absent, the ID is 1. */
+  export_id?: number
 }
 
 /** An account of an SMB share. */

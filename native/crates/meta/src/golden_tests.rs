@@ -52,6 +52,7 @@ pub fn every_command() -> Vec<Command> {
         compression_commands(),
         option_commands(),
         failure_commands(),
+        held_name_commands(),
         verification_commands(),
     ]
     .concat()
@@ -310,7 +311,7 @@ fn option_commands() -> Vec<Command> {
 fn service_commands() -> Vec<Command> {
     let (id, peer, expected) = (4, PeerId(3), 6);
     let users = vec![ShareUser { name: "u".into(), read_only: true, copies: vec![SealedSecrets { peer, sealed: "box".into() }] }];
-    let share = ShareSettings { address: "10.0.0.50/24".into(), file_system: "xfs".into(), networks: vec!["10.0.0.0/8".into()], read_only_networks: vec!["10.1.0.0/16".into()], squashes_root: true, users };
+    let share = ShareSettings { address: "10.0.0.50/24".into(), file_system: "xfs".into(), networks: vec!["10.0.0.0/8".into()], read_only_networks: vec!["10.1.0.0/16".into()], squashes_root: true, users, export_id: None };
     let nvme = NvmeSettings { nqn: "nqn.t".into(), transports: vec![NvmeTransport::Tcp, NvmeTransport::Rdma], hosts: vec!["db1".into()] };
     let settings = |protocol| ServiceSettings { candidates: vec![Candidate { peer, portal: Some("10.0.0.1:4420".into()), slot: 2 }], is_enabled: true, protocol };
     vec![
@@ -508,6 +509,14 @@ fn recovery_commands() -> Vec<Command> {
         Command::PgAbandon { items: vec![JoinItem { pg, disk, expected: epoch }] },
         Command::PgRestart { item: JoinItem { pg, disk, expected: epoch } },
         Command::ClearLoss { volume },
+    ]
+}
+
+fn held_name_commands() -> Vec<Command> {
+    let claim = |kind| NameClaim { kind, name: "db".into(), owner: 5 };
+    vec![
+        Command::HoldName { claim: claim(NameKind::Nbd) },
+        Command::ReuseName { claim: claim(NameKind::Share) },
     ]
 }
 

@@ -58,6 +58,8 @@ pub struct ClusterState {
     pub(super) volumes: VolumeTable,
     pub(super) snapshot_groups: BTreeMap<SnapshotId, SnapshotGroup>,
     pub(super) exports: BTreeMap<u64, Export>,
+    /// Oldest first. Those whose hold has ended are removed when the next one is added.
+    pub(super) held_names: Vec<super::HeldName>,
     pub(super) iscsi: super::Iscsi,
     /// The unit record of each iSCSI target.
     pub(super) units: BTreeMap<VolumeId, super::StoredUnit>,
@@ -134,6 +136,7 @@ impl ClusterState {
             volumes: VolumeTable::default(),
             snapshot_groups: BTreeMap::new(),
             exports: BTreeMap::new(),
+            held_names: Vec::new(),
             iscsi: Default::default(),
             units: BTreeMap::new(),
             services: Vec::new(),
@@ -492,6 +495,7 @@ codec_struct!(ClusterState {
     volumes,
     snapshot_groups,
     exports,
+    held_names since 2,
     iscsi,
     units,
     services,

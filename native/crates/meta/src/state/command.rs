@@ -1328,6 +1328,18 @@ commands! {
         failure: super::CommandFailure,
     } => cluster.record_failed_command(failure);
 
+    /// Reserves a name for its owner for a day, because clients are about to lose it by force.
+    300 since 2 => HoldName {
+        /// The name and its owner.
+        claim: super::NameClaim,
+    } => cluster.hold_name(claim);
+
+    /// Ends the holds that keep a name from a new owner. Idempotent.
+    301 since 2 => ReuseName {
+        /// The name and its new owner.
+        claim: super::NameClaim,
+    } => cluster.reuse_name(claim);
+
     /// Records that a backup is damaged, or that it has been repaired or deleted. Idempotent.
     320 since 2 => MarkBackup {
         /// The backup.

@@ -48,6 +48,10 @@ pub const DAMAGED_BACKUPS_MAX: usize = 1_024;
 pub const MISSING_RANGES_MAX: usize = 256;
 /// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
+/// The number of held names. A further one replaces the oldest.
+pub const HELD_NAMES_MAX: usize = 1_000;
+/// How long a name is held after a forced release, in ms.
+pub const NAME_HOLD_MS: u64 = 86_400_000;
 /// The number of iSCSI targets.
 pub const ISCSI_TARGETS_MAX: usize = 10_000;
 /// The number of gateways of one iSCSI target.

@@ -56,6 +56,8 @@ pub struct StateView {
     pub snapshot_groups: Vec<SnapshotGroup>,
     /// All exports.
     pub exports: Vec<Export>,
+    /// The names that are reserved after a forced release, including some whose hold has ended.
+    pub held_names: Vec<super::HeldName>,
     /// The iSCSI portals, hosts and targets.
     pub iscsi: super::Iscsi,
     /// The shares and the NVMe exports, oldest first.
@@ -229,6 +231,7 @@ impl ClusterState {
             readers: Vec::new(),
             snapshot_groups: self.snapshot_groups.values().cloned().collect(),
             exports: self.exports.values().cloned().collect(),
+            held_names: self.held_names.clone(),
             iscsi: self.iscsi.clone(),
             services: self.services.clone(),
             tokens: self.tokens.values().cloned().collect(),

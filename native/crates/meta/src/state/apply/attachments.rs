@@ -90,6 +90,7 @@ impl ClusterState {
     /// Removes the attachment `held` by force. Its exports are deleted. Its device is recorded as
     /// fenced until its peer detaches it.
     pub(super) fn cut_attachment(&mut self, id: VolumeId, held: Attachment) {
+        self.hold_export_names(|export| (export.volume, export.peer) == (id, held.peer));
         self.exports.retain(|_, export| (export.volume, export.peer) != (id, held.peer));
         let volume = self.volume_mut(id);
         remove_attachment(volume, held.peer);

@@ -140,6 +140,13 @@ impl ClusterState {
                 step.shift(&mut bin.deleted_ms);
             }
         }
+        let names = self.held_names.iter_mut();
+        for held in names.filter(|held| step.moves_deadline(held.since_ms, held.until_ms)) {
+            step.shift(&mut held.until_ms);
+            if step.was_wrong_at(held.since_ms) {
+                step.shift(&mut held.since_ms);
+            }
+        }
         let groups = self.snapshot_groups.values_mut();
         for group in groups.filter(|group| step.was_wrong_at(group.begun_ms)) {
             step.shift(&mut group.begun_ms);

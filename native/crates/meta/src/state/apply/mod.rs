@@ -11,6 +11,7 @@ mod disks;
 mod events;
 mod faults;
 mod heads;
+mod held_names;
 mod in_sync;
 mod integrity;
 mod io_limits;

@@ -166,6 +166,13 @@ impl ClusterState {
             let enters =
                 |prefix: &str| name.starts_with(prefix) && !volume.name.starts_with(prefix);
             self.check_quotas(|prefix| if enters(prefix) { volume.size_bytes } else { 0 })?;
+            let is_reader =
+                |one: &&Volume| one.reader.is_some() && one.parent.is_some_and(|p| p.volume == id);
+            let readers: Vec<_> =
+                self.volumes.values().filter(is_reader).map(|one| one.id).collect();
+            self.hold_export_names(|export| {
+                export.volume == id || readers.contains(&export.volume)
+            });
             name.clone_into(&mut self.volume_mut(id).name);
             mutant!(RenamePanics => panic!("the readers were not renamed"));
             self.rename_readers(id, name);

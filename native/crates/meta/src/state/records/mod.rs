@@ -11,6 +11,7 @@ pub mod event;
 pub mod export;
 pub mod failed_commands;
 pub mod faults;
+pub mod held_names;
 pub mod integrity;
 pub mod io_limits;
 pub mod iscsi;

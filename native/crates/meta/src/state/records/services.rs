@@ -87,6 +87,10 @@ pub struct ShareSettings {
     pub squashes_root: bool,
     /// For SMB, the accounts.
     pub users: Vec<ShareUser>,
+    /// For NFS, the export ID that is part of every file handle. If it is absent, the ID is 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub export_id: Option<u16>,
 }
 
 /// An account of an SMB share.
@@ -272,6 +276,7 @@ codec_struct!(ShareSettings {
     read_only_networks,
     squashes_root,
     users,
+    export_id since 2,
 });
 codec_struct!(ShareUser { name, read_only, copies });
 codec_struct!(NvmeSettings { nqn, transports, hosts });

@@ -138,6 +138,7 @@ impl ClusterState {
 
     /// Devices and exports were lost with their peers. Their generations are never reused.
     fn end_all_attachments(&mut self) {
+        self.hold_export_names(|_| true);
         self.exports.clear();
         for portal in self.iscsi.portals.clone() {
             self.iscsi.forget_peer(portal.peer);

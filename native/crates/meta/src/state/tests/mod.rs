@@ -9,6 +9,7 @@ mod drivers;
 mod erasure;
 mod faults;
 mod growth;
+mod held_names;
 mod integrity;
 mod inventory;
 mod iscsi;

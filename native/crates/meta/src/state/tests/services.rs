@@ -12,6 +12,7 @@ const SERVED: Rejection = Rejection::Invalid { what: Kind::Volume, fault: Fault:
 pub(super) fn share(peers: &[u64], address: &str) -> ServiceSettings {
     let candidate = |peer: &u64| Candidate { peer: PeerId(*peer), portal: None, slot: 0 };
     let protocol = ServiceProtocol::Nfs(ShareSettings {
+        export_id: None,
         address: address.into(),
         file_system: "ext4".into(),
         networks: Vec::new(),

@@ -47,7 +47,7 @@ fn service_settings(draw: &mut Draw<'_>) -> ServiceSettings {
     let peers = draw.some(70, draw.state.peers().keys());
     let candidates = peers.into_iter().map(|&peer| Candidate { peer, portal: None, slot: 1 }).collect();
     let protocol = if draw.flag() {
-        ServiceProtocol::Nfs(ShareSettings { address: draw.name("10.0.1.", 3) + "/24", file_system: "xfs".into(), networks: vec![], read_only_networks: vec![], squashes_root: true, users: vec![] })
+        ServiceProtocol::Nfs(ShareSettings { address: draw.name("10.0.1.", 3) + "/24", file_system: "xfs".into(), networks: vec![], read_only_networks: vec![], squashes_root: true, users: vec![], export_id: draw.maybe(20, 2) })
     } else {
         ServiceProtocol::Nvme(NvmeSettings { nqn: draw.name("nqn.t", 3), transports: vec![NvmeTransport::Tcp], hosts: host_access(draw).into_iter().map(|one| one.host).collect() })
     };

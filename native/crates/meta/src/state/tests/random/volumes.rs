@@ -49,7 +49,8 @@ pub fn attachments(draw: &mut Draw<'_>) -> Command {
     let owner = record.head.owner.map_or((peer, draw.hex(2)), |owner| (owner.peer, owner.process));
     let options = AttachOptions { handover_from: draw.maybe(20, peer), ..AttachOptions::default() };
     let fenced = draw.any(&record.fenced).map_or((peer, generation), |one| (one.peer, one.generation));
-    match draw.below(20) {
+    let claim = NameClaim { kind: NameKind::Nbd, name: draw.name("v", 4), owner: volume.0 };
+    match draw.below(22) {
         0 => Command::Attach { volume: draw.volume(), peer, via: Via::Ublk, read_only: draw.percent(20), queues: 1, takeover: None, options },
         1 | 2 => Command::Attach { volume, peer: draw.one_of([peer, any_peer]), via: Via::Nbd, read_only: false, queues: 1, takeover: draw.maybe(50, generation), options },
         3..=6 => Command::Detach { volume, peer, generation },
@@ -61,6 +62,8 @@ pub fn attachments(draw: &mut Draw<'_>) -> Command {
         13 => Command::SetForwarder { volume, generation, expected: record.forwarder_epoch(generation), is_running: draw.flag() },
         14 | 15 => Command::FenceAttachment { volume, generation, reason: FenceReason::Ordered, head_epoch: draw.maybe(20, head_epoch) },
         16 => Command::ConfirmFences { volume, head_epoch, generations: record.fencing.iter().map(|one| one.generation).collect() },
+        17 => Command::HoldName { claim },
+        18 => Command::ReuseName { claim },
         _ => Command::TakeHead { volume, peer, process: draw.hex(2), generation, expected: head_epoch, basis: draw.one_of([TakeBasis::Free, TakeBasis::Own, TakeBasis::LeaseOver, TakeBasis::Confirmed]) },
     }
 }
