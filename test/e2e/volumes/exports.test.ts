@@ -121,13 +121,13 @@ async function expectByte(uri: string, byte: number): Promise<void> {
   assert.not.match(read, /verification failed/)
 }
 
-/** Waits until the socket of `uri` lists exactly the exports in `names`. */
+/** Waits until the socket of `uri` lists exactly the exports of the volumes in `names`. */
 async function expectNames(uri: string, names: string[]): Promise<void> {
   const socket = new URL(uri).searchParams.get('socket')!
   const list = async () => {
     const listing = await tool('nbdinfo', '--list', '--json', `nbd+unix:///?socket=${socket}`)
     const entries = JSON.parse(listing).exports as { 'export-name': string }[]
-    return entries.map(entry => entry['export-name']).sort()
+    return entries.map(entry => entry['export-name'].split('~')[0]!).sort()
   }
   let found: string[] = []
   await poll(hangGuardMs, pollMs, async () => {

@@ -10,7 +10,7 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 /// An export as its clients see it. It is fixed for the lifetime of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// The canonical name, which is the volume's name.
+    /// The canonical name, which no other data ever has.
     pub name: String,
     /// A human-readable description, which may be empty.
     pub description: String,
@@ -84,6 +84,10 @@ pub enum LookupError {
     /// The export is not currently available to this client, which receives ERR_POLICY.
     #[error("export not available")]
     Refused,
+    /// The name may still be in use for other data, so the client must give the canonical one. It
+    /// receives ERR_POLICY.
+    #[error("this name has recently meant another volume; use the address with the ID")]
+    Ambiguous,
 }
 
 /// The exports that a connection can negotiate.

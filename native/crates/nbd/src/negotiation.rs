@@ -317,8 +317,9 @@ fn refuse_bad(out: &mut Outbox, option: u32, bad: BadOption) {
 }
 
 fn refuse_lookup(out: &mut Outbox, option: u32, error: LookupError) {
-    match error {
-        LookupError::Unknown => refuse(out, option, rep::ERR_UNKNOWN, "no such export"),
-        LookupError::Refused => refuse(out, option, rep::ERR_POLICY, "export not available"),
-    }
+    let code = match error {
+        LookupError::Unknown => rep::ERR_UNKNOWN,
+        LookupError::Refused | LookupError::Ambiguous => rep::ERR_POLICY,
+    };
+    refuse(out, option, code, &error.to_string());
 }

@@ -7,15 +7,17 @@ use std::path::Path;
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::state::{
-    Applied, AttachOptions, ClusterState, Command, Endpoint, ExportOwner, Via, Volume,
+    Applied, AttachOptions, ClusterState, Command, Endpoint, ExportOwner, NameClaim, NameKind, Via,
+    Volume,
 };
 use shoal_nbd::Bitmap;
-use shoal_types::{LayerId, VolumeId};
+use shoal_types::{LayerId, PeerId, VolumeId};
 
 use super::{Heads, export_sockets, generation_to_fence};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
 use crate::supervisor::{Context, Followup};
+use crate::threads::io::fronts::nbd::Aliases;
 
 /// The results of the intermediate steps of an export request.
 pub enum ExportEvent {
@@ -136,26 +138,39 @@ pub fn delete(
     });
 }
 
-/// Returns the volume's properties as NBD clients see them, or `None` if it does not exist.
-pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
+/// Returns the volume's properties as NBD clients see them, and the aliases that they may use, or
+/// `None` if it does not exist.
+pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, Aliases)> {
     let export = |state: &ClusterState| {
         let volume = state.volumes().get(&id)?;
-        let own = volume.attachment_of(context.peer_id()?);
+        let (me, claim) = (context.peer_id()?, state.nbd_claim(id)?);
+        let own = volume.attachment_of(me);
         let blocks = match volume.block_size {
             512 => shoal_nbd::BlockSizes::BYTES,
             _ => shoal_nbd::BlockSizes::BLOCKS,
         };
-        Some(shoal_nbd::Export {
-            name: volume.name.clone(),
+        let export = shoal_nbd::Export {
+            name: format!("{}~{}", claim.name, claim.owner),
             description: String::new(),
             size: volume.size_bytes,
             blocks,
             read_only: volume.reader.is_some()
                 || own.is_some_and(|attachment| attachment.is_read_only()),
             bitmaps: bitmaps(state, volume).unwrap_or_default().into(),
-        })
+        };
+        Some((export, aliases(state, me, id, &claim)))
     };
     context.meta.read(export).flatten()
+}
+
+/// The empty name may have meant any export, including one that is not served at the moment.
+fn aliases(state: &ClusterState, me: PeerId, id: VolumeId, claim: &NameClaim) -> Aliases {
+    let is_only_export = state.exports().values().all(|one| one.peer != me || one.volume == id);
+    let is_of_another = |held: &NameClaim| held.kind == NameKind::Nbd && held != claim;
+    Aliases {
+        has_plain_name: !state.held_names().any(|held| held.conflicts_with(claim)),
+        is_default: is_only_export && !state.held_names().any(is_of_another),
+    }
 }
 
 /// Returns the snapshots with which the head of `volume` can compare it.

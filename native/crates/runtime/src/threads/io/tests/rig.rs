@@ -172,7 +172,8 @@ impl Rig {
             }
         }
         let export = export(VOLUME_BLOCKS * BLOCK);
-        self.exports.insert(ExportTarget { export, volume: VOLUME, thread: HOME, port: self.port });
+        let (aliases, port) = (Default::default(), self.port);
+        self.exports.insert(ExportTarget { export, aliases, volume: VOLUME, thread: HOME, port });
         self.run();
     }
 

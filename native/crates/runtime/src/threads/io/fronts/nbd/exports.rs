@@ -1,7 +1,11 @@
 //! The table of this peer's NBD exports. The supervisor updates it, and all I/O threads look up
 //! export names in it during negotiation.
+//!
+//! The canonical name of an export is `NAME~ID`. The plain `NAME` and the empty name are aliases, which
+//! are refused while a client may still use them for another volume (decision 0060).
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
@@ -13,10 +17,31 @@ use crate::threads::io::volumes::PortKey;
 #[derive(Clone, Debug)]
 pub struct ExportTarget {
     pub export: Export,
+    pub aliases: Aliases,
     pub volume: VolumeId,
     /// The index of the I/O thread that has the port.
     pub thread: usize,
     pub port: PortKey,
+}
+
+/// The names other than the canonical one that select an export.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Aliases {
+    /// The name without `~ID`, and the empty name on the export's own socket.
+    pub has_plain_name: bool,
+    /// The empty name on the common socket.
+    pub is_default: bool,
+}
+
+impl ExportTarget {
+    /// Returns the export for a client that has selected it by `name`.
+    pub(super) fn open_as(self, name: &str) -> Result<Export, LookupError> {
+        if name == self.export.name || self.aliases.has_plain_name {
+            Ok(self.export)
+        } else {
+            Err(LookupError::Ambiguous)
+        }
+    }
 }
 
 /// The exports of this peer, shared by all threads.
@@ -27,8 +52,8 @@ pub struct ExportDirectory {
     pub tls: super::tls::TlsDirectory,
 }
 
-/// A one-to-one mapping between names and ports. An exported volume can be renamed, and its old
-/// name may already belong to a new volume.
+/// A one-to-one mapping between canonical names and ports. An exported volume can be renamed, and it
+/// can get a new port before its old one is removed.
 #[derive(Debug, Default)]
 struct Table {
     by_name: BTreeMap<String, ExportTarget>,
@@ -67,9 +92,25 @@ impl ExportDirectory {
         self.write().remove(port)
     }
 
-    /// Looks up an export by name.
+    /// Looks up an export by its canonical name.
     pub fn get(&self, name: &str) -> Option<ExportTarget> {
         self.read().by_name.get(name).cloned()
+    }
+
+    /// Looks up an export by its canonical or its plain name. While volumes are being renamed, two may
+    /// have the same plain name, which then selects neither.
+    pub(super) fn resolve(&self, name: &str) -> Option<ExportTarget> {
+        let by_name = &self.read().by_name;
+        if let Some(target) = by_name.get(name) {
+            return Some(target.clone());
+        }
+        let prefix = format!("{name}~");
+        let later = by_name.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+        let mut matches = later.take_while(|(canonical, _)| canonical.starts_with(&prefix));
+        match (matches.next(), matches.next()) {
+            (Some((_, target)), None) => Some(target.clone()),
+            _ => None,
+        }
     }
 
     /// Returns the volume of an exported port.
@@ -103,12 +144,16 @@ impl Exports for ExportDirectory {
 
     /// Looks up an export. The empty name selects the only export, if there is exactly one.
     fn find(&self, name: &str) -> Result<Export, LookupError> {
+        if !name.is_empty() {
+            return self.resolve(name).ok_or(LookupError::Unknown)?.open_as(name);
+        }
         let by_name = &self.read().by_name;
-        let found = match name {
-            "" if by_name.len() == 1 => by_name.values().next(),
-            _ => by_name.get(name),
-        };
-        found.map(|target| target.export.clone()).ok_or(LookupError::Unknown)
+        let mut all = by_name.values();
+        match (all.next(), all.next()) {
+            (Some(only), None) if only.aliases.is_default => Ok(only.export.clone()),
+            (Some(_), None) => Err(LookupError::Ambiguous),
+            _ => Err(LookupError::Unknown),
+        }
     }
 }
 
@@ -119,22 +164,22 @@ pub struct SingleExport {
 }
 
 impl SingleExport {
-    fn export(&self) -> Option<Export> {
+    fn target(&self) -> Option<ExportTarget> {
         let table = self.directory.read();
-        let target = table.by_name.values().find(|target| target.volume == self.volume);
-        target.map(|target| target.export.clone())
+        table.by_name.values().find(|target| target.volume == self.volume).cloned()
     }
 }
 
 impl Exports for SingleExport {
     fn list(&self) -> Vec<ExportEntry> {
         let entry = |Export { name, description, .. }| ExportEntry { name, description };
-        self.export().map(entry).into_iter().collect()
+        self.target().map(|target| entry(target.export)).into_iter().collect()
     }
 
     fn find(&self, name: &str) -> Result<Export, LookupError> {
-        let found = self.export().filter(|export| name.is_empty() || export.name == name);
-        found.ok_or(LookupError::Unknown)
+        let found = if name.is_empty() { self.target() } else { self.directory.resolve(name) };
+        let own = found.filter(|target| target.volume == self.volume);
+        own.ok_or(LookupError::Unknown)?.open_as(name)
     }
 }
 
@@ -153,13 +198,41 @@ mod tests {
             read_only: false,
             bitmaps: [].into(),
         };
-        ExportTarget { export, volume: VolumeId(port), thread: 0, port: PortKey(port) }
+        let aliases = Aliases { has_plain_name: true, is_default: true };
+        ExportTarget { export, aliases, volume: VolumeId(port), thread: 0, port: PortKey(port) }
     }
 
     /// Returns the name and port of every export.
     fn all(directory: &ExportDirectory) -> Vec<(String, u64)> {
         let names = directory.list().into_iter().map(|entry| entry.name);
         names.map(|name| (name.clone(), directory.get(&name).unwrap().port.0)).collect()
+    }
+
+    #[test]
+    fn a_plain_name_selects_only_the_one_export_that_has_it() {
+        let directory = ExportDirectory::default();
+        for (name, port) in [("a~1", 1), ("a@s~2", 2), ("ab~3", 3), ("b~4", 4), ("b~5", 5)] {
+            directory.insert(target(name, port));
+        }
+        let found = |name| directory.find(name).ok().map(|export| export.name);
+        for (name, canonical) in [("a", "a~1"), ("a~1", "a~1"), ("a@s", "a@s~2"), ("b~5", "b~5")] {
+            assert_eq!(found(name).as_deref(), Some(canonical));
+        }
+        for name in ["", "b", "a~", "a~3", "ab~1", "~1"] {
+            assert_eq!(found(name), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn an_export_without_aliases_needs_its_canonical_name_on_every_socket() {
+        let directory = Arc::new(ExportDirectory::default());
+        directory.insert(ExportTarget { aliases: Aliases::default(), ..target("a~1", 1) });
+        let single = SingleExport { directory: directory.clone(), volume: VolumeId(1) };
+        for socket in [&*directory as &dyn Exports, &single] {
+            assert_eq!(socket.find("a"), Err(LookupError::Ambiguous));
+            assert_eq!(socket.find(""), Err(LookupError::Ambiguous));
+            assert!(socket.find("a~1").is_ok());
+        }
     }
 
     #[test]

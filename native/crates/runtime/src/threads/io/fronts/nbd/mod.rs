@@ -18,7 +18,7 @@ use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 
 use exports::SingleExport;
-pub use exports::{ExportDirectory, ExportTarget};
+pub use exports::{Aliases, ExportDirectory, ExportTarget};
 pub(super) use session::Session;
 
 use super::stream::{

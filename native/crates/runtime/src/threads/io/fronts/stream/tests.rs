@@ -78,8 +78,13 @@ impl Fixture {
     }
 
     fn export_on(&self, thread: usize) {
-        let target =
-            ExportTarget { export: export(SIZE_BYTES), volume: VolumeId(1), thread, port: PORT };
+        let target = ExportTarget {
+            export: export(SIZE_BYTES),
+            aliases: Default::default(),
+            volume: VolumeId(1),
+            thread,
+            port: PORT,
+        };
         self.host.parts.exports.insert(target);
     }
 

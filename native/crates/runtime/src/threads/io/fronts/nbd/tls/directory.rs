@@ -180,9 +180,10 @@ impl Exports for Visitor {
 
     /// An export that the host may not use looks like one that does not exist.
     fn find(&self, name: &str) -> Result<Export, LookupError> {
-        let target = self.directory.get(name).ok_or(LookupError::Unknown)?;
+        let target = self.directory.resolve(name).ok_or(LookupError::Unknown)?;
         let is_read_only = self.is_read_only(target.volume).ok_or(LookupError::Unknown)?;
-        Ok(Export { read_only: target.export.read_only || is_read_only, ..target.export })
+        let export = target.open_as(name)?;
+        Ok(Export { read_only: export.read_only || is_read_only, ..export })
     }
 }
 
