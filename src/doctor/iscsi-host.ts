@@ -53,9 +53,13 @@ function checkMultipathSettings(root: string): Check {
   const dir = 'etc/multipath/conf.d'
   const parts = list(root, dir).filter(name => name.endsWith('.conf'))
   const texts = [read(root, 'etc/multipath.conf'), ...parts.map(name => read(root, dir, name))]
-  if (texts.some(text => /^\s*vendor\s+"?\^?SHOAL/m.test(text)))
+  const hasLine = (pattern: RegExp) => texts.some(text => pattern.test(text))
+  const hasSettings = hasLine(/^\s*vendor\s+"?\^?SHOAL/m)
+  if (hasSettings && hasLine(/^\s*recheck_wwid\s+"?yes/m))
     return ok('multipath', 'has the settings for Shoal')
-  const message = 'multipath has no settings for Shoal: I/O fails while all paths are down'
+  const message = hasSettings
+    ? 'multipath lacks recheck_wwid: a path that returns may lead to another volume'
+    : 'multipath has no settings for Shoal: I/O fails while all paths are down'
   const next = `copy /usr/share/shoal/multipath/shoal.conf to /${dir}/, then: multipathd reconfigure`
   return finding('warn', 'multipath', message, next)
 }

@@ -31,6 +31,8 @@ test('missing programs, modules and settings are named, and so is an unsafe time
   assert.match(problems(), /no settings for Shoal/)
   for (const path of ['sbin/multipath', 'sbin/multipathd', 'sys/module/scsi_dh_alua']) put(path)
   const shipped = readFileSync(join(packageRoot, 'packaging/multipath/shoal.conf'), 'utf8')
+  put('etc/multipath/conf.d/shoal.conf', shipped.replace('recheck_wwid yes', ''))
+  assert.match(problems(), /lacks recheck_wwid/)
   put('etc/multipath/conf.d/shoal.conf', shipped)
   put('sys/devices/host2/session7/block/sdb/device/vendor', 'SHOAL   \n')
   mkdirSync(join(root, 'sys/block'))
