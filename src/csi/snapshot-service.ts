@@ -45,7 +45,9 @@ export class SnapshotService implements Methods {
   }
 
   async DeleteSnapshot({ snapshot_id }: Request<'DeleteSnapshot'>) {
-    if (isSnapshotId(required('snapshot_id', snapshot_id))) await this.#delete(snapshot_id)
+    if (!isSnapshotId(required('snapshot_id', snapshot_id))) return {}
+    const snapshot = await orAbsent(this.#show(snapshot_id))
+    if (snapshot) await this.#delete(snapshot)
     return {}
   }
 
@@ -74,7 +76,7 @@ export class SnapshotService implements Methods {
   }
 
   async DeleteVolumeGroupSnapshot(request: Request<'DeleteVolumeGroupSnapshot'>) {
-    for (const member of await this.#members(request)) await this.#delete(idOf(member))
+    for (const member of await this.#members(request)) await this.#delete(member)
     return {}
   }
 
@@ -133,9 +135,9 @@ export class SnapshotService implements Methods {
     return this.#api.call('snapshot.show', { params: { name }, query: current })
   }
 
-  async #delete(id: string): Promise<void> {
-    const body = { snapshots: [id], force: false, dry_run: false }
-    await orAbsent(this.#api.call('snapshot.delete', { body }))
+  async #delete(snapshot: Snapshot): Promise<void> {
+    const body = { snapshots: [idOf(snapshot)], force: false, dry_run: false }
+    await orAbsent(this.#api.call('snapshot.delete', { body, ifId: snapshot.id }))
   }
 }
 

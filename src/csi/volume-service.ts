@@ -123,8 +123,10 @@ export class VolumeService implements Methods {
 
   async DeleteVolume({ volume_id: name }: Request<'DeleteVolume'>) {
     if (!isName(required('volume_id', name))) return {}
+    const volume = await orAbsent(this.#show(name))
+    if (!volume) return {}
     const query = { keep_snapshots: true }
-    await orAbsent(this.#api.call('volume.delete', { params: { name }, query }))
+    await orAbsent(this.#api.call('volume.delete', { params: { name }, query, ifId: volume.id }))
     return {}
   }
 
@@ -145,11 +147,11 @@ export class VolumeService implements Methods {
     node_id,
   }: Request<'ControllerUnpublishVolume'>) {
     if (!isName(required('volume_id', name))) return {}
-    const users = async () => (await orAbsent(this.#show(name)))?.attachments.map(one => one.peer)
-    for (const peer of node_id === '' ? ((await users()) ?? []) : [node_id])
-      await orAbsent(
-        this.#api.call('volume.release', { params: { name }, body: { peer, force: true } }),
-      )
+    const volume = await orAbsent(this.#show(name))
+    if (!volume) return {}
+    const same = { params: { name }, ifId: volume.id }
+    for (const peer of node_id === '' ? volume.attachments.map(one => one.peer) : [node_id])
+      await orAbsent(this.#api.call('volume.release', { ...same, body: { peer, force: true } }))
     return {}
   }
 

@@ -21,6 +21,8 @@ const clusterRetryMs = 1_000
 export interface DomainDisk {
   volume: string
   socket: string | null
+  /** The ID in an export name of the form `NAME~ID`. */
+  id?: number
 }
 
 /** What the hook needs to know about a domain. */
@@ -39,7 +41,9 @@ export function parseDomain(xml: string, linkDir: string): Domain {
     const socket = select(source, 'host')[0]?.getAttribute('socket') ?? ''
     const isOwnSocket =
       source.getAttribute('protocol') === 'nbd' && basename(dirname(socket)) === 'nbd.d'
-    return isOwnSocket ? [{ volume: basename(socket, '.sock'), socket }] : []
+    const id = /~(\d+)$/.exec(source.getAttribute('name') ?? '')?.[1]
+    const disk = { volume: basename(socket, '.sock'), socket, ...(id && { id: Number(id) }) }
+    return isOwnSocket ? [disk] : []
   })
   return { uuid: textAt(domain, 'uuid'), disks }
 }
@@ -67,7 +71,7 @@ export class DomainVolumes {
     const peer = (
       await retry(outageCodes, () => this.#api.call('cluster.show'), clusterWaitMs, clusterRetryMs)
     ).peer
-    const added: string[] = []
+    const added: DomainDisk[] = []
     try {
       // The lock keeps a domain that starts at the same time from also finding the volume unused.
       for (const disk of this.#domain.disks)
@@ -78,16 +82,17 @@ export class DomainVolumes {
             clusterWaitMs,
             clusterRetryMs,
           )
+          const known = withId(disk, volume)
           if (volume && !volume.shared) await this.#refuseIfUsedHere(volume, peer)
-          if (volume?.attachments.every(one => one.peer !== peer)) added.push(disk.volume)
+          if (volume?.attachments.every(one => one.peer !== peer)) added.push(known)
           const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
           const source = volume?.attachments.find(one => one.peer !== peer)?.peer
-          await this.#attachOne(disk, isMigration && isOurs ? source : undefined)
+          await this.#attachOne(known, isMigration && isOurs ? source : undefined)
           if (volume && !volume.shared && !isOurs) await this.#claim(volume)
         })
     } catch (thrown) {
       // libvirt calls no further hook if it is the one for a migration that fails.
-      await Promise.allSettled(added.map(name => this.#releaseOne(name)))
+      await Promise.allSettled(added.map(disk => this.#releaseOne(disk)))
       throw thrown
     }
   }
@@ -99,10 +104,11 @@ export class DomainVolumes {
    */
   async release(): Promise<ShoalError[]> {
     const results = await Promise.allSettled(
-      this.#domain.disks.map(async ({ volume: name }) => {
-        const volume = await this.#describe(name)
+      this.#domain.disks.map(async disk => {
+        const volume = await this.#describe(disk.volume)
         const owner = volume && !volume.shared ? volume.labels[domainLabel] : undefined
-        if (owner === undefined || owner === this.#domain.uuid) await this.#releaseOne(name)
+        if (owner === undefined || owner === this.#domain.uuid)
+          await this.#releaseOne(withId(disk, volume))
       }),
     )
     const errors: ShoalError[] = results.flatMap(one =>
@@ -143,17 +149,18 @@ export class DomainVolumes {
   }
 
   async #attachOne(
-    { volume, socket }: DomainDisk,
+    { volume, socket, id: ifId }: DomainDisk,
     handover_from: string | undefined,
   ): Promise<void> {
     const common = { volume, handover_from, transient: true }
     if (socket === null) {
       const device = { via: 'auto', read_only: false, queues: 0, no_probe: true } as const
-      await this.#api.call('device.attach', { body: { ...common, ...device } })
+      await this.#api.call('device.attach', { body: { ...common, ...device }, ifId })
       return
     }
     const { uri } = await this.#api.call('export.create', {
       body: { ...common, kind: 'nbd', own_socket: true },
+      ifId,
     })
     const served = new URL(uri).searchParams.get('socket')!
     const [actual, wanted] = await Promise.all(
@@ -166,14 +173,18 @@ export class DomainVolumes {
   }
 
   /** The daemon may not have noticed yet that QEMU has gone. */
-  async #releaseOne(name: string): Promise<void> {
-    await retry('busy', () =>
-      this.#api.call('volume.release', { params: { name }, body: { peer: null, force: false } }),
-    )
+  async #releaseOne({ volume: name, id: ifId }: DomainDisk): Promise<void> {
+    const body = { peer: null, force: false }
+    await retry('busy', () => this.#api.call('volume.release', { params: { name }, body, ifId }))
   }
 }
 
 type Volume = Reply<'volume.show'>
+
+/** The ID in the domain's XML takes precedence, so that the API refuses a later volume of that name. */
+function withId(disk: DomainDisk, volume: Volume | null): DomainDisk {
+  return volume ? { id: volume.id, ...disk } : disk
+}
 
 function usedByAnother({ name, labels }: Volume): ShoalError {
   return new ShoalError('busy', `${name} is in use by domain ${labels[domainLabel]} on this host`, {

@@ -41,6 +41,11 @@ RELEASE_PAUSE_S = 0.5
 TEMPORARY_MS = 600_000
 
 
+def same_as(found):
+    """Returns the query that keeps a delayed request from a later object of the same name."""
+    return {'if_id': found['id']}
+
+
 @interface.volumedriver
 class ShoalDriver(driver.VolumeDriver):
     """Provides Cinder's volumes, snapshots and groups from a Shoal cluster."""
@@ -137,7 +142,7 @@ class ShoalDriver(driver.VolumeDriver):
 
     def extend_volume(self, volume, new_size):
         path = path_of('volumes', self._name(volume), 'resize')
-        self._api.call('POST', path, {'size': new_size * units.Gi})
+        self._api.call('POST', path, {'size': new_size * units.Gi}, same_as(self._show(volume)))
 
     def delete_volume(self, volume):
         name = self._name(volume)
@@ -148,8 +153,8 @@ class ShoalDriver(driver.VolumeDriver):
         try:
             # A connection whose reply was lost leaves an attachment that Cinder does not know.
             for attachment in found['attachments']:
-                self._release(name, attachment['peer'], force=False)
-            self._api.call_unless_absent('DELETE', path, query={'if_id': found['id']})
+                self._release(found, attachment['peer'], force=False)
+            self._api.call_unless_absent('DELETE', path, query=same_as(found))
         except ShoalError as error:
             if error.reason not in ('busy', 'refused'):
                 raise
@@ -161,11 +166,12 @@ class ShoalDriver(driver.VolumeDriver):
         if host['host'].split('#')[0] != volume.host.split('#')[0]:
             return False
         policy = self._policy(new_type['extra_specs'])
-        if policy == self._show(volume)['policy']:
+        found = self._show(volume)
+        if policy == found['policy']:
             return True
         try:
             path = path_of('volumes', self._name(volume), 'policy')
-            self._api.call('POST', path, {'policy': policy})
+            self._api.call('POST', path, {'policy': policy}, same_as(found))
         except ShoalError as error:
             if error.reason not in ('bad_request', 'conflict', 'denied', 'refused'):
                 raise
@@ -183,8 +189,12 @@ class ShoalDriver(driver.VolumeDriver):
         self._api.call('POST', '/v1/snapshots', body)
 
     def _delete_snapshot(self, name):
+        found = self._api.call_unless_absent('GET', path_of('snapshots', name), query=CURRENT)
+        if found is None:
+            return
         try:
-            self._api.call_unless_absent('POST', '/v1/snapshots/delete', {'snapshots': [name]})
+            body = {'snapshots': [name]}
+            self._api.call_unless_absent('POST', '/v1/snapshots/delete', body, same_as(found))
         except ShoalError as error:
             if error.reason not in ('busy', 'refused'):
                 raise
@@ -202,7 +212,9 @@ class ShoalDriver(driver.VolumeDriver):
         return False
 
     def revert_to_snapshot(self, context, volume, snapshot):
-        self._api.call('POST', path_of('snapshots', self._snapshot_name(snapshot), 'rollback'), {})
+        name = self._snapshot_name(snapshot)
+        found = self._api.call('GET', path_of('snapshots', name), query=CURRENT)
+        self._api.call('POST', path_of('snapshots', name, 'rollback'), {}, same_as(found))
 
     # Groups. Shoal can snapshot any volumes at one instant, so it needs no record of a group.
 
@@ -295,28 +307,30 @@ class ShoalDriver(driver.VolumeDriver):
         if found['shared'] != bool(volume.multiattach):
             # A retype has changed the flag.
             body = {'shared': bool(volume.multiattach)}
-            self._api.call('POST', path_of('volumes', name, 'settings'), body)
+            self._api.call('POST', path_of('volumes', name, 'settings'), body, same_as(found))
         request = {'volume': name, 'no_probe': True}
         for holder in (one['peer'] for one in found['attachments'] if one['peer'] != peer):
             if volume.multiattach or not self._is_migrating(volume, holder, peer, peers):
                 continue
             if peers[holder]['state'] == 'down':
                 # This is an evacuation.
-                self._release(name, holder, force=True)
+                self._release(found, holder, force=True)
             else:
                 request['handover_from'] = holder
-        device = self._api.call('POST', '/v1/devices', request, peer=peer)
+        device = self._api.call('POST', '/v1/devices', request, same_as(found), peer=peer)
         data = {'device_path': device['device'], 'discard': True}
         return {'driver_volume_type': 'local', 'data': data}
 
     @coordination.synchronized('shoal-{volume.id}')
     def terminate_connection(self, volume, connector, force=False, **kwargs):
         """Returns True if another attachment still uses the device."""
-        name = self._name(volume)
+        path = path_of('volumes', self._name(volume))
+        found = self._api.call_unless_absent('GET', path, query=CURRENT)
+        if found is None:
+            return False
         if not connector:
-            found = self._api.call_unless_absent('GET', path_of('volumes', name), query=CURRENT)
-            for attachment in found['attachments'] if found else []:
-                self._release(name, attachment['peer'], force=True)
+            for attachment in found['attachments']:
+                self._release(found, attachment['peer'], force=True)
             return False
         peers = self._peers()
         peer = self._peer_of(connector, peers)
@@ -325,14 +339,15 @@ class ShoalDriver(driver.VolumeDriver):
         # Cinder's own connections, as for the copy of an image, have no record.
         if len(users) > (1 if connector in users else 0):
             return True
-        self._release(name, peer, force)
+        self._release(found, peer, force)
         return False
 
-    def _release(self, name, peer, force):
+    def _release(self, found, peer, force):
+        path = path_of('volumes', found['name'], 'release')
         for attempts_left in reversed(range(RELEASE_ATTEMPTS)):
             body = {'peer': peer, 'force': force and attempts_left == 0}
             try:
-                self._api.call_unless_absent('POST', path_of('volumes', name, 'release'), body)
+                self._api.call_unless_absent('POST', path, body, same_as(found))
                 return
             except ShoalError as error:
                 if error.reason != 'busy' or attempts_left == 0:

@@ -131,8 +131,9 @@ export class TransferScripts {
   /** QEMU grows the disk right after this script, so the device must have its new size by then. */
   async #resize({ volume: name }: PlacedDisk, size: number): Promise<void> {
     // A revert keeps the size, so the volume may be larger than OpenNebula believes.
-    if (((await this.#volumes.find(name))?.size ?? 0) < size)
-      await this.#api.call('volume.resize', { params: { name }, body: { size } })
+    const found = await this.#volumes.find(name)
+    if ((found?.size ?? 0) < size)
+      await this.#api.call('volume.resize', { params: { name }, body: { size }, ifId: found?.id })
     for (const peer of await this.#volumes.holders(name)) {
       const hasGrown = await poll(growthTimeoutMs, growthPollMs, async () => {
         const devices = await this.#api.onPeer(peer).call('device.list')

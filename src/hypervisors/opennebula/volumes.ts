@@ -1,5 +1,6 @@
 // The operations on volumes that OpenNebula's datastore and transfer scripts share. Each can be repeated,
-// because an operator retries a failed script with `onevm recover --retry`.
+// because an operator retries a failed script with `onevm recover --retry`. A destructive call
+// carries the ID that was looked up, so that it cannot affect a later volume of the same name.
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -46,29 +47,44 @@ export class Volumes {
    * @throws ShoalError `busy` if the peer responds and still uses the device.
    */
   async release(name: string, peer: string): Promise<void> {
-    const input = { params: { name }, body: { peer, force: false } }
+    const volume = await this.find(name)
+    if (volume) await this.#release(volume, peer)
+  }
+
+  async #release({ name, id }: Volume, peer: string): Promise<void> {
+    const input = { params: { name }, body: { peer, force: false }, ifId: id }
     await retry('busy', () => unlessAbsent(this.#api.call('volume.release', input)))
   }
 
   /** Like `release`, for all peers but `kept`. */
   async releaseOthers(name: string, kept: string | null): Promise<void> {
-    for (const peer of await this.holders(name)) if (peer !== kept) await this.release(name, peer)
+    const volume = await this.find(name)
+    if (!volume) return
+    for (const { peer } of volume.attachments) if (peer !== kept) await this.#release(volume, peer)
   }
 
   /** Moves the volume to the recycle bin. @throws ShoalError `busy` if it is in use. */
   async delete(name: string): Promise<void> {
-    await this.releaseOthers(name, null)
-    await unlessAbsent(this.#api.call('volume.delete', { params: { name } }))
+    const volume = await this.find(name)
+    if (!volume) return
+    for (const { peer } of volume.attachments) await this.#release(volume, peer)
+    await unlessAbsent(this.#api.call('volume.delete', { params: { name }, ifId: volume.id }))
   }
 
   async deleteSnapshot(name: string): Promise<void> {
     const body = { snapshots: [name], force: false, dry_run: false }
-    await unlessAbsent(this.#api.call('snapshot.delete', { body }))
+    const ifId = await unlessAbsent(this.#snapshotId(name))
+    if (ifId !== null) await unlessAbsent(this.#api.call('snapshot.delete', { body, ifId }))
   }
 
   /** Reverts the volume of a snapshot, which must be detached. Later snapshots stay. */
   async rollBack(name: string): Promise<void> {
-    await this.#api.call('snapshot.rollback', { params: { name }, body: { dry_run: false } })
+    const ifId = await this.#snapshotId(name)
+    await this.#api.call('snapshot.rollback', { params: { name }, body: { dry_run: false }, ifId })
+  }
+
+  async #snapshotId(name: string): Promise<number> {
+    return (await this.#api.call('snapshot.show', { params: { name }, query: current })).id
   }
 }
 

@@ -13,6 +13,7 @@ test('it finds links and sockets of their own, and ignores other disks', () => {
     "<source dev='/dev/shoal2/c'/>",
     "<source file='/dev/shoal/d'/>",
     nbd('/run/nbd.sock'),
+    nbd('/run/nbd.d/e.sock').replace('protocol', "name='e~17' protocol"),
     '',
   ]
   const disks = sources.map(one => `<disk>${one}</disk>`).join('')
@@ -23,6 +24,7 @@ test('it finds links and sockets of their own, and ignores other disks', () => {
       disks: [
         { volume: 'a', socket: null },
         { volume: 'b', socket: '/run/nbd.d/b.sock' },
+        { volume: 'e', socket: '/run/nbd.d/e.sock', id: 17 },
       ],
     },
   )

@@ -221,6 +221,14 @@ my sub show {
     return call($scfg, GET => url(volumes => $volume), query => \%CURRENT, %options);
 }
 
+my sub show_snapshot {
+    my ($scfg, $snapshot, %options) = @_;
+    return call($scfg, GET => url(snapshots => $snapshot), query => \%CURRENT, %options);
+}
+
+# Proxmox reuses names at once. This query keeps a delayed request from the next volume or snapshot.
+my sub same_as { return { if_id => $_[0]->{id} } }
+
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $format, $name, $size_kib) = @_;
     die "unsupported format '$format'\n" if $format ne 'raw';
@@ -235,7 +243,8 @@ sub alloc_image {
 # Without `force`, this fails while a reachable node has the device open.
 my sub release {
     my ($scfg, $source, $peer) = @_;
-    my @request = ($scfg, POST => url(volumes => $source, 'release'), body => { peer => $peer });
+    my $url = url(volumes => $source->{name}, 'release');
+    my @request = ($scfg, POST => $url, query => same_as($source), body => { peer => $peer });
     for (2 .. $RELEASE_ATTEMPTS) {
         return if call(@request, accept => 'busy');
         sleep($RELEASE_PAUSE_S);
@@ -248,15 +257,22 @@ my sub release_snapshots {
     my ($scfg, $volume, $only) = @_;
     for my $snapshot (@{ call($scfg, GET => '/v1/snapshots', query => { %CURRENT, volume => $volume }) }) {
         next if defined($only) && $snapshot->{name} ne $only;
-        release($scfg, $snapshot->{name}, $_->{peer}) for @{ $snapshot->{attached} };
+        release($scfg, $snapshot, $_->{peer}) for @{ $snapshot->{attached} };
     }
 }
 
 my sub release_everywhere {
     my ($scfg, $volume) = @_;
-    release($scfg, $volume->{name}, $_->{peer}) for @{ $volume->{attachments} };
+    release($scfg, $volume, $_->{peer}) for @{ $volume->{attachments} };
     release_snapshots($scfg, $volume->{name});
-    return { if_id => $volume->{id} };
+    return same_as($volume);
+}
+
+my sub delete_snapshot {
+    my ($scfg, $name) = @_;
+    my $snapshot = show_snapshot($scfg, $name, accept => 'not_found') or return;
+    my %request = (query => same_as($snapshot), body => { snapshots => [$name] });
+    call($scfg, POST => '/v1/snapshots/delete', %request, accept => 'not_found');
 }
 
 sub free_image {
@@ -280,8 +296,9 @@ sub volume_resize {
     die "a snapshot cannot be resized\n" if $snapname;
     my $name = volume_of($scfg, $volname);
     # A rollback keeps the size, so the volume may be larger than Proxmox believes.
-    return 1 if show($scfg, $name)->{size} >= aligned($size);
-    call($scfg, POST => url(volumes => $name, 'resize'), body => { size => aligned($size) });
+    my $volume = show($scfg, $name);
+    return 1 if $volume->{size} >= aligned($size);
+    call($scfg, POST => url(volumes => $name, 'resize'), query => same_as($volume), body => { size => aligned($size) });
     for (1 .. $RELEASE_ATTEMPTS) {
         my ($device) = grep { $_->{volume} eq $name } @{ call($scfg, GET => '/v1/devices') };
         return 1 if !$device || ($device->{size} // $size) >= $size;
@@ -315,11 +332,11 @@ sub create_base {
     my (undef, $name, undef, undef, undef, $is_base) = $class->parse_volname($volname);
     die "$volname is already a template\n" if $is_base;
     my $volume = volume_of($scfg, $volname);
-    release_everywhere($scfg, show($scfg, $volume));
-    my $body = { snapshots => ["$volume\@$BASE_SNAPSHOT"] };
+    my $same = release_everywhere($scfg, show($scfg, $volume));
+    my $snapshot = "$volume\@$BASE_SNAPSHOT";
     # An interrupted attempt may have left an outdated one.
-    call($scfg, POST => '/v1/snapshots/delete', body => $body, accept => 'not_found');
-    call($scfg, POST => '/v1/snapshots', body => $body);
+    delete_snapshot($scfg, $snapshot);
+    call($scfg, POST => '/v1/snapshots', query => $same, body => { snapshots => [$snapshot] });
     return rename_to($scfg, $volname, $name =~ s/^vm-/base-/r);
 }
 
@@ -353,7 +370,8 @@ sub activate_volume {
 sub deactivate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname) = @_;
     my $source = source_of($scfg, $volname, $snapname);
-    release($scfg, $source, undef) if grep { $_->{volume} eq $source } @{ call($scfg, GET => '/v1/devices') };
+    return 1 if !grep { $_->{volume} eq $source } @{ call($scfg, GET => '/v1/devices') };
+    release($scfg, $source =~ /@/ ? show_snapshot($scfg, $source) : show($scfg, $source), undef);
     return 1;
 }
 
@@ -378,21 +396,22 @@ sub volume_snapshot_delete {
     my ($class, $scfg, $storeid, $volname, $snapname) = @_;
     my $snapshot = snapshot_of($scfg, $volname, $snapname);
     release_snapshots($scfg, volume_of($scfg, $volname), $snapshot);
-    call($scfg, POST => '/v1/snapshots/delete', body => { snapshots => [$snapshot] }, accept => 'not_found');
+    delete_snapshot($scfg, $snapshot);
     return undef;
 }
 
 sub volume_rollback_is_possible {
     my ($class, $scfg, $storeid, $volname, $snapname) = @_;
-    call($scfg, GET => url(snapshots => snapshot_of($scfg, $volname, $snapname)), query => \%CURRENT);
+    show_snapshot($scfg, snapshot_of($scfg, $volname, $snapname));
     return 1;
 }
 
 sub volume_snapshot_rollback {
     my ($class, $scfg, $storeid, $volname, $snapname) = @_;
     my $volume = show($scfg, volume_of($scfg, $volname));
-    release($scfg, $volume->{name}, $_->{peer}) for @{ $volume->{attachments} };
-    call($scfg, POST => url(snapshots => snapshot_of($scfg, $volname, $snapname), 'rollback'), body => {});
+    release($scfg, $volume, $_->{peer}) for @{ $volume->{attachments} };
+    my $snapshot = show_snapshot($scfg, snapshot_of($scfg, $volname, $snapname));
+    call($scfg, POST => url(snapshots => $snapshot->{name}, 'rollback'), query => same_as($snapshot), body => {});
     return undef;
 }
 
