@@ -10,6 +10,7 @@ import { withExpectedId } from '../data/id-precondition.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { audited } from './access/audit.ts'
 import { acceptsIfId, type NamingRequest, requireInScope, subjectsOf } from './access/scope.ts'
+import { hideForeignRelatives, refuseSelectingLabels } from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
 import { type Endpoint, parseEndpoint } from './endpoints.ts'
 import type { Services } from './services.ts'
@@ -136,11 +137,11 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         if (!route.worksWithoutCluster) services.requireCluster()
         const { caller, params, query, body } = request
         requireInScope(caller, subjectsOf(name, request as NamingRequest))
+        refuseSelectingLabels(caller, body)
         const signal = abortOnClose(reply.raw)
         const input = { services, caller, params, query, body: body ?? {}, signal }
-        return (
-          (await (isChange ? runChange(route, input, request) : runQuery(route, input))) ?? null
-        )
+        const result = await (isChange ? runChange(route, input, request) : runQuery(route, input))
+        return hideForeignRelatives(caller, result ?? null)
       },
     })
   }

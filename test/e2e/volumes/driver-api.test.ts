@@ -42,7 +42,7 @@ test('a handover admits one more peer, and ends with either attachment', async (
   await qemuIo(target, 'read -P 2 1M 1M')
   const listed = JSON.parse(await tool('nbdinfo', '--list', '--json', source))
   assert.is(listed.exports.length, 1, 'the own socket does not offer the export of demo')
-  const other = qemuIo(source.replace('///vm', '///demo'), 'read 0 4k')
+  const other = qemuIo(source.replace(/vm~\d+/, 'demo'), 'read 0 4k')
   assert.match(await other.then(() => 'opened', String), 'not available')
   await until('the clients to leave', async () =>
     (await api().call('device.list')).every(one => one.clients === 0),
@@ -112,6 +112,29 @@ test('a scoped token is confined on every peer, and finds one that responds', as
     await failure(client.call('event.list'), 'denied')
   }
   await failure(scoped.events(0), 'denied')
+
+  const own = { name: page[0]!.name }
+  const labels = { 'docker.name': 'db' }
+  await failure(scoped.call('volume.label', { params: own, body: { labels } }), 'denied')
+  const body = { name: 'k-9', size: mib, policy: null, block_size: 512, labels } as const
+  await failure(scoped.call('volume.create', { body }), 'denied')
+  await scoped.call('volume.delete', { params: { name: rest[0]!.name } })
+  const params = { name: `${own.name}@s` }
+  const settings = { keep_ms: null, lock_ms: null, freeze: false }
+  await scoped.call('snapshot.create', { body: { snapshots: [params.name], ...settings } })
+  const clone = { names: ['k-9'], policy: null }
+  await failure(scoped.call('volume.clone', { params, body: { ...clone, labels } }), 'denied')
+  await api().call('volume.clone', { params, body: { names: ['secret'], policy: null } })
+  await api().call('volume.clone_current', { params: { name: 'secret' }, body: clone })
+  const replies = (client: ApiClient) =>
+    Promise.all([
+      client.call('snapshot.show', { params }),
+      client.call('snapshot.list', { query: { prefix: 'k-' } }),
+      client.call('volume.show', { params: { name: 'k-9' } }),
+      client.call('volume.list', { query: { prefix: 'k-' } }),
+    ])
+  for (const reply of await replies(api())) assert.match(JSON.stringify(reply), 'secret')
+  assert.not.match(JSON.stringify(await replies(scoped)), 'secret')
 })
 
 test('an unreachable peer is fenced, and a booted one gives up its transient attachments', async () => {

@@ -1,0 +1,33 @@
+// Closes two ways past the prefix of a scoped token that do not name a volume: the labels by which a host
+// selects volumes, and the relatives of a volume in a reply. `register` applies both to every route.
+import { ShoalError } from '../../common/errors.ts'
+import { engineNameLabel } from '../../common/labels.ts'
+import type { Caller } from '../../common/roles.ts'
+import { isInScope } from './scope.ts'
+
+/** The fields of a volume or a snapshot in a reply that name other volumes. */
+interface Relatives {
+  parent?: { snapshot?: string } | null
+  clones?: string[]
+}
+
+/** @throws ShoalError `denied` if a scoped token would set or remove such a label. */
+export function refuseSelectingLabels({ token, prefix }: Caller, body: unknown): void {
+  const { labels = {} } = (body ?? {}) as { labels?: object }
+  if (prefix === null || !Object.hasOwn(labels, engineNameLabel)) return
+  throw new ShoalError('denied', `changing ${engineNameLabel} is not allowed with this token`, {
+    why: `that label selects the volume of a container on every peer, and token ${token} is limited to a prefix`,
+    next: 'use a token without a prefix',
+  })
+}
+
+/** Returns a reply, or a list of them, without the parents and clones outside the caller's prefix. */
+export function hideForeignRelatives(caller: Caller, reply: unknown): unknown {
+  if (caller.prefix === null || typeof reply !== 'object' || reply === null) return reply
+  if (Array.isArray(reply)) return reply.map(one => hideForeignRelatives(caller, one))
+  const visible: Relatives = { ...reply }
+  const origin = visible.parent?.snapshot
+  if (origin !== undefined && !isInScope(caller, origin)) visible.parent = null
+  if (visible.clones) visible.clones = visible.clones.filter(name => isInScope(caller, name))
+  return visible
+}
