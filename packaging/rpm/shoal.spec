@@ -30,6 +30,8 @@ cp -al %{shoal_tree}/. %{buildroot}
 
 %pre
 getent group shoal >/dev/null || groupadd --system shoal
+# After an upgrade, this group would lock out the virtual machines that are in the group shoal.
+[ "$1" -gt 1 ] || getent group shoal-export >/dev/null || groupadd --system shoal-export
 
 %post
 # An upgrade restarts nothing, because a restart pauses I/O and must happen on one peer at a time.

@@ -40,7 +40,7 @@ export default class Mount extends ShoalCommand {
     const options = flags.persist ? [...request.options, networkOption] : request.options
     const mounted = await mounter.mount({ ...request, options })
     if (flags.persist)
-      await fstab.set({ ...mounted, options: await mounter.optionsFor(request, mounted.type) })
+      await fstab.set({ ...mounted, ...(await mounter.settingsFor(request, mounted.type)) })
     const { volume, dir, type, formatted } = mounted
     const text = `mounted ${volume} at ${dir} (${formatted ? 'new ' : ''}${type})`
     this.print(flags.json, mounted, () => text)

@@ -40,6 +40,13 @@ export const configKeys = {
       'Group that may access the API and NBD sockets, and therefore every volume. If the group ' +
       'does not exist, only root and the user that runs the daemon have access.',
   },
+  'export.group': {
+    kind: 'text',
+    default: 'shoal-export',
+    doc:
+      'Group that may access the sockets of the exports with --own-socket, but neither the API nor ' +
+      'the common NBD socket. If the group does not exist, api.group is used.',
+  },
   'api.remote': {
     kind: 'flag',
     default: true,

@@ -4,6 +4,7 @@ import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName } from '../common/names.ts'
 import type { ClusterPort } from './cluster-port.ts'
 import { releaseAdvice } from './held-elsewhere.ts'
+import { holdName, nbdClaim } from './held-names.ts'
 import { findSnapshot, findVolume } from './lookups.ts'
 import { type ClusterState, isAttached, type SnapshotRecord, type VolumeRecord } from './state.ts'
 
@@ -74,9 +75,9 @@ export function isStrandedReader(state: ClusterState, { reader }: VolumeRecord):
 
 /** Ends the exports and the attachment of a reader. If its peer returns, its clients get EIO. */
 export async function releaseReader(cluster: ClusterPort, reader: VolumeRecord): Promise<void> {
-  const { exports } = await cluster.state()
-  for (const { id } of exports.filter(one => one.volume === reader.id))
-    await cluster.propose({ type: 'delete_export', export: id })
+  const exports = (await cluster.state()).exports.filter(one => one.volume === reader.id)
+  if (exports.length > 0) await holdName(cluster, nbdClaim(reader))
+  for (const { id } of exports) await cluster.propose({ type: 'delete_export', export: id })
   const [attachment] = reader.attachments
   if (!attachment || attachment.via === 'export') return
   const { peer, generation } = attachment

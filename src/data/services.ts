@@ -1,5 +1,6 @@
 // Lookups in the floating services of the cluster state, which are the shares and the NVMe exports
 // (docs/internals/failover.md).
+import { canonicalName } from './held-names.ts'
 import { volumeWithId } from './lookups.ts'
 import type { ClusterState, FloatingService, ServiceReport } from './state.ts'
 
@@ -84,10 +85,15 @@ export function shareHost(share: { address: string }): string {
   return share.address.split('/')[0]!
 }
 
-/** Returns the URI at which clients find a service. For NVMe it names the first path. */
+/**
+ * Returns the URI at which clients find a service. For NVMe it names the first path. NFS has the
+ * volume's ID in its file handles instead.
+ */
 export function serviceUri(state: ClusterState, service: FloatingService): string {
   const { protocol, candidates } = service.settings
   if (protocol.type === 'nvme')
     return `nvme+${protocol.transports[0]}://${candidates[0]?.portal ?? ''}/${protocol.nqn}`
-  return `${protocol.type}://${shareHost(protocol)}/${serviceName(state, service)}`
+  const volume = volumeWithId(state, service.volume)!
+  const path = protocol.type === 'smb' ? canonicalName(state, volume) : volume.name
+  return `${protocol.type}://${shareHost(protocol)}/${path}`
 }

@@ -1,7 +1,7 @@
 // Lookups of the NBD exports that are served with TLS, and of their hosts' certificates
 // (docs/operating/nbd.md).
 import { parseHostPort } from '../common/host-port.ts'
-import type { ClusterState, ExportEndpoint, ExportRecord } from './state.ts'
+import type { ClusterState, ExportEndpoint, ExportRecord, VolumeRecord } from './state.ts'
 
 /** An export that is served over TCP with TLS. */
 export type TlsExport = ExportRecord & { endpoint: Extract<ExportEndpoint, { type: 'nbd_tls' }> }
@@ -16,11 +16,18 @@ export function socketOf({ endpoint }: ExportRecord): string | null {
   return endpoint.type === 'nbd_unix' ? endpoint.path : null
 }
 
-/** Returns the name of the volume or the snapshot that an export serves. */
-export function exportedName(state: ClusterState, { volume }: ExportRecord): string {
+/** Returns the volume or the reader that an export serves. */
+export function exportedRecord(
+  state: ClusterState,
+  { volume }: ExportRecord,
+): VolumeRecord | undefined {
   const isExported = (one: { id: number }) => one.id === volume
-  const found = state.volumes.find(isExported) ?? state.readers.find(isExported)
-  return found?.name ?? `volume ${volume}`
+  return state.volumes.find(isExported) ?? state.readers.find(isExported)
+}
+
+/** Returns the name of the volume or the snapshot that an export serves. */
+export function exportedName(state: ClusterState, record: ExportRecord): string {
+  return exportedRecord(state, record)?.name ?? `volume ${record.volume}`
 }
 
 /** Returns the IP addresses at which a peer has exports, which its certificate must cover. */

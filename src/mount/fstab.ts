@@ -8,11 +8,14 @@ import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 import { markerOption } from './file-systems.ts'
 import { withLock } from './lock.ts'
 import { unescapeField } from './mount-table.ts'
 
 const systemPath = '/etc/fstab'
+/** Precedes the ID of an entry's volume or snapshot. The entries of version 1.0 lack this option. */
+const idOption = `${markerOption}.id=`
 
 /** The option that makes systemd mount after the daemon starts, and unmount before it stops. */
 export const networkOption = '_netdev'
@@ -20,6 +23,8 @@ export const networkOption = '_netdev'
 /** A mount to restore at boot. `device` is the volume's link in /dev/shoal. */
 export interface FstabEntry {
   device: string
+  /** The ID of the volume or the snapshot. */
+  id: number
   dir: string
   type: string
   options: readonly string[]
@@ -48,10 +53,27 @@ export class Fstab {
   }
 
   /**
+   * Guards the link `device`, which is about to lead to the volume or snapshot `id`.
+   * @throws ShoalError `conflict` if Shoal's entry for that link was made for another one.
+   */
+  async refuseOtherVolume(device: string, id: number): Promise<void> {
+    for (const line of await this.#lines()) {
+      const [source, dir = '', , options = ''] = fieldsOf(line)
+      const recorded = options.split(',').find(one => one.startsWith(idOption))
+      if (source !== device || recorded === undefined || recorded === idOption + id) continue
+      const message = `${this.#path} has an entry for an earlier volume named ${basename(device)}`
+      throw new ShoalError('conflict', message, {
+        why: `this volume would be mounted at ${dir} in its place`,
+        next: `remove the entry: shoal umount ${shellQuote(dir)}`,
+      })
+    }
+  }
+
+  /**
    * Adds the entry, or replaces Shoal's entry for the same directory.
    * @throws ShoalError `conflict` if `device` is the kernel's node instead of the volume's link.
    */
-  async set({ device, dir, type, options }: FstabEntry): Promise<void> {
+  async set({ device, id, dir, type, options }: FstabEntry): Promise<void> {
     if (dirname(device) === '/dev') {
       throw new ShoalError('conflict', `${dir} is mounted, but was not added to ${this.#path}`, {
         why: `the volume has no link, and ${device} may be another volume after a reboot`,
@@ -62,7 +84,7 @@ export class Fstab {
       device,
       dir,
       type,
-      [...options, networkOption, markerOption].join(','),
+      [...options, networkOption, markerOption, idOption + id].join(','),
       '0',
       '0',
     ]

@@ -25,6 +25,8 @@ type Volume = Reply<'volume.show'>
 export interface MountRequest {
   /** A volume, or `VOLUME@SNAPSHOT`, which is mounted read-only. */
   volume: string
+  /** The ID that the volume or the snapshot must have. */
+  id?: number | undefined
   /** The mount point, which is created if necessary. */
   dir: string
   /** The file system to create if the volume holds no data; null never formats. */
@@ -82,7 +84,7 @@ export class Mounter {
   async mount(wanted: MountRequest): Promise<MountView> {
     const request = readOnlyIfSnapshot(wanted)
     return withLock(checkMountable(request.volume), async () => {
-      const volume = await this.#describe(request.volume)
+      const volume = await this.#describe(request.volume, request.id)
       const dir = await canonicalDir(request.dir)
       const before = await this.deviceOf(volume.name)
       const mounted = await mountAt(dir)
@@ -146,17 +148,25 @@ export class Mounter {
     return device && device.generation === pending.generation ? device.volume : null
   }
 
-  /** Returns the options with which `mount` mounts a file system of `type`. */
-  async optionsFor(request: MountRequest, type: string): Promise<string[]> {
-    return mountOptions(readOnlyIfSnapshot(request), await this.#describe(request.volume), type)
+  /** Returns the ID of what `mount` mounts, and its options for a file system of `type`. */
+  async settingsFor(request: MountRequest, type: string) {
+    const volume = await this.#describe(request.volume, request.id)
+    return { id: volume.id, options: mountOptions(readOnlyIfSnapshot(request), volume, type) }
   }
 
-  /** A snapshot is described by its volume, under its own name. */
-  async #describe(name: string): Promise<Volume> {
-    const params = { name }
-    if (!isSnapshotName(name)) return this.#api.call('volume.show', { params })
-    const { volume } = await this.#api.call('snapshot.show', { params })
-    return { ...(await this.#api.call('volume.show', { params: { name: volume } })), name }
+  /** A snapshot is described by its volume, under its own name and ID. */
+  async #describe(name: string, expectedId: number | undefined): Promise<Volume> {
+    const show = (volume: string) => this.#api.call('volume.show', { params: { name: volume } })
+    const snapshot = isSnapshotName(name)
+      ? await this.#api.call('snapshot.show', { params: { name } })
+      : null
+    const volume = await show(snapshot?.volume ?? name)
+    const { id } = snapshot ?? volume
+    if (id === (expectedId ?? id)) return { ...volume, name, id }
+    throw new ShoalError('not_found', `${name} no longer has the ID ${expectedId}`, {
+      why: `the name now belongs to other data, with the ID ${id}`,
+      next: 'if that is the right one, use its ID',
+    })
   }
 
   /** Returns the name of the volume that is mounted at `dir`, or null if none is. */
@@ -184,6 +194,7 @@ export class Mounter {
     const read_only = options.includes('ro')
     const { device, path, generation } = await this.#api.call('device.attach', {
       body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover, ...request.attach },
+      ifId: volume.id,
     })
     if (!read_only) await this.#refuseExported(volume.name)
     // Both the end of the previous attachment and the start of this one have raised the generation.

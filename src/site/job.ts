@@ -4,6 +4,7 @@ import { type Clock, sleep } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Applied, Command, JobExport } from '../data/command.ts'
+import { canonicalName } from '../data/held-names.ts'
 import type { ClusterState, JobStatus, SnapshotRecord, VolumeRecord } from '../data/state.ts'
 import { native, type StreamOrigin, type Transfer, type TransferExport } from '../native.ts'
 import { describeDelay } from '../volume/snapshots/cut.ts'
@@ -62,14 +63,15 @@ export function originOf({ volume, from, to }: Span): StreamOrigin {
 
 /** Runs `work` while the end snapshot of `span` is exported on this peer. */
 export function withSnapshot<T>(
-  { sessions, socketPath }: SiteContext,
+  { cluster, sessions, socketPath }: SiteContext,
   { volume, to }: Span,
   signal: AbortSignal,
   work: (source: TransferExport) => Promise<T>,
 ): Promise<T> {
   return sessions.run(signal, async id => {
     await sessions.exportSnapshot(id, volume.id, to.id)
-    return work({ socket: socketPath, name: `${volume.name}@${to.name}` })
+    const snapshot = { name: `${volume.name}@${to.name}`, id: to.id }
+    return work({ socket: socketPath, name: canonicalName(await cluster.state(), snapshot) })
   })
 }
 

@@ -11,11 +11,13 @@ import {
   refuseIfAttached,
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
+import { servedBy } from '../data/held-names.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import { findAttachable, withAttachable } from '../data/readers.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
+import type { Fstab } from '../mount/fstab.ts'
 import { findHolders } from '../mount/holders.ts'
 import type { DeviceLinks } from './links.ts'
 
@@ -55,6 +57,7 @@ export type DriverLoader = (via: AttachRequest['via'] | 'export') => Promise<voi
 export interface DevicesInit {
   cluster: ClusterPort
   links: DeviceLinks
+  fstab: Fstab
   selfId: () => number | null
   loadDriver: DriverLoader
 }
@@ -63,6 +66,7 @@ export interface DevicesInit {
 export class Devices {
   readonly #cluster: ClusterPort
   readonly #links: DeviceLinks
+  readonly #fstab: Fstab
   readonly #selfId: () => number | null
   readonly #loadDriver: DriverLoader
   #lastLinkChange: Promise<unknown> = Promise.resolve()
@@ -70,6 +74,7 @@ export class Devices {
   constructor(init: DevicesInit) {
     this.#cluster = init.cluster
     this.#links = init.links
+    this.#fstab = init.fstab
     this.#selfId = init.selfId
     this.#loadDriver = init.loadDriver
   }
@@ -83,7 +88,8 @@ export class Devices {
    * Attaches a volume on this peer, and returns once the device serves I/O. A snapshot is always
    * attached read-only. Idempotent.
    * @throws ShoalError `not_found`; `busy` if another peer holds the volume; `unsupported` without
-   *   a kernel driver; `conflict` if another daemon owns the link or this peer is being removed.
+   *   a kernel driver; `conflict` if another daemon owns the link, /etc/fstab expects another volume
+   *   there, or this peer is being removed.
    */
   async attach(wanted: AttachRequest): Promise<DeviceView> {
     refuseIfPeerRemoved(await this.#cluster.state(), this.#selfId())
@@ -100,6 +106,7 @@ export class Devices {
     const request = { volume: wanted.volume, via, read_only, queues, takeover, options }
     refuseIfReceiving(state, volume)
     await this.#refuseForeignLink(request.volume)
+    await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data
       .request('volume.attach', request)

@@ -12,11 +12,19 @@ import {
   isAttachedElsewhere,
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
+import {
+  canonicalName,
+  heldUntil,
+  holdName,
+  nbdClaim,
+  reuseName,
+  servedBy,
+} from '../data/held-names.ts'
 import { targetOf } from '../data/iscsi.ts'
 import type { CreateExportParams, TlsExportParams } from '../data/protocol.ts'
 import { findAttachable, withAttachable } from '../data/readers.ts'
 import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from '../data/state.ts'
-import { socketOf } from '../data/tls-exports.ts'
+import { exportedRecord, socketOf } from '../data/tls-exports.ts'
 import { isTransferExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
@@ -33,7 +41,12 @@ export interface ExportSettings extends AttachSettings {
   own_socket?: boolean | undefined
   /** Serve the export over TCP with TLS (`nbd-exports.ts`). */
   tls?: TlsExportParams | undefined
+  /** Accept the plain name although it is held for another volume. */
+  reuse_name?: boolean | undefined
 }
+
+/** A new export. Until `name_held_until`, its clients must use the name with the ID. */
+export type CreatedExport = ExportView & { name_held_until?: string }
 
 /** Dependencies of `Exports`. */
 export interface ExportsInit {
@@ -41,7 +54,7 @@ export interface ExportsInit {
   socketPath: string
   /** The directory of the sockets that serve one export each. */
   socketDir: string
-  /** Gives such a socket the permissions of the common one. */
+  /** Opens such a socket to `export.group`. */
   shareSocket: (path: string) => Promise<void>
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
@@ -77,7 +90,7 @@ export class Exports {
     volumeName: string,
     takeover = false,
     settings: ExportSettings = {},
-  ): Promise<ExportView> {
+  ): Promise<CreatedExport> {
     const self = this.#init.selfId()
     refuseIfPeerRemoved(await this.#cluster.state(), self)
     return withAttachable(this.#cluster, volumeName, self, volume =>
@@ -85,7 +98,11 @@ export class Exports {
     )
   }
 
-  async #create(volume: VolumeRecord, takeover: boolean, settings: ExportSettings) {
+  async #create(
+    volume: VolumeRecord,
+    takeover: boolean,
+    settings: ExportSettings,
+  ): Promise<CreatedExport> {
     const state = await this.#cluster.state()
     const self = this.#init.selfId()
     const volumeName = volume.name
@@ -110,14 +127,17 @@ export class Exports {
       throw thrown
     }
     this.#cluster.invalidate()
+    if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
     await this.#untilServed(created.export_id, volume.id, volumeName)
     if (settings.own_socket) await this.#share(socket)
+    const name_held_until = heldUntil(await this.#cluster.state(), nbdClaim(volume))
     return {
       id: created.export_id,
       volume: volumeName,
       peer: peerName(state, self),
       kind: 'nbd',
-      uri: nbdUri(volumeName, created.socket),
+      uri: nbdUri(canonicalName(state, servedBy(volume)), created.socket),
+      ...(name_held_until && { name_held_until }),
     }
   }
 
@@ -193,7 +213,7 @@ export class Exports {
   }
 
   /**
-   * Deletes an NBD export of this peer, or an iSCSI export.
+   * Deletes an NBD export of this peer, or an iSCSI export. With `force`, its name is held.
    * @throws ShoalError `not_found`; `conflict` if another peer serves it; `busy` if it belongs to a
    *   transfer, which could then not be undone.
    */
@@ -216,6 +236,8 @@ export class Exports {
         data: { holder },
       })
     }
+    const exported = exportedRecord(state, found)
+    if (force && exported) await holdName(this.#cluster, nbdClaim(exported))
     await this.#cluster.data.request('export.delete', { export_id: id, force })
     this.#cluster.invalidate()
   }

@@ -12,7 +12,7 @@ import type { Exports } from './exports.ts'
 import { findHost } from './iscsi/hosts.ts'
 import { parseListenAddress } from './iscsi/portals.ts'
 import { accessOf } from './iscsi/targets.ts'
-import { endpointUri } from './nbd-uri.ts'
+import { exportUri } from './nbd-uri.ts'
 
 const defaultPort = 10_809
 const timeoutMs = 30_000
@@ -25,6 +25,14 @@ export const nbdPathStates = ['active', 'starting', 'failed', 'unreachable'] as 
 interface Grants {
   hosts: string[]
   read_only_hosts: string[]
+}
+
+/** The parameters of `shoal export create --listen`. */
+interface NewTlsExport extends Grants {
+  volume: string
+  listen: string
+  takeover: boolean
+  reuse_name?: boolean | undefined
 }
 
 /** The service for NBD exports with TLS. It has no state of its own. */
@@ -45,7 +53,7 @@ export class NbdExports {
    * @throws ShoalError `busy` if the peer cannot listen there; `exists` if it has a different export of
    *   the volume; `conflict` if it or a host has no certificate; otherwise as `Exports.create`.
    */
-  async create(request: Grants & { volume: string; listen: string; takeover: boolean }) {
+  async create(request: NewTlsExport) {
     const [state, self] = [await this.#cluster.state(), this.#selfId()]
     const address = parseListenAddress(request.listen, defaultPort)
     const access = certifiedAccess(state, request)
@@ -56,11 +64,12 @@ export class NbdExports {
         next: 'set api.remote = true in its shoal.toml, and restart the daemon',
       })
     }
-    const { id } = await this.#exports
-      .create(request.volume, request.takeover, { tls: { address, access } })
+    const settings = { tls: { address, access }, reuse_name: request.reuse_name }
+    const { id, name_held_until } = await this.#exports
+      .create(request.volume, request.takeover, settings)
       .catch(explainListenError)
     const served = await poll(timeoutMs, pollMs, () => this.#whenServed(request.volume, id))
-    if (served) return served
+    if (served) return { ...served, ...(name_held_until && { name_held_until }) }
     throw new ShoalError(
       'timeout',
       `the export of ${request.volume} exists, but is not served yet`,
@@ -182,7 +191,7 @@ function pathView(state: ClusterState, record: ExportRecord, status: GatewayStat
   return {
     id: record.id,
     peer: peerName(state, record.peer),
-    uri: endpointUri(exportedName(state, record), record.endpoint),
+    uri: exportUri(state, record),
     state: pathState(state, record, status),
     hosts: tls?.access.map(({ host, read_only }) => ({ name: host, read_only })) ?? null,
     sessions: tls && sessions,

@@ -1,16 +1,21 @@
 // Formats the address of an export according to the NBD URI specification. The export and volume
 // views show it.
-import type { ExportEndpoint } from '../data/state.ts'
+import { canonicalName, servedBy } from '../data/held-names.ts'
+import type { ClusterState, ExportRecord } from '../data/state.ts'
+import { exportedRecord } from '../data/tls-exports.ts'
 
-/** Returns the URI of the named volume. A client of `nbds` adds `?tls-certificates=DIR`. */
-export function endpointUri(volume: string, endpoint: ExportEndpoint): string {
-  if (endpoint.type === 'nbd_unix') return nbdUri(volume, endpoint.path)
-  return `nbds://${endpoint.address}/${volume}`
+/** Returns the URI of an export. A client of `nbds` adds `?tls-certificates=DIR`. */
+export function exportUri(state: ClusterState, record: ExportRecord): string {
+  const { endpoint } = record
+  const exported = exportedRecord(state, record)
+  const name = exported ? canonicalName(state, servedBy(exported)) : `~${record.volume}`
+  if (endpoint.type === 'nbd_unix') return nbdUri(name, endpoint.path)
+  return `nbds://${endpoint.address}/${name}`
 }
 
-/** Returns the `nbd+unix` URI of the named volume on the socket at path `socket`. */
-export function nbdUri(volume: string, socket: string): string {
+/** Returns the `nbd+unix` URI of the export `name` on the socket at path `socket`. */
+export function nbdUri(name: string, socket: string): string {
   // Slashes are legal in a query, and easier to read unescaped.
   const path = encodeURIComponent(socket).replaceAll('%2F', '/').replaceAll("'", '%27')
-  return `nbd+unix:///${volume}?socket=${path}`
+  return `nbd+unix:///${name}?socket=${path}`
 }

@@ -35,7 +35,7 @@ import {
 } from '../data/state.ts'
 import { exportedName } from '../data/tls-exports.ts'
 import { isTransferExport } from '../data/transfer-exports.ts'
-import { endpointUri } from './nbd-uri.ts'
+import { exportUri } from './nbd-uri.ts'
 import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
 
 /** The output of `shoal volume show`. Sizes are bytes. */
@@ -268,13 +268,12 @@ function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['
 
 /** Builds the view of one export. */
 export function exportView(state: ClusterState, record: ExportRecord): ExportView {
-  const name = exportedName(state, record)
   return {
     id: record.id,
-    volume: name,
+    volume: exportedName(state, record),
     peer: peerName(state, record.peer),
     kind: isTransferExport(record) ? 'transfer' : 'nbd',
-    uri: endpointUri(name, record.endpoint),
+    uri: exportUri(state, record),
   }
 }
 

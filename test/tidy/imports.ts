@@ -13,7 +13,7 @@ const allowedImports: Record<string, readonly string[]> = {
   cluster: ['data', 'placement'],
   volume: ['data', 'cluster', 'native', 'placement'],
   disk: ['data', 'native'],
-  ublk: ['data', 'mount/holders', 'native'],
+  ublk: ['data', 'mount/fstab', 'mount/holders', 'native'],
   doctor: ['data', 'failover/requirements'],
   failover: ['data', 'cluster', 'mount', 'ublk', 'volume'],
   monitoring: ['data', 'cluster'],

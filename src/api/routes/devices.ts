@@ -4,9 +4,9 @@ import { defaults } from '../../common/defaults.ts'
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
-import { ById, Default, Flag, Name } from './schemas.ts'
+import { ById, Default, Flag, Name, ReuseName } from './schemas.ts'
 import { askSessions } from './shares.ts'
-import { ExportSchema } from './volumes.ts'
+import { CreatedExportSchema, ExportSchema } from './volumes.ts'
 
 const DeviceSchema = Type.Object({
   volume: Type.String(),
@@ -105,8 +105,9 @@ export const deviceRoutes = {
         own_socket: Type.Optional(
           Type.Boolean({ description: 'use a socket that serves only this export' }),
         ),
+        reuse_name: ReuseName,
       }),
-      reply: ExportSchema,
+      reply: CreatedExportSchema,
     },
     async ({ services, body }) => {
       await services.releases.prepareAttach(body.volume)

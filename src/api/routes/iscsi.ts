@@ -5,7 +5,7 @@ import { findHost, hostView } from '../../volume/iscsi/hosts.ts'
 import { portalView } from '../../volume/iscsi/portals.ts'
 import { pathStates } from '../../volume/iscsi/target-view.ts'
 import { define } from '../route.ts'
-import { Default, Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { Default, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
 const Strings = Type.Array(Type.String())
@@ -199,6 +199,7 @@ export const iscsiRoutes = {
         ...grants,
         peers: Names('the gateways; by default, up to three are chosen'),
         target: OrNull(Name),
+        reuse_name: ReuseName,
       }),
       reply: TargetSchema,
     },

@@ -3,8 +3,8 @@ import { Type } from 'typebox'
 import { nbdPathStates } from '../../volume/nbd-exports.ts'
 import { define } from '../route.ts'
 import { grants, Names } from './iscsi.ts'
-import { Flag, Name, Nullable } from './schemas.ts'
-import { ExportSchema } from './volumes.ts'
+import { Flag, Name, Nullable, ReuseName } from './schemas.ts'
+import { CreatedExportSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 
@@ -46,9 +46,10 @@ export const nbdRoutes = {
         listen: Type.String({ maxLength: 255, description: 'IP address, with or without a port' }),
         ...grants,
         takeover: Flag('fence the peer that holds the volume'),
+        reuse_name: ReuseName,
       }),
       reply: Type.Object({
-        ...ExportSchema.properties,
+        ...CreatedExportSchema.properties,
         peer_count: Type.Integer({ description: 'how many peers export the volume with TLS' }),
       }),
     },

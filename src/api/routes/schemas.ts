@@ -34,6 +34,13 @@ export function Strict<T extends TProperties>(properties: T) {
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 
+/** The field of a new export or share that ends the hold on its name. */
+export const ReuseName = Type.Optional(
+  Type.Boolean({
+    description: 'use the name although it is reserved for another volume after a forced release',
+  }),
+)
+
 /** The labels of a disk, or those that a policy requires. */
 export const Labels = Type.Array(Label, { maxItems: 32 })
 

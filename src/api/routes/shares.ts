@@ -7,7 +7,7 @@ import { candidateStates } from '../../data/services.ts'
 import type { AskSessions } from '../../failover/operations/lifecycle.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
-import { Default, Encrypt, Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { Default, Encrypt, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
 
 const sessionsTimeoutMs = 15_000
 
@@ -124,6 +124,7 @@ export const shareRoutes = {
         ...networkFields,
         root_squash: Default(Type.Boolean(), true),
         peers: Names('the peers that may serve it; by default, up to three are chosen'),
+        reuse_name: ReuseName,
       }),
       reply: ShareSchema,
     },

@@ -27,6 +27,14 @@ export const ExportSchema = Type.Object({
   uri: Type.String(),
 })
 
+/** A new NBD export. */
+export const CreatedExportSchema = Type.Object({
+  ...ExportSchema.properties,
+  name_held_until: Type.Optional(
+    Type.String({ description: 'until then, the name without the ID is refused' }),
+  ),
+})
+
 /** A snapshot schedule of a volume. */
 export const ScheduleSchema = Type.Object({
   volume: Type.String(),

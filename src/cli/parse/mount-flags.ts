@@ -15,13 +15,19 @@ export const mountFlags = {
     description: 'comma-separated mount options, such as ro or noatime,discard',
     helpValue: 'OPTIONS',
   }),
+  'if-id': Flags.integer({
+    description: 'fail unless the volume or the snapshot has this ID',
+    helpValue: 'ID',
+    min: 1,
+  }),
 }
 
 /** Builds a request without takeover from the parsed arguments and `mountFlags`. */
 export function mountRequest(
   { volume, dir }: { volume: string; dir: string },
-  flags: { mkfs?: string | undefined; options?: string | undefined },
+  flags: { mkfs?: string | undefined; options?: string | undefined; 'if-id'?: number | undefined },
 ): MountRequest {
   const mkfs = (flags.mkfs ?? null) as FileSystemType | null
-  return { volume, dir, mkfs, options: parseNames(flags.options ?? ''), takeover: false }
+  const options = parseNames(flags.options ?? '')
+  return { volume, id: flags['if-id'], dir, mkfs, options, takeover: false }
 }

@@ -15,6 +15,8 @@ export default class ExportCreate extends ShoalCommand {
     'exports the volume, it prints the existing URI. If another peer holds the volume, the ' +
     "command is refused until that peer's lease expires, after which this peer takes the " +
     'volume over. A snapshot is exported read-only, on any number of peers at once.\n\n' +
+    "The URI contains the volume's ID. The plain name works too, except for a day after another " +
+    'volume of that name was taken from its clients by force.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
     'set reconnect-delay on the drive, for example to 600 seconds.\n\n' +
     'With --listen, NBD is served over TCP with TLS, to the named hosts only; see shoal host ' +
@@ -46,6 +48,10 @@ export default class ExportCreate extends ShoalCommand {
       helpValue: 'ADDRESS',
       exclusive: ['iscsi', 'own-socket', 'handover-from', 'transient'],
     }),
+    'reuse-name': Flags.boolean({
+      description: 'use the name although clients of another volume may still reconnect to it',
+      exclusive: ['nvme'],
+    }),
     nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
     iscsi: Flags.boolean({
       description: 'export over iSCSI',
@@ -67,6 +73,7 @@ export default class ExportCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportCreate)
     const { peer: peers = [], host: hosts = [], 'read-only-host': readers = [], ...server } = flags
+    const reuse_name = flags['reuse-name']
     if (flags.nvme) {
       const body = { volume: args.volume, hosts, peers }
       const created = await createNvmeExport(this.client(server), body, flags)
@@ -78,7 +85,13 @@ export default class ExportCreate extends ShoalCommand {
     }
     if (flags.iscsi) {
       const access = { hosts, read_only_hosts: readers }
-      const body = { volume: args.volume, ...access, peers, target: flags.target ?? null }
+      const body = {
+        volume: args.volume,
+        ...access,
+        peers,
+        target: flags.target ?? null,
+        reuse_name,
+      }
       const target = await this.client(server).call('iscsi.create', { body })
       this.print(flags.json, target, () => target.uris.join('\n'))
       if (target.hosts.length === 0)
@@ -88,7 +101,7 @@ export default class ExportCreate extends ShoalCommand {
     }
     if (flags.listen !== undefined && peers.length <= 1) {
       const access = { hosts, read_only_hosts: readers, takeover: flags.takeover === true }
-      const body = { volume: args.volume, listen: flags.listen, ...access }
+      const body = { volume: args.volume, listen: flags.listen, ...access, reuse_name }
       const api = this.client({ ...server, peer: peers[0] })
       return this.#printTls(flags.json, await api.call('nbd.create', { body }), body)
     }
@@ -104,9 +117,19 @@ export default class ExportCreate extends ShoalCommand {
         handover_from: flags['handover-from'],
         transient: flags.transient,
         own_socket: flags['own-socket'],
+        reuse_name,
       },
     })
-    this.print(flags.json, created, () => created.uri)
+    this.#printNbd(flags.json, created)
+  }
+
+  #printNbd(json: boolean, created: Reply<'export.create'>): void {
+    this.print(json, created, () => created.uri)
+    if (!created.name_held_until) return
+    this.note(
+      `the plain name ${created.volume} is refused until ${created.name_held_until}, because clients ` +
+        'of another volume may still use it; once they are stopped, repeat this with --reuse-name',
+    )
   }
 
   #printTls(
@@ -114,7 +137,7 @@ export default class ExportCreate extends ShoalCommand {
     created: Reply<'nbd.create'>,
     access: { hosts: string[]; read_only_hosts: string[] },
   ): void {
-    this.print(json, created, () => created.uri)
+    this.#printNbd(json, created)
     if (access.hosts.length + access.read_only_hosts.length === 0)
       this.note(`no host was named; next: shoal export set ${created.volume} --host NAME`)
     if (created.peer_count > 1)

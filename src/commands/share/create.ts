@@ -43,6 +43,9 @@ export default class ShareCreate extends ShoalCommand {
       options: ['ext4', 'xfs'],
       default: 'ext4',
     }),
+    'reuse-name': Flags.boolean({
+      description: 'use the address although clients of another share may still reconnect to it',
+    }),
     ...shareAccessFlags,
     peer: listFlag(
       'peer that may serve the share, up to eight (default: three are chosen)',
@@ -67,6 +70,7 @@ export default class ShareCreate extends ShoalCommand {
         read_only_networks: flags['allow-read-only'] ?? [],
         root_squash: flags['root-squash'] ?? true,
         peers,
+        reuse_name: flags['reuse-name'],
       },
     })
     this.print(flags.json, share, () => formatShare(share))

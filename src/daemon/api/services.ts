@@ -2,6 +2,7 @@
 // gossip. It also merges disk statistics: those of local disks come from the data process, and
 // those of remote disks from gossip digests.
 
+import { chmodSync } from 'node:fs'
 import { Releases } from '../../api/releases.ts'
 import type { EventQuery, Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
@@ -52,6 +53,7 @@ import { Alerts } from '../../monitoring/alerts/alerts.ts'
 import { deliver } from '../../monitoring/alerts/channels.ts'
 import { TrendRecorder } from '../../monitoring/trends/recorder.ts'
 import { whileFrozen } from '../../mount/freeze.ts'
+import { Fstab } from '../../mount/fstab.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
 import { ApiTokens } from '../../remote/tokens.ts'
@@ -188,10 +190,14 @@ function transferServices(init: ServicesInit, volumes: Volumes, capacity: Capaci
 function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forwarder: Forwarder) {
   const selfId = () => peer.peerId
   const links = new DeviceLinks(config['device.link_dir'], config['device.no_probe'])
-  const devices = new Devices({ cluster, links, selfId, loadDriver })
+  const devices = new Devices({ cluster, links, fstab: new Fstab(), selfId, loadDriver })
+  const findExportGroup = async () =>
+    (await findGroup(config['export.group'])) ?? findGroup(config['api.group'])
   let group: Promise<number | undefined> | undefined
   const shareSocket = async (path: string) => {
-    group ??= findGroup(config['api.group'])
+    group ??= findExportGroup()
+    // The data process creates the directory for its own user only.
+    chmodSync(paths.nbdSocketDir, 0o711)
     setAccess(path, await group)
   }
   const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }

@@ -1,5 +1,5 @@
 // Sets the permissions of a peer's API and NBD sockets. They are accessible to the daemon's user
-// and to the group that `api.group` names.
+// and to the group that `api.group` names, or `export.group` for the socket of a single export.
 import { execFile } from 'node:child_process'
 import { chmodSync, chownSync } from 'node:fs'
 import { promisify } from 'node:util'

@@ -6,6 +6,7 @@ import { type ErrorCode, ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { holdName } from '../../data/held-names.ts'
 import { findVolume, volumeWithId } from '../../data/lookups.ts'
 import {
   candidateState,
@@ -276,12 +277,18 @@ export class Lifecycle {
   }
 
   /**
-   * Stops a service, and deletes it. The volume is kept.
+   * Stops a service, and deletes it. The volume is kept. The address of a share is held if clients may
+   * be waiting for it, which those of a share that is not served do unnoticed.
    * @throws ShoalError `busy` if clients may be connected, unless `force` is set; `timeout`.
    */
   async delete(found: Found, force: boolean, ask: AskSessions): Promise<void> {
     if (!force) await this.#refuseIfInUse(found, ask)
-    await this.#delete(found.service.volume)
+    const { volume, settings } = found.service
+    if (settings.protocol.type !== 'nvme' && (force || !isServed(found.state, found.service))) {
+      const name = shareHost(settings.protocol)
+      await holdName(this.cluster, { kind: 'share', name, owner: volume })
+    }
+    await this.#delete(volume)
   }
 
   async #delete(volume: number): Promise<void> {

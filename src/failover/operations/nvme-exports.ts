@@ -83,7 +83,8 @@ export class NvmeExports {
       candidates.push(candidateFor(state, text, port, candidates))
     const protocol = {
       type: 'nvme' as const,
-      nqn: `${namePrefix}:${state.name}:${volume.name}`,
+      // Linux resumes its writes before it compares the UUID of the namespace (decision 0060).
+      nqn: `${namePrefix}:${state.name}:${volume.name}:${volume.id}`,
       transports: [...new Set(request.transports)],
       hosts: checkHosts(state, request.hosts),
     }

@@ -7,6 +7,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import { formatSize } from '../../common/units.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
+import { hasIdentities, refuseIfHeld, reuseName } from '../../data/held-names.ts'
 import { findVolume } from '../../data/lookups.ts'
 import { kindOf, serviceName, serviceOf, shareHost } from '../../data/services.ts'
 import type { ClusterState, ShareSettings } from '../../data/state.ts'
@@ -27,6 +28,8 @@ const reservedShareNames = ['global', 'homes', 'printers']
 const reservedUserNames = ['root', 'nobody', 'nogroup']
 /** Windows does not send longer names. */
 const userNameLengthMax = 20
+/** Ganesha's export IDs have 16 bits. It reserves 0 and 65535, and the shares of level 1 have 1. */
+const exportIds = { first: 2, count: 65_533 }
 
 /** The parameters of `shoal share create`. Without `peers`, the candidates are chosen. */
 export interface NewShare {
@@ -40,6 +43,8 @@ export interface NewShare {
   read_only_networks: string[]
   root_squash: boolean
   peers: string[]
+  /** Use the address although it is held for another volume. */
+  reuse_name?: boolean | undefined
 }
 
 /** The parameters of `shoal share set`. */
@@ -78,7 +83,8 @@ export class Shares {
   /**
    * Creates a share, and returns once it is served. `createVolume` runs if the request has a size, and
    * its volume is deleted again if the share fails to start.
-   * @throws ShoalError `usage`; `exists` if the name or the address is taken; as `Lifecycle.create`.
+   * @throws ShoalError `usage`; `exists` if the name or the address is taken; `conflict` if the
+   *   address is held; as `Lifecycle.create`.
    */
   async create(request: NewShare, createVolume: (size: number) => Promise<unknown>) {
     const { cluster } = this.#lifecycle
@@ -87,8 +93,16 @@ export class Shares {
     const named = [...new Set(request.peers)].map(name => findPeer(before, name))
     const peers = named.length > 0 ? named : possibleCandidates(before)
     const candidates = peers.map(({ id }) => ({ peer: id, portal: null, slot: 0 }))
+    // No volume has the ID 0, which stands for the one that is about to be created.
+    const owner = request.size === null ? findVolume(before, request.name).id : 0
+    const claim = { kind: 'share', name: shareHost(protocol), owner } as const
+    if (request.reuse_name) await reuseName(cluster, claim)
+    else refuseIfHeld(before, claim)
     if (request.size !== null) await createVolume(request.size)
     const volume = findVolume(await cluster.state(), request.name).id
+    // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
+    if (protocol.type === 'nfs' && hasIdentities(before))
+      protocol.export_id = exportIds.first + (volume % exportIds.count)
     try {
       const found = await this.#lifecycle.create(
         volume,

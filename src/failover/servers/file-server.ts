@@ -7,6 +7,8 @@ export const accessGroupId = 2_000_000_000
 /** A share on this peer. */
 export interface LocalShare {
   name: string
+  /** The ID of the volume. */
+  volume: number
   /** The service's random number, in hexadecimal. */
   identity: string
   settings: ShareSettings

@@ -79,7 +79,7 @@ NFSv4 {
   Only_Numeric_Owners = true;
 }
 EXPORT {
-  Export_Id = 1;
+  Export_Id = ${settings.export_id ?? 1};
   Path = "${dataDir}";
   Pseudo = "/${name}";
   Protocols = 4;

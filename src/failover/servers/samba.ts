@@ -63,7 +63,8 @@ function digest(text: string): string {
   return createHash('sha256').update(text).digest('hex')
 }
 
-function configuration({ name, identity, settings, runDir, dataDir }: LocalShare): string {
+function configuration(share: LocalShare): string {
+  const { name, volume, identity, settings, runDir, dataDir } = share
   const writers = settings.users.filter(one => !one.read_only).map(one => one.name)
   const networks = settings.networks.map(one => (one.endsWith('/0') ? 'ALL' : one))
   return `[global]
@@ -105,5 +106,10 @@ force user = nobody
 map archive = no
 read only = yes
 write list = ${writers.join(' ')}
+
+# A client that reconnects to this name cannot reach another volume.
+[${name}~${volume}]
+copy = ${name}
+browseable = no
 `
 }

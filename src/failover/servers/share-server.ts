@@ -155,7 +155,14 @@ export class ShareServer implements Server {
     const { name, identity, runDir } = this.#init
     const settings = service.settings.protocol as ShareSettings
     const dirs = { runDir, dataDir: this.#volume.dataDir, stateDir: this.#volume.stateDir }
-    return this.#program.launch({ name, identity, settings, hashes, ...dirs })
+    return this.#program.launch({
+      name,
+      volume: service.volume,
+      identity,
+      settings,
+      hashes,
+      ...dirs,
+    })
   }
 
   async withdraw(): Promise<void> {

@@ -3,6 +3,7 @@
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import type { Command, RestoreStep } from '../../data/command.ts'
+import { canonicalName } from '../../data/held-names.ts'
 import { restoreJobId, volumeById } from '../../data/sites.ts'
 import type { ClusterState, RestoreJobRecord } from '../../data/state.ts'
 import {
@@ -104,7 +105,7 @@ export class Restorer {
       // No earlier attempt can advance any more, so this position is the final one.
       const state = await cluster.state()
       const job = structuredClone(state.sites.restores.find(one => one.volume === volume)!)
-      const { name } = volumeById(state, volume)
+      const name = canonicalName(state, volumeById(state, volume))
       const advance = (is_done: boolean) =>
         cluster.propose(
           restoreStep(volume, {

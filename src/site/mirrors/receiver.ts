@@ -5,6 +5,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { MirrorSummary } from '../../data/command.ts'
+import { canonicalName } from '../../data/held-names.ts'
 import { newKey } from '../../data/keys.ts'
 import { memberIdentity, volumeById } from '../../data/sites.ts'
 import type { ClusterState, MirrorRecord } from '../../data/state.ts'
@@ -192,7 +193,7 @@ export class Receiver {
         stepOf(mirror, { step: 'open', revision, index, export: jobExport(this.#context, id) }),
       )
       const receive = async () =>
-        unwrap(await transfer.receive({ socket: socketPath, name: volume.name }))
+        unwrap(await transfer.receive({ socket: socketPath, name: canonicalName(state, volume) }))
       await whileTicking(checkpointMs, checkpoint, receive).catch(async thrown => {
         await checkpoint().catch(() => undefined)
         throw thrown

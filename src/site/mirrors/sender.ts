@@ -6,6 +6,7 @@ import { channelAddress, withServerResult } from '../../common/channel-client.ts
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { Command, MirrorStep } from '../../data/command.ts'
+import { canonicalName } from '../../data/held-names.ts'
 import { memberIdentity, mirrorJobId, volumeById } from '../../data/sites.ts'
 import { type ClusterState, isAttached, type MirrorRecord } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
@@ -220,7 +221,11 @@ export class Sender {
       )
       const compare = async (id: string) => {
         await sessions.export(id, volume.id)
-        return isSame({ socket: socketPath, name: volume.name }, from!.name, signal)
+        return isSame(
+          { socket: socketPath, name: canonicalName(state, volume) },
+          from!.name,
+          signal,
+        )
       }
       if (from && (await sessions.run(signal, compare))) continue
       this.#written.set(mirror.key, base)

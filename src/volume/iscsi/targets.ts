@@ -6,6 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
+import { holdName, refuseIfHeld, reuseName } from '../../data/held-names.ts'
 import { isPortalUp, portalOf, targetOf } from '../../data/iscsi.ts'
 import { findVolume, volumeWithId } from '../../data/lookups.ts'
 import { type ClusterState, type HostAccess, type IscsiTarget, peerName } from '../../data/state.ts'
@@ -36,6 +37,8 @@ export interface NewTarget {
   read_only_hosts: string[]
   peers: string[]
   target: string | null
+  /** Use `target` although it is held for another volume. */
+  reuse_name?: boolean | undefined
 }
 
 /** The parameters of `shoal export set`. */
@@ -54,7 +57,8 @@ export interface TargetChange {
  * Exports a volume over iSCSI, and returns once its reachable gateways serve it. Repeating the same
  * request returns the existing target.
  * @throws ShoalError `busy` if the volume is attached; `exists` if it has a different target;
- *   `conflict` if a gateway has no portal; `timeout` if the target exists but is not served yet.
+ *   `conflict` if a gateway has no portal or the name is held; `timeout` if the target exists but is
+ *   not served yet.
  */
 export async function createTarget(cluster: ClusterPort, request: NewTarget): Promise<TargetView> {
   if (isSnapshotName(request.volume)) {
@@ -72,6 +76,9 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
     refuseIfAttached(state, volume)
     const name = request.target?.toLowerCase() ?? defaultName(state, volume)
     const peers = named.length > 0 ? named : chooseGateways(state)
+    const claim = { kind: 'iscsi', name, owner: volume.id } as const
+    if (request.reuse_name) await reuseName(cluster, claim)
+    else refuseIfHeld(state, claim)
     await cluster.propose({ type: 'create_target', volume: volume.id, name, peers, access })
   }
   return untilServed(cluster, request.volume)
@@ -234,11 +241,14 @@ async function refuseIfInUse(cluster: ClusterPort, name: string): Promise<void> 
 }
 
 /**
- * Deletes a target with its reservations.
+ * Deletes a target with its reservations. Its name is held if initiators may be waiting for it, which
+ * those of a disabled target do unnoticed.
  * @throws ShoalError `busy` if initiators may be logged in, unless `force` is set.
  */
-export async function deleteTarget(cluster: ClusterPort, { volume }: IscsiTarget, force: boolean) {
+export async function deleteTarget(cluster: ClusterPort, target: IscsiTarget, force: boolean) {
+  const { volume, name, is_enabled } = target
   if (!force) await refuseIfInUse(cluster, volumeWithId(await cluster.state(), volume)!.name)
+  if (force || !is_enabled) await holdName(cluster, { kind: 'iscsi', name, owner: volume })
   await cluster.propose({ type: 'delete_target', volume })
 }
 

@@ -5,6 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { checkName, parseSnapshotName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfPeerRemoved } from '../../data/held-elsewhere.ts'
+import { canonicalName } from '../../data/held-names.ts'
 import { plaintextError } from '../../data/keys.ts'
 import { isActive, isEncrypted, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
 import { transferOf } from '../../data/transfer-exports.ts'
@@ -146,7 +147,7 @@ export class Transfers {
     return {
       id,
       socket: this.#init.socketPath,
-      export: `${volume.name}@${to.name}`,
+      export: canonicalName(state, { name: `${volume.name}@${to.name}`, id: to.id }),
       identities: { from: from?.identity ?? null, to: to.identity },
       block_size: volume.block_size,
     }
@@ -177,16 +178,19 @@ export class Transfers {
         next: 'omit --encrypt, or receive a full stream into a new volume',
       })
     }
+    let name = ''
     const id = await this.sessions.begin(signal, async id => {
       const prepared = await (found === null
         ? this.#createTarget(id, { ...target, size })
         : this.#lockTarget(id, { ...target, size }, found, signal))
+      const volume = await this.#ownedVolume(id, prepared)
+      name = canonicalName(await this.#cluster.state(), volume)
       return () => this.#takeSnapshot(id, prepared, target)
     })
     return {
       id,
       socket: this.#init.socketPath,
-      export: target.volume,
+      export: name,
       from: found?.base.name ?? null,
     }
   }
@@ -223,8 +227,8 @@ export class Transfers {
     const isSameChain = chainOf(locked, locked.tree.top).some(one => one.id === base.id)
     // The comparison names its base, and until now another snapshot could have taken that name.
     const isSameBase = snapshotsOf(locked).some(one => one.id === from.id)
-    const firstChange = (transfer: Transfer) =>
-      transfer.changes(this.#exportOf(locked.name), from.name, 0, 1)
+    const exported = this.#exportOf(canonicalName(await this.#cluster.state(), locked))
+    const firstChange = (transfer: Transfer) => transfer.changes(exported, from.name, 0, 1)
     if (!isSameChain || !isSameBase || unwrap(await withTransfer(signal, firstChange)).length > 0)
       throw changedError(volume.name, from.name)
     if (target.size > locked.size_bytes) await this.#init.volumes.resize(volume.name, target.size)

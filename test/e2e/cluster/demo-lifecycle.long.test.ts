@@ -29,7 +29,7 @@ test('up starts three peers with a usable volume', async () => {
     ],
   )
   assert.is(up.volume?.size, 2 ** 30)
-  assert.match(up.volume?.uri ?? '', /^nbd\+unix:\/\/\/demo\?socket=/)
+  assert.match(up.volume?.uri ?? '', /^nbd\+unix:\/\/\/demo~\d+\?socket=/)
   assert.is((await demo.waitHealthy()).volumes.total, 1)
 })
 

@@ -41,7 +41,7 @@ test('a read of a corrupt block is served from another replica and triggers a re
 })
 
 test('blocks that are corrupt on every replica are reported as lost until overwritten', async () => {
-  const volume = demo.uri.replace(/^.*\/\/\/([^?]*).*$/, '$1')
+  const volume = demo.uri.replace(/^.*\/\/\/([^?~]*).*$/, '$1')
   for (const peer of ['p1', 'p2', 'p3']) corruptHeavily((await demo.diskOf(peer)).path)
   await demo.json('p1', 'volume', 'scrub', volume, '--wait')
   const damage = await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')

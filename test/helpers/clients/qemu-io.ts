@@ -1,5 +1,5 @@
-// Drives qemu-io line by line, as an independent NBD client that keeps its connection open. It does
-// not reconnect, so every result refers to the original connection.
+// Drives qemu-io line by line, as an independent NBD client that keeps its connection open. By default
+// it does not reconnect, so every result refers to the original connection.
 import { spawn } from 'node:child_process'
 import { tool } from '../cluster/demo-cluster.ts'
 import { hangGuardMs } from '../hang-guard.ts'
@@ -14,17 +14,22 @@ export interface OpenClient {
 }
 
 /** Returns QEMU's arguments for a raw image or a URI. QEMU itself does not understand `nbds://`. */
-function imageArguments(target: string): string[] {
-  if (!target.startsWith('nbds://')) return ['-f', 'raw', target]
+function imageArguments(target: string, reconnectSeconds = 0): string[] {
+  const hasTls = target.startsWith('nbds://')
+  if (!hasTls && reconnectSeconds === 0) return ['-f', 'raw', target]
   const { hostname, port, pathname, searchParams } = new URL(target)
+  const common = `driver=nbd,export=${pathname.slice(1)},reconnect-delay=${reconnectSeconds}`
+  if (!hasTls) return ['--image-opts', `${common},path=${searchParams.get('socket')}`]
   const credentials = `tls-creds-x509,id=tls,endpoint=client,dir=${searchParams.get('tls-certificates')}`
-  const image = `driver=nbd,host=${hostname},port=${port},export=${pathname.slice(1)},tls-creds=tls`
+  const image = `${common},host=${hostname},port=${port},tls-creds=tls`
   return ['--object', credentials, '--image-opts', image]
 }
 
-/** Connects to `uri`. Throws if qemu-io prints an error. */
-export async function openClient(uri: string): Promise<OpenClient> {
-  const child = spawn('qemu-io', imageArguments(uri), { stdio: ['pipe', 'pipe', 'pipe'] })
+/** Connects to `uri`. A write waits `reconnectSeconds` for a new connection. Throws after an error. */
+export async function openClient(uri: string, reconnectSeconds = 0): Promise<OpenClient> {
+  const child = spawn('qemu-io', imageArguments(uri, reconnectSeconds), {
+    stdio: ['pipe', 'pipe', 'pipe'],
+  })
   let output = ''
   let notify: () => void = () => undefined
   const take = (chunk: Buffer) => {

@@ -70,8 +70,8 @@ mounting('a volume is formatted once, even by concurrent calls, and keeps its fi
 
 mounting('XFS is mounted with nouuid, because any volume may be a copy of another', async () => {
   const request = await create('restored')
-  assert.equal(await mounter.optionsFor(request, 'xfs'), ['nouuid'])
-  assert.equal(await mounter.optionsFor(request, 'ext4'), [])
+  assert.equal((await mounter.settingsFor(request, 'xfs')).options, ['nouuid'])
+  assert.equal((await mounter.settingsFor(request, 'ext4')).options, [])
 })
 
 mounting('a read-only mount that fails for its journal names the next step', async () => {
@@ -305,16 +305,33 @@ mounting('fstab entries are added and removed without touching other lines', asy
   const own = Buffer.from('# caf\xe9\n/dev/sda1\t/srv/own/  ext4 defaults 0 2\n', 'latin1')
   writeFileSync(path, own)
   const fstab = new Fstab(path)
-  const entry = { device: '/dev/shoal/db', dir: '/srv/my dät', type: 'xfs', options: ['noatime'] }
+  const entry = {
+    device: '/dev/shoal/db',
+    id: 7,
+    dir: '/srv/my dät',
+    type: 'xfs',
+    options: ['noatime'],
+  }
   await fstab.set({ ...entry, options: [] })
   await fstab.set(entry)
   const added = readFileSync(path).subarray(own.length).toString()
-  assert.is(added, '/dev/shoal/db /srv/my\\040dät xfs noatime,_netdev,x-shoal 0 0\n')
+  assert.is(added, '/dev/shoal/db /srv/my\\040dät xfs noatime,_netdev,x-shoal,x-shoal.id=7 0 0\n')
+  await fstab.refuseOtherVolume(entry.device, 7)
+  await fstab.refuseOtherVolume('/dev/shoal/other', 8)
+  await failure(fstab.refuseOtherVolume(entry.device, 70), 'conflict')
   assert.is(await fstab.volumeAt(entry.dir), 'db')
   await failure(fstab.set({ ...entry, device: '/dev/ublkb0' }), 'conflict')
   await failure(fstab.refuseForeignEntry('/srv/own'), 'conflict')
   for (const dir of [entry.dir, '/srv/own']) await fstab.remove(dir)
   assert.equal(readFileSync(path), own)
+})
+
+mounting('a volume with another ID than the requested one is not attached', async () => {
+  const request = await create('pinned')
+  const { id } = volumes.record('pinned')
+  await failure(mounter.mount({ ...request, id: id + 1 }), 'not_found')
+  assert.equal(volumes.record('pinned').attachments, [])
+  await mounter.mount({ ...request, id })
 })
 
 mounting('a snapshot is mounted read-only and never formatted, and nor is a clone', async () => {
@@ -332,7 +349,7 @@ mounting('a snapshot is mounted read-only and never formatted, and nor is a clon
   assert.is(await mounter.volumeAt(request.dir), 'origin@s')
   await mounter.unmount('origin@s', request.dir)
   assert.equal(volumes.fixture.data.state!.readers, [])
-  assert.equal(await mounter.optionsFor(snapshot, 'xfs'), ['ro', 'norecovery', 'nouuid'])
+  assert.equal((await mounter.settingsFor(snapshot, 'xfs')).options, ['ro', 'norecovery', 'nouuid'])
   await failure(mounter.mount({ ...snapshot, mkfs: 'ext4' }), 'refused')
   await failure(mounter.mount({ ...snapshot, options: ['rw'] }), 'refused')
   const clones = { names: ['derived'], policy: null }

@@ -9,6 +9,7 @@ import { sleep } from '../../../src/common/clock.ts'
 import { checkNewVolumeName } from '../../../src/common/names.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ServedDevice } from '../../../src/data/protocol.ts'
+import { Fstab } from '../../../src/mount/fstab.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
 import { DeviceLinks } from '../../../src/ublk/links.ts'
 import { emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -38,6 +39,7 @@ function devicesThatServe(served: Served[], loadDriver = () => Promise.resolve()
       invalidate: () => undefined,
     } as unknown as ClusterPort,
     links: new DeviceLinks(dir),
+    fstab: new Fstab(join(dir, 'fstab')),
     selfId: () => 1,
     loadDriver,
   })

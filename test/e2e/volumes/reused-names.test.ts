@@ -1,0 +1,151 @@
+// Gives the name of an exported volume to another one while QEMU still wants to write to the first, and
+// checks that no write arrives there (docs/decisions/0060-an-address-names-an-id.md).
+import { chmodSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { type OpenClient, openClient, qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { createVolume } from '../../helpers/cluster/api.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { TlsCluster } from '../../helpers/cluster/tls-cluster.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { until } from '../../helpers/until.ts'
+
+const size = 8 << 20
+/** QEMU fails a write after it has tried to reconnect for this long. */
+const shortDelaySeconds = 2
+
+requireRoot('running a client as another user')
+process.env.SHOAL_EXPORT_GROUP = 'nogroup'
+
+const test = suite('reused names')
+const cluster = new TlsCluster()
+const { demo } = cluster
+const clients: OpenClient[] = []
+
+before(test, () => cluster.start(1))
+test.after.each(() => {
+  for (const client of clients.splice(0)) client.close()
+})
+test.after(() => demo.down())
+
+const withName = (uri: string, name: string) => uri.replace(/\/[^/?]*\?/, `/${name}?`)
+const withKey = (uri: string) => `${uri}?tls-certificates=${join(demo.dir, 'a')}`
+const refusal = (uri: string) => tool('nbdcopy', uri, 'null:').then(() => 'opened', String)
+
+function serve(volume: string, settings: object = {}) {
+  return cluster.api().call('export.create', { body: { volume, kind: 'nbd', ...settings } })
+}
+
+async function connect(uris: string[], delaySeconds = shortDelaySeconds): Promise<void> {
+  for (const uri of uris) clients.push(await openClient(uri, delaySeconds))
+  assert.not((await writeAll()).includes(false))
+}
+
+function writeAll(): Promise<boolean[]> {
+  return Promise.all(clients.map(client => client.write(0, 0x5a)))
+}
+
+async function deleteByForce(name: string): Promise<void> {
+  await cluster.api().call('export.delete_of_volume', { params: { name }, query: { force: true } })
+  await until('the head to close', async () =>
+    (await cluster.api().call('device.list')).every(one => one.volume !== name),
+  )
+}
+
+async function replaceVolume(name: string): Promise<void> {
+  await cluster.api().call('volume.delete', { params: { name } })
+  await createVolume(cluster.api(), name, 2 * size)
+}
+
+async function expectUntouched(uri: string): Promise<void> {
+  const results = await writeAll()
+  await qemuIo(uri, 'read -P 0 0 4k')
+  assert.not(results.includes(true))
+}
+
+test('no client follows a name to the next volume over TLS', async () => {
+  const [old] = await cluster.api().call('export.list')
+  await connect([withKey(old!.uri), cluster.uri('a')])
+  await deleteByForce('img')
+  await cluster.api().call('volume.delete', { params: { name: 'img' } })
+  await cluster.export('img', 'a')
+  const [next] = await cluster.api().call('export.list')
+  await expectUntouched(withKey(next!.uri))
+  assert.match(await refusal(cluster.uri('a')), /policy/)
+  await cluster.api().call('export.delete', { params: { id: next!.id }, query: { force: true } })
+})
+
+test('nor on a unix socket, whether it uses the address, the plain name or none', async () => {
+  await createVolume(cluster.api(), 'db', size)
+  const own = (await serve('db', { own_socket: true })).uri
+  const common = own.replace('nbd.d/db.sock', 'nbd.sock')
+  await connect([own, common, withName(own, 'db'), withName(common, 'db'), withName(own, '')])
+  await deleteByForce('db')
+  await replaceVolume('db')
+  const next = await serve('db', { own_socket: true })
+  await expectUntouched(next.uri)
+  assert.ok(next.name_held_until)
+  assert.match(await refusal(withName(common, '')), /policy/)
+
+  const reused = await demo.shoal('p1', 'export', 'create', 'db', '--own-socket', '--reuse-name')
+  assert.equal([reused.stdout.trim(), reused.stderr], [next.uri, ''])
+  await until('the plain name', async () => (await refusal(withName(own, 'db'))) === 'opened')
+  assert.match(await refusal(own), /no export named/)
+})
+
+test('nor after a rename, and the transfers of the next volume still work', async () => {
+  await createVolume(cluster.api(), 'web', size)
+  const { uri } = await serve('web')
+  const rename = { params: { name: 'web' }, body: { name: 'web-old', force: true } }
+  await cluster.api().call('volume.rename', rename)
+  const image = join(demo.dir, 'image')
+  await tool('truncate', '--size', `${size}`, image)
+  await qemuIo(image, 'write -P 7 4k 4k')
+  await demo.json('p1', 'volume', 'import', 'web', image)
+  await qemuIo((await serve('web')).uri, 'read -P 7 4k 4k')
+  assert.match(await refusal(withName(uri, 'web')), /policy/)
+  assert.match(await refusal(uri), /no export named/)
+})
+
+test('the address of a snapshot does not lead to the next one of that name', async () => {
+  const body = { snapshots: ['db@daily'], keep_ms: null, lock_ms: null, freeze: false }
+  await cluster.api().call('snapshot.create', { body })
+  const { uri } = await serve('db@daily')
+  await deleteByForce('db@daily')
+  assert.is((await serve('db@daily')).uri, uri)
+  assert.is(await refusal(withName(uri, 'db@daily')), 'opened')
+  await deleteByForce('db@daily')
+  const deletion = { snapshots: body.snapshots, force: false, dry_run: false }
+  await cluster.api().call('snapshot.delete', { body: deletion })
+  await cluster.api().call('snapshot.create', { body })
+  assert.is(await refusal((await serve('db@daily')).uri), 'opened')
+  assert.match(await refusal(uri), /no export named/)
+  assert.match(await refusal(withName(uri, 'db@daily')), /policy/)
+  await cluster.api().call('snapshot.digest', { params: { name: 'db@daily' } })
+})
+
+test('a client does return to its own volume, under either name', async () => {
+  await createVolume(cluster.api(), 'same', size)
+  const { uri } = await serve('same')
+  await connect([uri, withName(uri, 'same')], 600)
+  await deleteByForce('same')
+  assert.not((await serve('same')).name_held_until)
+  assert.equal(await writeAll(), [true, true])
+})
+
+test('a member of export.group can open the socket of a single export, and no other', async () => {
+  await createVolume(cluster.api(), 'guest', size)
+  const { uri } = await serve('guest', { own_socket: true })
+  chmodSync(demo.dir, 0o711)
+  const asGuest = (...command: string[]) =>
+    tool('setpriv', '--reuid=nobody', '--regid=nogroup', '--clear-groups', ...command).catch(String)
+  assert.is((await asGuest('nbdinfo', '--size', uri)).trim(), `${size}`)
+  for (const name of ['nbd.sock', 'shoal.sock', 'data.sock']) {
+    const other = uri.replace('nbd.d/guest.sock', name)
+    assert.match(await asGuest('nbdcopy', other, 'null:'), /Permission denied/)
+  }
+})
+
+test.run()

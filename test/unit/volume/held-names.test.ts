@@ -1,0 +1,142 @@
+// Tests which deletions hold the name of an iSCSI target or the address of a share, and what identifies a
+// volume to NVMe, NFS and SMB clients. It uses the real state machine.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { ClusterPort } from '../../../src/data/cluster-port.ts'
+import { heldUntil } from '../../../src/data/held-names.ts'
+import type { ClusterState, ShareSettings } from '../../../src/data/state.ts'
+import { fileServers } from '../../../src/failover/servers/share-server.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { until } from '../../helpers/until.ts'
+
+const test = suite('held names')
+let fixture: ApiFixture
+let cluster: ClusterPort
+
+test.before.each(async () => {
+  fixture = await startApi(data => {
+    data.state = { ...threePeers(), volumes: [makeVolume(1, 'old'), makeVolume(2, 'new')] }
+    data.selfId = 1
+  })
+  cluster = fixture.cluster
+})
+test.after.each(() => fixture.close())
+
+/** Acts as the peer p1 for the service that `creation` is waiting for. */
+async function serve<T>(creation: Promise<T>): Promise<T> {
+  let isDone = false
+  const result = creation.finally(() => (isDone = true))
+  result.catch(() => undefined)
+  await until('the service', async () => {
+    const service = (await cluster.state()).services.at(-1)
+    if (!service) return isDone
+    const { id, epoch, revision, owner, settings } = service
+    const phase = owner === null ? 'standby' : 'serving'
+    const fields = { epoch, revision, error: null, size_bytes: 0, sealing_key: '0'.repeat(64) }
+    await cluster.propose({ type: 'report_service', id, report: { peer: 1, phase, ...fields } })
+    if (settings.is_enabled && owner === null)
+      await cluster.propose({ type: 'assign_service', id, expected: epoch, owner: 1 })
+    return isDone
+  })
+  return result
+}
+
+function share(name: string, protocol: 'nfs' | 'smb', more: object = {}) {
+  const body = { name, protocol, address: '10.0.0.50/24', peers: ['p1'], ...more }
+  return serve(fixture.api.call('share.create', { body: body as never }))
+}
+
+function deleteShare(name: string, force: boolean) {
+  return fixture.api.call('share.delete', { params: { name }, query: { force } })
+}
+
+function configuration(state: ClusterState, kind: 'nfs' | 'smb', file: string): string {
+  const { volume, identity, settings } = state.services[0]!
+  const dirs = { runDir: '/run', dataDir: '/data', stateDir: '/state' }
+  const local = { name: 'new', volume, identity, hashes: new Map(), ...dirs }
+  const launch = fileServers[kind].launch({
+    ...local,
+    settings: settings.protocol as ShareSettings,
+  })
+  return launch.files[file]!.text
+}
+
+test('the name of a target is held after a forced deletion, and after that of a disabled one', async () => {
+  const name = 'iqn.2026-01.test:disk'
+  await cluster.propose({ type: 'set_portal', peer: 1, address: '10.0.0.1:3260' })
+  const create = (volume: number) =>
+    cluster.propose({ type: 'create_target', volume, name, peers: [1], access: [] })
+  const isHeldFrom = async (owner: number) =>
+    heldUntil(await cluster.state(), { kind: 'iscsi', name, owner }) !== undefined
+  const remove = (volume: string, force: boolean) =>
+    fixture.api.call('export.delete_of_volume', { params: { name: volume }, query: { force } })
+  await create(1)
+  await remove('old', true)
+  assert.equal([await isHeldFrom(1), await isHeldFrom(2)], [false, true])
+  const body = { volume: 'new', hosts: [], read_only_hosts: [], peers: ['p1'], target: name }
+  const refused = await failure(fixture.api.call('iscsi.create', { body }), 'conflict')
+  assert.match(refused.next!, '--reuse-name')
+  // No gateway serves here, and the command does not wait for one that is down.
+  await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await fixture.mutate(state => {
+    state.peers[1]!.state = 'down'
+  })
+  await fixture.api.call('iscsi.create', { body: { ...body, peers: ['p2'], reuse_name: true } })
+  const disable = { params: { name: 'new' }, body: { enabled: false, force: true } as never }
+  await fixture.api.call('iscsi.set', disable)
+  await remove('new', false)
+  assert.equal([await isHeldFrom(1), await isHeldFrom(2)], [true, false])
+})
+
+test('the address of a share is held after a forced deletion, until it is reused', async () => {
+  await share('old', 'nfs')
+  await deleteShare('old', false)
+  await share('new', 'nfs')
+  await deleteShare('new', true)
+  await failure(share('old', 'smb'), 'conflict')
+  await failure(share('third', 'nfs', { size: 2 ** 30 }), 'conflict')
+  assert.is((await cluster.state()).volumes.length, 2)
+  await share('new', 'nfs')
+  const disable = { params: { name: 'new' }, body: { enabled: false, force: true } as never }
+  await fixture.api.call('share.set', disable)
+  await deleteShare('new', false)
+  await share('old', 'nfs', { reuse_name: true })
+})
+
+test('the address of a share that was disabled is held too', async () => {
+  await share('old', 'nfs')
+  const disable = { params: { name: 'old' }, body: { enabled: false, force: true } as never }
+  await fixture.api.call('share.set', disable)
+  await deleteShare('old', false)
+  await failure(share('new', 'nfs'), 'conflict')
+})
+
+test('NFS file handles, SMB addresses and NQNs depend on the ID of the volume', async () => {
+  await share('new', 'nfs')
+  assert.match(configuration(await cluster.state(), 'nfs', 'ganesha.conf'), 'Export_Id = 4;')
+  await deleteShare('new', false)
+  assert.is((await share('new', 'smb')).uri, 'smb://10.0.0.50/new~2')
+  assert.match(configuration(await cluster.state(), 'smb', 'smb.conf'), '[new~2]\ncopy = new\n')
+  const body = { volume: 'old', hosts: [], peers: ['p1=10.0.0.1'], transports: ['tcp'], port: null }
+  const { nqn } = await serve(fixture.api.call('nvme.create', { body: body as never }))
+  assert.match(nqn, /:old:1$/)
+})
+
+test('a cluster at level 1 holds nothing, and prints what version 1.0 accepts', async () => {
+  await fixture.mutate(state => {
+    state.level = 1
+  })
+  const { uri } = await fixture.api.call('export.create', { body: { volume: 'old', kind: 'nbd' } })
+  assert.match(uri, 'nbd+unix:///old?')
+  await fixture.api.call('export.delete_of_volume', {
+    params: { name: 'old' },
+    query: { force: true },
+  })
+  await share('new', 'nfs')
+  assert.match(configuration(await cluster.state(), 'nfs', 'ganesha.conf'), 'Export_Id = 1;')
+  await deleteShare('new', true)
+  assert.is((await share('old', 'smb')).uri, 'smb://10.0.0.50/old')
+})
+
+test.run()
