@@ -35,6 +35,7 @@ export const healthCodes: readonly string[] = [
   'disk_worn',
   'disks_unreported',
   'disks_withheld',
+  'docker_name_ambiguous',
   'drive_removed',
   'expiry_suspended',
   'file_system_stopped',

@@ -13,7 +13,7 @@ import * as fileSystems from '../mount/file-systems.ts'
 import { allMounts, type MountEntry, mountAt } from '../mount/mount-table.ts'
 import { canonicalDir, type Mounter, stoppedError } from '../mount/mounter.ts'
 import { hasStopped } from '../mount/stopped.ts'
-import { type DockerVolume, hashedName } from './options.ts'
+import { type DockerVolume, hashedName, refuseAmbiguous } from './options.ts'
 import type { Claim, PluginFile } from './plugin-file.ts'
 
 /** Dependencies of `ContainerMounts`. Volumes are mounted below `mountDir`. */
@@ -72,12 +72,13 @@ export class ContainerMounts {
 
   /**
    * Mounts the volume for the mount ID `id`, and returns the directory for the container.
-   * @throws ShoalError as `Mounter.mount` does.
+   * @throws ShoalError `conflict` if the name is ambiguous; otherwise as `Mounter.mount` does.
    */
   mount(wanted: DockerVolume, id: string): Promise<string> {
     const { name, volume } = wanted
     return this.#inOrder(name, async () => {
       const { file, clock } = this.#init
+      refuseAmbiguous(wanted)
       const isReady = await this.#prepare(name, volume)
       const requests = this.#claims.get(name)?.requests ?? new Map<string, number>()
       // The claim is saved first, so that a crash cannot leave the volume attached forever.
@@ -161,12 +162,12 @@ export class ContainerMounts {
   }
 
   /** A clean failure ends the claim, so that no sweep detaches a volume that is being repaired. */
-  async #mountClaimed({ name, volume, fs }: DockerVolume): Promise<void> {
+  async #mountClaimed({ name, volume, id, fs }: DockerVolume): Promise<void> {
     const { mounter, file, mountDir } = this.#init
     makeDir(mountDir, 0o700)
     try {
       const dir = this.#dirOf(name)
-      await mounter.mountWhenAvailable({ volume, dir, mkfs: fs, options: [], takeover: false })
+      await mounter.mountWhenAvailable({ volume, id, dir, mkfs: fs, options: [], takeover: false })
     } catch (thrown) {
       const { code } = toShoalError(thrown)
       // After an outage, an attach may still take effect.

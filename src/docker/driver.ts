@@ -24,6 +24,7 @@ import {
   nameLabel,
   parseCompress,
   parseOptions,
+  refuseAmbiguous,
   type VolumeOptions,
 } from './options.ts'
 import { PluginFile } from './plugin-file.ts'
@@ -124,13 +125,14 @@ export class VolumeDriver {
     compressed: boolean | null,
   ): Promise<void> {
     const { api } = this.#init
-    const params = { name: this.#cached(name)?.volume ?? name }
+    const { volume = name, id: ifId } = this.#cached(name) ?? {}
+    const params = { name: volume }
     if (encrypt && !(await api.call('volume.show', { params })).encrypted) {
       throw new ShoalError('exists', `volume ${name} already exists, and is not encrypted`, {
         next: `encrypt it: shoal volume set ${params.name} --encrypt`,
       })
     }
-    if (thick) await api.call('volume.set_thick', { params, body: { thick } })
+    if (thick) await api.call('volume.set_thick', { params, body: { thick }, ifId })
     if (weight) await api.call('volume.set_weight', { params, body: { weight } })
     if (limits) await api.call('volume.limit', { params, body: limits })
     if (compressed !== null)
@@ -152,6 +154,7 @@ export class VolumeDriver {
       }
     }
     const existing = this.#cached(name)!
+    refuseAmbiguous(existing)
     refuseMismatch(existing, options)
     if (options.from !== null) refuseOtherSource(await this.refresh(), existing, options.from)
     return false
@@ -159,14 +162,16 @@ export class VolumeDriver {
 
   /**
    * Moves a volume with its snapshots to the recycle bin. It succeeds if the volume does not exist.
-   * @throws ShoalError `busy` if a local container uses it or another peer has it attached.
+   * @throws ShoalError `busy` if a local container uses it or another peer has it attached; `conflict`
+   *   if the name is ambiguous.
    */
   async remove(name: string): Promise<void> {
     await this.#refreshFromLeader()
     const found = this.#cached(name)
     if (!found) return
+    refuseAmbiguous(found)
     await this.mounts.release(found)
-    await this.#init.api.call('volume.delete', { params: { name: found.volume } })
+    await this.#init.api.call('volume.delete', { params: { name: found.volume }, ifId: found.id })
     await this.list()
   }
 
@@ -191,6 +196,7 @@ export class VolumeDriver {
   ) {
     const at = from.lastIndexOf('@')
     const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
+    if (known) refuseAmbiguous(known)
     const source = known ? `${known.volume}${from.slice(at)}` : from
     const fs = findSnapshot(state, source).volume.labels[fsLabel] ?? defaultFs
     const labels = { [nameLabel]: name, [fsLabel]: fs, [fromLabel]: from }

@@ -49,6 +49,10 @@ export interface VolumeOptions {
 export interface DockerVolume {
   name: string
   volume: string
+  /** The ID of `volume`. A list that version 1.0 has cached lacks it. */
+  id?: number
+  /** The other volumes that have the same engine's name, if there are any. */
+  rivals?: string[]
   size: number
   fs: FileSystemType
   policy: string
@@ -138,15 +142,33 @@ export function chooseVolumeName(state: ClusterState, name: string): string {
   return isName(name) && !isTaken ? name : hashedName(name)
 }
 
-/** Returns the plugin's volumes. If two carry the same name label, the older one counts. */
+/** @throws ShoalError `conflict` if several volumes have the engine's name of this one. */
+export function refuseAmbiguous({ name, volume, rivals }: DockerVolume): void {
+  if (!rivals) return
+  throw new ShoalError('conflict', `several volumes are named ${name}`, {
+    why: `${[volume, ...rivals].join(', ')} all have the label ${nameLabel}=${name}`,
+    next: `for all but one of them: shoal volume label VOLUME --remove ${nameLabel}`,
+  })
+}
+
+/**
+ * Returns the plugin's volumes. An ambiguous name is listed once, because Docker would otherwise create
+ * a local volume in its place.
+ */
 export function dockerVolumes(state: ClusterState): DockerVolume[] {
   const found = new Map<string, DockerVolume>()
   for (const record of state.volumes.filter(isActive)) {
     const { [nameLabel]: name, [fsLabel]: fs = '' } = record.labels
-    if (!name || found.has(name)) continue
+    if (!name) continue
+    const first = found.get(name)
+    if (first) {
+      first.rivals = [...(first.rivals ?? []), record.name]
+      continue
+    }
     found.set(name, {
       name,
       volume: record.name,
+      id: record.id,
       size: record.size_bytes,
       fs: isFileSystemType(fs) ? fs : defaultFs,
       policy: policyName(state, record.policy),

@@ -51,6 +51,7 @@ import {
 } from './disk-findings.ts'
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { iscsiFindings } from './iscsi-findings.ts'
+import { labelFindings } from './label-findings.ts'
 import { type LoopFailures, loopFindings } from './loop-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
@@ -169,6 +170,11 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
   ]
 }
 
+/** Returns the findings about the ways in which clients reach volumes. */
+function accessFindings(state: ClusterState): Finding[] {
+  return [...iscsiFindings(state), ...serviceFindings(state), ...labelFindings(state)]
+}
+
 /** Computes the cluster's health, its reasons, summary counts and running tasks. */
 export function clusterStatus(input: StatusInput): StatusView {
   const { state, spaces } = input
@@ -194,8 +200,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...noSpaceFindings(input.movement),
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
-    ...iscsiFindings(state),
-    ...serviceFindings(state),
+    ...accessFindings(state),
     ...keyFindings(state, input.time?.time_ms ?? state.time_ms),
     ...alertTargetFindings(state),
     ...peerLossFindings(capacity.policies),

@@ -193,6 +193,29 @@ plugin('Get answers from the cache while the cluster state fails or hangs', asyn
   assert.is((await ok('Get', { Name: 'From p2' })).Volume.Name, 'From p2')
 })
 
+plugin('a name that two volumes have selects neither, and is reported', async () => {
+  const { api } = volumes.fixture
+  await api.call('volume.create', {
+    body: { name: 'older', size: 2 ** 25, policy: null, block_size: 512 },
+  })
+  await create()
+  const label = (value: string | null) =>
+    api.call('volume.label', {
+      params: { name: 'older' },
+      body: { labels: { 'docker.name': value } },
+    })
+  const isReported = async () =>
+    (await api.call('status.show')).reasons.some(one => one.code === 'docker_name_ambiguous')
+  await label('db')
+  await ok('Get', { Name: 'db' })
+  for (const method of ['Mount', 'Remove', 'Create'])
+    assert.match(await refused(method, { Name: 'db', ID: 'a' }), 'older, db all have the label')
+  assert.ok(await isReported())
+  await label(null)
+  await mount('a')
+  assert.equal([holder(), await isReported()], [1, false])
+})
+
 plugin('a state that is older than the cache hides no volume', async () => {
   const older = structuredClone(await readState())
   await create()
