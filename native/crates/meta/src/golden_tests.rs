@@ -413,15 +413,8 @@ fn populated_cluster() -> Cluster {
     for scrub in [cluster.state.integrity().newest_scrub(volume), DISK_CHECK_ID_MIN] {
         cluster.ok(Command::RecordScrubResult { scrub, disk: DiskId(2), result: SCRUB_RESULT });
     }
-    let (hash, role) = (fixture::key(8), Role::Admin);
-    cluster.ok(Command::CreateApiToken {
-        name: "ci".into(),
-        hash,
-        role,
-        ttl_ms: 9,
-        scope: None,
-        parent: None,
-    });
+    let (name, hash, role) = ("ci".into(), fixture::key(8), Role::Admin);
+    cluster.ok(Command::CreateApiToken { name, hash, role, ttl_ms: 9, scope: None, parent: None });
     cluster.ok(Command::SetApiCa { certificate: "ca".into() });
     cluster.ok(Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p2")) });
     cluster.ok(Command::SetAutomaticPolicy { policy: Some(fixture::POLICY) });
