@@ -1,6 +1,5 @@
 // Defines API routes and registers them with Fastify. A route combines the schemas that validate
 // the request and serialize the reply with a handler whose types are derived from them.
-import type { ServerResponse } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Static, TSchema } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
@@ -9,6 +8,7 @@ import type { Caller, Role } from '../common/roles.ts'
 import { withExpectedId } from '../data/id-precondition.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { audited } from './access/audit.ts'
+import { throwIfTokenEnded } from './access/request-signal.ts'
 import { acceptsIfId, type NamingRequest, requireInScope, subjectsOf } from './access/scope.ts'
 import { hideForeignRelatives, refuseSelectingLabels } from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
@@ -22,7 +22,7 @@ export interface RouteInput<P, Q, B> {
   params: P
   query: Q
   body: B
-  /** Aborts when the client disconnects or the reply has been sent. */
+  /** Aborts when the client disconnects, its token ends, or the reply has been sent. */
   signal: AbortSignal
 }
 
@@ -38,6 +38,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   isReadOnly?: boolean
   /** The route is frequent and destroys nothing, so the history records it only after it has run. */
   onlyAdds?: boolean
+  /** Whether the change has already been made. Such a request returns null, and is not audited. */
+  isRepeated?: (input: RouteInput<P, Q, B>) => Promise<boolean>
   /** The route decrypts credentials, so a peer that is no voter forwards it to one. */
   needsVoter?: boolean
   params?: TSchema
@@ -57,6 +59,7 @@ interface Schemas<P, Q, B, R> {
   role?: Role
   isReadOnly?: boolean
   onlyAdds?: boolean
+  isRepeated?: (input: RouteInput<In<P>, In<Q>, In<B>>) => Promise<boolean>
   needsVoter?: boolean
   params?: P
   query?: Q
@@ -133,15 +136,23 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         coerce(route.params, request.params)
         coerce(route.query, request.query)
       },
-      handler: async (request, reply) => {
+      handler: async request => {
+        throwIfTokenEnded(request)
         if (!route.worksWithoutCluster) services.requireCluster()
         const { caller, params, query, body } = request
         requireInScope(caller, subjectsOf(name, request as NamingRequest))
         refuseSelectingLabels(caller, body)
-        const signal = abortOnClose(reply.raw)
-        const input = { services, caller, params, query, body: body ?? {}, signal }
-        const result = await (isChange ? runChange(route, input, request) : runQuery(route, input))
-        return hideForeignRelatives(caller, result ?? null)
+        const input = { services, caller, params, query, body: body ?? {}, signal: request.ended }
+        try {
+          const result = await (isChange
+            ? runChange(route, input, request)
+            : runQuery(route, input))
+          return hideForeignRelatives(caller, result ?? null)
+        } catch (thrown) {
+          // The error of interrupted work does not name the cause.
+          throwIfTokenEnded(request)
+          throw thrown
+        }
       },
     })
   }
@@ -189,7 +200,12 @@ async function runQuery(route: Route, input: AnyInput): Promise<unknown> {
 /** Catches up first, because handlers resolve names in this peer's state and then act on IDs. */
 async function runChange(route: Route, input: AnyInput, request: FastifyRequest): Promise<unknown> {
   const needsQuorum = !route.worksWithoutCluster && !route.worksWithoutQuorum
-  if (needsQuorum) await input.services.cluster.catchUp()
+  if (needsQuorum) {
+    await input.services.cluster.catchUp()
+    // The token was authenticated against a state that may have lacked its revocation.
+    await input.services.tokens.requireValid(input.caller)
+  }
+  if (await route.isRepeated?.(input)) return null
   const isLoggedAhead = needsQuorum && !route.onlyAdds
   return audited(input.services, request, isLoggedAhead, () => route.run(input))
 }
@@ -207,14 +223,4 @@ function rejectUndeclaredInput(route: Route, { query, body }: FastifyRequest): v
   throw new ShoalError('bad_request', message, {
     next: 'GET /v1/openapi.json describes the schema',
   })
-}
-
-/**
- * Returns a signal that aborts when `response` closes. The request's own signal is unsuitable,
- * because it aborts as soon as the body has been read.
- */
-export function abortOnClose(response: ServerResponse): AbortSignal {
-  const controller = new AbortController()
-  response.once('close', () => controller.abort())
-  return controller.signal
 }

@@ -28,6 +28,7 @@ import type { Alerts } from '../monitoring/alerts/alerts.ts'
 import type { TrendRecorder } from '../monitoring/trends/recorder.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
+import type { TokenWatch } from '../remote/token-watch.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
 import type { SiteServices } from '../site/sites.ts'
 import type { Devices } from '../ublk/devices.ts'
@@ -88,6 +89,7 @@ export interface Services extends FloatingOperations {
   nbd: NbdExports
   iscsi: IscsiService
   tokens: ApiTokens
+  tokenWatch: TokenWatch
   remote: RemoteApi
   forwarder: Forwarder
   /** Whether a token may do what `requireLocalCaller` guards. */

@@ -1,18 +1,29 @@
 // Writes and reads the history of requests, which is part of the cluster state. It owns the reports
 // that the cluster has not accepted yet, and sends them in batches until it has. The API's audit
-// hooks and the expiry of the recycle bin write; `shoal history` reads.
+// hooks, the expiry of the recycle bin and mirrors that yield write; `shoal history` reads.
 import type { Clock } from '../common/clock.ts'
+import { type ShoalError, toShoalError } from '../common/errors.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import type { Random } from '../common/random.ts'
+import { redact } from '../common/text/redact.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { RequestOutcome, RequestReport } from '../data/command.ts'
 import type { HistoryEntry } from '../data/protocol.ts'
 
 /** A request, as its reports describe it. */
-export type AuditedRequest = Pick<RequestReport, 'key' | 'actor' | 'origin' | 'operation' | 'input'>
+export interface AuditedRequest extends Omit<RequestReport, 'peer' | 'outcome' | 'error'> {
+  /** The caller is no administrator. */
+  isUnprivileged?: boolean
+}
+
+/** A report that the cluster has not accepted yet, and the form in which level 1 takes it. */
+interface Unsent {
+  report: RequestReport
+  atLevel1: RequestReport
+}
 
 /** An entry of `shoal history`. */
-export interface HistoryView extends Omit<RequestReport, 'key' | 'origin' | 'error'> {
+export interface HistoryView extends Omit<RequestReport, 'key' | 'origin' | 'error' | 'account'> {
   id: number
   time: string
   origin: string | null
@@ -34,14 +45,21 @@ export interface HistoryQuery {
 const [textBytesMax, inputBytesMax] = [255, 65_536]
 /** A refusal keeps less of its input, so that a few large ones do not displace the others. */
 const refusalBytesMax = 4_096
+/** At level 1, any entry displaces the oldest one, so unprivileged callers get less room. */
+const unprivilegedBytesMax = 1_024
 const batchReportsMax = 64
 /** Bounds the load that a flood of requests puts on the voters. */
 const batchGapMs = 100
 const retryMs = 2_000
-/** The unsent reports of each kind. Beyond this, only the daemon's log has a request. */
+/**
+ * The unsent reports of each kind. Beyond this, the account with the most of them loses its newest,
+ * which only the daemon's log then has.
+ */
 const unsentMax = 2_048
 /** How long a reader or a stopping daemon waits for the unsent reports. */
 const flushMs = 1_000
+/** These errors have a status of 500 or more, but are raised before anything is changed. */
+const harmlessCodes: ReadonlySet<string> = new Set(['no_space', 'unsupported'])
 
 /** The history service. */
 export class History {
@@ -49,9 +67,9 @@ export class History {
   readonly #clock: Clock
   readonly #random: Random
   readonly #peerName: string
-  #unsent: RequestReport[] = []
+  #unsent: Unsent[] = []
   /** The batch that is being sent. A retry keeps its ID, so that it is recorded once. */
-  #batch: { requests: RequestReport[]; proposal_id: string } | undefined
+  #batch: { reports: Unsent[]; proposal_id: string } | undefined
   #sending: Promise<void> | undefined
   readonly #loop: Loop
 
@@ -81,17 +99,33 @@ export class History {
    * @throws ShoalError if the cluster cannot commit it.
    */
   async begin(request: AuditedRequest): Promise<void> {
-    const requests = [this.#reportOf(request, 'started', '')]
+    const requests = await this.#forLevel([this.#unsentOf(request, 'started', '')])
     await this.#cluster.propose({ type: 'record_requests', requests })
   }
 
   /** Reports the outcome of a request in the background, as soon as the cluster has a quorum. */
   finish(request: AuditedRequest, outcome: RequestOutcome, error = ''): void {
-    const isSameKind = (one: RequestReport) =>
-      (one.outcome === 'refused') === (outcome === 'refused')
-    if (this.#unsent.filter(isSameKind).length >= unsentMax) return
-    this.#unsent.push(this.#reportOf(request, outcome, error))
+    const isSameKind = ({ report }: Unsent) =>
+      (report.outcome === 'refused') === (outcome === 'refused')
+    this.#unsent.push(this.#unsentOf(request, outcome, error))
+    const sameKind = this.#unsent.filter(isSameKind)
+    if (sameKind.length > unsentMax)
+      this.#unsent.splice(this.#unsent.indexOf(newestOfLargestAccount(sameKind)), 1)
     this.#loop.wake()
+  }
+
+  /** Runs the `change` that a request asks for, and reports its outcome as `finish` does. */
+  async recordOutcome<T>(request: AuditedRequest, change: () => Promise<T>): Promise<T> {
+    try {
+      const result = await change()
+      this.finish(request, 'done')
+      return result
+    } catch (thrown) {
+      const error = toShoalError(thrown)
+      const mayHaveChanged = error.status >= 500 && !harmlessCodes.has(error.code)
+      this.finish(request, mayHaveChanged ? 'failed' : 'refused', describeError(error))
+      throw thrown
+    }
   }
 
   /** Returns the selected entries, oldest first. */
@@ -114,9 +148,9 @@ export class History {
     this.#loop.stop()
   }
 
-  #reportOf(request: AuditedRequest, outcome: RequestOutcome, error: string): RequestReport {
+  #unsentOf(request: AuditedRequest, outcome: RequestOutcome, error: string): Unsent {
     const bytesMax = outcome === 'refused' ? refusalBytesMax : inputBytesMax
-    return {
+    const report = {
       key: request.key,
       peer: printable(this.#peerName, textBytesMax),
       actor: printable(request.actor, textBytesMax),
@@ -126,6 +160,16 @@ export class History {
       outcome,
       error: printable(error, refusalBytesMax),
     }
+    const input = request.isUnprivileged
+      ? printable(request.input, unprivilegedBytesMax)
+      : report.input
+    const { account } = request
+    return { report: { ...report, ...(account && { account }) }, atLevel1: { ...report, input } }
+  }
+
+  async #forLevel(reports: Unsent[]): Promise<RequestReport[]> {
+    const { level } = await this.#cluster.state()
+    return reports.map(one => (level < 2 ? one.atLevel1 : one.report))
   }
 
   #hasUnsent(): boolean {
@@ -157,14 +201,25 @@ export class History {
   async #proposeBatch(): Promise<void> {
     if (!this.#hasUnsent()) return
     this.#batch ??= {
-      requests: this.#unsent.splice(0, batchReportsMax),
+      reports: this.#unsent.splice(0, batchReportsMax),
       proposal_id: this.#random.hex(16),
     }
-    const { requests, proposal_id } = this.#batch
-    const command = { type: 'record_requests', requests } as const
+    const { reports, proposal_id } = this.#batch
+    const command = { type: 'record_requests', requests: await this.#forLevel(reports) } as const
     await this.#cluster.data.request('propose', { command, proposal_id })
     this.#batch = undefined
   }
+}
+
+/** Returns the text with which the history records an error. */
+export function describeError({ code, message }: ShoalError): string {
+  return redact(`${code}: ${message}`)
+}
+
+function newestOfLargestAccount(reports: Unsent[]): Unsent {
+  const accounts = Map.groupBy(reports, ({ report }) => report.account ?? report.actor)
+  const largest = [...accounts.values()].reduce((a, b) => (b.length > a.length ? b : a))
+  return largest.at(-1)!
 }
 
 /** Escapes all but printable ASCII as JSON does, and marks a text that exceeds `bytesMax`. */
@@ -183,7 +238,7 @@ function isSelected({ time_ms, request }: HistoryEntry, query: HistoryQuery): bo
 }
 
 function viewOf({ id, time_ms, request }: HistoryEntry): HistoryView {
-  const { key: _, origin, error, ...rest } = request
+  const { key: _, account: _account, origin, error, ...rest } = request
   const time = new Date(time_ms).toISOString()
   return { id, time, ...rest, origin: origin || null, error: error || null }
 }

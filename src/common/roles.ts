@@ -14,6 +14,10 @@ export type Role = (typeof roles)[number]
 export interface Caller {
   /** The name of the token, or null if the request entered through a unix socket. */
   token: string | null
+  /** The hash that identifies the token, whose name may be reused. Peers of 1.0 do not forward it. */
+  tokenHash: string | null
+  /** The name of the token's first ancestor, or null unless it was created with a token. */
+  ancestor: string | null
   /** Who opened that unix socket, such as `user root`; null for the holder of a token. */
   user: string | null
   role: Role
@@ -22,6 +26,12 @@ export interface Caller {
   /** The name of the peer that forwarded the request, or null if it arrived directly. */
   via: string | null
 }
+
+/**
+ * Calls `onEnd` once when the token of a caller has been revoked or has expired. It returns the
+ * function that cancels this.
+ */
+export type CallerWatch = (onEnd: (reason: ShoalError) => void) => () => void
 
 /**
  * Checks that the caller has at least the role `required`. `action` names what it attempts.

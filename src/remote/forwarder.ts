@@ -58,9 +58,9 @@ export class Forwarder {
     if (!identity || !endpoint) throw notServing(name)
     const socket = await connectToAny(name, endpoint.request)
     const { method, url: path, body, caller, signal } = forwarded
-    const claim = Buffer.from(
-      JSON.stringify([caller.token, caller.role, caller.user, caller.prefix]),
-    ).toString('base64url')
+    const { token, role, user, prefix, tokenHash, ancestor } = caller
+    const fields = [token, role, user, prefix, tokenHash, ancestor]
+    const claim = Buffer.from(JSON.stringify(fields)).toString('base64url')
     const signature = Buffer.from(signerOf(identity.seed)(signedBytes(socket, claim)))
     const authorization = `Peer ${this.#self.id()}.${claim}.${signature.toString('base64url')}`
     const content = body && {
@@ -90,10 +90,10 @@ export class Forwarder {
         next: 'send it through a peer that has not been removed: shoal peer list',
       })
     }
-    const [token, role, user = null, prefix = null] = JSON.parse(
+    const [token, role, user = null, prefix = null, tokenHash = null, ancestor = null] = JSON.parse(
       Buffer.from(claim, 'base64url').toString(),
     )
-    return { token, user, role, prefix, via: sender.name }
+    return { token, tokenHash, ancestor, user, role, prefix, via: sender.name }
   }
 }
 

@@ -6,6 +6,7 @@ import { checkName } from '../common/names.ts'
 import { systemRandom } from '../common/random.ts'
 import type { Caller, Role } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import type { ApiTokenRecord, ClusterState } from '../data/state.ts'
 
 /** A token without its secret. Times are in RFC 3339 format. */
 export interface TokenView {
@@ -15,6 +16,8 @@ export interface TokenView {
   prefix: string | null
   /** The limit on the sum of their sizes, in bytes. */
   quota: number | null
+  /** The token with which this one was created, and with which it is revoked. */
+  parent: string | null
   state: 'active' | 'expired'
   created_at: string
   expires_at: string
@@ -35,7 +38,8 @@ export class ApiTokens {
   }
 
   /**
-   * Creates a token. The result is the only place where its secret appears.
+   * Creates a token. The result is the only place where its secret appears. If `creator` has a
+   * token, the new one expires no later, and is revoked with it.
    * @throws ShoalError `exists` if the name is taken; `usage` if it is invalid.
    */
   async create(
@@ -43,6 +47,7 @@ export class ApiTokens {
     role: Role,
     ttlMs: number,
     limits: TokenLimits = { prefix: null, quota: null },
+    creator: Caller | null = null,
   ): Promise<TokenView & { token: string }> {
     checkName('token', name)
     const scope = checkScope(role, limits)
@@ -58,8 +63,8 @@ export class ApiTokens {
       name,
       hash,
       role,
-      ttl_ms: ttlMs,
       scope,
+      ...(await this.#lifetimeOf(ttlMs, creator)),
     })
     return { ...(await this.#show(name)), token }
   }
@@ -71,16 +76,23 @@ export class ApiTokens {
       role: record.role,
       prefix: record.scope?.prefix ?? null,
       quota: record.scope?.quota_bytes ?? null,
+      parent: record.parent ?? null,
       state: record.expires_ms <= nowMs ? 'expired' : 'active',
       created_at: new Date(record.created_ms).toISOString(),
       expires_at: new Date(record.expires_ms).toISOString(),
     }))
   }
 
-  /** @throws ShoalError `not_found`. */
-  async revoke(name: string): Promise<void> {
+  /**
+   * Revokes a token and its descendants, and returns the names of the descendants.
+   * @throws ShoalError `not_found`.
+   */
+  async revoke(name: string): Promise<string[]> {
     await this.#show(name)
+    const state = await this.#cluster.state()
+    const descendants = state.api_tokens.filter(one => ancestorsOf(state, one).includes(name))
     await this.#cluster.propose({ type: 'revoke_api_token', name })
+    return descendants.map(one => one.name)
   }
 
   /**
@@ -88,28 +100,50 @@ export class ApiTokens {
    * @throws ShoalError `unauthorized` if the token is unknown, revoked or expired.
    */
   async authenticate(token: string): Promise<Caller> {
-    const state = await this.#cluster.state()
     // The time of this comparison can reveal only a part of a hash, which does not lead to a token.
     const hash = hashOf(token)
-    const found = state.api_tokens.find(record => record.hash === hash)
+    const { state, record } = await this.#findValid(one => one.hash === hash)
+    return {
+      token: record.name,
+      tokenHash: record.hash,
+      ancestor: ancestorsOf(state, record).at(-1) ?? null,
+      user: null,
+      role: record.role,
+      prefix: record.scope?.prefix ?? null,
+      via: null,
+    }
+  }
+
+  /** @throws ShoalError `unauthorized` if the caller has a token, and it is no longer valid. */
+  async requireValid(caller: Caller): Promise<void> {
+    if (caller.token !== null) await this.#findValid(one => isTokenOf(caller, one))
+  }
+
+  async #findValid(isWanted: (record: ApiTokenRecord) => boolean) {
+    const state = await this.#cluster.state()
+    const record = state.api_tokens.find(isWanted)
     // A removed peer no longer learns of revocations.
-    if (!found || state.removed) {
+    if (!record || state.removed) {
       throw new ShoalError('unauthorized', 'the token is not valid', {
         why: 'it is mistyped, was revoked, or belongs to another cluster',
         next: `check the token, or ${askForToken}`,
       })
     }
-    if (found.expires_ms <= (await this.#cluster.nowMs())) {
-      const message = `token ${found.name} expired at ${new Date(found.expires_ms).toISOString()}`
+    const remainingMs = record.expires_ms - (await this.#cluster.nowMs())
+    if (remainingMs <= 0) {
+      const message = `token ${record.name} expired at ${new Date(record.expires_ms).toISOString()}`
       throw new ShoalError('unauthorized', message, { next: askForToken })
     }
-    return {
-      token: found.name,
-      user: null,
-      role: found.role,
-      prefix: found.scope?.prefix ?? null,
-      via: null,
-    }
+    return { state, record, remainingMs }
+  }
+
+  /** Returns the fields of the command that tie a new token to the token of its creator. */
+  async #lifetimeOf(ttlMs: number, creator: Caller | null) {
+    if (!creator?.token) return { ttl_ms: ttlMs }
+    const { state, record, remainingMs } = await this.#findValid(one => isTokenOf(creator, one))
+    // The state of level 1 cannot record a parent.
+    if (state.level < 2) return { ttl_ms: Math.min(ttlMs, remainingMs) }
+    return { ttl_ms: ttlMs, parent: record.hash }
   }
 
   async #show(name: string): Promise<TokenView> {
@@ -120,6 +154,20 @@ export class ApiTokens {
       next: 'list the tokens: shoal token list',
     })
   }
+}
+
+function isTokenOf({ token, tokenHash }: Caller, record: ApiTokenRecord): boolean {
+  return tokenHash === null ? record.name === token : record.hash === tokenHash
+}
+
+/** Returns the names of a token's parent, of that token's parent, and so on. */
+function ancestorsOf({ api_tokens }: ClusterState, { parent }: ApiTokenRecord): string[] {
+  if (parent === undefined) return []
+  const parents = new Map(api_tokens.map(one => [one.name, one.parent]))
+  const names: string[] = []
+  for (let name: string | undefined = parent; name !== undefined; name = parents.get(name))
+    names.push(name)
+  return names
 }
 
 function checkScope(role: Role, { prefix, quota }: TokenLimits) {

@@ -5,9 +5,11 @@ import type { Socket } from 'node:net'
 import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { systemRandom } from '../common/random.ts'
+import type { CallerWatch } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { type ChannelOffer, native, type Transfer, unwrap } from '../native.ts'
 import type { Credentials } from '../remote/listener.ts'
+import { whileOpen } from './job.ts'
 
 /** How long a ticket waits for its client, and a result for the request that fetches it. */
 const lifetimeMs = 60_000
@@ -37,10 +39,14 @@ export class Channels {
   }
 
   /**
-   * Offers a channel. `work` runs once its client has connected.
+   * Offers a channel. `work` runs once its client has connected. The ticket and the channel end
+   * with the token that `watch` observes.
    * @throws ShoalError `conflict` if this peer does not serve the remote API; `busy`.
    */
-  async offer(work: (transfer: Transfer) => Promise<unknown>): Promise<ChannelOffer> {
+  async offer(
+    watch: CallerWatch,
+    work: (transfer: Transfer) => Promise<unknown>,
+  ): Promise<ChannelOffer> {
     const { api_ca: ca, api_endpoints } = await this.#cluster.state()
     const host = api_endpoints.find(one => one.peer === this.#selfId())?.request.hosts[0]
     if (!ca || !host) {
@@ -56,15 +62,24 @@ export class Channels {
     const ticket = systemRandom.hex(32)
     const connection = Promise.withResolvers<Transfer>()
     const cancel = this.#clock.after(lifetimeMs, () => connection.reject(expiredError()))
+    const tokenEnded = new AbortController()
+    const unwatch = watch(reason => {
+      connection.reject(reason)
+      tokenEnded.abort(reason)
+    })
     const result = connection.promise.then(async transfer => {
       cancel()
-      await work(transfer).finally(() => this.#close(transfer))
+      const channel = { close: () => this.#close(transfer) }
+      await whileOpen(channel, tokenEnded.signal, () => work(transfer)).catch(thrown => {
+        throw tokenEnded.signal.reason ?? thrown
+      })
     })
     const offer: Offer = { connection, result }
     this.#offers.set(ticket, offer)
     void result
       .catch(() => undefined)
       .then(() => {
+        unwatch()
         offer.connection = null
         this.#clock.after(lifetimeMs, () => this.#offers.delete(ticket))
       })

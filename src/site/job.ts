@@ -1,5 +1,6 @@
 // Defines a job, which `JobRunner` runs, and the steps that the jobs of mirrors, backups and restores
 // have in common.
+import type { History } from '../cluster/history.ts'
 import { type Clock, sleep } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -40,6 +41,7 @@ export interface Attempt {
 export interface SiteContext {
   cluster: ClusterPort
   clock: Clock
+  history: History
   secrets: Secrets
   sessions: Sessions
   /** The path of this peer's NBD socket. */

@@ -2,6 +2,7 @@
 // and backups to object storage.
 import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
+import type { CallerWatch } from '../common/roles.ts'
 import { runnerOf } from '../data/sites.ts'
 import { peerName } from '../data/state.ts'
 import {
@@ -69,15 +70,19 @@ export class SiteServices {
   }
 
   /** Offers the channel from which a remote client reads the stream of a transfer. */
-  offerSend(session: TransferView, selection: StreamSelection): Promise<ChannelOffer> {
-    return this.#offerFor(session, async (transfer, source) =>
+  offerSend(
+    session: TransferView,
+    selection: StreamSelection,
+    watch: CallerWatch,
+  ): Promise<ChannelOffer> {
+    return this.#offerFor(session, watch, async (transfer, source) =>
       unwrap(await transfer.send(source, selection, null)),
     )
   }
 
   /** Offers the channel to which a remote client writes the stream of a transfer. */
-  offerReceive(session: TransferView): Promise<ChannelOffer> {
-    return this.#offerFor(session, async (transfer, target) => {
+  offerReceive(session: TransferView, watch: CallerWatch): Promise<ChannelOffer> {
+    return this.#offerFor(session, watch, async (transfer, target) => {
       unwrap(await transfer.readHeader(null))
       return unwrap(await transfer.receive(target))
     })
@@ -86,11 +91,12 @@ export class SiteServices {
   /** The channel ends with its transfer, because another export may then take the name. */
   #offerFor(
     { id, socket, export: name }: TransferView,
+    watch: CallerWatch,
     work: (transfer: Transfer, exported: TransferExport) => Promise<unknown>,
   ): Promise<ChannelOffer> {
     const stop = new AbortController()
     void this.#context.sessions.ended(id).then(() => stop.abort(endedError()))
-    return this.channels.offer(transfer =>
+    return this.channels.offer(watch, transfer =>
       whileOpen(transfer, stop.signal, () => work(transfer, { socket, name })),
     )
   }

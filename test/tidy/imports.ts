@@ -18,7 +18,14 @@ const allowedImports: Record<string, readonly string[]> = {
   failover: ['data', 'cluster', 'mount', 'ublk', 'volume'],
   monitoring: ['data', 'cluster'],
   remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
-  site: ['data', 'volume', 'native', 'remote/listener', 'gossip/membership/identity'],
+  site: [
+    'data',
+    'cluster/history',
+    'volume',
+    'native',
+    'remote/listener',
+    'gossip/membership/identity',
+  ],
   api: [
     'cluster',
     'site',

@@ -2,8 +2,8 @@
 // history (docs/operating/history.md). `register` runs changes through `audited`, and the server's
 // error handler passes every error to `auditRefusal`.
 import type { FastifyRequest } from 'fastify'
-import type { AuditedRequest } from '../../cluster/history.ts'
-import { type ShoalError, toShoalError } from '../../common/errors.ts'
+import { type AuditedRequest, describeError } from '../../cluster/history.ts'
+import type { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import { redact } from '../../common/text/redact.ts'
 import type { Services } from '../services.ts'
@@ -16,8 +16,6 @@ declare module 'fastify' {
 }
 
 const secretField = /token|secret|key|pass|webhook|smtp|proxy/i
-/** These errors have a status of 500 or more, but are raised before anything is changed. */
-const harmlessCodes: ReadonlySet<string> = new Set(['no_space', 'unsupported'])
 
 /** The requests whose outcome has been recorded. */
 const recorded = new WeakSet<FastifyRequest>()
@@ -40,16 +38,7 @@ export async function audited<T>(
   // A repair must remain possible on a cluster that fails to record it.
   if (isLoggedAhead)
     await history.begin(entry).catch(err => request.log.warn({ err }, 'failed to record a request'))
-  try {
-    const result = await change()
-    history.finish(entry, 'done')
-    return result
-  } catch (thrown) {
-    const error = toShoalError(thrown)
-    const mayHaveChanged = error.status >= 500 && !harmlessCodes.has(error.code)
-    history.finish(entry, mayHaveChanged ? 'failed' : 'refused', describeError(error))
-    throw thrown
-  }
+  return history.recordOutcome(entry, change)
 }
 
 /** Records a change that ended before its handler ran, or a request that lacked the permission. */
@@ -77,6 +66,8 @@ function describe(request: FastifyRequest): Omit<AuditedRequest, 'key'> {
     origin: caller?.via ? `peer ${caller.via}` : (request.ip ?? ''),
     operation: routeOptions.config.change ?? `${method} ${routeOptions.url ?? 'unknown route'}`,
     input: describeInput([params, query, body]),
+    ...(caller?.ancestor && { account: `token ${caller.ancestor}` }),
+    isUnprivileged: caller?.role !== 'admin',
   }
 }
 
@@ -93,8 +84,4 @@ function describeInput(parts: unknown[]): string {
   }
   const texts = parts.map(toJson).filter(text => text !== '{}')
   return redact(texts.join(' '))
-}
-
-function describeError({ code, message }: ShoalError): string {
-  return redact(`${code}: ${message}`)
 }

@@ -2,8 +2,8 @@
 // response. The other peer authorizes, validates and records the request again for the same caller.
 import type { FastifyInstance } from 'fastify'
 import { eventStreamPath, peerHeader } from '../endpoints.ts'
-import { abortOnClose } from '../route.ts'
 import type { Services } from '../services.ts'
+import { throwIfTokenEnded } from './request-signal.ts'
 
 declare module 'fastify' {
   interface FastifyContextConfig {
@@ -24,7 +24,8 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
     if (typeof peer !== 'string' || isServedHere) return
     services.requireCluster()
     const body = request.body === undefined ? undefined : JSON.stringify(request.body)
-    const signal = abortOnClose(reply.raw)
+    throwIfTokenEnded(request)
+    const signal = request.ended
     const response = await services.forwarder.send(peer, { method, url, body, caller, signal })
     if (response === null) return
     const type = response.headers['content-type'] ?? 'application/json'

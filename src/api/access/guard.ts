@@ -7,6 +7,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { type Caller, type Role, requireRole } from '../../common/roles.ts'
 import type { Services } from '../services.ts'
 import { FailedAttempts } from './failed-attempts.ts'
+import { signalOf } from './request-signal.ts'
 import { requireScopedOperation } from './scope.ts'
 
 declare module 'fastify' {
@@ -26,6 +27,7 @@ declare module 'fastify' {
 export function guardRoutes(app: FastifyInstance, services: Services): void {
   const failures = new FailedAttempts(services.clock)
   app.decorateRequest('caller')
+  app.decorateRequest('ended')
   app.addHook('onRequest', async (request, reply) => {
     reply.header('x-content-type-options', 'nosniff')
     const { config, url } = request.routeOptions
@@ -39,6 +41,7 @@ export function guardRoutes(app: FastifyInstance, services: Services): void {
     requireRole(request.caller, required, `${request.method} ${url}`)
     if (!request.is404)
       requireScopedOperation(request.caller, config.operation, `${request.method} ${url}`)
+    request.ended = signalOf(services, request, reply)
     // An operation may take hours without any traffic.
     request.raw.socket.setTimeout(0)
   })
@@ -53,6 +56,8 @@ export async function identifyCaller(services: Services, request: FastifyRequest
   if (!(socket instanceof TLSSocket))
     return {
       token: null,
+      tokenHash: null,
+      ancestor: null,
       user: await services.localUser(socket),
       role: 'admin',
       prefix: null,

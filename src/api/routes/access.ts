@@ -18,6 +18,9 @@ const tokenFields = {
   role: Role,
   prefix: Prefix,
   quota: Quota,
+  parent: Nullable(
+    Type.String({ description: 'the token that created this one, and with which it ends' }),
+  ),
   state: Type.Enum(['active', 'expired']),
   created_at: Type.String(),
   expires_at: Type.String(),
@@ -41,8 +44,8 @@ export const accessRoutes = {
       }),
       reply: Type.Object({ ...tokenFields, token: Type.String() }),
     },
-    ({ services, body: { name, role, ttl_ms, prefix = null, quota = null } }) =>
-      services.tokens.create(name, role, ttl_ms, { prefix, quota }),
+    ({ services, caller, body: { name, role, ttl_ms, prefix = null, quota = null } }) =>
+      services.tokens.create(name, role, ttl_ms, { prefix, quota }, caller),
   ),
   'token.list': define(
     {
@@ -56,13 +59,13 @@ export const accessRoutes = {
   'token.revoke': define(
     {
       endpoint: 'DELETE /v1/tokens/:name',
-      summary: 'Revoke a token',
+      summary: 'Revoke a token, and all tokens that descend from it',
       params: Type.Object({ name: Name }),
+      reply: Type.Object({
+        descendants: Type.Array(Type.String(), { description: 'the other revoked tokens' }),
+      }),
     },
-    async ({ services, params }) => {
-      await services.tokens.revoke(params.name)
-      return null
-    },
+    async ({ services, params }) => ({ descendants: await services.tokens.revoke(params.name) }),
   ),
   'token.whoami': define(
     {

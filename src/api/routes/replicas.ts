@@ -58,6 +58,7 @@ export const replicaRoutes = {
         policy: OrNull(Name),
         every_ms: Interval('the interval between two recovery points'),
       }),
+      isRepeated: ({ services, body }) => services.sites.receiver.has(body.key),
     },
     async ({ services, body, caller }) => {
       await services.sites.receiver.create(body, caller.prefix ?? '')
@@ -103,7 +104,8 @@ export const replicaRoutes = {
       body: Type.Object({ key, revision, index: Type.Integer({ minimum: 0, maximum: 255 }) }),
       reply: ChannelSchema,
     },
-    ({ services, body }) => services.sites.receiver.open(body),
+    ({ services, caller, body }) =>
+      services.sites.receiver.open(body, services.tokenWatch.of(caller)),
   ),
   'replica.commit': define(
     {

@@ -4,6 +4,7 @@
 import { Type } from 'typebox'
 import { selectionOf } from '../../common/channel-client.ts'
 import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
 import { ChannelSchema } from './replicas.ts'
 import { Decrypt, Default, Encrypt, Name, Nullable, OrNull } from './schemas.ts'
@@ -100,14 +101,13 @@ export const transferRoutes = {
         block_size: Type.Integer(),
       }),
     },
-    async ({ services, body, signal }) => {
+    async ({ services, caller, body, signal }) => {
       if (!body.decrypt) await services.transfers.refuseEncrypted(body)
       const session = await services.transfers.send(body, signal)
       if (!body.channel) return session
-      return {
-        ...session,
-        channel: await services.sites.offerSend(session, selectionOf(body, session, body.channel)),
-      }
+      const selection = selectionOf(body, session, body.channel)
+      const watch = services.tokenWatch.of(caller)
+      return { ...session, channel: await services.sites.offerSend(session, selection, watch) }
     },
   ),
   'transfer.receive': define(
@@ -132,11 +132,11 @@ export const transferRoutes = {
         from: Nullable(Type.String({ description: 'the name that the base has here' })),
       }),
     },
-    async ({ services, body, signal }) => {
+    async ({ services, caller, body, signal }) => {
       const session = await services.transfers.receive(body, signal)
-      return body.channel
-        ? { ...session, channel: await services.sites.offerReceive(session) }
-        : session
+      if (!body.channel) return session
+      const watch = services.tokenWatch.of(caller)
+      return { ...session, channel: await services.sites.offerReceive(session, watch) }
     },
   ),
   'transfer.hold': define(
@@ -148,6 +148,8 @@ export const transferRoutes = {
     },
     async ({ services, params, signal }) => {
       await services.transfers.sessions.hold(params.id, signal)
+      // The client is still connected if its token has ended, and must not see a success.
+      if (signal.reason instanceof ShoalError) throw signal.reason
       return null
     },
   ),

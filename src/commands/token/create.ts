@@ -10,7 +10,8 @@ export default class TokenCreate extends ShoalCommand {
   static override summary = 'Create a token for the remote API'
   static override description =
     'The token is printed once and is valid on every peer. The cluster stores only its hash. A ' +
-    'client passes it in SHOAL_TOKEN or with --token-file.\n\n' +
+    'client passes it in SHOAL_TOKEN or with --token-file. A token that is created with a token ' +
+    'expires no later than that one, and is revoked with it. Create lasting tokens on a peer.\n\n' +
     'A viewer can read the state of the cluster. An operator can also manage volumes, devices ' +
     'and exports, drain disks and peers, and throttle tasks. An admin can do everything, ' +
     'including overwriting any disk or file of a peer: treat that token like a root password.\n\n' +
@@ -63,6 +64,7 @@ export default class TokenCreate extends ShoalCommand {
     this.print(flags.json, created, () => created.token)
     if (flags.json) return
     this.note(`this token is not shown again; it expires at ${created.expires_at}`)
+    if (created.parent) this.note(`it ends when token ${created.parent} expires or is revoked`)
     this.note('next: give the client the token and the output of: shoal cluster ca')
   }
 }

@@ -11,6 +11,7 @@ const columns: Column<Reply<'token.list'>[number]>[] = [
   { header: 'expires', value: row => row.expires_at },
   { header: 'prefix', value: row => row.prefix ?? '-' },
   { header: 'quota', value: row => (row.quota === null ? '-' : formatSize(row.quota)) },
+  { header: 'parent', value: row => row.parent ?? '-' },
   { header: 'created', value: row => row.created_at, isWide: true },
 ]
 

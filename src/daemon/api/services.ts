@@ -56,6 +56,7 @@ import { whileFrozen } from '../../mount/freeze.ts'
 import { Fstab } from '../../mount/fstab.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
+import { TokenWatch } from '../../remote/token-watch.ts'
 import { ApiTokens } from '../../remote/tokens.ts'
 import { Secrets } from '../../site/secrets.ts'
 import { SiteServices } from '../../site/sites.ts'
@@ -143,7 +144,7 @@ export function buildServices(init: ServicesInit): Services {
     snapshots,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
-    ...transferServices(init, volumes, capacity),
+    ...transferServices(init, volumes, capacity, access.history),
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachmentServices(init, access.forwarder),
@@ -177,13 +178,25 @@ async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
   return withNamedSubjects(state, state.events.filter(event => event.id > after).slice(-limit))
 }
 
-function transferServices(init: ServicesInit, volumes: Volumes, capacity: Capacity) {
+function transferServices(
+  init: ServicesInit,
+  volumes: Volumes,
+  capacity: Capacity,
+  history: History,
+) {
   const { cluster, clock, paths, peer } = init
   const local = { clock, socketPath: paths.nbdSocket, selfId: () => peer.peerId }
   const transfers = new Transfers(cluster, { ...local, random: systemRandom, volumes })
   const secrets = new Secrets(cluster, paths.authority)
   const availableBytes = async (policy: string) => (await capacity.ofPolicy(policy)).available
-  const context = { ...local, cluster, secrets, sessions: transfers.sessions, availableBytes }
+  const context = {
+    ...local,
+    cluster,
+    secrets,
+    history,
+    sessions: transfers.sessions,
+    availableBytes,
+  }
   return { transfers, sites: new SiteServices(context, dialPartner) }
 }
 
@@ -282,6 +295,7 @@ function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
 function accessServices({ cluster, config, paths, self, peer, clock, loops }: ServicesInit) {
   const selfId = () => peer.peerId
   const users = new LocalUsers()
+  const tokens = new ApiTokens(cluster)
   const localUser: Services['localUser'] = socket => users.describe(socket)
   return {
     clock,
@@ -289,7 +303,8 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
     history: new History(cluster, { clock, loops, random: systemRandom, peerName: self.peerName }),
     joinTokens: new JoinTokens(cluster),
     allowsRemoteProvisioning: config['api.remote_provisioning'],
-    tokens: new ApiTokens(cluster),
+    tokens,
+    tokenWatch: new TokenWatch(tokens, loops),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({
       cluster,

@@ -4,6 +4,7 @@
 
 import { ShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import type { CallerWatch } from '../../common/roles.ts'
 import type { MirrorSummary } from '../../data/command.ts'
 import { canonicalName } from '../../data/held-names.ts'
 import { newKey } from '../../data/keys.ts'
@@ -55,6 +56,11 @@ export class Receiver {
     await this.#context.cluster.catchUp()
     const { cluster_id: id, name } = await this.#context.cluster.state()
     return { id, name }
+  }
+
+  /** Whether a mirror has this key. */
+  async has(key: string): Promise<boolean> {
+    return (await this.#context.cluster.state()).sites.mirrors.some(one => one.key === key)
   }
 
   /**
@@ -113,9 +119,9 @@ export class Receiver {
   }
 
   /** Offers the channel for the stream of one volume. */
-  async open(receipt: Receipt): Promise<ChannelOffer> {
+  async open(receipt: Receipt, watch: CallerWatch): Promise<ChannelOffer> {
     incomingOf((await this.#unpaused(receipt.key)).mirror, receipt.revision)
-    return this.#channels.offer(async transfer => {
+    return this.#channels.offer(watch, async transfer => {
       const stop = new AbortController()
       this.#running.set(stop, receipt)
       try {

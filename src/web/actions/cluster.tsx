@@ -76,7 +76,12 @@ export function createToken(): Action {
     fields: [
       { name: 'name', label: 'Name', placeholder: 'alice' },
       { name: 'role', label: 'Role', options: roles, initial: 'viewer', hint },
-      { name: 'ttl_ms', label: 'Lifetime', initial: defaults.apiToken.lifetime },
+      {
+        name: 'ttl_ms',
+        label: 'Lifetime',
+        initial: defaults.apiToken.lifetime,
+        hint: 'The new token ends when yours expires or is revoked. Create a lasting one on a peer.',
+      },
     ],
     command: form =>
       `shoal token create ${form.word('name')} --role ${form.word('role')} --ttl ${form.word('ttl_ms')}`,
@@ -98,8 +103,8 @@ export function revokeToken(name: string, isOwn: boolean): Action {
     role: 'admin',
     isDestructive: true,
     description: isOwn
-      ? 'This is your own token, so you will be signed out.'
-      : 'All peers reject it at once.',
+      ? 'This is your own token, so you will be signed out. The tokens that were created with it are revoked too.'
+      : 'All peers reject it at once, and also the tokens that were created with it.',
     command: () => `shoal token revoke ${name}`,
     run: async client => {
       await client.call('token.revoke', { params: { name } })

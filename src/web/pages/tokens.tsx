@@ -20,6 +20,7 @@ export function TokensPage() {
       class: 'wide',
       cell: row => (row.prefix === null ? 'all' : `${row.prefix}*`),
     },
+    { header: 'Parent', class: 'wide', cell: row => row.parent ?? '' },
     { header: 'State', cell: row => <StateBadge state={row.state} /> },
     { header: 'Created', class: 'wide short', cell: row => showTime(row.created_at) },
     { header: 'Expires', class: 'wide short', cell: row => showTime(row.expires_at) },
