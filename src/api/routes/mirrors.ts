@@ -52,6 +52,10 @@ const RemoteSchema = Type.Object({
   mirrors: Type.Array(Type.String({ description: 'the mirrors whose other side it has' })),
 })
 
+const AutoYield = Type.Boolean({
+  description: 'as a detached and unwritten primary, this side yields to a newer one by itself',
+})
+
 const MirrorSchema = Type.Object({
   name: Type.String(),
   role: MirrorRoleSchema,
@@ -65,6 +69,7 @@ const MirrorSchema = Type.Object({
     description: 'the retention of the points that this side receives',
   }),
   paused: Type.Boolean(),
+  auto_yield: AutoYield,
   last_point: Nullable(
     Type.Object(
       { snapshot: Nullable(Type.String()), taken_at: Type.String() },
@@ -166,6 +171,7 @@ export const mirrorRoutes = {
       body: Type.Object({
         every_ms: Type.Optional(Interval('the interval between two recovery points')),
         limit: Type.Optional(Type.Union([Type.Literal(0), Rate], { description: '0 removes it' })),
+        auto_yield: Type.Optional(AutoYield),
         keep: Type.Optional(
           Type.Array(
             Strict({

@@ -49,6 +49,7 @@ export function formatMirror(mirror: Mirror): string {
     ['every', formatInterval(mirror.every_ms)],
     ['limit', mirror.limit === null ? null : `${formatSize(mirror.limit)}/s`],
     ['keep', formatRetention(mirror)],
+    ['auto-yield', mirror.auto_yield ? 'yes' : null],
     ['last point', point && `${point.snapshot}, taken ${formatTime(point.taken_at)}`],
     ['lag', lag_ms === null ? null : formatDuration(lag_ms)],
     ['peer', mirror.peer],

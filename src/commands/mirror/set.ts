@@ -11,7 +11,10 @@ export default class MirrorSet extends ShoalCommand {
     'A secondary uses --every to judge whether it is late, so change it on both sides. --keep ' +
     'applies to the points that this side receives from now on: its shortest duration keeps ' +
     'every point, and each longer one a point per unit, so 6h,14d keeps all of 6 hours and ' +
-    'one for each of 14 days.'
+    'one for each of 14 days.\n\n' +
+    'With --auto-yield, a primary whose volumes are detached, and unwritten since the last point, ' +
+    'becomes the secondary when the other side reports a forced promotion. Set it only if you ' +
+    'trust the other cluster, which can then replace the contents of the volumes.'
   static override examples = [
     '<%= config.bin %> mirror set shop --every 1m --limit none',
     '<%= config.bin %> mirror set shop --keep 6h,14d',
@@ -27,6 +30,10 @@ export default class MirrorSet extends ShoalCommand {
       description: 'comma-separated retention times, in the units s, m, h, d and w',
       helpValue: 'DURATIONS',
     }),
+    'auto-yield': Flags.boolean({
+      description: 'yield to a newer primary without shoal mirror resync',
+      allowNo: true,
+    }),
   }
 
   async run(): Promise<void> {
@@ -40,6 +47,7 @@ export default class MirrorSet extends ShoalCommand {
       every_ms,
       ...(flags.limit !== undefined && { limit: parseLimit(flags.limit) ?? 0 }),
       ...(flags.keep !== undefined && { keep: parseRetention(flags.keep, every_ms) }),
+      ...(flags['auto-yield'] !== undefined && { auto_yield: flags['auto-yield'] }),
     }
     const mirror = await api.call('mirror.set', { params: args, body })
     this.print(flags.json, mirror, () => formatMirror(mirror))

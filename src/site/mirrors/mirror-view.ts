@@ -59,6 +59,8 @@ export interface MirrorView extends JobView {
   limit: number | null
   keep: { period_ms: number; count: number }[]
   paused: boolean
+  /** As a detached and unwritten primary, this side yields to a newer primary by itself. */
+  auto_yield: boolean
   /** The newest point that both sides have. `snapshot` is its name on each volume. */
   last_point: { snapshot: string | null; taken_at: string } | null
   lag_ms: number | null
@@ -99,6 +101,7 @@ export function mirrorView(state: ClusterState, mirror: MirrorRecord, nowMs: num
     limit,
     keep: keep.map(([period_ms, count]) => ({ period_ms, count })),
     paused: is_paused,
+    auto_yield: mirror.settings.auto_yield ?? false,
     last_point: base && {
       snapshot: snapshotWith(volumes[0]!, base.id)?.name ?? null,
       taken_at: new Date(base.taken_ms).toISOString(),

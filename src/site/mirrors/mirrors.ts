@@ -34,6 +34,7 @@ export interface MirrorChanges {
   limit?: number
   keep?: MirrorView['keep']
   paused?: boolean
+  auto_yield?: boolean
 }
 
 /** The mirror service. Every method that takes a name throws `not_found` for an unknown one. */
@@ -113,6 +114,7 @@ export class Mirrors {
       limit: (changes.limit ?? old.limit) || null,
       keep: changes.keep?.map((tier): [number, number] => [tier.period_ms, tier.count]) ?? old.keep,
       is_paused: changes.paused ?? old.is_paused,
+      auto_yield: changes.auto_yield ?? old.auto_yield ?? false,
     }
     return this.#apply(mirror, { step: 'configure', settings })
   }

@@ -73,7 +73,13 @@ export class Sender {
       kind: 'mirror',
       destination: mirror.partner,
       dueMs: dueMsOf(cluster, mirror),
-      version: [mirror.key, mirror.state.role, mirror.state.term, mirror.settings.limit].join(),
+      version: [
+        mirror.key,
+        mirror.state.role,
+        mirror.state.term,
+        mirror.settings.limit,
+        mirror.settings.auto_yield,
+      ].join(),
       status: mirror.status,
       report: status => stepOf(mirror, { step: 'report', status }),
       run: attempt =>
@@ -189,7 +195,10 @@ export class Sender {
     })
   }
 
-  /** A side that was not written since the point from which the other continued has nothing to lose. */
+  /**
+   * A side that was not written since the point from which the other continued has nothing to lose.
+   * It still needs its operator's consent, because only the other side's report shows a promotion.
+   */
   async #yieldIfUnwritten(
     mirror: MirrorRecord,
     { summary }: ReplicaReport,
@@ -197,17 +206,30 @@ export class Sender {
   ): Promise<void> {
     const { role, term, base } = mirror.state
     const isCandidate =
+      mirror.settings.auto_yield &&
       role === 'primary' &&
       summary.term > term &&
       base?.id === summary.base &&
       this.#written.get(mirror.key) !== base.id
-    if (isCandidate && (await this.#isUnwritten(mirror, base.id, signal))) {
-      await this.#context.cluster.propose(stepOf(mirror, { step: 'resync' }))
-      return
-    }
+    if (isCandidate && (await this.#isUnwritten(mirror, base.id, signal)))
+      return this.#yield(mirror, signal)
     throw new ShoalError('conflict', `cluster ${mirror.partner_name} is a primary too`, {
       next: `on the side whose changes are to be set aside: shoal mirror resync ${mirror.name}`,
     })
+  }
+
+  /** The history has the entry before the role changes, so that a crash does not hide it. */
+  async #yield(mirror: MirrorRecord, signal: AbortSignal): Promise<void> {
+    const { cluster, history } = this.#context
+    signal.throwIfAborted()
+    const request = history.identify({
+      actor: 'cluster',
+      origin: `cluster ${mirror.partner_name}`,
+      operation: 'mirror.auto_yield',
+      input: JSON.stringify({ name: mirror.name }),
+    })
+    await history.begin(request)
+    await history.recordOutcome(request, () => cluster.propose(stepOf(mirror, { step: 'resync' })))
   }
 
   async #isUnwritten(mirror: MirrorRecord, base: string, signal: AbortSignal): Promise<boolean> {

@@ -210,6 +210,7 @@ test('after a forced promotion, both sides report it, and the one that yields ke
 })
 
 test('a former primary that was not written yields by itself, and the fail-back loses nothing', async () => {
+  await a.run('mirror set m --auto-yield')
   await b.run('mirror promote m --force --confirm m')
   await a.untilMirror('m', 'the old primary to yield', one => one.role === 'secondary')
   await underLoad(b, async () => void (await b.sync('m')))

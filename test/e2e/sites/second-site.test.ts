@@ -4,12 +4,16 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { ApiClient } from '../../../src/api/client.ts'
+import { channelAddress } from '../../../src/common/channel-client.ts'
+import { native, unwrap } from '../../../src/native.ts'
 import { manifestKey, timeIn } from '../../../src/site/backups/layout.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import {
   goldenImage,
   goldenKey,
@@ -174,6 +178,49 @@ test('send and receive work through the remote API', async () => {
   const receive = `"$0" snapshot receive piped ${await access(b)}`
   await tool('bash', '-o', 'pipefail', '-c', `${send} | ${receive}`, shoalPath)
   await b.assertContent(`piped@${point}`, image)
+})
+
+test('a revocation closes the data channel of its token, and ends its unused ticket', async () => {
+  const body = { name: 'stolen', role: 'admin', ttl_ms: 3_600_000 } as const
+  const { token } = await b.api.call('token.create', { body })
+  const { url, ca_file } = b.peer('p1')
+  const api = new ApiClient({ url, ca: readFileSync(ca_file, 'utf8'), token })
+  const offer = async (volume: string) => {
+    const target = { volume, from: null, to: 's', identities: null, size: MiB, policy: null }
+    const { id, channel } = await api.call('transfer.receive', {
+      body: { ...target, block_size: 512, channel: true },
+    })
+    // Another caller holds the transfer, so that only the token can end the channel.
+    return { id, channel: channel!, held: b.api.call('transfer.hold', { params: { id } }) }
+  }
+  const offers = [await offer('open'), await offer('unused')]
+  const transfer = new (native().Transfer)()
+  unwrap(await transfer.connect(channelAddress(url), offers[0]!.channel))
+  await b.api.call('token.revoke', { params: { name: 'stolen' } })
+  for (const { id, channel, held } of offers) {
+    const wait = b.api.call('channel.wait', { body: { secret: channel.ticket, broken: false } })
+    await failure(wait, 'unauthorized')
+    await b.api.call('transfer.end', { params: { id }, body: { complete: false } })
+    await held
+  }
+  transfer.close()
+})
+
+test('a primary yields to the report of a promotion only after --auto-yield', async () => {
+  await a.api.call('mirror.promote', { params, body: { force: true } })
+  const isDecided = (one: { role: string; error: unknown }) => one.role !== 'primary' || one.error
+  const { role, error } = await b.untilMirror('m', 'the reaction of the old primary', isDecided)
+  assert.is(role, 'primary')
+  assert.match(error!.next!, 'shoal mirror resync m')
+  await b.run('mirror set m --auto-yield')
+  await b.untilMirror('m', 'the old primary to yield', one => one.role === 'secondary')
+  const entries = await b.api.call('history.list', { query: { match: 'mirror.auto_yield' } })
+  assert.equal([entries.at(-1)?.actor, entries.at(-1)?.input], ['cluster', '{"name":"m"}'])
+
+  await a.sync('m')
+  await a.api.call('mirror.demote', { params })
+  await a.untilMirror('m', 'the hand-over', one => one.role === 'secondary')
+  await b.api.call('mirror.promote', { params, body: { force: false } })
 })
 
 test('a rescue of a secondary that stopped in the middle of a point yields the previous one', async () => {
