@@ -4,10 +4,13 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
+import { askData } from '../../helpers/cluster/data-socket.ts'
 import { hashOf, ModelledCluster } from '../../helpers/cluster/rescue.ts'
 import { noise } from '../../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('rescue')
 const demo = new ModelledCluster()
@@ -26,7 +29,6 @@ before(test, async () => {
   await demo.snapshot('db', 'old')
   await demo.clone('db@old', 'copy', '--policy two')
   await demo.put('copy', 900, noise(2, 8192))
-  await waitForStateBackups(demo, names)
 })
 test.after(() => demo.down())
 
@@ -34,7 +36,22 @@ test('the disks of a running peer are not read', async () => {
   await demo.run(`rescue list ${disks[0]}`, 3).then(text => assert.match(text, 'it is in use'))
 })
 
+/** Rolls the clone back. For a while, the stores list the layer that this drops as deleted. */
+async function dropLayer() {
+  await demo.snapshot('copy', 'base')
+  const params = { name: 'copy' }
+  await demo.api.call('export.delete_of_volume', { params, query: { force: true } })
+  const body = { dry_run: false }
+  await demo.api.call('snapshot.rollback', { params: { name: 'copy@base' }, body })
+  await until('the purge of the layer', async () => {
+    const { volumes } = await askData<ClusterState>(demo.peer('p1').dir, 'state.get')
+    return volumes.every(volume => volume.tree.dropped.length === 0)
+  })
+  await waitForStateBackups(demo, names)
+}
+
 test('after kill -9, any two of three disks yield a volume, its snapshot and a clone', async () => {
+  await dropLayer()
   await demo.put('db', 701, noise(3, 4096))
   await demo.put('db', 1000, 64 << 10)
   await demo.killAtOnce('p1')

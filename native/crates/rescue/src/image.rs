@@ -165,10 +165,15 @@ impl<'a> Level<'a> {
         Self { disks, layers, cipher, first_pg_count, splits, groups: HashMap::new() }
     }
 
+    /// Returns whether a store has deleted a layer that the state still reads. The ranges of a chain
+    /// also span the layers that were merged earlier, which a store may still list as deleted.
     fn has_deleted_layer(&self) -> bool {
-        let mut rows = self.disks.stores.iter().flat_map(|store| &store.layers);
         let deleted = (self.layers.volume, LayerState::Deleted);
-        rows.any(|(layer, row)| *row == deleted && self.layers.layers.contains(*layer))
+        let is_deleted = |layer: LayerId| {
+            self.disks.stores.iter().any(|store| store.layers.get(&layer) == Some(&deleted))
+        };
+        let volume = &self.disks.state.volumes()[&self.layers.volume];
+        volume.stored_layers().filter(|layer| self.layers.layers.contains(*layer)).any(is_deleted)
     }
 
     /// Returns the number of PGs that `group_of` distinguishes.
