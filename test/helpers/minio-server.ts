@@ -28,7 +28,8 @@ export class MinioServer {
     return `https://127.0.0.1:${this.port}`
   }
 
-  async start(dir: string): Promise<void> {
+  /** `settings` are further variables of its environment. */
+  async start(dir: string, settings: Record<string, string> = {}): Promise<void> {
     const program = join(prefix, 'bin/minio')
     const channel = ['--override-channels', '-c', 'conda-forge']
     if (!existsSync(program))
@@ -43,6 +44,7 @@ export class MinioServer {
       MINIO_DOMAIN: minioDomain,
       MINIO_BROWSER: 'off',
       MINIO_UPDATE: 'off',
+      ...settings,
     }
     const args = [
       'server',

@@ -135,6 +135,11 @@ export const backupRoutes = {
         key: OrNull(
           Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' }),
         ),
+        peer_credentials: Type.Optional(
+          Type.Boolean({
+            description: "use the credentials that each voter's daemon finds, as AWS's tools do",
+          }),
+        ),
         proxy: Type.Optional(
           Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' }),
         ),
@@ -156,6 +161,9 @@ export const backupRoutes = {
     },
     async input => {
       if (input.body.url.startsWith('file:')) requireLocalCaller(input, 'adding a directory')
+      // They would be sent to an endpoint of the caller's choice.
+      if (input.body.peer_credentials)
+        requireLocalCaller(input, 'using the credentials of the peers')
       return input.services.sites.targets.add(input.body)
     },
   ),

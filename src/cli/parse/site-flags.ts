@@ -57,7 +57,7 @@ export function parseCredentials(
       : new RegExp(`^\\s*${name}[ \\t]*=[ \\t]*(\\S+)`, 'im').exec(profile)?.[1]
   if (read('aws_session_token')) {
     throw new ShoalError('usage', 'the credentials are temporary', {
-      next: 'use an access key without a session token, which does not expire',
+      next: 'use an access key without a session token, which does not expire; or let the voters renew their own with --peer-credentials',
     })
   }
   return {

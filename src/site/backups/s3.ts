@@ -7,13 +7,15 @@ import { sleep } from '../../common/clock.ts'
 import type { BackupPlace } from '../../data/state.ts'
 import { type BackupObject, native, type ObjectContent, type ObjectStatus } from '../../native.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
+import { type Credentials, credentialSource } from './s3-credentials.ts'
 import { replyError, transportError } from './s3-errors.ts'
 import { elements, textOf } from './xml.ts'
 
 /** How an S3 service is reached. */
 export interface S3Access {
-  access_key_id: string
-  secret_access_key: string
+  /** Without them, each peer finds credentials in its own environment. */
+  access_key_id?: string
+  secret_access_key?: string
   /** The URL of an HTTP proxy. By default, the daemon's environment names it. */
   proxy?: string
   /** Whether the name of the bucket precedes the host of the endpoint, instead of the path. */
@@ -58,14 +60,14 @@ const emptySha256 = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b785
 /** Owns the connections to one bucket. */
 export class S3Bucket implements Bucket {
   readonly #place: Place
-  readonly #access: S3Access
+  readonly #credentials: () => Promise<Credentials>
   readonly #connections: object
   /** The URL of the bucket, with a final slash. */
   readonly #url: string
 
   constructor(place: Place, access: S3Access) {
     this.#place = place
-    this.#access = access
+    this.#credentials = credentialSource(access, place.region)
     this.#url = bucketUrl(place, access.is_virtual_hosted ?? false)
     const trusted = () =>
       place.ca ?? [...getCACertificates('default'), ...getCACertificates('system')].join('\n')
@@ -168,7 +170,6 @@ export class S3Bucket implements Bucket {
     { method, key, query, headers }: Request,
     object: BackupObject,
   ): Promise<ObjectStatus> {
-    const { access_key_id: accessKeyId, secret_access_key: secretAccessKey } = this.#access
     const path = key === undefined ? '' : `${this.#place.prefix}${key}`
     const url = new URL(`${this.#url}${path.split('/').map(encodeURIComponent).join('/')}`)
     url.search = String(new URLSearchParams(query))
@@ -181,7 +182,7 @@ export class S3Bucket implements Bucket {
     }
     object.useConnections(this.#connections)
     for (let attempt = 1; ; attempt++) {
-      const signed = await new AwsV4Signer({ accessKeyId, secretAccessKey, ...request }).sign()
+      const signed = await new AwsV4Signer({ ...(await this.#credentials()), ...request }).sign()
       const reply = await object.request(
         method,
         signed.url.href,

@@ -42,6 +42,8 @@ export interface NewTarget {
   secret_access_key: string | null
   key: string | null
   replace: boolean
+  /** Whether each voter uses the credentials that its daemon finds, instead of stored ones. */
+  peer_credentials?: boolean
   proxy?: string
   virtual_hosted?: boolean
   /** Makes the backups immutable for this time after each backup that still keeps them. */
@@ -76,7 +78,8 @@ export class Targets {
     const place = parsePlace(wanted)
     const state = await cluster.state()
     const { targets } = state.sites
-    if (wanted.proxy !== undefined || wanted.virtual_hosted) requireLevel2(state, 'these options')
+    if (wanted.proxy !== undefined || wanted.virtual_hosted || wanted.peer_credentials)
+      requireLevel2(state, 'these options')
     const versioning = parseVersioning(state, place, wanted)
     if (!wanted.replace && targets.some(one => one.name === name)) {
       throw new ShoalError('exists', `backup target ${name} already exists`, {
@@ -240,7 +243,7 @@ function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {
 
 function credentialsOf(
   place: BackupPlace,
-  { access_key_id, secret_access_key, proxy, virtual_hosted }: NewTarget,
+  { access_key_id, secret_access_key, peer_credentials, proxy, virtual_hosted }: NewTarget,
 ): S3Access | null {
   if (place.type === 'directory') return null
   if (proxy !== undefined && !(/^https?:\/\/[!-~]+$/.test(proxy) && URL.canParse(proxy)))
@@ -254,9 +257,10 @@ function credentialsOf(
     })
   }
   const route = { ...(proxy && { proxy }), ...(virtual_hosted && { is_virtual_hosted: true }) }
+  if (peer_credentials) return route
   if (access_key_id && secret_access_key) return { access_key_id, secret_access_key, ...route }
   throw new ShoalError('usage', 'an S3 target needs credentials', {
-    next: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --credentials-file',
+    next: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --credentials-file or --peer-credentials',
   })
 }
 

@@ -1,10 +1,12 @@
 // Runs backups, verification and retention against a real MinIO with object lock, over HTTPS with a private
 // CA. An intruder with an admin token and the bucket's root credentials then destroys all that is possible, and
 // a new cluster restores every byte.
+import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream'
 import { suite } from 'uvu'
@@ -17,6 +19,7 @@ import { createVolume } from '../../helpers/cluster/api.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenKey } from '../../helpers/fixtures/golden-backups.ts'
+import { startIdentityProvider } from '../../helpers/identity-provider.ts'
 import { MinioServer, minioDomain } from '../../helpers/minio-server.ts'
 import { s3Account } from '../../helpers/s3-server.ts'
 import { until } from '../../helpers/until.ts'
@@ -25,7 +28,8 @@ const test = suite('immutable backups')
 const [old, fresh] = [new Site(), new Site()]
 const minio = new MinioServer()
 const [MiB, hourMs] = [2 ** 20, 3_600_000]
-const file = (name: string) => join(fresh.dir, name)
+const dir = mkdtempSync(join(tmpdir(), 'shoal-minio-'))
+const file = (name: string) => join(dir, name)
 /** The content that the volume had in each backup, by the name of its snapshot. */
 const contents = new Map<string, Buffer>()
 
@@ -54,9 +58,24 @@ async function lockEnds(prefix: string): Promise<number[]> {
 }
 
 before(test, async () => {
-  for (const site of [old, fresh])
-    await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
-  await minio.start(file('minio'))
+  const provider = await startIdentityProvider('shoal')
+  await minio.start(file('minio'), {
+    MINIO_IDENTITY_OPENID_CONFIG_URL: provider.url,
+    MINIO_IDENTITY_OPENID_CLIENT_ID: 'shoal',
+    MINIO_IDENTITY_OPENID_ROLE_POLICY: 'readwrite',
+  })
+  writeFileSync(file('valid-token'), provider.token)
+  // The daemons inherit these. MinIO names a role after the hash of its client ID.
+  for (const name of Object.keys(process.env)) if (name.startsWith('AWS_')) delete process.env[name]
+  Object.assign(process.env, {
+    AWS_ROLE_ARN: `arn:minio:iam:::role/${createHash('sha1').update('shoal').digest('base64url')}`,
+    AWS_WEB_IDENTITY_TOKEN_FILE: file('token'),
+    AWS_ENDPOINT_URL_STS: minio.endpoint,
+    AWS_EC2_METADATA_DISABLED: 'true',
+    NODE_EXTRA_CA_CERTS: minio.caFile,
+  })
+  await old.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
+  await fresh.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
   await minio.curl('locked', '-X', 'PUT', '-H', 'x-amz-bucket-object-lock-enabled: true')
   await minio.curl('plain', '-X', 'PUT')
   writeFileSync(file('key'), goldenKey)
@@ -65,7 +84,8 @@ before(test, async () => {
   writeFileSync(file('account'), account)
 })
 test.after(async () => {
-  await Promise.all([old.down(), minio.stop().then(() => fresh.down())])
+  await Promise.all([old.down(), fresh.down(), minio.stop()])
+  rmSync(dir, { recursive: true })
 })
 
 test('each mistake in the address or the credentials has its own error', async () => {
@@ -73,7 +93,7 @@ test('each mistake in the address or the credentials has its own error', async (
     [{ access_key_id: 'nobody' }, /does not know the access key/],
     [{ secret_access_key: 'wrong' }, /rejects the secret key/],
     [{ url: 's3://nothing/a' }, /bucket nothing does not exist/],
-    [{ ca: null }, /certificate.*--endpoint-ca-file/],
+    [{ ca: readFileSync(old.peer('p1').ca_file, 'utf8') }, /certificate.*--endpoint-ca-file/],
     [
       { endpoint: minio.endpoint.replace('127.0.0.1', 'localhost') },
       /host name that the certificate/,
@@ -109,6 +129,17 @@ test('a virtual-hosted bucket is reached through a proxy, whose password is neve
   await old.run('backup verify plain/small')
   assert.equal([...hosts], [`plain.${minioDomain}:${minio.port}`])
   assert.not.match(await old.run('history'), 'only-for-the-proxy')
+})
+
+test('a voter gets its credentials with a web identity, once it has a valid token', async () => {
+  const add = `backup target add role s3://plain/role --endpoint ${minio.endpoint} --peer-credentials`
+  writeFileSync(file('token'), 'an invalid token')
+  const { code, stderr } = await old.shoal('p1', ...add.split(' '))
+  assert.ok(code !== 0 && stderr.includes('cannot get credentials'), stderr)
+  copyFileSync(file('valid-token'), file('token'))
+  await old.run(add)
+  await old.backUp('small', 'role')
+  await old.run('backup verify role/small')
 })
 
 test('locks grow with their chain, and retention deletes every version once they have ended', async () => {
@@ -168,6 +199,20 @@ test('after an intruder has destroyed all that is possible, a new cluster restor
   })
   const { url, ca_file } = old.peer('p1')
   const intruder = new ApiClient({ url, token, ca: readFileSync(ca_file, 'utf8') })
+  const theft = {
+    name: 'x',
+    url: 's3://plain/x',
+    endpoint: 'https://127.0.0.1:1',
+    region: null,
+    ca: null,
+    key: null,
+    replace: false,
+    ...s3Account,
+  }
+  await failure(
+    intruder.call('backup_target.add', { body: { ...theft, peer_credentials: true } }),
+    'denied',
+  )
   const everything = { body: { target: 'vault', volume: 'db', snapshot: null, dry_run: false } }
   assert.match(
     (await failure(intruder.call('backup.delete', everything), 'refused')).message,

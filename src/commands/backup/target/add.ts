@@ -52,6 +52,10 @@ export default class BackupTargetAdd extends ShoalCommand {
       description: 'file in the format of ~/.aws/credentials, whose profile "default" is used',
       helpValue: 'PATH',
     }),
+    'peer-credentials': Flags.boolean({
+      description: "store no credentials; each voter's daemon finds its own, as AWS's tools do",
+      exclusive: ['credentials-file'],
+    }),
     'key-file': Flags.string({
       description: 'encrypt with the identity in this file, which "age-keygen" creates',
       helpValue: 'PATH',
@@ -78,11 +82,12 @@ export default class BackupTargetAdd extends ShoalCommand {
       endpoint: flags.endpoint ?? null,
       region: flags.region ?? null,
       ca: read('endpoint-ca-file'),
-      ...(args.url.startsWith('s3:')
+      ...(args.url.startsWith('s3:') && !flags['peer-credentials']
         ? parseCredentials(read('credentials-file'), process.env)
         : { access_key_id: null, secret_access_key: null }),
       key: read('key-file'),
       replace: flags.replace,
+      ...(flags['peer-credentials'] && { peer_credentials: true }),
       ...(flags.proxy !== undefined && { proxy: flags.proxy }),
       ...(flags['virtual-hosted'] && { virtual_hosted: true }),
       ...(lock !== undefined && { lock_ms: parsePositiveDuration(lock) }),
