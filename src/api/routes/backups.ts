@@ -1,5 +1,6 @@
 // The API routes for backup targets, backups and restores. The handlers delegate to src/site/backups.
 import { Type } from 'typebox'
+import { requireRole } from '../../common/roles.ts'
 import { keepReasons } from '../../site/backups/retention.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
@@ -398,9 +399,17 @@ export const backupRoutes = {
           Type.Boolean({ description: 'encrypt the new volume; by default, if the original was' }),
         ),
         skip_damaged: Flag('restore what is left of a damaged backup'),
+        with_settings: Type.Optional(
+          Type.Boolean({
+            description: 'also restore the settings, labels and schedules; needs the role admin',
+          }),
+        ),
       }),
       reply: RestoreSchema,
     },
-    ({ services, body }) => services.sites.backups.restore(body),
+    async ({ services, body, caller }) => {
+      if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
+      return services.sites.backups.restore(body)
+    },
   ),
 }

@@ -1,29 +1,41 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followJob } from '../../cli/follow-job.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { parseBackupName } from '../../cli/parse/site-flags.ts'
+import { followRestores, type RestoreOptions, startRestores } from '../../cli/restore-all.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { renderTable } from '../../common/text/table.ts'
 
 export default class BackupRestore extends ShoalCommand {
   static override summary = 'Restore a backup into a new volume'
   static override description =
     'The volume cannot be used until the restore is complete. The restore continues in the ' +
     'background, and resumes after any failure. With --skip-damaged it passes over missing ' +
-    'and damaged objects, and reports their ranges, which keep older data or zeros.'
+    'and damaged objects, and reports their ranges, which keep older data or zeros.\n\n' +
+    'With --all, the newest backup of every volume in a target is restored under its own name. ' +
+    'Volumes that exist are left alone, so repeating the command continues it.'
   static override examples = [
     '<%= config.bin %> backup restore offsite/db0 db0-restored --wait',
     '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
+    '<%= config.bin %> backup restore offsite --all --with-settings --wait',
   ]
   static override args = {
     backup: Args.string({
       required: true,
-      description: 'TARGET/VOLUME for its newest backup, or TARGET/VOLUME@SNAPSHOT',
+      description:
+        'TARGET/VOLUME for its newest backup, TARGET/VOLUME@SNAPSHOT, or TARGET with --all',
     }),
-    name: Args.string({ required: true, description: 'name of the new volume' }),
+    name: Args.string({ description: 'name of the new volume' }),
   }
   static override flags = {
+    all: Flags.boolean({ description: 'restore every volume of the target', default: false }),
+    'with-settings': Flags.boolean({
+      description: "also restore the volume's policy, options, limits, labels and schedules",
+      default: false,
+    }),
     encrypt: Flags.boolean({
       description: 'encrypt the new volume (default: if the original was encrypted)',
       exclusive: ['decrypt'],
@@ -48,13 +60,24 @@ export default class BackupRestore extends ShoalCommand {
     const { args, flags } = await this.parse(BackupRestore)
     const api = this.client(flags)
     const { name } = args
-    const body = {
-      ...parseBackupName(args.backup),
-      name,
+    const options = {
       policy: flags.policy ?? null,
       encrypt: flags.decrypt ? false : flags.encrypt,
       skip_damaged: flags['skip-damaged'],
+      ...(flags['with-settings'] && { with_settings: true }),
     }
+    if (flags.all && name === undefined && !args.backup.includes('/'))
+      return this.#restoreAll(api, args.backup, options, flags)
+    if (flags.all || name === undefined) {
+      throw new ShoalError(
+        'usage',
+        'name either a backup and a new volume, or a target and --all',
+        {
+          next: 'shoal backup restore TARGET/VOLUME NEW, or: shoal backup restore TARGET --all',
+        },
+      )
+    }
+    const body = { ...parseBackupName(args.backup), name, ...options }
     const begun = await api.call('backup.restore', { body })
     if (!flags.wait)
       return this.print(
@@ -86,6 +109,34 @@ export default class BackupRestore extends ShoalCommand {
       flags.json,
       { volume: name, backup: begun.backup },
       () => `restored ${begun.backup} into ${name}`,
+    )
+  }
+
+  async #restoreAll(
+    api: ApiClient,
+    target: string,
+    options: RestoreOptions,
+    { wait, json }: { wait: boolean; json: boolean },
+  ): Promise<void> {
+    const started = await startRestores(api, target, options)
+    const all = wait
+      ? await followRestores(api, started, json ? null : `restore of ${target}`)
+      : started
+    this.print(json, all, () =>
+      renderTable(all, [
+        { header: 'volume', value: row => row.volume },
+        { header: 'backup', value: row => row.backup ?? '' },
+        { header: 'state', value: row => [row.state, row.error].filter(Boolean).join(': ') },
+      ]),
+    )
+    const failed = all.filter(one => one.state === 'failed' || one.state === 'incomplete')
+    if (failed.length === 0) return
+    throw new ShoalError(
+      'io',
+      `${failed.length} of ${all.length} volumes were not restored completely`,
+      {
+        next: 'correct the causes and repeat this command, or restore those volumes one by one',
+      },
     )
   }
 }

@@ -45,6 +45,7 @@ import {
   partPrefix,
 } from './layout.ts'
 import { mergeRanges, type Range } from './ranges.ts'
+import { settingsOf } from './settings.ts'
 import type { Targets } from './targets.ts'
 
 const MiB = 2 ** 20
@@ -149,6 +150,7 @@ export class BackupWriter {
         cluster: state.name,
         stored_bytes,
         ...(isEncrypted(volume) && { volume_encrypted: true }),
+        settings: settingsOf(state, volume, job.schedule),
       })
     }
     await protectBackups(cluster, archive, id, job.schedule)

@@ -2,7 +2,7 @@
 // only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
 
 import { formatInterval } from '../../common/duration.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { BackupStep } from '../../data/command.ts'
 import { newKey, plaintextError } from '../../data/keys.ts'
@@ -21,6 +21,7 @@ import type {
   BackupTargetRecord,
   ClusterState,
   RestoreJobRecord,
+  RestoreSource,
   VerifyJobRecord,
   VerifySchedule,
   VolumeRecord,
@@ -46,6 +47,7 @@ import {
 import type { Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import { defaultKeepMin, type KeepReason, keptBackups, type RetentionRules } from './retention.ts'
+import { settingCommands, type VolumeSettings } from './settings.ts'
 import { findTarget, requireLevel2, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
@@ -134,6 +136,8 @@ export interface NewRestore extends BackupSelector {
   skip_damaged: boolean
   /** By default, the new volume is encrypted if the original was. */
   encrypt?: boolean | undefined
+  /** Whether the new volume gets the settings, labels and schedules of the original. */
+  with_settings?: boolean
 }
 
 /** The backup service. Its methods throw `not_found` for an unknown volume, target or backup. */
@@ -337,6 +341,7 @@ export class Backups {
     policy,
     skip_damaged,
     encrypt,
+    with_settings,
     ...selector
   }: NewRestore): Promise<RestoreView> {
     const { cluster } = this.#context
@@ -361,15 +366,17 @@ export class Backups {
         next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
       })
     }
+    const settings = (with_settings && chain.links.at(-1)!.manifest?.settings) || {}
     const volume = {
       name,
       size_bytes: chain.size,
       block_size,
-      policy: choosePolicy(state, policy).id,
+      policy: choosePolicy(state, policy ?? settings.policy ?? null).id,
       ...(await newKey(cluster, encrypt ?? wasEncrypted)),
     }
     const source = { target: selector.target, ...id, skips_damage: skip_damaged }
-    await cluster.propose({ type: 'start_restore', volume, source })
+    const applied = await cluster.propose({ type: 'start_restore', volume, source })
+    if (applied.type === 'volumes') await this.#applySettings(applied.volumes[0]!, source, settings)
     const backup = fullName(selector.target, id)
     return {
       volume: name,
@@ -379,6 +386,28 @@ export class Backups {
       peer: null,
       progress: null,
       error: null,
+    }
+  }
+
+  /** A restore that cannot get its settings is cancelled, so that the command can be repeated. */
+  async #applySettings(id: number, source: RestoreSource, settings: VolumeSettings): Promise<void> {
+    const { cluster } = this.#context
+    try {
+      const state = await cluster.state()
+      const origin = { original: source.volume, target: findTarget(state, source.target) }
+      for (const command of settingCommands(settings, volumeById(state, id), origin))
+        await cluster.propose(command)
+    } catch (thrown) {
+      const { code, message } = toShoalError(thrown)
+      const isCancelled = await cluster
+        .propose(restoreStep(id, { step: 'cancel' }))
+        .then(Boolean, () => false)
+      throw new ShoalError(code, `the settings of ${source.volume} cannot be restored`, {
+        why: message,
+        next: isCancelled
+          ? 'correct the cause, or omit --with-settings'
+          : 'the volume may lack some of them; check it with: shoal volume list',
+      })
     }
   }
 

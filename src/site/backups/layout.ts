@@ -3,6 +3,7 @@
 import { timeStamp } from '../job.ts'
 import type { ObjectEntry } from './bucket.ts'
 import type { Range } from './ranges.ts'
+import type { VolumeSettings } from './settings.ts'
 
 /** The place of a backup in a target. Sequence 0 is the full backup of its chain. */
 export interface Position {
@@ -40,6 +41,7 @@ export interface Manifest extends BackupId {
   stored_bytes: number
   /** Present if the volume was encrypted. A restore then encrypts the new volume by default. */
   volume_encrypted?: true
+  settings?: VolumeSettings | undefined
 }
 
 /** An object with the changes in the bytes `start` to `end` of the volume. */

@@ -206,6 +206,57 @@ test('a test restore finds a backup whose objects are intact, but whose content 
   assert.not((await site.api.call('backup.verify', { body })).ok)
 })
 
+test('all volumes of a target are restored with their settings, although one is damaged', async () => {
+  await addTarget('whole')
+  const image = Buffer.alloc(MiB)
+  for (const name of ['kept', 'lost', 'spoilt']) await createVolume(site.api, name, MiB)
+  await site.write('lost', image, 0, noise(6, 8 * KiB))
+  const recordOf = async (name: string) =>
+    (await clusterState()).volumes.findLast(one => one.name === name)!
+  const volume = (await recordOf('lost')).id
+  const schedule = {
+    every_ms: 365 * dayMs,
+    keep_ms: 730 * dayMs,
+    full_every_ms: dayMs,
+    limit: null,
+  }
+  for (const command of [
+    { type: 'set_labels', snapshot: null, changes: { team: 'a', 'csi.name': 'b' } },
+    { type: 'set_volume_limits', limits: { iops_max: 5_000, bandwidth_max: null } },
+    { type: 'set_volume_weight', weight: 7 },
+    { type: 'set_shared', shared: true },
+    { type: 'set_schedules', schedules: [{ every_ms: dayMs, keep: [[dayMs, 2]], lock_ms: null }] },
+  ])
+    assert.is(await propose(site.peer('p1').dir, { ...command, volume }), 'applied')
+  await site.api.call('volume.set_thick', { params: { name: 'lost' }, body: { thick: true } })
+  await site.api.call('backup.schedule', { body: { volume: 'lost', target: 'whole', ...schedule } })
+  for (const name of ['kept', 'lost', 'spoilt']) await site.backUp(name, 'whole')
+  const settingsOf = async (name: string) => {
+    const { labels, limits, weight, is_thick, shared, schedules } = await recordOf(name)
+    return {
+      labels,
+      limits,
+      weight,
+      is_thick,
+      shared,
+      schedules,
+      backups: (await jobOf(name)).schedule,
+    }
+  }
+  const original = await settingsOf('lost')
+  for (const name of ['lost', 'spoilt']) await site.api.call('volume.delete', { params: { name } })
+  rmSync(join(site.dir, 'whole/data/spoilt'), { recursive: true })
+  const report = await site.run(
+    'backup restore whole --all --with-settings --wait',
+    exitCode.failed,
+  )
+  assert.match(report, /kept +- +exists\nlost .* restored\nspoilt +- +failed: .* is damaged/)
+  assert.equal(await settingsOf('lost'), original)
+  await site.assertContent('lost', image)
+  await site.run('backup restore whole/lost copy --with-settings')
+  assert.equal((await recordOf('copy')).labels, { team: 'a' })
+})
+
 test('a target without its marker is still restored from', async () => {
   rmSync(join(directory, 'shoal-target.json'))
   await site.restore('nas', 'db', (await list('db'))[0]!.snapshot, 'unmarked')
