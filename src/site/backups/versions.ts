@@ -189,7 +189,7 @@ export class LockedBucket implements Bucket, Locks {
     } catch (thrown) {
       const { data, why } = toShoalError(thrown)
       const isUnsupported = data?.http_status === 400 || data?.http_status === 501
-      const isAboutLocks = /lock|retention|version|implemented/i.test(why ?? '')
+      const isAboutLocks = /lock|retention|version|implemented|InvalidRequest/i.test(why ?? '')
       throw isUnsupported && isAboutLocks ? noLockError(why!) : thrown
     }
   }
