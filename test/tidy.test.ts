@@ -32,7 +32,7 @@ const functionLinesUsual = 40
 const longFunctionShareMax = 0.05
 const methodsMax = 100
 /** The types that are still to be split. Delete each one when it is, and add none. */
-const oversizedTypes = ['ClusterState', 'Store']
+const oversizedTypes = ['ClusterState']
 const tidy = suite('tidy')
 
 const typescript = sourceFiles(/^(src|scripts|test)\/.*\.tsx?$/)

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 
 use crate::error::FormatError;
-use crate::io::{Device, DiskIo, IoError, IoId};
+use crate::io::{Device, IoError};
+use crate::log::Log;
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, Layout, ROOT_COPIES, Region};
-use crate::ondisk::ring::Ring;
 use crate::ondisk::root::RootHeader;
 use crate::ondisk::superblock::{FORMATTING, Superblock, encode_label};
 use crate::params::FormatParams;
@@ -20,9 +20,8 @@ const ZERO_CELLS: u64 = 256;
 /// Only the start of each root is zeroed, in cells. They take gigabytes on a large disk.
 const ROOT_CELLS_ZEROED: u64 = 2048;
 
-/// A format in progress. Call [`Self::poll`] and [`Self::on_io`] until [`Self::take`] returns the
-/// result.
-pub struct Format(DiskTask<Result<(), FormatError>>);
+/// A format in progress.
+pub type Format = DiskTask<Result<(), FormatError>>;
 
 impl FormatParams {
     /// Returns the layout that a store gets with these parameters.
@@ -43,24 +42,9 @@ impl Format {
     /// 256 TiB, or [`FormatError::LogTooSmall`].
     pub fn new(params: FormatParams) -> Result<Self, FormatError> {
         let superblock = Superblock::new(params.identity, params.layout()?);
-        Ok(Self(DiskTask::new(|disk| async move {
+        Ok(Self::spawn(|disk| async move {
             write_all(&disk, &superblock, &params).await.map_err(FormatError::Io)
-        })))
-    }
-
-    /// Returns the next disk command, or `None` until another command completes.
-    pub fn poll(&mut self) -> Option<DiskIo> {
-        self.0.poll()
-    }
-
-    /// Completes a command that [`Self::poll`] returned.
-    pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        self.0.on_io(id, result);
-    }
-
-    /// Returns the result once, when the format has finished.
-    pub fn take(&mut self) -> Option<Result<(), FormatError>> {
-        self.0.take()
+        }))
     }
 }
 
@@ -92,11 +76,11 @@ async fn write_all(
     let seal = Seal::new(&superblock.identity.store_uuid);
     let root = RootHeader {
         generation: 1,
-        meta: Ring::first_point(layout.meta_log, 0),
-        data: Ring::first_point(layout.data_log, params.previous_log_position),
+        meta: Log::first_point(layout.meta_log, 0),
+        data: Log::first_point(layout.data_log, params.previous_log_position),
         ..RootHeader::default()
     };
-    let root = root.encode(seal);
+    let root = root.to_cell(seal);
     for copy in 0..2 {
         disk.write(layout.root_copy(1, copy).offset(), vec![root.clone()], false).await?;
     }

@@ -6,12 +6,13 @@
 
 use bytes::Bytes;
 
+use crate::context::{Context, IoUse};
 use crate::error::GrowError;
 use crate::io::IoKind;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
 use crate::ondisk::root;
 use crate::ondisk::superblock::Superblock;
-use crate::store::{IoUse, Store};
+use crate::write::capacity::{Capacity, root_bytes_max};
 
 /// A growth whose superblocks are being written.
 pub(crate) struct Growth {
@@ -20,60 +21,46 @@ pub(crate) struct Growth {
     is_last_copy_durable: bool,
 }
 
-impl Store {
-    /// Starts to grow the store to `device_bytes`, which the disk must have. A size that is not
-    /// larger changes nothing. The growth is durable once [`Self::device_bytes`] shows it.
-    ///
-    /// # Errors
-    /// [`GrowError`] if nothing was started.
-    pub fn grow(&mut self, device_bytes: u64) -> Result<(), GrowError> {
-        let max_bytes = self.device_bytes_max();
-        if self.is_fenced() {
-            return Err(GrowError::Fenced);
-        }
-        if self.growth.is_some() || self.is_checking_superblocks() {
-            return Err(GrowError::Busy);
-        }
+impl Growth {
+    /// Starts a growth, or returns `None` if the store already has that size.
+    pub fn begin(
+        device_bytes: u64,
+        capacity: &Capacity,
+        cx: &mut Context,
+    ) -> Result<Option<Self>, GrowError> {
+        let max_bytes = cx.layout.device_bytes_max();
         if device_bytes > max_bytes {
             return Err(GrowError::TooLarge { max_bytes });
         }
-        if device_bytes / CELL_BYTES <= self.layout.device_cells {
-            return Ok(());
+        if device_bytes / CELL_BYTES <= cx.layout.device_cells {
+            return Ok(None);
         }
-        let layout = self.layout.grown(device_bytes / CELL_BYTES);
-        let added = root::bytes_for_disk(&layout) - root::bytes_for_disk(&self.layout);
-        if self.root_bytes() + added > self.root_bytes_max() {
+        let layout = cx.layout.grown(device_bytes / CELL_BYTES);
+        let added = root::bytes_for_disk(&layout) - root::bytes_for_disk(&cx.layout);
+        if capacity.root_bytes(cx) + added > root_bytes_max(&cx.layout) {
             return Err(GrowError::TablesFull);
         }
-        let superblock = Superblock::resized(&self.superblock, &layout);
-        self.write_superblock(layout.last_superblock_offset(), superblock.clone());
-        self.growth = Some(Growth { layout, superblock, is_last_copy_durable: false });
-        Ok(())
+        let superblock = Superblock::resized(&cx.superblock, &layout);
+        let growth = Self { layout, superblock, is_last_copy_durable: false };
+        growth.write_superblock(layout.last_superblock_offset(), cx);
+        Ok(Some(growth))
     }
 
-    /// Returns whether a growth has started, and has neither finished nor failed.
-    pub fn is_growing(&self) -> bool {
-        self.growth.is_some() && !self.is_fenced()
-    }
-
-    /// Returns the size in bytes to which this store can grow.
-    pub fn device_bytes_max(&self) -> u64 {
-        self.layout.device_bytes_max()
-    }
-
-    pub(crate) fn on_growth_io(&mut self) {
-        let growth = self.growth.take().expect("a growth is running");
-        if !growth.is_last_copy_durable {
-            self.write_superblock(0, growth.superblock.clone());
-            self.growth = Some(Growth { is_last_copy_durable: true, ..growth });
-            return;
+    /// Completes a write of the superblock. Returns the growth unless it has finished.
+    pub fn on_write(self, cx: &mut Context) -> Option<Self> {
+        if !self.is_last_copy_durable {
+            self.write_superblock(0, cx);
+            return Some(Self { is_last_copy_durable: true, ..self });
         }
-        self.state.space.grow(growth.layout.cells);
-        self.layout = growth.layout;
-        self.superblock = growth.superblock;
+        assert!(self.layout.device_cells > cx.layout.device_cells, "one growth runs at a time");
+        cx.state.space.grow(self.layout.cells);
+        cx.layout = self.layout;
+        cx.superblock = self.superblock;
+        None
     }
 
-    fn write_superblock(&mut self, offset: u64, image: Bytes) {
-        self.issue(IoUse::Growth, IoKind::Write { offset, bufs: vec![image], durable: true });
+    fn write_superblock(&self, offset: u64, cx: &mut Context) {
+        let bufs = vec![self.superblock.clone()];
+        cx.out.issue(IoUse::Growth, IoKind::Write { offset, bufs, durable: true });
     }
 }

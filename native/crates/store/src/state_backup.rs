@@ -7,10 +7,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::context::{Context, IoUse};
 use crate::io::IoKind;
-use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::codec::{FIELDS_AT, Reader, Seal, check_header_crc, set_header_crc};
 use crate::ondisk::layout::{CELL_BYTES, Layout, Region};
-use crate::store::{IoUse, Store};
 use crate::task::Disk;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01MP";
@@ -18,7 +18,6 @@ pub const MAP_VERSION: u16 = 1;
 /// Maximum size of one write, in bytes. A longer one would delay client I/O and could make the disk
 /// appear slow.
 const PIECE_BYTES: usize = 1 << 20;
-const CRC_AT: usize = 8;
 
 /// Orders cluster states by age; the greater one is newer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,13 +85,9 @@ impl MapHeader {
 }
 
 fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<SlotHeader> {
-    let cell = cell.get(..CELL_BYTES as usize)?;
-    let mut zeroed = cell.to_vec();
-    zeroed[CRC_AT..CRC_AT + 4].fill(0);
-    if cell[..8] != MAGIC || cell[CRC_AT..CRC_AT + 4] != seal.sum(&zeroed).to_le_bytes() {
-        return None;
-    }
-    let mut r = Reader::new(&cell[CRC_AT + 4..]);
+    let cell = cell.get(..CELL_BYTES as usize).filter(|cell| cell.starts_with(&MAGIC))?;
+    check_header_crc(cell, |bytes| seal.sum(bytes))?;
+    let mut r = Reader::new(&cell[FIELDS_AT..]);
     let (version, _zero) = (r.u16().ok()?, r.u16().ok()?);
     if version != MAP_VERSION {
         return Some(SlotHeader::Newer { version });
@@ -115,8 +110,7 @@ pub(crate) fn encode(order: MapOrder, body: &[u8], seal: Seal) -> Bytes {
     out.put_u64_le(body.len() as u64);
     out.put_u32_le(seal.sum(body));
     out.resize(CELL_BYTES as usize, 0);
-    let sum = seal.sum(&out);
-    out[CRC_AT..CRC_AT + 4].copy_from_slice(&sum.to_le_bytes());
+    set_header_crc(&mut out, |bytes| seal.sum(bytes));
     out.put_slice(body);
     out.resize(cells as usize, 0);
     out.freeze()
@@ -142,6 +136,15 @@ struct Writing {
     rest: Bytes,
 }
 
+impl Writing {
+    fn write_piece(&mut self, cx: &mut Context) {
+        let piece = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
+        let offset = self.at;
+        self.at += piece.len() as u64;
+        cx.out.issue(IoUse::Map, IoKind::Write { offset, bufs: vec![piece], durable: true });
+    }
+}
+
 impl StateBackup {
     /// Finds the newest valid slot during recovery. An unreadable slot counts as empty.
     pub async fn load(disk: &Disk, layout: &Layout, seal: Seal) -> Self {
@@ -163,11 +166,55 @@ impl StateBackup {
         self.writing.is_none() && self.next.is_none()
     }
 
-    /// Returns the age of the newest state that is saved, being written or queued.
-    fn newest_requested(&self) -> Option<MapOrder> {
+    /// Returns the slot and age of the newest durable state.
+    pub fn newest(&self) -> Option<(u64, MapOrder)> {
+        self.newest
+    }
+
+    /// Saves a state, unless one at least as new is saved, being written or queued.
+    pub fn save(&mut self, order: MapOrder, body: &Bytes, cx: &mut Context) {
         let next = self.next.as_ref().map(|(order, _)| *order);
         let writing = self.writing.as_ref().map(|writing| writing.order);
-        next.or(writing).or(self.newest.map(|(_, order)| order))
+        if next.or(writing).or(self.newest.map(|(_, order)| order)) < Some(order) {
+            self.next = Some((order, body.clone()));
+            self.write_next(cx);
+        }
+    }
+
+    fn write_next(&mut self, cx: &mut Context) {
+        if self.writing.is_none()
+            && let Some((order, body)) = self.next.take()
+        {
+            let slot = self.newest.map_or(self.damaged, |(newest, _)| 1 - newest);
+            let at = cx.layout.map_slot(slot).offset();
+            let rest = encode(order, &body, cx.seal);
+            self.writing.insert(Writing { slot, order, at, rest }).write_piece(cx);
+        }
+    }
+
+    pub fn on_write(&mut self, cx: &mut Context) {
+        let writing = self.writing.as_mut().expect("a state is being written");
+        if !writing.rest.is_empty() {
+            return writing.write_piece(cx);
+        }
+        if let Some((slot, order)) = self.newest.replace((writing.slot, writing.order)) {
+            assert!(slot != writing.slot && order < writing.order, "the newest state is kept");
+        }
+        self.writing = None;
+        self.write_next(cx);
+    }
+
+    /// Marks the newest slot as corrupt, so that the next save rewrites it even if the state is no
+    /// newer.
+    pub fn invalidate(&mut self) {
+        if let Some((slot, _)) = self.newest.take() {
+            self.damaged = slot;
+        }
+    }
+
+    pub fn cancel_writes(&mut self) {
+        self.writing = None;
+        self.next = None;
     }
 }
 
@@ -184,87 +231,11 @@ async fn load_slot(disk: &Disk, slot: Region, seal: Seal) -> Option<MapOrder> {
     header.matches(body, seal).then_some(header.order)
 }
 
-impl Store {
-    /// Saves the cluster state in the background, unless the disk already has one at least as new.
-    /// A failed write fences the store, like any other.
-    ///
-    /// # Errors
-    /// [`MapRefused`] if the disk has no slots or the state does not fit.
-    pub fn save_map(&mut self, order: MapOrder, body: &Bytes) -> Result<(), MapRefused> {
-        let region = self.layout.map;
-        if region.cells == 0 {
-            return Err(MapRefused::NoRegion);
-        }
-        let (bytes, max_bytes) = (body.len() as u64, self.layout.map_bytes_max());
-        if bytes > max_bytes {
-            return Err(MapRefused::TooLarge { bytes, max_bytes });
-        }
-        if !self.is_fenced() && self.map.newest_requested().is_none_or(|newest| newest < order) {
-            self.map.next = Some((order, body.clone()));
-            self.write_next_map();
-        }
-        Ok(())
-    }
-
-    /// Returns the age of the newest cluster state that is durable on this disk.
-    pub fn saved_map(&self) -> Option<MapOrder> {
-        self.map.newest.map(|(_, order)| order)
-    }
-
-    fn write_next_map(&mut self) {
-        if self.map.writing.is_some() {
-            return;
-        }
-        // No newer state may have arrived during the last write.
-        let Some((order, body)) = self.map.next.take() else { return };
-        let slot = self.map.newest.map_or(self.map.damaged, |(newest, _)| 1 - newest);
-        let at = self.layout.map_slot(slot).offset();
-        let rest = encode(order, &body, self.seal);
-        self.map.writing = Some(Writing { slot, order, at, rest });
-        self.write_map_piece();
-    }
-
-    fn write_map_piece(&mut self) {
-        let writing = self.map.writing.as_mut().expect("a map is being written");
-        let piece = writing.rest.split_to(writing.rest.len().min(PIECE_BYTES));
-        let offset = writing.at;
-        writing.at += piece.len() as u64;
-        self.issue(IoUse::Map, IoKind::Write { offset, bufs: vec![piece], durable: true });
-    }
-
-    pub(crate) fn on_map_io(&mut self) {
-        let writing = self.map.writing.as_ref().expect("a map is being written");
-        if !writing.rest.is_empty() {
-            return self.write_map_piece();
-        }
-        self.map.newest = Some((writing.slot, writing.order));
-        self.map.writing = None;
-        self.write_next_map();
-    }
-
-    /// Returns the slot and age of the newest state, for a metadata check.
-    pub(crate) fn newest_map_slot(&self) -> Option<(u64, MapOrder)> {
-        self.map.newest
-    }
-
-    pub(crate) fn map_is_intact(&self, order: MapOrder, image: &[u8]) -> bool {
-        let (cell, body) = image.split_at(CELL_BYTES as usize);
-        let Some(SlotHeader::Valid(header)) = parse(cell, self.seal, body.len() as u64) else {
-            return false;
-        };
-        header.order == order && header.matches(&body[..header.body_bytes as usize], self.seal)
-    }
-
-    /// Marks the newest slot as corrupt, so that the next save rewrites it even if the state is no
-    /// newer.
-    pub(crate) fn invalidate_map(&mut self) {
-        if let Some((slot, _)) = self.map.newest.take() {
-            self.map.damaged = slot;
-        }
-    }
-
-    pub(crate) fn cancel_map_writes(&mut self) {
-        self.map.writing = None;
-        self.map.next = None;
-    }
+/// Returns whether `image`, which is a whole slot, holds the state of this age.
+pub(crate) fn is_slot_intact(image: &[u8], order: MapOrder, seal: Seal) -> bool {
+    let (cell, body) = image.split_at(CELL_BYTES as usize);
+    let Some(SlotHeader::Valid(header)) = parse(cell, seal, body.len() as u64) else {
+        return false;
+    };
+    header.order == order && header.matches(&body[..header.body_bytes as usize], seal)
 }

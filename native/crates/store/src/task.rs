@@ -42,8 +42,7 @@ impl Disk {
         id
     }
 
-    async fn run(&self, kind: IoKind) -> Completion {
-        let id = self.start(kind);
+    async fn completion(&self, id: u64) -> Completion {
         std::future::poll_fn(|_| match self.lock().completions.remove(&id) {
             Some(completion) => Poll::Ready(completion),
             None => Poll::Pending,
@@ -79,21 +78,18 @@ impl Disk {
         let ids: Vec<u64> = wanted.iter().map(start).collect();
         let mut results = Vec::with_capacity(ids.len());
         for id in ids {
-            let completion = std::future::poll_fn(|_| match self.lock().completions.remove(&id) {
-                Some(completion) => Poll::Ready(completion),
-                None => Poll::Pending,
-            });
-            results.push(completion.await.map(|b| b.expect("a read completes with bytes")));
+            results
+                .push(self.completion(id).await.map(|b| b.expect("a read completes with bytes")));
         }
         results
     }
 
     pub async fn write(&self, offset: u64, bufs: Vec<Bytes>, durable: bool) -> Result<(), IoError> {
-        self.run(IoKind::Write { offset, bufs, durable }).await.map(|_| ())
+        self.completion(self.start(IoKind::Write { offset, bufs, durable })).await.map(|_| ())
     }
 
     pub async fn sync(&self, device: Device) -> Result<(), IoError> {
-        self.run(IoKind::Sync(device)).await.map(|_| ())
+        self.completion(self.start(IoKind::Sync(device))).await.map(|_| ())
     }
 
     /// Returns the first unused command ID.
@@ -102,8 +98,9 @@ impl Disk {
     }
 }
 
-/// The driver's side of an async function that uses a [`Disk`].
-pub(crate) struct DiskTask<T> {
+/// A format, a recovery or an opening in progress. Call [`Self::poll`] and [`Self::on_io`] until
+/// [`Self::take`] returns the result.
+pub struct DiskTask<T> {
     disk: Disk,
     /// `None` once it has finished.
     future: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
@@ -111,7 +108,7 @@ pub(crate) struct DiskTask<T> {
 }
 
 impl<T> DiskTask<T> {
-    pub fn new<F>(start: impl FnOnce(Disk) -> F) -> Self
+    pub(crate) fn spawn<F>(start: impl FnOnce(Disk) -> F) -> Self
     where
         F: Future<Output = T> + Send + 'static,
     {
@@ -122,20 +119,24 @@ impl<T> DiskTask<T> {
         task
     }
 
+    /// Returns the next disk command, or `None` until another command completes.
     pub fn poll(&mut self) -> Option<DiskIo> {
         self.disk.lock().out.pop_front()
     }
 
-    /// Takes the backoff to apply before the command that was polled last.
+    /// Returns the backoff to apply before executing the command that [`Self::poll`] just returned,
+    /// in milliseconds. A driver without a clock may ignore it.
     pub fn pause_ms(&mut self) -> Option<u64> {
         self.disk.lock().pause_ms.take()
     }
 
+    /// Completes a command that [`Self::poll`] returned.
     pub fn on_io(&mut self, id: IoId, completion: Completion) {
         self.disk.lock().completions.insert(id.0, completion);
         self.advance();
     }
 
+    /// Returns the result once, when the task has finished.
     pub fn take(&mut self) -> Option<T> {
         self.result.take()
     }

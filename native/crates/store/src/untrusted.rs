@@ -5,7 +5,7 @@ use shoal_types::checksum::crc32c;
 
 use crate::index::page::Run;
 use crate::ondisk::batch::parse_fixed;
-use crate::ondisk::codec::Reader;
+use crate::ondisk::codec::{Codec, Reader, set_header_crc};
 use crate::ondisk::data_record::DataRecord;
 use crate::ondisk::meta_record::MetaRecord;
 use crate::ondisk::root::BodyReader;
@@ -17,9 +17,7 @@ pub fn decode_untrusted(bytes: &[u8]) {
     cell.resize(4096, 0);
     Run::decode_page(&cell, 4);
     parse_fixed(&cell, b"golden-store-id!");
-    cell[8..12].fill(0);
-    let crc = crc32c(&cell);
-    cell[8..12].copy_from_slice(&crc.to_le_bytes());
+    set_header_crc(&mut cell, crc32c);
     crate::probe(&cell, &cell);
     let mut records = Reader::new(bytes);
     while DataRecord::decode(&mut records).is_some() {}

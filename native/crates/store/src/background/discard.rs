@@ -8,9 +8,11 @@ use std::ops::Range;
 
 use shoal_types::mutant;
 
+use crate::context::{Context, IoUse};
 use crate::io::IoKind;
 use crate::ondisk::layout::{CELL_BYTES, SLOT_CELLS};
-use crate::store::{IoUse, Store};
+use crate::space::Space;
+use crate::write::capacity::Capacity;
 
 /// Shorter runs are not worth a command (1 MiB).
 const RUN_CELLS_MIN: u64 = if cfg!(test) { SLOT_CELLS } else { 8 * SLOT_CELLS };
@@ -24,59 +26,55 @@ pub(crate) struct Discards {
     /// The part of the current zone that is left.
     rest: Range<u64>,
     /// The cells of the command in flight.
-    pub in_flight: Option<Range<u64>>,
+    in_flight: Option<Range<u64>>,
     next_at_ms: u64,
 }
 
-impl Store {
-    /// Schedules a discard of all free space, like `fstrim`. The store does not remember across a
-    /// restart which cells it has discarded.
-    pub fn discard_free_space(&mut self) {
-        self.state.space.forget_discards();
-    }
-
+impl Discards {
     /// Returns when the next discard is due, in milliseconds. On a nearly full disk none is, because
     /// its cells may be needed meanwhile.
-    pub(crate) fn discard_deadline(&self) -> Option<u64> {
-        let discards = &self.discards;
-        let is_due = self.budget.discard_rate > 0
-            && discards.in_flight.is_none()
-            && (!discards.rest.is_empty() || self.state.space.has_undiscarded())
-            && self.background.closing.is_none()
-            && self.has_ample_space(2 * RUN_CELLS_MAX + self.data_log.cells());
-        is_due.then_some(discards.next_at_ms)
+    pub fn deadline(&self, capacity: &Capacity, cx: &Context) -> Option<u64> {
+        let is_due = cx.budget.discard_rate > 0
+            && self.in_flight.is_none()
+            && (!self.rest.is_empty() || cx.state.space.has_undiscarded())
+            && cx.closing.is_none()
+            && capacity.has_ample_space(2 * RUN_CELLS_MAX + cx.layout.data_log.cells, cx);
+        is_due.then_some(self.next_at_ms)
     }
 
     /// Issues the next discard if it is due.
-    pub(crate) fn pump_discards(&mut self) {
-        let now_ms = self.now_ms();
-        if self.discard_deadline().is_none_or(|at_ms| now_ms < at_ms) {
+    pub fn step(&mut self, capacity: &Capacity, cx: &mut Context) {
+        if self.deadline(capacity, cx).is_none_or(|at_ms| cx.now_ms < at_ms) {
             return;
         }
-        let Self { discards, state, .. } = self;
-        if discards.rest.is_empty() {
-            discards.rest = state.space.take_undiscarded().expect("a discard is due");
+        if self.rest.is_empty() {
+            self.rest = cx.state.space.take_undiscarded().expect("a discard is due");
         }
-        discards.next_at_ms = now_ms + PAUSE_MS;
-        let Some(run) = state.space.empty_run(discards.rest.clone(), RUN_CELLS_MIN) else {
-            discards.rest = 0..0;
+        self.next_at_ms = cx.now_ms + PAUSE_MS;
+        let Some(run) = cx.state.space.empty_run(self.rest.clone(), RUN_CELLS_MIN) else {
+            self.rest = 0..0;
             return;
         };
         let run = run.start..run.end.min(run.start + RUN_CELLS_MAX);
         let (offset, len) = (run.start * CELL_BYTES, (run.end - run.start) * CELL_BYTES);
-        discards.rest.start = run.end;
-        discards.next_at_ms += len * 1000 / self.budget.discard_rate;
-        state.space.withhold(&run, true);
-        discards.in_flight = Some(run);
-        mutant!(DiscardedCellsAllocated => self.release_discarded());
-        self.counters.discarded_bytes += len;
-        self.issue(IoUse::Discard, IoKind::Discard { offset, len });
+        self.rest.start = run.end;
+        self.next_at_ms += len * 1000 / cx.budget.discard_rate;
+        cx.state.space.withhold(&run, true);
+        self.in_flight = Some(run);
+        mutant!(DiscardedCellsAllocated => self.on_done(&mut cx.state.space));
+        cx.counters.discarded_bytes += len;
+        cx.out.issue(IoUse::Discard, IoKind::Discard { offset, len });
     }
 
     /// Returns the cells of the completed discard to the allocator.
-    pub(crate) fn release_discarded(&mut self) {
-        if let Some(run) = self.discards.in_flight.take() {
-            self.state.space.withhold(&run, false);
+    pub fn on_done(&mut self, space: &mut Space) {
+        if let Some(run) = self.in_flight.take() {
+            space.withhold(&run, false);
         }
+    }
+
+    #[cfg(test)]
+    pub fn withheld_cells(&self) -> usize {
+        self.in_flight.clone().map_or(0, Iterator::count)
     }
 }

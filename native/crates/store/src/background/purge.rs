@@ -7,11 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::background::Job;
+use crate::background::{Conditions, Step};
+use crate::context::Context;
 use crate::index::{Encoded, Entry, Key, PageSummary, Pins, Usage};
+use crate::log::Logs;
 use crate::ondisk::meta_record::{CellChanges, EntryChange};
+use crate::state::State;
 use crate::state::tables::Tables;
-use crate::store::Store;
 
 /// A step stops scanning once it has found this many dead entries, about 1 ms of work. Tests use
 /// smaller steps, so that ops and folds interleave more often.
@@ -25,7 +27,7 @@ const STEPS_BEFORE_FOLD: u32 = if cfg!(test) { 3 } else { 128 };
 /// Upper bound of the size of the record that removes an entry, in bytes.
 const REMOVAL_BYTES_MAX: usize = 256;
 
-pub(crate) struct Purge {
+pub(super) struct Purge {
     /// The PGs and layers that were durably deleted when the purge began. Later deletions are left
     /// to the next purge.
     pgs: BTreeSet<u32>,
@@ -42,52 +44,19 @@ pub(crate) struct Purge {
     cursor: Option<Key>,
     pins: Pins,
     /// The records of the metadata batch that is in flight, or durable but not yet applied.
-    pub(super) logged: Vec<u8>,
+    logged: Vec<u8>,
     /// Steps since the last fold.
     steps: u32,
 }
 
-impl Store {
-    /// Advances the purge. Returns whether it made progress.
-    pub(crate) fn step_purge(&mut self, mut purge: Purge) -> bool {
-        let stepped = if self.meta_is_in_flight() {
-            false
-        } else if let Some(from) = purge.dirty_cursor {
-            self.drop_dead_dirty(&mut purge, from);
-            true
-        } else if !purge.logged.is_empty() {
-            EntryChange::decode_all(&purge.logged)
-                .for_each(|change| self.state.apply_change(change));
-            purge.logged.clear();
-            true
-        } else if self.is_abandoning_jobs() {
-            self.defer_purge();
-            return true;
-        } else if purge.steps >= STEPS_BEFORE_FOLD && self.fold_is_due() {
-            purge.steps = 0;
-            self.suspend_purge_for_fold(purge);
-            return true;
-        } else if purge.cursor.is_none() {
-            self.end_purge(&purge);
-            return true;
-        } else if self.may_append_meta() && purge.pins.is_ready() {
-            purge.steps += 1;
-            self.log_removals(&mut purge);
-            true
-        } else {
-            false
-        };
-        self.background.job = Some(Job::Purge(purge));
-        stepped
-    }
-
+impl Purge {
     /// Starts a purge. All deletions in memory must be durable, because a crash could otherwise
-    /// revive a layer whose cells were freed.
-    pub(crate) fn begin_purge(&mut self) -> Purge {
-        let tables = &self.state.tables;
-        let unknown = self.state.index.pgs_from(0).filter(|pg| tables.is_dead(*pg));
+    /// revive a layer whose cells were freed. It removes forgotten layers only if it `may_forget`.
+    pub fn begin(state: &State, may_forget: bool) -> Self {
+        let tables = &state.tables;
+        let unknown = state.index.pgs_from(0).filter(|pg| tables.is_dead(*pg));
         let pgs: BTreeSet<u32> = tables.dead_pgs().into_iter().chain(unknown).collect();
-        let mut purge = Purge {
+        let mut purge = Self {
             spaces: pgs.iter().map(|pg| tables.space_of(*pg)).collect(),
             pgs,
             layers: BTreeSet::new(),
@@ -101,46 +70,74 @@ impl Store {
         };
         for (number, row) in tables.deleted_layers() {
             purge.layers.insert(number);
-            purge.forgotten.extend(row.forget.then_some(number));
+            if row.forget && may_forget {
+                purge.forgotten.insert(number);
+            }
             if !row.purged {
                 *purge.trees.entry(row.tree).or_default() |= PageSummary::layer_bit(number);
             }
         }
-        if !purge.forgotten.is_empty() && !self.background.may_forget(self.data_log.tail.lsn) {
-            purge.forgotten.clear();
-            self.background.forget_after_fold();
-        }
         purge
     }
 
-    fn drop_dead_dirty(&mut self, purge: &mut Purge, from: Key) {
-        let chunks = self.state.dirty.from(from).take(STEP_DIRTY);
+    /// Scans some dirty chunks or index pages, or applies the removals that have become durable.
+    pub fn step(&mut self, now: Conditions, logs: &mut Logs, cx: &mut Context) -> Step {
+        if logs.meta.is_busy() {
+            return Step::Wait;
+        } else if let Some(from) = self.dirty_cursor {
+            self.drop_dead_dirty(from, &mut cx.state);
+        } else if self.has_unapplied_records() {
+            EntryChange::decode_all(&self.logged).for_each(|change| cx.state.apply_change(change));
+            self.logged.clear();
+        } else if now.is_abandoned {
+            return Step::Aborted;
+        } else if self.steps >= STEPS_BEFORE_FOLD && now.is_awaited {
+            self.steps = 0;
+            return Step::YieldToFold;
+        } else if self.cursor.is_none() {
+            self.end(&mut cx.state);
+            return Step::Done;
+        } else if now.may_append(&logs.meta, cx) && self.pins.is_ready() {
+            self.steps += 1;
+            self.log_removals(logs, cx);
+        } else {
+            return Step::Wait;
+        }
+        Step::Continue
+    }
+
+    pub fn has_unapplied_records(&self) -> bool {
+        !self.logged.is_empty()
+    }
+
+    fn drop_dead_dirty(&mut self, from: Key, state: &mut State) {
+        let chunks = state.dirty.from(from).take(STEP_DIRTY);
         let mut keys: Vec<Key> = chunks.map(|(key, _)| key).collect();
-        purge.dirty_cursor = keys.get(STEP_DIRTY - 1).map(|last| last.next());
-        keys.retain(|key| purge.is_dead(*key, &self.state.tables));
-        self.state.drop_dirty(keys);
+        self.dirty_cursor = keys.get(STEP_DIRTY - 1).map(|last| last.next());
+        keys.retain(|key| self.is_dead(*key, &state.tables));
+        state.drop_dirty(keys);
     }
 
     /// Scans the next pages, and logs the removal of their dead entries.
-    fn log_removals(&mut self, purge: &mut Purge) {
-        let limit = STEP_ENTRIES.min(self.meta_batch_bytes() / REMOVAL_BYTES_MAX);
+    fn log_removals(&mut self, logs: &mut Logs, cx: &mut Context) {
+        let limit = STEP_ENTRIES.min(logs.meta.record_bytes_max() / REMOVAL_BYTES_MAX);
         let mut count = 0;
         for _ in 0..STEP_PAGES {
-            let index = &mut self.state.index;
-            let dead_trees = |pg| (!purge.spaces.contains(&pg)).then_some(&purge.trees);
+            let index = &mut cx.state.index;
+            let dead_trees = |pg| (!self.spaces.contains(&pg)).then_some(&self.trees);
             let Some((keys, layers)) =
-                purge.cursor.and_then(|from| index.next_range(from, dead_trees))
+                self.cursor.and_then(|from| index.next_range(from, dead_trees))
             else {
-                purge.cursor = None;
+                self.cursor = None;
                 break;
             };
             let is_wanted = |page: &PageSummary| page.may_hold(layers);
-            let Some(segment) = index.next_segment(keys, is_wanted, &mut purge.pins) else { break };
+            let Some(segment) = index.next_segment(keys, is_wanted, &mut self.pins) else { break };
             let key = |chunk| Key { pg: keys.pg, chunk };
             let mut last = segment.last;
             for entry in index.entries(segment, is_wanted) {
-                if purge.is_dead(key(entry.key()), &self.state.tables) {
-                    encode_removal(keys.pg, entry, &mut purge.logged);
+                if self.is_dead(key(entry.key()), &cx.state.tables) {
+                    encode_removal(keys.pg, entry, &mut self.logged);
                     count += 1;
                 }
                 if count == limit {
@@ -148,34 +145,30 @@ impl Store {
                     break;
                 }
             }
-            purge.cursor = Some(key(last).next());
+            self.cursor = Some(key(last).next());
             if count == limit {
                 break;
             }
         }
         if count > 0 {
-            self.append_meta(&purge.logged, count as u32);
+            logs.append_meta(&self.logged, count as u32, cx);
         }
     }
 
     /// Removes the table rows of what was purged. The next fold logs the removals.
-    fn end_purge(&mut self, purge: &Purge) {
-        let state = &mut self.state;
-        purge.pgs.iter().for_each(|pg| state.tables.remove_purged_pg(*pg));
-        for layer in &purge.layers {
+    fn end(&self, state: &mut State) {
+        self.pgs.iter().for_each(|pg| state.tables.remove_purged_pg(*pg));
+        for layer in &self.layers {
             state.tables.mark_purged(*layer);
             state.layer_blocks.remove(layer);
             state.layer_savings.remove(layer);
             state.update_reservation(*layer);
         }
         state.tables.remove_purged_losses();
-        state.tables.remove_watermarks(&purge.layers);
-        state.tables.remove_layers(&purge.forgotten);
-        self.end_job();
+        state.tables.remove_watermarks(&self.layers);
+        state.tables.remove_layers(&self.forgotten);
     }
-}
 
-impl Purge {
     fn is_dead(&self, key: Key, tables: &Tables) -> bool {
         let layer = key.chunk.layer;
         self.pgs.contains(&tables.owner_of(key))

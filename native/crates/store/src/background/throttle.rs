@@ -5,9 +5,9 @@
 //! latency stays even. Otherwise the queue depth stays low while the log and memory have room, and
 //! reaches the maximum before client writes would have to wait.
 
-use crate::background::Job;
+use crate::context::Context;
+use crate::log::Log;
 use crate::ondisk::layout::CELL_BYTES;
-use crate::store::Store;
 
 /// Fill levels of the log or memory, per mille, between which the depth rises linearly. A fold
 /// starts at 500.
@@ -26,91 +26,90 @@ const PLAN_SPEED: u64 = 16;
 /// A fold stays paced for this long after a batch, because the next one is likely to follow.
 const PACED_MS: u64 = 3;
 
-impl Store {
-    /// Lets a fold issue its share of writes for a durable batch of `cells`. The share is such that the
-    /// last write is issued when the log or memory reaches `PACED_END`.
-    pub(crate) fn pace_fold(&mut self, cells: u64) {
-        self.background.plan_quota = cells * PLAN_SPEED;
-        self.background.paced_until_ms = self.now_ms() + PACED_MS;
-        if !self.fold_is_writing() {
-            return;
+/// How fast a job proceeds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// A fold follows the batches of the data log.
+    Paced,
+    /// The queue depth follows the fill level of the data log and of memory.
+    Gentle,
+    /// An op is waiting for the job.
+    Urgent,
+}
+
+impl Pace {
+    /// Returns the number of writes that a job may have in flight.
+    pub fn depth(self, data_log: &Log, cx: &Context) -> u32 {
+        let max_depth = cx.budget.background_depth.max(1);
+        match self {
+            Self::Paced => max_depth * PACED_DEPTH_FACTOR,
+            Self::Urgent => max_depth,
+            Self::Gentle => {
+                let log = data_log.used() * 1000 / data_log.cells().max(1);
+                let dirty = cx.state.dirty.bytes() * 1000 / cx.budget.dirty_bytes.max(1);
+                depth_at(log.max(dirty), cx.budget.gentle_depth.clamp(1, max_depth), max_depth)
+            }
         }
+    }
+}
+
+/// The work that the batches of the data log have granted to a paced fold.
+#[derive(Default)]
+pub(super) struct Pacer {
+    /// The number of writes that it may still issue.
+    writes: u64,
+    /// The number of blocks that it may still plan until the next batch is durable.
+    blocks: u64,
+    /// A fold stays paced until this time, even if no batch is in flight.
+    until_ms: u64,
+}
+
+impl Pacer {
+    /// Grants the share for a batch of `cells` that has become durable. A fold that has `runs` left to
+    /// write issues the last one when the log or memory reaches `PACED_END`.
+    pub fn on_batch(&mut self, cells: u64, runs: Option<u64>, data_log: &Log, cx: &Context) {
+        self.blocks = cells * PLAN_SPEED;
+        self.until_ms = cx.now_ms + PACED_MS;
+        let Some(runs) = runs else { return };
         let left = |limit: u64, used: u64| (limit * PACED_END / 1000).saturating_sub(used);
-        let in_memory = left(self.budget.dirty_bytes, self.state.dirty.bytes()) / CELL_BYTES;
-        let headroom = in_memory.min(left(self.data_log.cells(), self.data_log.used()));
-        let share = (cells * self.background.writes.runs()).div_ceil(headroom.max(1));
-        self.background.quota += share.max(self.budget.gentle_depth.into());
+        let in_memory = left(cx.budget.dirty_bytes, cx.state.dirty.bytes()) / CELL_BYTES;
+        let headroom = in_memory.min(left(data_log.cells(), data_log.used() - cells));
+        self.writes += (cells * runs).div_ceil(headroom.max(1)).max(cx.budget.gentle_depth.into());
+    }
+
+    /// Returns until when the next batch is expected, in milliseconds, unless that has passed.
+    pub fn next_batch_until(&self, now_ms: u64) -> Option<u64> {
+        (now_ms < self.until_ms).then_some(self.until_ms)
     }
 
     /// Returns whether a fold may plan a slice of `blocks` now. Without this limit, it would plan at every
     /// poll, and one batch would wait for many slices.
-    pub(super) fn take_plan_slice(&mut self, blocks: u32) -> bool {
-        let is_paced = self.is_paced();
-        let quota = &mut self.background.plan_quota;
-        let may_plan = *quota > 0 || !is_paced;
-        *quota = quota.saturating_sub(blocks.into());
+    pub fn take_plan_slice(&mut self, blocks: u32, pace: Pace) -> bool {
+        let may_plan = self.blocks > 0 || pace != Pace::Paced;
+        self.blocks = self.blocks.saturating_sub(blocks.into());
         may_plan
     }
 
-    /// Returns when a fold stops waiting for the next batch, in milliseconds; `None` if it does not wait.
-    pub(crate) fn pacing_deadline(&self) -> Option<u64> {
-        let is_waiting = self.background.fold().is_some() && self.expects_batch();
-        is_waiting.then_some(self.background.paced_until_ms)
+    /// Grants a fold its first writes.
+    pub fn begin_writes(&mut self, cx: &Context) {
+        self.writes = cx.budget.gentle_depth.into();
     }
 
-    fn is_paced(&self) -> bool {
-        (self.commits.is_in_flight() || self.expects_batch()) && !self.delays_write(0)
+    pub fn may_write(&self, pace: Pace) -> bool {
+        self.writes > 0 || pace != Pace::Paced
     }
 
-    /// Returns whether a fold should wait for the next batch. It never does while an op, another job or
-    /// the shutdown depends on it.
-    fn expects_batch(&self) -> bool {
-        let background = &self.background;
-        let is_urgent = !self.commits.is_empty()
-            || background.closing.is_some()
-            || background.want_fold
-            || background.purge_is_pending();
-        !is_urgent && self.now_ms() < background.paced_until_ms
+    pub fn count_write(&mut self) {
+        self.writes = self.writes.saturating_sub(1);
     }
+}
 
-    /// Returns whether the running job may issue another write.
-    pub(super) fn may_issue_write(&self) -> bool {
-        let in_flight = self.background.in_flight;
-        let max_depth = self.budget.background_depth.max(1);
-        if self.fold_is_writing() && self.is_paced() {
-            self.background.quota > 0 && in_flight < max_depth * PACED_DEPTH_FACTOR
-        } else {
-            in_flight < self.background_depth()
-        }
-    }
-
-    fn fold_is_writing(&self) -> bool {
-        matches!(&self.background.job, Some(Job::Fold(fold)) if fold.is_writing())
-    }
-
-    /// Returns the number of writes that a job may have in flight while it is not paced.
-    fn background_depth(&self) -> u32 {
-        let max_depth = self.budget.background_depth.max(1);
-        if self.commits.waits_for_space() || !self.meta_has_room() || self.delays_write(0) {
-            return max_depth;
-        }
-        depth_at(self.fill(), self.budget.gentle_depth.clamp(1, max_depth), max_depth)
-    }
-
-    /// Returns the number of commands that a checkpoint may have in flight. It rises as folds fill the
-    /// metadata log, so that the checkpoint ends before they have to wait.
-    pub(super) fn checkpoint_depth(&self) -> u32 {
-        let max_depth = (self.budget.background_depth / 2).max(1);
-        let fill = self.meta_log.used() * 1000 / self.meta_log.cells();
-        depth_at(fill, self.budget.gentle_depth.clamp(1, max_depth), max_depth)
-    }
-
-    /// Returns the fill level of the data log or of dirty memory, whichever is higher, per mille.
-    fn fill(&self) -> u64 {
-        let log = self.data_log.used() * 1000 / self.data_log.cells().max(1);
-        let dirty = self.state.dirty.bytes() * 1000 / self.budget.dirty_bytes.max(1);
-        log.max(dirty)
-    }
+/// Returns the number of commands that a checkpoint may have in flight. It rises as folds fill the
+/// metadata log, so that the checkpoint ends before they have to wait.
+pub(super) fn checkpoint_depth(meta_log: &Log, cx: &Context) -> u32 {
+    let max_depth = (cx.budget.background_depth / 2).max(1);
+    let fill = meta_log.used() * 1000 / meta_log.cells();
+    depth_at(fill, cx.budget.gentle_depth.clamp(1, max_depth), max_depth)
 }
 
 fn depth_at(fill: u64, min_depth: u32, max_depth: u32) -> u32 {

@@ -5,7 +5,8 @@
 //! long, and be evicted. The room is therefore released in proportion to the fold's progress
 //! (docs/decisions/0043).
 
-use crate::store::Store;
+use crate::context::Context;
+use crate::log::Log;
 
 /// A fold of less data than this ends soon enough on any disk.
 const DIRTY_BYTES_MIN: u64 = if cfg!(test) { 128 << 10 } else { 4 << 20 };
@@ -45,24 +46,18 @@ pub(super) struct WriteDelay {
     dirty_bytes: Room,
 }
 
-impl Store {
+impl WriteDelay {
     /// Returns the delay for a fold that begins now, or `None` if it needs none.
-    pub(super) fn write_delay(&self) -> Option<WriteDelay> {
-        let used = self.state.dirty.bytes();
-        (used >= DIRTY_BYTES_MIN).then(|| WriteDelay {
-            log_cells: Room { used: self.data_log.used(), left: self.data_log.room() },
-            dirty_bytes: Room { used, left: self.budget.dirty_bytes.saturating_sub(used) },
+    pub fn new(data_log: &Log, cx: &Context) -> Option<Self> {
+        let used = cx.state.dirty.bytes();
+        (used >= DIRTY_BYTES_MIN).then(|| Self {
+            log_cells: Room { used: data_log.used(), left: data_log.room() },
+            dirty_bytes: Room { used, left: cx.budget.dirty_bytes.saturating_sub(used) },
         })
     }
 
-    /// Returns whether a write has to wait for the fold, if `drafted` cells precede it in its batch.
-    pub(crate) fn delays_write(&self, drafted: u64) -> bool {
-        let Some(fold) = self.background.fold() else { return false };
-        let Some(WriteDelay { log_cells, dirty_bytes }) = fold.delay else { return false };
-        let progress = fold.progress(&self.background.writes);
-        let is_ahead = self.data_log.used() + drafted > log_cells.limit(progress)
-            || self.state.dirty.bytes() > dirty_bytes.limit(progress);
-        // A stuck fold releases nothing more. The log then fills, which fences the store.
-        is_ahead && !self.is_stuck()
+    /// Returns whether clients have used more than this progress has released.
+    pub fn is_exceeded(self, progress: Progress, log_cells: u64, dirty_bytes: u64) -> bool {
+        log_cells > self.log_cells.limit(progress) || dirty_bytes > self.dirty_bytes.limit(progress)
     }
 }

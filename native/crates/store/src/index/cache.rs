@@ -25,6 +25,10 @@ impl Frame {
         Self { run: run.into(), ..Self::default() }
     }
 
+    pub fn fill(&self, run: Run) {
+        assert!(self.run.set(run).is_ok(), "a frame is read once");
+    }
+
     /// Returns the entries without marking the page as used.
     pub fn peek(&self) -> Option<&Run> {
         self.run.get()
@@ -64,11 +68,4 @@ pub struct PageRead {
     pub page: Key,
     pub image: Image,
     pub(super) frame: Arc<Frame>,
-}
-
-impl PageRead {
-    /// Puts the page's entries in the cache.
-    pub fn complete(self, run: Run) {
-        assert!(self.frame.run.set(run).is_ok(), "a frame is read once");
-    }
 }

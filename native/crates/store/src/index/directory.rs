@@ -12,7 +12,7 @@ use super::cache::{FRAME_BYTES, Frame, PageRead, Pins};
 use super::entry::{Encoded, HEAD_BYTES};
 use super::key::{ChunkKey, Key, KeyRange};
 use super::overlay::{Overlay, apply_changes};
-use super::page::{FULL_BYTES_MIN, Image, PageSummary};
+use super::page::{FULL_BYTES_MIN, Image, PageSummary, Run};
 use crate::state::ordered_map::OrderedMap;
 
 /// Estimated memory per page in the directory, in bytes.
@@ -70,7 +70,10 @@ pub struct Index {
     budget_bytes: u64,
     /// The pages whose image is corrupt, until a checkpoint has replaced them.
     pub(super) rewrites: BTreeMap<Key, Pins>,
+    /// The reads that the store has not taken yet.
     reads: Vec<PageRead>,
+    /// The number of frames that are still empty.
+    unread: usize,
 }
 
 /// Lookups and changes.
@@ -177,9 +180,9 @@ impl Index {
 /// The page cache.
 impl Index {
     /// Returns whether every page is in memory and stays there, so that nothing needs loading.
-    pub fn is_all_cached(&self, reads_in_flight: usize) -> bool {
+    pub fn is_all_cached(&self) -> bool {
         self.cached.len() as u64 == self.page_count
-            && self.reads.len() + reads_in_flight == 0
+            && self.unread == 0
             && self.page_count <= self.frames_max()
     }
 
@@ -199,6 +202,7 @@ impl Index {
             pins.add(slot.frame.get_or_insert_with(|| {
                 let frame = Arc::new(Frame::default());
                 self.cached.insert(page);
+                self.unread += 1;
                 self.reads.push(PageRead { page, image: slot.image, frame: frame.clone() });
                 frame
             }));
@@ -243,6 +247,12 @@ impl Index {
     /// Takes the pages that were requested since the last call.
     pub fn take_reads(&mut self) -> Vec<PageRead> {
         std::mem::take(&mut self.reads)
+    }
+
+    /// Puts the entries of a page that was read in the cache.
+    pub fn complete_read(&mut self, read: PageRead, run: Run) {
+        self.unread = self.unread.checked_sub(1).expect("the page was requested");
+        read.frame.fill(run);
     }
 
     pub fn set_budget(&mut self, bytes: u64) {
@@ -362,10 +372,7 @@ impl Index {
 #[cfg(test)]
 impl Index {
     /// Returns every entry. `read` fetches a page of a PG that is not cached.
-    pub fn all_entries(
-        &self,
-        read: impl Fn(u32, Image) -> super::page::Run,
-    ) -> BTreeMap<Key, super::Entry> {
+    pub fn all_entries(&self, read: impl Fn(u32, Image) -> Run) -> BTreeMap<Key, super::Entry> {
         let mut all = BTreeMap::new();
         for (&pg, of_pg) in self.pgs.iter() {
             let run = |slot: &Slot| {

@@ -10,7 +10,7 @@ use shoal_types::{PgEpoch, Version, mutant};
 
 use super::key::ChunkKey;
 use super::packed::{self, ENC_PACKED, PackedPiece, UNITS};
-use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::ondisk::codec::{Codec, Reader, codec_struct, put_cell};
 
 /// Blocks per chunk.
 pub const BLOCKS: usize = crate::ondisk::superblock::CHUNK_BLOCKS as usize;
@@ -45,6 +45,9 @@ pub struct Stamp {
     pub version: Version,
     pub epoch: PgEpoch,
 }
+
+codec_struct!(Stamp { version, epoch });
+codec_struct!(Group { mask, stamp });
 
 impl Stamp {
     /// Returns the field-wise maximum, for blocks that share one stamp.
@@ -186,8 +189,7 @@ impl Entry {
     /// key | version 10 | stamp u32 | flags u8 | pieces u8 | groups u8 | pieces | groups
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.key.encode(out);
-        out.put_version(self.base.version);
-        out.put_u32_le(self.base.epoch.0);
+        self.base.encode(out);
         let marks = FLAGS_INCOMPRESSIBLE.into_iter().zip(self.is_incompressible);
         let flags = marks.chain([(FLAG_EXACT, self.exact)]);
         out.put_u8(flags.map(|(flag, is_set)| flag * u8::from(is_set)).sum());
@@ -197,17 +199,13 @@ impl Entry {
         let start = out.len();
         encode_pieces(&self.places, self.is_spaced, out);
         out[count_at] = ((out.len() - start) / PIECE_BYTES) as u8;
-        for group in &self.groups {
-            out.put_u32_le(group.mask);
-            out.put_version(group.stamp.version);
-            out.put_u32_le(group.stamp.epoch.0);
-        }
+        self.groups.iter().for_each(|group| group.encode(out));
     }
 
     /// Returns `None` if the bytes are not a valid entry.
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
         let mut entry = Self::new(ChunkKey::decode(r)?);
-        entry.base = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
+        entry.base = Stamp::decode(r)?;
         let flags = r.u8().ok()?;
         entry.exact = flags & FLAG_EXACT != 0;
         entry.is_incompressible = FLAGS_INCOMPRESSIBLE.map(|flag| flags & flag != 0);
@@ -225,8 +223,7 @@ impl Entry {
         }
         let mut grouped = 0;
         for _ in 0..groups {
-            let mask = r.u32().ok()?;
-            let stamp = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
+            let Group { mask, stamp } = Group::decode(r)?;
             if mask == 0 || mask & grouped != 0 || mask & !present != 0 {
                 return None;
             }
@@ -329,7 +326,7 @@ fn first_bit(mask: u32) -> u64 {
 
 fn put_piece(out: &mut Vec<u8>, mask: u32, cell: u64, enc: u8) {
     out.put_u32_le(mask);
-    out.put_u40(cell);
+    put_cell(cell, out);
     out.put_u8(enc);
 }
 

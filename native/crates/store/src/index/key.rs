@@ -3,9 +3,7 @@
 //! Their order makes a PG, and a volume within it, one range each, and puts the layers of a chunk
 //! next to each other.
 
-use bytes::BufMut;
-
-use crate::ondisk::codec::Reader;
+use crate::ondisk::codec::{Codec, Reader, codec_struct};
 
 /// Identifies a chunk of one layer within a PG, by local numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,16 +37,6 @@ impl ChunkKey {
 
     fn from_number(number: u128) -> Self {
         Self { tree: (number >> 64) as u32, chunk: (number >> 32) as u32, layer: number as u32 }
-    }
-
-    pub fn encode(self, out: &mut Vec<u8>) {
-        out.put_u32_le(self.tree);
-        out.put_u32_le(self.chunk);
-        out.put_u32_le(self.layer);
-    }
-
-    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        Some(Self { tree: r.u32().ok()?, chunk: r.u32().ok()?, layer: r.u32().ok()? })
     }
 }
 
@@ -89,6 +77,9 @@ pub struct KeyRange {
     pub first: ChunkKey,
     pub last: ChunkKey,
 }
+
+codec_struct!(ChunkKey { tree, chunk, layer });
+codec_struct!(KeyRange { pg, first, last });
 
 impl KeyRange {
     pub fn of_key(key: Key) -> Self {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::BufMut;
 
 use super::entry::{BLOCKS, PIECE_BYTES, Place, bits};
-use crate::ondisk::codec::PutLe;
+use crate::ondisk::codec::put_cell;
 
 /// The blocks that are compressed together: either half of a chunk.
 pub const UNIT_BLOCKS: usize = BLOCKS / 2;
@@ -70,7 +70,7 @@ pub(super) fn encode(places: &[Place; BLOCKS], unit: u32, out: &mut Vec<u8>) {
     let mask = live.clone().fold(0, |mask, (bit, ..)| mask | 1 << bit);
     let end = out.len() + encoded_bytes(mask);
     out.put_u32_le(mask);
-    out.put_u40(piece.cells().start);
+    put_cell(piece.cells().start, out);
     out.put_u8(ENC_PACKED);
     out.put_u16_le(piece.stored());
     out.put_u8(piece.cells().count() as u8);

@@ -8,7 +8,7 @@ use shoal_types::{PgEpoch, Version};
 
 use super::entry::{Encoded, RECORD_BYTES_MAX};
 use super::key::ChunkKey;
-use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::ondisk::codec::{Codec, Reader, codec_struct, get_cell, put_cell};
 
 pub const PAGE_BYTES: usize = 4096;
 const MAGIC: [u8; 4] = *b"SHIX";
@@ -26,14 +26,14 @@ pub struct Image {
     pub crc: u32,
 }
 
-impl Image {
-    pub fn encode(self, out: &mut Vec<u8>) {
-        out.put_u40(self.cell);
+impl Codec for Image {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_cell(self.cell, out);
         out.put_u32_le(self.crc);
     }
 
-    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        Some(Self { cell: r.u40().ok()?, crc: r.u32().ok()? })
+    fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        Some(Self { cell: get_cell(r)?, crc: r.u32().ok()? })
     }
 }
 
@@ -217,19 +217,6 @@ impl PageSummary {
     pub fn may_hold(&self, layer_bits: u64) -> bool {
         self.layers & layer_bits != 0
     }
-
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        self.first.encode(out);
-        self.last.encode(out);
-        out.put_u32_le(self.epoch_max.0);
-        out.put_version(self.version_max);
-        out.put_u64_le(self.layers);
-    }
-
-    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        let (first, last) = (ChunkKey::decode(r)?, ChunkKey::decode(r)?);
-        let (epoch_max, version_max) = (r.pg_epoch().ok()?, r.version().ok()?);
-        let layers = r.u64().ok()?;
-        (first <= last).then_some(Self { first, last, epoch_max, version_max, layers })
-    }
 }
+
+codec_struct!(PageSummary { first, last, epoch_max, version_max, layers } if |s| s.first <= s.last);

@@ -7,13 +7,12 @@
 use bytes::{BufMut, Bytes};
 use shoal_types::AlignedBuf;
 
-use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::codec::{Codec, Reader, Seal, check_header_crc, codec_struct, set_header_crc};
 use crate::ondisk::layout::CELL_BYTES;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01BA";
 /// Bytes before the first record.
 pub const FIXED_BYTES: usize = 72;
-const CRC_AT: usize = 8;
 
 /// The log that a batch belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +30,8 @@ pub struct LogPoint {
     /// Header checksum of the preceding batch, which the next batch must repeat.
     pub chain: u32,
 }
+
+codec_struct!(LogPoint { lsn, chain });
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
@@ -93,8 +94,7 @@ impl BatchDraft<'_> {
         out.put_u32_le(self.records.len() as u32);
         debug_assert_eq!(out.len() + FIXED_BYTES, header_cells * CELL_BYTES as usize);
         out.put_slice(self.records);
-        let crc = seal.sum(&header);
-        header[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        let crc = set_header_crc(&mut header, |bytes| seal.sum(bytes));
         let next = LogPoint { lsn: self.at.lsn + u64::from(cells), chain: crc };
         (header.freeze(), next)
     }
@@ -113,7 +113,7 @@ pub fn parse_fixed(cell: &[u8], store_uuid: &[u8; 16]) -> Option<BatchHeader> {
         _ => return None,
     };
     let header_cells = u32::from(r.u16().ok()?);
-    let at = LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? };
+    let at = LogPoint::decode(&mut r)?;
     let cells = r.u32().ok()?;
     let (start_id, other_head) = (r.u64().ok()?, r.u64().ok()?);
     if r.array().ok()? != *store_uuid {
@@ -130,8 +130,5 @@ pub fn parse_fixed(cell: &[u8], store_uuid: &[u8; 16]) -> Option<BatchHeader> {
 
 /// Returns the checksum of the header cells if it matches the stored one.
 pub fn verify_crc(header_cells: &[u8], seal: Seal) -> Option<u32> {
-    let stored = u32::from_le_bytes(header_cells.get(CRC_AT..CRC_AT + 4)?.try_into().ok()?);
-    let mut zeroed = header_cells.to_vec();
-    zeroed[CRC_AT..CRC_AT + 4].fill(0);
-    (seal.sum(&zeroed) == stored).then_some(stored)
+    check_header_crc(header_cells, |bytes| seal.sum(bytes))
 }

@@ -3,11 +3,14 @@
 //! Records are idempotent: replaying the log in order from any point at or before the tail produces
 //! the same state.
 
-use bytes::BufMut;
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use shoal_types::{BLOCK_BYTES, HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
 use crate::index::Stamp;
-use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::ondisk::codec::{Codec, Reader, codec_enum, get_cell, put_cell};
+use crate::state::dirty::Content;
 use crate::state::splits::SplitRow;
 
 /// Maximum number of blocks in one run.
@@ -41,158 +44,52 @@ pub enum RunBody {
     Absent,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DataRecord {
-    Run(Run),
-    Volume {
-        volume: VolumeId,
-        epoch: HeadEpoch,
-    },
-    /// Sets a PG's local number and epoch. A new number for an existing PG drops its data.
-    Pg {
-        local: u32,
-        pg: PgId,
-        epoch: PgEpoch,
-    },
-    Split(SplitRow),
-    Watermark {
-        volume: VolumeId,
-        pg: u32,
-        watermark: Version,
-    },
-    /// Raises the newest version of a (volume, PG) without writing a block.
-    Newest {
-        volume: VolumeId,
-        pg: u32,
-        newest: Version,
-    },
-    NewLayer {
-        local: u32,
-        tree: u32,
-        layer: LayerId,
-        volume: VolumeId,
-    },
-    DeleteLayer {
-        local: u32,
-    },
-    ForgetLayer {
-        local: u32,
-    },
-    /// The first record of every start. It overwrites any torn batch at the end of the log.
-    Open {
-        start_id: u64,
-    },
+codec_enum! {
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub enum DataRecord {
+        5 => Volume { volume: VolumeId, epoch: HeadEpoch },
+        /// Sets a PG's local number and epoch. A new number for an existing PG drops its data.
+        6 => Pg { local: u32, pg: PgId, epoch: PgEpoch },
+        7 => Watermark { volume: VolumeId, pg: u32, watermark: Version },
+        8 => NewLayer { local: u32, tree: u32, layer: LayerId, volume: VolumeId },
+        9 => DeleteLayer { local: u32 },
+        10 => ForgetLayer { local: u32 },
+        /// The first record of every start. It overwrites any torn batch at the end of the log.
+        11 => Open { start_id: u64 },
+        /// Raises the newest version of a (volume, PG) without writing a block.
+        12 => Newest { volume: VolumeId, pg: u32, newest: Version },
+        14 => Split(row: SplitRow),
+        _ => Run(Run),
+    }
 }
 
+/// The tags of a run.
 mod tag {
     pub const INLINE: u8 = 1;
     pub const DIRECT: u8 = 2;
     pub const ZERO: u8 = 3;
     pub const ABSENT: u8 = 4;
-    pub const VOLUME: u8 = 5;
-    pub const PG: u8 = 6;
-    pub const WATERMARK: u8 = 7;
-    pub const NEW_LAYER: u8 = 8;
-    pub const DELETE_LAYER: u8 = 9;
-    pub const FORGET_LAYER: u8 = 10;
-    pub const OPEN: u8 = 11;
-    pub const NEWEST: u8 = 12;
     pub const PASS: u8 = 13;
-    pub const SPLIT: u8 = 14;
-}
-
-impl DataRecord {
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Run(run) => run.encode(out),
-            Self::Volume { volume, epoch } => {
-                out.put_u8(tag::VOLUME);
-                out.put_u64_le(volume.0);
-                out.put_u32_le(epoch.0);
-            }
-            Self::Pg { local, pg, epoch } => {
-                out.put_u8(tag::PG);
-                out.put_u32_le(*local);
-                out.put_u32_le(pg.policy.0);
-                out.put_u32_le(pg.index);
-                out.put_u32_le(epoch.0);
-            }
-            Self::Split(row) => {
-                out.put_u8(tag::SPLIT);
-                row.encode(out);
-            }
-            Self::Watermark { volume, pg, watermark } => {
-                out.put_u8(tag::WATERMARK);
-                out.put_u64_le(volume.0);
-                out.put_u32_le(*pg);
-                out.put_version(*watermark);
-            }
-            Self::Newest { volume, pg, newest } => {
-                out.put_u8(tag::NEWEST);
-                out.put_u64_le(volume.0);
-                out.put_u32_le(*pg);
-                out.put_version(*newest);
-            }
-            Self::NewLayer { local, tree, layer, volume } => {
-                out.put_u8(tag::NEW_LAYER);
-                out.put_u32_le(*local);
-                out.put_u32_le(*tree);
-                out.put_u64_le(layer.0);
-                out.put_u64_le(volume.0);
-            }
-            Self::DeleteLayer { local } => {
-                out.put_u8(tag::DELETE_LAYER);
-                out.put_u32_le(*local);
-            }
-            Self::ForgetLayer { local } => {
-                out.put_u8(tag::FORGET_LAYER);
-                out.put_u32_le(*local);
-            }
-            Self::Open { start_id } => {
-                out.put_u8(tag::OPEN);
-                out.put_u64_le(*start_id);
-            }
-        }
-    }
-
-    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        Some(match r.u8().ok()? {
-            kind @ (tag::INLINE..=tag::ABSENT | tag::PASS) => Self::Run(Run::decode(kind, r)?),
-            tag::VOLUME => {
-                Self::Volume { volume: VolumeId(r.u64().ok()?), epoch: HeadEpoch(r.u32().ok()?) }
-            }
-            tag::PG => Self::Pg {
-                local: r.u32().ok()?,
-                pg: PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? },
-                epoch: r.pg_epoch().ok()?,
-            },
-            tag::SPLIT => Self::Split(SplitRow::decode(r)?),
-            tag::WATERMARK => Self::Watermark {
-                volume: VolumeId(r.u64().ok()?),
-                pg: r.u32().ok()?,
-                watermark: r.version().ok()?,
-            },
-            tag::NEWEST => Self::Newest {
-                volume: VolumeId(r.u64().ok()?),
-                pg: r.u32().ok()?,
-                newest: r.version().ok()?,
-            },
-            tag::NEW_LAYER => Self::NewLayer {
-                local: r.u32().ok()?,
-                tree: r.u32().ok()?,
-                layer: LayerId(r.u64().ok()?),
-                volume: VolumeId(r.u64().ok()?),
-            },
-            tag::DELETE_LAYER => Self::DeleteLayer { local: r.u32().ok()? },
-            tag::FORGET_LAYER => Self::ForgetLayer { local: r.u32().ok()? },
-            tag::OPEN => Self::Open { start_id: r.u64().ok()? },
-            _ => return None,
-        })
-    }
 }
 
 impl Run {
-    fn encode(&self, out: &mut Vec<u8>) {
+    /// Returns the content of its block `i`. `inline` provides the data if that is in the batch.
+    pub fn content(&self, i: usize, inline: impl FnOnce(Range<usize>) -> Bytes) -> Content {
+        match &self.body {
+            RunBody::Inline { crcs } => Content::Inline {
+                data: inline(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES),
+                crc: crcs[i],
+            },
+            RunBody::Direct { cell, crcs } => {
+                Content::Direct { cell: cell + i as u64, crc: crcs[i] }
+            }
+            RunBody::Zero => Content::Zero,
+            RunBody::Pass => Content::Pass,
+            RunBody::Absent => Content::Absent,
+        }
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(match self.body {
             RunBody::Inline { .. } => tag::INLINE,
             RunBody::Direct { .. } => tag::DIRECT,
@@ -204,10 +101,9 @@ impl Run {
         out.put_u32_le(self.pg);
         out.put_u64_le(self.block);
         out.put_u16_le(self.count);
-        out.put_version(self.stamp.version);
-        out.put_u32_le(self.stamp.epoch.0);
+        self.stamp.encode(out);
         if let RunBody::Direct { cell, .. } = self.body {
-            out.put_u40(cell);
+            put_cell(cell, out);
         }
         if let RunBody::Inline { crcs } | RunBody::Direct { crcs, .. } = &self.body {
             assert_eq!(crcs.len(), usize::from(self.count), "one checksum per block");
@@ -217,20 +113,21 @@ impl Run {
         }
     }
 
-    fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
+    fn decode_tagged(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
         let (layer, pg, block) = (LayerId(r.u64().ok()?), r.u32().ok()?, r.u64().ok()?);
         let count = r.u16().ok()?;
-        let stamp = Stamp { version: r.version().ok()?, epoch: r.pg_epoch().ok()? };
+        let stamp = Stamp::decode(r)?;
         let end = block.checked_add(u64::from(count))?;
         if count == 0 || count > RUN_BLOCKS_MAX || end > 1 << 37 {
             return None;
         }
         let body = match kind {
             tag::INLINE => RunBody::Inline { crcs: decode_crcs(r, count)? },
-            tag::DIRECT => RunBody::Direct { cell: r.u40().ok()?, crcs: decode_crcs(r, count)? },
+            tag::DIRECT => RunBody::Direct { cell: get_cell(r)?, crcs: decode_crcs(r, count)? },
             tag::ZERO => RunBody::Zero,
             tag::PASS => RunBody::Pass,
-            _ => RunBody::Absent,
+            tag::ABSENT => RunBody::Absent,
+            _ => return None,
         };
         Some(Self { layer, pg, block, count, stamp, body })
     }

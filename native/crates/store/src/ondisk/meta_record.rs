@@ -5,11 +5,11 @@
 //! be replayed over pages that already reflect it. The root stores table rows in the same encoding.
 
 use bytes::BufMut;
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
+use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
-use crate::index::{ChunkKey, Encoded, Entry, KeyRange, Usage};
+use crate::index::{Encoded, Entry, KeyRange, Usage};
 use crate::ondisk::batch::LogPoint;
-use crate::ondisk::codec::{GetLe, PutLe, Reader};
+use crate::ondisk::codec::{Codec, Reader, codec_enum, put_cell};
 use crate::state::splits::SplitRow;
 use crate::state::tables::LayerRow;
 
@@ -72,7 +72,7 @@ impl<'a> EntryChange<'a> {
         out.put_i16_le(bytes as i16 - before.map_or(0, |before| before.bytes().len() as i16));
         out.put_u8(written.len() as u8);
         for (cell, crc) in written {
-            out.put_u40(*cell);
+            put_cell(*cell, out);
             out.put_u32_le(*crc);
         }
         put_runs(freed, out);
@@ -129,7 +129,7 @@ fn put_runs(cells: &[u64], out: &mut Vec<u8>) {
     let runs = || cells.chunk_by(|one, next| one + 1 == *next);
     out.put_u8(runs().count() as u8);
     for run in runs() {
-        out.put_u40(run[0]);
+        put_cell(run[0], out);
         out.put_u8(run.len() as u8);
     }
 }
@@ -148,67 +148,33 @@ fn cell_at(bytes: &[u8]) -> u64 {
     u64::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], 0, 0, 0])
 }
 
-/// One table row, or its removal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TableItem {
-    Volume {
-        volume: VolumeId,
-        epoch: HeadEpoch,
-    },
-    Pg {
-        local: u32,
-        pg: PgId,
-        epoch: PgEpoch,
-    },
-    Split(SplitRow),
-    /// A PG's local number is no longer in use.
-    PgGone {
-        local: u32,
-    },
-    Layer {
-        local: u32,
-        row: LayerRow,
-    },
-    LayerGone {
-        local: u32,
-    },
-    /// The volume's last layer was forgotten, so its head epoch and watermarks are removed.
-    VolumeGone {
-        volume: VolumeId,
-    },
-    /// The volume's last layer was deleted and purged, so its watermarks are removed.
-    WatermarksGone {
-        volume: VolumeId,
-    },
-    Watermark {
-        volume: VolumeId,
-        pg: u32,
-        watermark: Version,
-        newest: Version,
-    },
-    /// The entries in this range are unknown, because their page was unreadable.
-    Lost(KeyRange),
-    /// The next unused local numbers.
-    Next {
-        layer: u32,
-        pg: u32,
-    },
+codec_enum! {
+    /// One table row, or its removal.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum TableItem {
+        5 => Volume { volume: VolumeId, epoch: HeadEpoch },
+        6 => Pg { local: u32, pg: PgId, epoch: PgEpoch },
+        /// A PG's local number is no longer in use.
+        7 => PgGone { local: u32 },
+        8 => Layer { local: u32, row: LayerRow },
+        9 => LayerGone { local: u32 },
+        10 => Watermark { volume: VolumeId, pg: u32, watermark: Version, newest: Version },
+        /// The next unused local numbers.
+        11 => Next { layer: u32, pg: u32 },
+        /// The volume's last layer was forgotten, so its head epoch and watermarks are removed.
+        12 => VolumeGone { volume: VolumeId },
+        /// The volume's last layer was deleted and purged, so its watermarks are removed.
+        13 => WatermarksGone { volume: VolumeId },
+        /// The entries in this range are unknown, because their page was unreadable.
+        14 => Lost(keys: KeyRange),
+        15 => Split(row: SplitRow),
+    }
 }
 
+/// The tags of the records that are not table rows.
 mod tag {
     pub const ENTRY: u8 = 1;
     pub const TAIL: u8 = 4;
-    pub const VOLUME: u8 = 5;
-    pub const PG: u8 = 6;
-    pub const PG_GONE: u8 = 7;
-    pub const LAYER: u8 = 8;
-    pub const LAYER_GONE: u8 = 9;
-    pub const WATERMARK: u8 = 10;
-    pub const NEXT: u8 = 11;
-    pub const VOLUME_GONE: u8 = 12;
-    pub const WATERMARKS_GONE: u8 = 13;
-    pub const LOST: u8 = 14;
-    pub const SPLIT: u8 = 15;
     pub const PACKED_ENTRY: u8 = 16;
 }
 
@@ -216,122 +182,32 @@ impl<'a> MetaRecord<'a> {
     /// Appends a `Tail` record.
     pub fn encode_tail(point: LogPoint, out: &mut Vec<u8>) {
         out.put_u8(tag::TAIL);
-        out.put_u64_le(point.lsn);
-        out.put_u32_le(point.chain);
+        point.encode(out);
     }
 
     pub fn decode(r: &mut Reader<'a>) -> Option<Self> {
         Some(match r.u8().ok()? {
             kind @ (tag::ENTRY | tag::PACKED_ENTRY) => Self::Entry(EntryChange::decode(kind, r)?),
-            tag::TAIL => Self::Tail(LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? }),
-            other => Self::Table(TableItem::decode(other, r)?),
+            tag::TAIL => Self::Tail(LogPoint::decode(r)?),
+            other => Self::Table(TableItem::decode_tagged(other, r)?),
         })
     }
 }
 
-impl TableItem {
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        match *self {
-            Self::Volume { volume, epoch } => {
-                out.put_u8(tag::VOLUME);
-                out.put_u64_le(volume.0);
-                out.put_u32_le(epoch.0);
-            }
-            Self::Pg { local, pg, epoch } => {
-                out.put_u8(tag::PG);
-                out.put_u32_le(local);
-                out.put_u32_le(pg.policy.0);
-                out.put_u32_le(pg.index);
-                out.put_u32_le(epoch.0);
-            }
-            Self::Split(row) => {
-                out.put_u8(tag::SPLIT);
-                row.encode(out);
-            }
-            Self::PgGone { local } => {
-                out.put_u8(tag::PG_GONE);
-                out.put_u32_le(local);
-            }
-            Self::Layer { local, row } => {
-                out.put_u8(tag::LAYER);
-                out.put_u32_le(local);
-                out.put_u32_le(row.tree);
-                out.put_u64_le(row.layer.0);
-                out.put_u64_le(row.volume.0);
-                let LayerRow { deleted, forget, purged, .. } = row;
-                out.put_u8(u8::from(deleted) | u8::from(forget) << 1 | u8::from(purged) << 2);
-            }
-            Self::Lost(keys) => {
-                out.put_u8(tag::LOST);
-                out.put_u32_le(keys.pg);
-                keys.first.encode(out);
-                keys.last.encode(out);
-            }
-            Self::LayerGone { local } => {
-                out.put_u8(tag::LAYER_GONE);
-                out.put_u32_le(local);
-            }
-            Self::VolumeGone { volume } => {
-                out.put_u8(tag::VOLUME_GONE);
-                out.put_u64_le(volume.0);
-            }
-            Self::WatermarksGone { volume } => {
-                out.put_u8(tag::WATERMARKS_GONE);
-                out.put_u64_le(volume.0);
-            }
-            Self::Watermark { volume, pg, watermark, newest } => {
-                out.put_u8(tag::WATERMARK);
-                out.put_u64_le(volume.0);
-                out.put_u32_le(pg);
-                out.put_version(watermark);
-                out.put_version(newest);
-            }
-            Self::Next { layer, pg } => {
-                out.put_u8(tag::NEXT);
-                out.put_u32_le(layer);
-                out.put_u32_le(pg);
-            }
-        }
+impl Codec for LayerRow {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u32_le(self.tree);
+        out.put_u64_le(self.layer.0);
+        out.put_u64_le(self.volume.0);
+        out.put_u8(
+            u8::from(self.deleted) | u8::from(self.forget) << 1 | u8::from(self.purged) << 2,
+        );
     }
 
-    pub fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
-        Some(match kind {
-            tag::VOLUME => {
-                Self::Volume { volume: VolumeId(r.u64().ok()?), epoch: HeadEpoch(r.u32().ok()?) }
-            }
-            tag::PG => Self::Pg {
-                local: r.u32().ok()?,
-                pg: PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? },
-                epoch: r.pg_epoch().ok()?,
-            },
-            tag::SPLIT => Self::Split(SplitRow::decode(r)?),
-            tag::PG_GONE => Self::PgGone { local: r.u32().ok()? },
-            tag::LAYER => {
-                let (local, tree) = (r.u32().ok()?, r.u32().ok()?);
-                let (layer, volume) = (LayerId(r.u64().ok()?), VolumeId(r.u64().ok()?));
-                let flags = r.u8().ok()?;
-                let (deleted, forget, purged) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
-                Self::Layer {
-                    local,
-                    row: LayerRow { layer, volume, tree, deleted, forget, purged },
-                }
-            }
-            tag::LOST => Self::Lost(KeyRange {
-                pg: r.u32().ok()?,
-                first: ChunkKey::decode(r)?,
-                last: ChunkKey::decode(r)?,
-            }),
-            tag::LAYER_GONE => Self::LayerGone { local: r.u32().ok()? },
-            tag::VOLUME_GONE => Self::VolumeGone { volume: VolumeId(r.u64().ok()?) },
-            tag::WATERMARKS_GONE => Self::WatermarksGone { volume: VolumeId(r.u64().ok()?) },
-            tag::WATERMARK => Self::Watermark {
-                volume: VolumeId(r.u64().ok()?),
-                pg: r.u32().ok()?,
-                watermark: r.version().ok()?,
-                newest: r.version().ok()?,
-            },
-            tag::NEXT => Self::Next { layer: r.u32().ok()?, pg: r.u32().ok()? },
-            _ => return None,
-        })
+    fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        let (tree, layer, volume) = (r.u32().ok()?, LayerId::decode(r)?, VolumeId::decode(r)?);
+        let flags = r.u8().ok()?;
+        let (deleted, forget, purged) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
+        Some(Self { layer, volume, tree, deleted, forget, purged })
     }
 }

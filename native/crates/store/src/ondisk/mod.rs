@@ -9,6 +9,5 @@ pub mod data_record;
 pub mod layout;
 pub mod meta_record;
 pub mod packed_piece;
-pub mod ring;
 pub mod root;
 pub mod superblock;

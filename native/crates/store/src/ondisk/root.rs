@@ -10,12 +10,13 @@ use bytes::{BufMut, Bytes};
 
 use crate::index::{Image, PageSummary};
 use crate::ondisk::batch::LogPoint;
-use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::codec::{
+    Codec, FIELDS_AT, Reader, Seal, check_header_crc, codec_enum, codec_struct, set_header_crc,
+};
 use crate::ondisk::layout::{CELL_BYTES, Layout, ZONE_CELLS, ZONE_SLOTS};
 use crate::ondisk::meta_record::TableItem;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01RT";
-const CRC_AT: usize = 8;
 /// Size of each piece of the body but the last, in bytes.
 pub const PIECE_BYTES: usize = 128 << 10;
 /// Size of the end of a piece: root ID u64, number u32, checksum u32.
@@ -27,16 +28,8 @@ pub const LAYER_BLOCKS_BYTES: u64 = 13;
 const ZONE_HEAD_BYTES: u64 = 7;
 const RECORD_BYTES_MAX: usize = ZONE_HEAD_BYTES as usize + 4 * ZONE_SLOTS;
 
-/// Table rows have the tags of the metadata log.
-mod tag {
-    pub const PADDING: u8 = 0;
-    pub const INDEX_PAGE: u8 = 32;
-    pub const CRC_PAGE: u8 = 33;
-    pub const ZONE: u8 = 34;
-    pub const FULL_ZONE: u8 = 35;
-    pub const LAYER_BLOCKS: u8 = 36;
-    pub const LAYER_SAVINGS: u8 = 37;
-}
+/// The byte that fills the rest of a piece. No record has it as its tag.
+const PADDING: u8 = 0;
 
 /// Returns the most bytes that the checksum pages and the zones of a disk take in a root, with the
 /// trailers of a root that fills its region.
@@ -47,105 +40,35 @@ pub fn bytes_for_disk(layout: &Layout) -> u64 {
     layout.crc_pages() * CRC_REF_BYTES + zones + trailers
 }
 
-/// One record of the body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RootRecord {
-    Table(TableItem),
-    /// The number of data cells that the entries of a layer reference.
-    LayerBlocks {
-        layer: u32,
-        blocks: u64,
-    },
-    /// The number of a layer's data blocks minus the number of those cells.
-    LayerSavings {
-        layer: u32,
-        cells: i64,
-    },
-    IndexPage {
-        pg: u32,
-        summary: PageSummary,
-        image: Image,
-    },
-    CrcPage {
-        number: u64,
-        image: Image,
-    },
-    /// The cells of a zone that entries reference, as one word per slot. Missing words are zero.
-    Zone {
-        number: u32,
-        words: Vec<u32>,
-    },
-    /// Entries reference every cell of the zone.
-    FullZone {
-        number: u32,
-    },
+codec_enum! {
+    /// One record of the body. Table rows have the tags of the metadata log.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub enum RootRecord {
+        32 => IndexPage { pg: u32, summary: PageSummary, image: Image },
+        33 => CrcPage { number: u32, image: Image },
+        /// The cells of a zone that entries reference, as one word per slot. Missing words are zero.
+        34 => Zone { number: u32, words: Vec<u32> },
+        /// Entries reference every cell of the zone.
+        35 => FullZone { number: u32 },
+        /// The number of data cells that the entries of a layer reference.
+        36 => LayerBlocks { layer: u32, blocks: u64 },
+        /// The number of a layer's data blocks minus the number of those cells.
+        37 => LayerSavings { layer: u32, cells: i64 },
+        _ => Table(TableItem),
+    }
 }
 
-impl RootRecord {
+/// The words of a zone.
+impl Codec for Vec<u32> {
     fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Table(item) => item.encode(out),
-            Self::LayerBlocks { layer, blocks } => {
-                out.put_u8(tag::LAYER_BLOCKS);
-                out.put_u32_le(*layer);
-                out.put_u64_le(*blocks);
-            }
-            Self::LayerSavings { layer, cells } => {
-                out.put_u8(tag::LAYER_SAVINGS);
-                out.put_u32_le(*layer);
-                out.put_i64_le(*cells);
-            }
-            Self::IndexPage { pg, summary, image } => {
-                out.put_u8(tag::INDEX_PAGE);
-                out.put_u32_le(*pg);
-                summary.encode(out);
-                image.encode(out);
-            }
-            Self::CrcPage { number, image } => {
-                out.put_u8(tag::CRC_PAGE);
-                out.put_u32_le(*number as u32);
-                image.encode(out);
-            }
-            Self::Zone { number, words } => {
-                out.put_u8(tag::ZONE);
-                out.put_u32_le(*number);
-                out.put_u16_le(words.len() as u16);
-                out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
-            }
-            Self::FullZone { number } => {
-                out.put_u8(tag::FULL_ZONE);
-                out.put_u32_le(*number);
-            }
-        }
+        out.put_u16_le(self.len() as u16);
+        out.extend(self.iter().flat_map(|word| word.to_le_bytes()));
     }
 
-    fn decode(kind: u8, r: &mut Reader<'_>) -> Option<Self> {
-        Some(match kind {
-            tag::LAYER_BLOCKS => Self::LayerBlocks { layer: r.u32().ok()?, blocks: r.u64().ok()? },
-            tag::LAYER_SAVINGS => {
-                Self::LayerSavings { layer: r.u32().ok()?, cells: r.u64().ok()? as i64 }
-            }
-            tag::INDEX_PAGE => Self::IndexPage {
-                pg: r.u32().ok()?,
-                summary: PageSummary::decode(r)?,
-                image: Image::decode(r)?,
-            },
-            tag::CRC_PAGE => {
-                Self::CrcPage { number: r.u32().ok()?.into(), image: Image::decode(r)? }
-            }
-            tag::ZONE => {
-                let number = r.u32().ok()?;
-                let count =
-                    Some(usize::from(r.u16().ok()?)).filter(|count| *count <= ZONE_SLOTS)?;
-                let words = r.bytes(4 * count).ok()?.as_chunks().0;
-                Self::Zone {
-                    number,
-                    words: words.iter().copied().map(u32::from_le_bytes).collect(),
-                }
-            }
-            tag::FULL_ZONE => Self::FullZone { number: r.u32().ok()? },
-            other => Self::Table(TableItem::decode(other, r)?),
-        })
+    fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        let count = Some(usize::from(r.u16().ok()?)).filter(|count| *count <= ZONE_SLOTS)?;
+        let words = r.bytes(4 * count).ok()?.as_chunks().0;
+        Some(words.iter().copied().map(u32::from_le_bytes).collect())
     }
 }
 
@@ -166,47 +89,22 @@ pub struct RootHeader {
     pub body_bytes: u64,
 }
 
+codec_struct!(RootHeader { generation, id, meta, data, meta_end, entry_bytes, body_bytes });
+
 impl RootHeader {
-    pub fn encode(&self, seal: Seal) -> Bytes {
-        let mut out = Vec::with_capacity(CELL_BYTES as usize);
-        out.put_slice(&MAGIC);
-        out.put_u32_le(0);
-        out.put_u64_le(self.generation);
-        out.put_u64_le(self.id);
-        for point in [self.meta, self.data] {
-            out.put_u64_le(point.lsn);
-            out.put_u32_le(point.chain);
-        }
-        for field in [self.meta_end, self.entry_bytes, self.body_bytes] {
-            out.put_u64_le(field);
-        }
+    pub fn to_cell(self, seal: Seal) -> Bytes {
+        let mut out = [&MAGIC[..], &[0; 4]].concat();
+        self.encode(&mut out);
         out.resize(CELL_BYTES as usize, 0);
-        let crc = seal.sum(&out);
-        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        set_header_crc(&mut out, |bytes| seal.sum(bytes));
         Bytes::from(out)
     }
 
     /// Parses and verifies a header cell. `room` is the copy's capacity after the header, in bytes.
     pub fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<Self> {
-        let cell = cell.get(..CELL_BYTES as usize)?;
-        if cell[..8] != MAGIC {
-            return None;
-        }
-        let mut zeroed = cell.to_vec();
-        zeroed[CRC_AT..CRC_AT + 4].fill(0);
-        if cell[CRC_AT..CRC_AT + 4] != seal.sum(&zeroed).to_le_bytes() {
-            return None;
-        }
-        let mut r = Reader::new(&cell[CRC_AT + 4..]);
-        let header = Self {
-            generation: r.u64().ok()?,
-            id: r.u64().ok()?,
-            meta: LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? },
-            data: LogPoint { lsn: r.u64().ok()?, chain: r.u32().ok()? },
-            meta_end: r.u64().ok()?,
-            entry_bytes: r.u64().ok()?,
-            body_bytes: r.u64().ok()?,
-        };
+        let cell = cell.get(..CELL_BYTES as usize).filter(|cell| cell.starts_with(&MAGIC))?;
+        check_header_crc(cell, |bytes| seal.sum(bytes))?;
+        let header = Self::decode(&mut Reader::new(&cell[FIELDS_AT..]))?;
         (header.body_bytes <= room && header.body_bytes.is_multiple_of(CELL_BYTES))
             .then_some(header)
     }
@@ -269,7 +167,7 @@ impl BodyWriter {
     fn end_piece(&mut self) {
         let mut piece = std::mem::take(&mut self.rest);
         let len = (piece.len() + TRAILER_BYTES).next_multiple_of(CELL_BYTES as usize);
-        piece.resize(len - TRAILER_BYTES, tag::PADDING);
+        piece.resize(len - TRAILER_BYTES, PADDING);
         piece.put_u64_le(self.id);
         piece.put_u32_le((self.body_bytes / PIECE_BYTES as u64) as u32);
         piece.put_u32_le(self.seal.sum(&piece));
@@ -307,8 +205,8 @@ impl BodyReader {
         let mut r = Reader::new(&self.rest);
         while r.remaining() > kept {
             match r.u8().ok()? {
-                tag::PADDING => {}
-                kind => apply(RootRecord::decode(kind, &mut r)?)?,
+                PADDING => {}
+                kind => apply(RootRecord::decode_tagged(kind, &mut r)?)?,
             }
         }
         self.rest.drain(..self.rest.len() - r.remaining());

@@ -9,9 +9,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes};
-use shoal_types::{DiskId, checksum::crc32c};
+use shoal_types::checksum::crc32c;
 
-use crate::ondisk::codec::Reader;
+use crate::ondisk::codec::{
+    Codec, FIELDS_AT, Reader, check_header_crc, codec_struct, set_header_crc,
+};
 use crate::ondisk::layout::{CELL_BYTES, Layout, Region};
 use crate::params::Identity;
 
@@ -41,7 +43,6 @@ const INCOMPAT_PACKED: u64 = 4;
 const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: the disk has slots for the cluster state.
 const COMPAT_MAP: u64 = 1;
-const CRC_AT: usize = 8;
 /// The offsets of the disk's size and of the length of the allocator's region.
 const DEVICE_CELLS_AT: usize = 96;
 const CELLS_LENGTH_AT: usize = 172;
@@ -63,6 +64,9 @@ pub struct Superblock {
     /// The regions of the disk.
     pub layout: Layout,
 }
+
+codec_struct!(Identity { cluster_id, store_uuid, disk, incarnation });
+codec_struct!(Region { first, cells });
 
 /// The result of parsing a superblock cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,26 +117,16 @@ impl Superblock {
         out.put_u64_le(INCOMPAT_KNOWN);
         out.put_u64_le(READ_ONLY_KNOWN);
         out.put_u64_le(self.compat_features);
-        out.put_slice(&self.identity.cluster_id);
-        out.put_slice(&self.identity.store_uuid);
-        out.put_u64_le(self.identity.disk.0);
-        out.put_u64_le(self.identity.incarnation);
+        self.identity.encode(&mut out);
         out.put_u64_le(self.generation);
         out.put_u64_le(self.layout.device_cells);
         out.put_u32_le(CELL_BYTES as u32);
         out.put_u32_le(CHUNK_BLOCKS);
         out.put_u16_le(CHECKSUM_AUTOSAR);
         out.put_u16_le(4);
-        let Layout { roots, data_log, meta_log, cells, .. } = self.layout;
-        for region in [roots, data_log, meta_log, cells] {
-            out.put_u64_le(region.first);
-            out.put_u64_le(region.cells);
-        }
-        let pages = self.layout.pages.unwrap_or(Region { first: 0, cells: 0 });
-        out.put_u64_le(pages.first);
-        out.put_u64_le(pages.cells);
-        out.put_u64_le(self.layout.map.first);
-        out.put_u64_le(self.layout.map.cells);
+        let Layout { roots, data_log, meta_log, cells, pages, map, .. } = self.layout;
+        let pages = pages.unwrap_or(Region { first: 0, cells: 0 });
+        [roots, data_log, meta_log, cells, pages, map].iter().for_each(|one| one.encode(&mut out));
         put_protective_mbr(&mut out);
         out.resize(LOG_PATH_AT, 0);
         let path = log_path.map(|path| path.as_os_str().as_bytes());
@@ -163,12 +157,10 @@ impl Superblock {
             return Parsed::None;
         }
         let cell = &cell[..CELL_BYTES as usize];
-        let mut zeroed = cell.to_vec();
-        zeroed[CRC_AT..CRC_AT + 4].fill(0);
-        if cell[CRC_AT..CRC_AT + 4] != crc32c(&zeroed).to_le_bytes() {
+        if check_header_crc(cell, crc32c).is_none() {
             return Parsed::Damaged;
         }
-        parse_fields(&cell[CRC_AT + 4..]).unwrap_or(Parsed::Damaged)
+        parse_fields(&cell[FIELDS_AT..]).unwrap_or(Parsed::Damaged)
     }
 }
 
@@ -177,10 +169,7 @@ pub(crate) fn encode_label(identity: &Identity) -> Bytes {
     let mut out = Vec::with_capacity(CELL_BYTES as usize);
     out.put_slice(&LABEL_MAGIC);
     out.put_u32_le(0);
-    out.put_slice(&identity.cluster_id);
-    out.put_slice(&identity.store_uuid);
-    out.put_u64_le(identity.disk.0);
-    out.put_u64_le(identity.incarnation);
+    identity.encode(&mut out);
     put_protective_mbr(&mut out);
     sealed(out)
 }
@@ -188,19 +177,14 @@ pub(crate) fn encode_label(identity: &Identity) -> Bytes {
 /// Returns the store that a log device belongs to, if `bytes` start with a valid label.
 pub(crate) fn parse_label(bytes: &[u8]) -> Option<Identity> {
     let cell = bytes.get(..CELL_BYTES as usize)?;
-    let mut r = Reader::new(&cell[CRC_AT + 4..]);
-    let (cluster_id, store_uuid) = (r.array().ok()?, r.array().ok()?);
-    let (disk, incarnation) = (DiskId(r.u64().ok()?), r.u64().ok()?);
-    let identity = Identity { cluster_id, disk, store_uuid, incarnation };
+    let identity = Identity::decode(&mut Reader::new(&cell[FIELDS_AT..]))?;
     (encode_label(&identity) == cell).then_some(identity)
 }
 
 /// Pads a superblock or a label to one cell, and sets its checksum.
 fn sealed(mut out: Vec<u8>) -> Bytes {
     out.resize(CELL_BYTES as usize, 0);
-    out[CRC_AT..CRC_AT + 4].fill(0);
-    let crc = crc32c(&out);
-    out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+    set_header_crc(&mut out, crc32c);
     Bytes::from(out)
 }
 
@@ -233,28 +217,22 @@ fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
         // A store cannot be opened read-only.
         return Some(Parsed::Newer { major, incompat: read_only });
     }
-    let (cluster_id, store_uuid) = (r.array().ok()?, r.array().ok()?);
-    let (disk, incarnation, generation) = (DiskId(r.u64().ok()?), r.u64().ok()?, r.u64().ok()?);
-    let device_cells = r.u64().ok()?;
+    let identity = Identity::decode(&mut r)?;
+    let (generation, device_cells) = (r.u64().ok()?, r.u64().ok()?);
     let supported = r.u32().ok()? == CELL_BYTES as u32
         && r.u32().ok()? == CHUNK_BLOCKS
         && r.u16().ok()? == CHECKSUM_AUTOSAR
         && r.u16().ok()? == 4;
-    let (roots, data_log) = (region(&mut r)?, region(&mut r)?);
-    let (meta_log, cells) = (region(&mut r)?, region(&mut r)?);
-    let pages = Some(region(&mut r)?).filter(|pages| pages.cells > 0);
+    let (roots, data_log) = (Region::decode(&mut r)?, Region::decode(&mut r)?);
+    let (meta_log, cells) = (Region::decode(&mut r)?, Region::decode(&mut r)?);
+    let pages = Some(Region::decode(&mut r)?).filter(|pages| pages.cells > 0);
     let map = match compat_features & COMPAT_MAP {
         0 => Region { first: 0, cells: 0 },
-        _ => region(&mut r)?,
+        _ => Region::decode(&mut r)?,
     };
     let layout = Layout { device_cells, roots, data_log, meta_log, map, cells, pages };
     if !supported || !layout.is_valid() {
         return Some(Parsed::Damaged);
     }
-    let identity = Identity { cluster_id, disk, store_uuid, incarnation };
     Some(Parsed::Valid(Superblock { identity, generation, compat_features, layout }))
-}
-
-fn region(r: &mut Reader<'_>) -> Option<Region> {
-    Some(Region { first: r.u64().ok()?, cells: r.u64().ok()? })
 }

@@ -3,18 +3,16 @@
 //! A page that stays unreadable loses only its key range, which the tables record. Reads of that range
 //! then fail, so that it never looks unwritten (docs/internals/store.md, "Lost index pages").
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{PgId, VolumeId, mutant};
+use shoal_types::mutant;
 
+use crate::context::{Context, IoUse};
 use crate::index::page::Run;
 use crate::index::{Key, KeyRange, PageRead};
 use crate::io::{IoKind, READ_RETRY_MS};
 use crate::ondisk::layout::CELL_BYTES;
-use crate::store::{IoUse, Store};
 
 /// A disk that has lost more pages than this is fenced. It is failing as a whole.
 const LOST_PAGES_MAX: usize = 256;
@@ -27,6 +25,16 @@ struct Attempt {
     is_probing: bool,
 }
 
+/// The outcome of one attempt to read a page.
+pub(crate) enum PageOutcome {
+    Loaded,
+    Retrying,
+    /// An empty page has replaced it, which a checkpoint has to write.
+    Lost,
+    /// The disk is failing as a whole, so the store must be fenced.
+    DiskFailed,
+}
+
 /// The page reads that are in flight or wait for a retry.
 #[derive(Default)]
 pub(crate) struct IndexReads {
@@ -37,99 +45,73 @@ pub(crate) struct IndexReads {
 }
 
 impl IndexReads {
-    pub fn len(&self) -> usize {
-        self.in_flight.len() + self.retries.len()
+    pub fn is_empty(&self) -> bool {
+        self.in_flight.is_empty() && self.retries.is_empty()
     }
 
     /// Returns the time of the next retry, in milliseconds.
     pub fn retry_at(&self) -> Option<u64> {
         self.retries.iter().map(|(at, _)| *at).min()
     }
-}
-
-impl Store {
-    /// Returns the PGs of which an index page was lost. Their replicas must be dropped and rebuilt.
-    pub fn damaged_pgs(&self) -> Vec<PgId> {
-        let tables = &self.state.tables;
-        let damaged = tables.lost().flat_map(|keys| tables.live_descendants(keys.pg));
-        let mut pgs: Vec<PgId> = damaged.map(|(_, pg)| pg).collect();
-        pgs.sort_unstable();
-        pgs.dedup();
-        pgs
-    }
-
-    /// Returns the volumes whose entries a lost index page may have held.
-    pub fn damaged_volumes(&self) -> BTreeSet<VolumeId> {
-        let tables = &self.state.tables;
-        tables.lost().flat_map(|keys| tables.layers_within(keys)).map(|row| row.volume).collect()
-    }
-
-    /// Returns whether every index page is in memory, so that no request has to load any.
-    pub(crate) fn index_is_cached(&self) -> bool {
-        self.state.index.is_all_cached(self.index_reads.len())
-    }
 
     /// Issues the reads that were requested, and the retries that are due.
-    pub(crate) fn start_index_reads(&mut self) {
-        for read in self.state.index.take_reads() {
-            self.issue_index_read(Attempt { read, failures: 0, is_probing: false });
+    pub fn issue(&mut self, cx: &mut Context) {
+        let requested = cx.state.index.take_reads().into_iter();
+        let requested = requested.map(|read| Attempt { read, failures: 0, is_probing: false });
+        let now_ms = cx.now_ms;
+        let due = self.retries.extract_if(.., |(at, _)| *at <= now_ms).map(|(_, attempt)| attempt);
+        for attempt in requested.chain(due) {
+            let cell = attempt.read.image.cell;
+            let offset = if attempt.is_probing {
+                cx.layout.superblock_near(cell)
+            } else {
+                cell * CELL_BYTES
+            };
+            cx.counters.index_reads += 1;
+            self.in_flight.insert(cell, attempt);
+            cx.out.issue(IoUse::IndexPage(cell), IoKind::Read { offset, len: CELL_BYTES });
         }
-        let now_ms = self.now_ms();
-        let due: Vec<_> =
-            self.index_reads.retries.extract_if(.., |(at, _)| *at <= now_ms).collect();
-        due.into_iter().for_each(|(_, attempt)| self.issue_index_read(attempt));
-    }
-
-    fn issue_index_read(&mut self, attempt: Attempt) {
-        let cell = attempt.read.image.cell;
-        let offset =
-            if attempt.is_probing { self.layout.superblock_near(cell) } else { cell * CELL_BYTES };
-        self.counters.index_reads += 1;
-        self.index_reads.in_flight.insert(cell, attempt);
-        self.issue(IoUse::IndexPage(cell), IoKind::Read { offset, len: CELL_BYTES });
     }
 
     /// Completes the read of the page in `cell`; `bytes` is `None` if it failed.
-    pub(crate) fn on_index_page(&mut self, cell: u64, bytes: Option<Bytes>) {
-        let mut attempt = self.index_reads.in_flight.remove(&cell).expect("the page is being read");
+    pub fn on_read(&mut self, cell: u64, bytes: Option<Bytes>, cx: &mut Context) -> PageOutcome {
+        let mut attempt = self.in_flight.remove(&cell).expect("the page is being read");
         let PageRead { page, image, .. } = attempt.read;
-        let intact = bytes.as_ref().filter(|bytes| self.seal.sum(bytes) == image.crc);
+        let intact = bytes.as_ref().filter(|bytes| cx.seal.sum(bytes) == image.crc);
         if let Some(run) = intact.and_then(|bytes| Run::decode_page(bytes, page.pg)) {
-            attempt.read.complete(run);
+            cx.state.index.complete_read(attempt.read, run);
+            PageOutcome::Loaded
         } else if attempt.is_probing && bytes.is_none() {
-            return self.fence();
+            PageOutcome::DiskFailed
         } else if bytes.is_some() && attempt.failures > 0 {
-            self.lose_page(attempt.read);
+            lose_page(attempt.read, cx)
         } else {
             attempt.is_probing = attempt.failures == READ_RETRY_MS.len();
             let pause_ms = READ_RETRY_MS.get(attempt.failures).unwrap_or(&0);
             attempt.failures += 1;
-            return self.index_reads.retries.push((self.now_ms() + pause_ms, attempt));
-        }
-        if !self.is_fenced() {
-            self.start_loaded_reads();
+            self.retries.push((cx.now_ms + pause_ms, attempt));
+            PageOutcome::Retrying
         }
     }
+}
 
-    /// Replaces a page by an empty one, and records its range as lost.
-    fn lose_page(&mut self, read: PageRead) {
-        let state = &mut self.state;
-        if state.tables.lost().len() >= LOST_PAGES_MAX {
-            return self.fence();
-        }
-        let (keys, _) =
-            state.index.page(read.page).expect("a page is replaced only once it is read");
-        // The pages of a purged PG remain until the next checkpoint.
-        let is_recorded = state.tables.has_pg(keys.pg);
-        mutant!(BadPageReadsAbsent => let is_recorded = false);
-        if is_recorded {
-            state.tables.add_lost(with_shard_rows(keys));
-        }
-        state.index.rewrite(read.page);
-        read.complete(Run::default());
-        self.counters.bad_metadata += 1;
-        self.checkpoint();
+/// Replaces a page by an empty one, and records its range as lost.
+fn lose_page(read: PageRead, cx: &mut Context) -> PageOutcome {
+    let state = &mut cx.state;
+    if state.tables.lost().len() >= LOST_PAGES_MAX {
+        return PageOutcome::DiskFailed;
     }
+    let (keys, _) = state.index.page(read.page).expect("a page is replaced only once it is read");
+    // The pages of a purged PG remain until the next checkpoint.
+    let is_recorded = state.tables.has_pg(keys.pg);
+    mutant!(BadPageReadsAbsent => let is_recorded = false);
+    if is_recorded {
+        state.tables.add_lost(with_shard_rows(keys));
+    }
+    state.index.rewrite(read.page);
+    state.index.complete_read(read, Run::default());
+    cx.counters.bad_metadata += 1;
+    PageOutcome::Lost
 }
 
 /// Extends a lost range to the start of a volume whose pending shards it may include. They follow

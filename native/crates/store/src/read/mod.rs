@@ -1,5 +1,5 @@
-//! The read path: looks up the blocks, fetches cells and checksum pages in parallel, verifies and
-//! replies.
+//! The reader, which owns all reads and lists in progress. It looks up the blocks, fetches cells and
+//! checksum pages in parallel, verifies and replies.
 //!
 //! A read waits until every earlier change to its blocks is durable, so it never returns data that
 //! a crash could lose. A fold may overwrite a cell during the read; the checksum then fails, the
@@ -14,6 +14,7 @@ pub(crate) mod index_pages;
 mod list;
 mod packed;
 mod plan;
+pub(crate) mod repair;
 pub(crate) mod resolve;
 
 pub use plan::{CellRead, ReadPlan};
@@ -26,22 +27,23 @@ use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
+use crate::context::{Context, IoUse};
 use crate::index::{Image, IndexedBlock, NotCached, PackedPiece, Pins, Place, Stamp};
-use crate::integrity::repair::{CorruptBlock, Replacement};
-use crate::io::IoKind;
-use crate::ondisk::layout::CELL_BYTES;
 use crate::read::failed_cells::FailedCells;
 use crate::read::list::List;
+use crate::read::repair::{CorruptBlock, Replacement};
 use crate::read::resolve::Resolve;
 use crate::state::crc_table::{CrcTable, UNKNOWN};
 use crate::state::dirty::{Content, DirtyBlock};
 use crate::state::{BlockAt, State};
-use crate::store::{IoUse, Store};
-use crate::write::change::{Change, DIRECT_BLOCKS_MIN, LOST_MARKER, check_range};
-use crate::write::commit::PendingOp;
+use crate::write::change::{Change, DIRECT_BLOCKS_MIN, LOST_MARKER};
+use crate::write::queue::{CommitQueue, PendingOp};
 
 /// Maximum number of restarts of one read.
 const RESTARTS_MAX: u32 = 8;
+
+/// Consecutive blocks, as (PG, layer, first block, number of blocks).
+pub(crate) type BlockRun = (PgId, LayerId, u64, u32);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Request {
@@ -65,7 +67,7 @@ pub(crate) enum ReadMode {
     /// Like `Versioned`, but no cell is read, and such blocks are returned as lost.
     Checksums,
     /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
-    /// `Reads::repairs`.
+    /// `Reader::repairs`.
     Repair,
     /// Like `Content`, for the pack job. It never restarts, because no fold runs meanwhile.
     Pack,
@@ -128,7 +130,7 @@ enum Waiting {
 }
 
 /// A request that looks up a run of blocks.
-pub(crate) enum Lookup {
+enum Lookup {
     Read(Request),
     Resolve(Resolve),
 }
@@ -155,7 +157,7 @@ impl Lookup {
 }
 
 #[derive(Default)]
-pub(crate) struct Reads {
+pub(crate) struct Reader {
     running: BTreeMap<u64, Read>,
     next: u64,
     /// Requests that wait for the op with this number to become durable.
@@ -166,14 +168,16 @@ pub(crate) struct Reads {
     /// Checksum pages in flight: the requested image, and the reads that need it.
     pages: BTreeMap<u64, (Image, Vec<u64>)>,
     /// The replacement data of each repair whose read is in flight, by token.
-    pub(crate) repairs: BTreeMap<u64, Replacement>,
+    repairs: BTreeMap<u64, Replacement>,
+    /// The results of the pack job's reads, until it takes them.
+    units: Vec<(usize, Vec<(Bytes, u32)>)>,
     /// Cells for which the disk returned an error.
     unreadable: FailedCells,
     /// Cells whose block was reported as corrupt.
     bad: FailedCells,
 }
 
-impl Reads {
+impl Reader {
     pub fn is_empty(&self) -> bool {
         self.running.is_empty()
             && self.waiting.is_empty()
@@ -198,146 +202,88 @@ impl Reads {
         waiting.chain(loading).chain(lists).chain(running).collect()
     }
 
-    fn wait_for_pages(&mut self, pins: Pins, next_op: u64, lookup: Lookup) {
-        self.loading.push(Loading { pins, next_op, lookup });
-    }
-
     /// Returns whether an op has to wait for a lookup or a list that was submitted before it.
     pub fn must_precede(&self, op: &PendingOp) -> bool {
         let drops = |list: &List| matches!(op.change, Change::DropPg { pg } if pg == list.pg);
         self.loading.iter().any(|one| one.next_op <= op.number && one.lookup.depends_on(&op.change))
             || self.lists.iter().any(|list| list.next_op <= op.number && drops(list))
     }
-}
 
-impl Store {
-    pub(crate) fn submit_read(
-        &mut self,
-        token: u64,
-        (pg, layer, block, blocks): (PgId, LayerId, u64, u32),
-        mode: ReadMode,
-    ) {
-        let blocks = u64::from(blocks);
-        if let Err(error) = check_range(block, blocks) {
-            return self.done(token, Err(error));
+    /// Starts a read once the earlier ops on its blocks are durable.
+    pub fn submit(&mut self, request: Request, queue: &CommitQueue, cx: &mut Context) {
+        let Request { pg, layer, block, blocks, .. } = request;
+        match queue.last_touching(pg, layer, block, blocks) {
+            Some(after) => self.waiting.push((after, Waiting::Read(request, queue.next_op()))),
+            None => self.start(request, queue.next_op(), Pins::default(), cx),
         }
-        self.packer.has_clients = true;
-        let request = Request { token, pg, layer, block, blocks, mode, restarts: 0 };
-        self.start_or_wait(request);
+    }
+
+    /// Keeps the data for the read of mode [`ReadMode::Repair`] with this token.
+    pub fn add_replacement(&mut self, token: u64, replacement: Replacement) {
+        self.repairs.insert(token, replacement);
     }
 
     /// Submits a listing op, which waits for all earlier ops.
-    pub(crate) fn submit_list(&mut self, token: u64, op: StoreOp) {
-        let list = List::new(token, op, self.commits.next_op());
-        match self.commits.last() {
-            Some(after) => self.reads.waiting.push((after, Waiting::List(Box::new(list)))),
-            None => self.step_list(list),
+    pub fn submit_list(&mut self, token: u64, op: StoreOp, queue: &CommitQueue, cx: &mut Context) {
+        let list = List::new(token, op, queue.next_op());
+        match queue.last() {
+            Some(after) => self.waiting.push((after, Waiting::List(Box::new(list)))),
+            None => self.step_list(list, queue, cx),
         }
     }
 
-    /// Completes a list once the batch in flight, which it may reflect, is durable.
-    fn reply_when_durable(&mut self, token: u64, result: Result<StoreReply, StoreError>) {
-        match self.commits.last_in_flight() {
-            Some(after) => self.reads.waiting.push((after, Waiting::Reply(token, result))),
-            None => self.done(token, result),
+    /// Advances the list that has waited longest among those that have their pages. Returns whether
+    /// there was one.
+    pub fn step_lists(&mut self, queue: &CommitQueue, cx: &mut Context) -> bool {
+        let ready = self.lists.iter().position(List::is_ready);
+        let list = ready.and_then(|position| self.lists.remove(position));
+        list.map(|list| self.step_list(list, queue, cx)).is_some()
+    }
+
+    /// Runs one time slice of a list. Its reply waits for the batch in flight, which it may reflect.
+    fn step_list(&mut self, mut list: List, queue: &CommitQueue, cx: &mut Context) {
+        let Some(result) = list.step(&mut cx.state) else { return self.lists.push_back(list) };
+        match queue.last_in_flight() {
+            Some(after) => self.waiting.push((after, Waiting::Reply(list.token, result))),
+            None => cx.out.done(list.token, result),
         }
     }
 
     /// Continues the lookups whose index pages have arrived.
-    fn start_loaded_reads(&mut self) {
-        let ready = self.reads.loading.extract_if(.., |loading| loading.pins.is_ready());
+    pub fn start_loaded(&mut self, cx: &mut Context) {
+        let ready = self.loading.extract_if(.., |loading| loading.pins.is_ready());
         for Loading { pins, next_op, lookup } in ready.collect::<Vec<_>>() {
             match lookup {
-                Lookup::Read(request) => self.start_read(request, next_op, pins),
-                Lookup::Resolve(resolve) => self.start_resolve(resolve, next_op),
+                Lookup::Read(request) => self.start(request, next_op, pins, cx),
+                Lookup::Resolve(resolve) => self.resolve(resolve, next_op, cx),
             }
         }
     }
 
     /// Starts the requests whose preceding ops have become durable or were rejected.
-    pub(crate) fn start_waiting_reads(&mut self) {
-        let durable = self.commits.first();
-        let ready = self.reads.waiting.extract_if(.., |(after, _)| *after < durable);
+    pub fn start_waiting(&mut self, queue: &CommitQueue, cx: &mut Context) {
+        let durable = queue.first();
+        let ready = self.waiting.extract_if(.., |(after, _)| *after < durable);
         for (_, waiting) in ready.collect::<Vec<_>>() {
             match waiting {
                 Waiting::Read(request, next_op) => {
-                    self.start_read(request, next_op, Pins::default())
+                    self.start(request, next_op, Pins::default(), cx)
                 }
-                Waiting::List(list) => self.step_list(*list),
-                Waiting::Reply(token, result) => self.done(token, result),
+                Waiting::List(list) => self.step_list(*list, queue, cx),
+                Waiting::Reply(token, result) => cx.out.done(token, result),
             }
         }
     }
 
-    pub(crate) fn on_data(&mut self, number: u64, part: usize, data: Option<Bytes>) {
-        let read = self.reads.running.get_mut(&number).expect("a read outlives its commands");
-        let Part { first, blocks, .. } = read.parts[part];
-        if data.is_none() && blocks > 1 {
-            self.read_one_by_one(number, first, blocks);
-        }
-        let read = self.reads.running.get_mut(&number).expect("still running");
-        if data.is_none() && blocks == 1 {
-            read.bad.get_or_insert(read.request.block + first as u64);
-            let Fetch::Cell { cell, .. } = read.blocks[first] else {
-                unreachable!("a part covers only cells")
-            };
-            self.counters.read_errors += self.reads.unreadable.count(cell);
-        }
-        read.parts[part].data = data;
-        read.left -= 1;
-        self.finish_read_if_done(number);
-    }
-
-    pub(crate) fn on_crc_page(&mut self, page: u64, image: Option<Bytes>) {
-        let (requested, readers) = self.reads.pages.remove(&page).expect("the page is being read");
-        if self.state.crcs.page(page) != Some(requested) {
-            // A checkpoint moved the page during the read.
-            return self.fetch_crc_page(page, readers);
-        }
-        let image = image.filter(|i| self.seal.sum(i) == requested.crc);
-        for number in readers {
-            self.take_crcs(number, page, image.as_deref());
-            self.finish_read_if_done(number);
-        }
-    }
-
-    /// Rereads a failed multi-cell read cell by cell, to find the unreadable one.
-    fn read_one_by_one(&mut self, number: u64, first: usize, blocks: usize) {
-        for at in first..first + blocks {
-            let read = self.reads.running.get_mut(&number).expect("still running");
-            let Fetch::Cell { cell, .. } = read.blocks[at] else {
-                unreachable!("a part covers only cells")
-            };
-            let part = read.parts.len();
-            read.parts.push(Part { first: at, blocks: 1, data: None });
-            read.left += 1;
-            let kind = IoKind::Read { offset: cell * CELL_BYTES, len: CELL_BYTES };
-            self.issue_for_read(number, part, kind);
-        }
-    }
-
-    fn issue_for_read(&mut self, read: u64, part: usize, kind: IoKind) {
-        self.issue(IoUse::Data { read, part }, kind);
-    }
-
-    fn start_or_wait(&mut self, request: Request) {
+    fn start(&mut self, request: Request, next_op: u64, pins: Pins, cx: &mut Context) {
         let Request { pg, layer, block, blocks, .. } = request;
-        let next_op = self.commits.next_op();
-        match self.commits.last_touching(pg, layer, block, blocks) {
-            Some(after) => self.reads.waiting.push((after, Waiting::Read(request, next_op))),
-            None => self.start_read(request, next_op, Pins::default()),
-        }
-    }
-
-    fn start_read(&mut self, request: Request, next_op: u64, pins: Pins) {
-        let Request { pg, layer, block, blocks, .. } = request;
-        let tables = &self.state.tables;
+        let tables = &cx.state.tables;
         let first = tables.locate(pg, layer, block);
         if first.is_none() && tables.live_layer(layer).is_none() {
-            return self.fail_read(request, StoreError::NoLayer);
+            return self.fail(request, StoreError::NoLayer, cx);
         }
         if first.is_some_and(|first| tables.is_lost(first.keys_of_all_layers(blocks))) {
-            return self.fail_read(request, StoreError::BadBlock { block });
+            return self.fail(request, StoreError::BadBlock { block }, cx);
         }
         let count = blocks as usize;
         let mut read = Read {
@@ -356,62 +302,32 @@ impl Store {
         };
         let Some(first) = first else {
             (0..count).for_each(|_| add(Stamp::default(), Fetch::State(BlockState::Absent)));
-            return self.fetch(read);
+            return self.fetch(read, cx);
         };
-        if self.look_up_run(first, blocks, add).is_err() {
-            let pins = self.pin_run(first, blocks);
-            return self.reads.wait_for_pages(pins, next_op, Lookup::Read(request));
+        if cx.state.look_up_run(first, blocks, add).is_err() {
+            let pins = cx.state.pin_run(first, blocks);
+            return self.loading.push(Loading { pins, next_op, lookup: Lookup::Read(request) });
         }
         if request.restarts > 0 {
             // After another mismatch, `has_moved` must be able to repeat the lookup.
-            read._pins = self.pin_run(first, blocks);
+            read._pins = cx.state.pin_run(first, blocks);
         }
-        self.fetch(read);
+        self.fetch(read, cx);
     }
 
-    fn fail_read(&mut self, request: Request, error: StoreError) {
+    fn fail(&mut self, request: Request, error: StoreError, cx: &mut Context) {
         if request.mode == ReadMode::Pack {
-            return self.on_pack_read(request.token as usize, Vec::new());
+            return self.end_unit(request, Vec::new(), cx);
         }
-        self.reads.repairs.remove(&request.token);
-        self.done(request.token, Err(error));
-    }
-
-    fn pin_run(&mut self, first: BlockAt, count: u64) -> Pins {
-        let mut pins = Pins::default();
-        first.keys(count).for_each(|key| self.state.index.load_key(key, |_| true, &mut pins));
-        pins
-    }
-
-    /// Passes the stamp and the location of `count` consecutive blocks to `found`, in order. It stops
-    /// at a block whose index page is not in memory.
-    fn look_up_run(
-        &self,
-        first: BlockAt,
-        count: u64,
-        mut found: impl FnMut(Stamp, Fetch),
-    ) -> Result<(), NotCached> {
-        let State { dirty, index, crcs, .. } = &self.state;
-        let mut chunk = None;
-        let mut entry = Ok(None);
-        for at in (first.block..first.block + count).map(|block| first.with(block)) {
-            if at == first || at.bit() == 0 {
-                chunk = dirty.chunk(at.key());
-                entry = index.get(at.key());
-            }
-            let (stamp, fetch) = match chunk.and_then(|chunk| chunk.get(at.bit())) {
-                Some(block) => locate_dirty(block),
-                None => locate_indexed(entry?.map(|entry| entry.find(at.bit())), crcs),
-            };
-            found(stamp, fetch);
-        }
-        Ok(())
+        self.repairs.remove(&request.token);
+        cx.out.done(request.token, Err(error));
     }
 
     /// Issues one read per range of consecutive cells, and one per checksum page that is needed.
-    fn fetch(&mut self, mut read: Read) {
-        let number = self.reads.next;
-        self.reads.next += 1;
+    fn fetch(&mut self, mut read: Read, cx: &mut Context) {
+        assert_eq!(read.blocks.len() as u64, read.request.blocks, "each block was looked up");
+        let number = self.next;
+        self.next += 1;
         let mut pages = Vec::new();
         let mut next_cell = None;
         for (i, fetch) in read.blocks.iter().enumerate() {
@@ -432,35 +348,67 @@ impl Store {
         if read.request.mode == ReadMode::Checksums {
             read.parts.clear();
         } else {
-            self.fetch_pieces(number, &mut read);
+            read.fetch_pieces(number, &mut cx.out);
         }
         read.left = (read.parts.len() + read.pieces.len() + pages.len()) as u32;
-        for (part, Part { first, blocks, .. }) in read.parts.iter().enumerate() {
-            let Fetch::Cell { cell, .. } = read.blocks[*first] else {
-                unreachable!("a part covers only cells")
-            };
-            let len = *blocks as u64 * CELL_BYTES;
-            self.issue_for_read(number, part, IoKind::Read { offset: cell * CELL_BYTES, len });
+        if read.left == 0 {
+            return self.reply(read, cx);
         }
-        self.reads.running.insert(number, read);
-        pages.into_iter().for_each(|page| self.fetch_crc_page(page, vec![number]));
-        self.finish_read_if_done(number);
+        (0..read.parts.len()).for_each(|part| read.fetch_part(number, part, cx));
+        self.running.insert(number, read);
+        pages.into_iter().for_each(|page| self.fetch_crc_page(page, vec![number], cx));
     }
 
-    fn fetch_crc_page(&mut self, page: u64, readers: Vec<u64>) {
-        if let Some((_, waiting)) = self.reads.pages.get_mut(&page) {
+    fn fetch_crc_page(&mut self, page: u64, readers: Vec<u64>, cx: &mut Context) {
+        if let Some((_, waiting)) = self.pages.get_mut(&page) {
             return waiting.extend(readers);
         }
-        let image = self.state.crcs.page(page).expect("only stored pages are read");
-        self.counters.crc_reads += 1;
-        self.reads.pages.insert(page, (image, readers));
-        let kind = IoKind::Read { offset: image.cell * CELL_BYTES, len: CELL_BYTES };
-        self.issue(IoUse::CrcPage(page), kind);
+        let image = cx.state.crcs.page(page).expect("only stored pages are read");
+        cx.counters.crc_reads += 1;
+        self.pages.insert(page, (image, readers));
+        cx.out.read_cells(IoUse::CrcPage(page), image.cell, 1);
+    }
+
+    /// Completes the disk read of a part; `data` is `None` if it failed.
+    pub fn on_data(&mut self, number: u64, part: usize, data: Option<Bytes>, cx: &mut Context) {
+        let read = self.running.get_mut(&number).expect("a read outlives its commands");
+        let Part { first, blocks, .. } = read.parts[part];
+        if data.is_none() && blocks > 1 {
+            // Reread the part cell by cell, to find the unreadable one.
+            for at in first..first + blocks {
+                read.parts.push(Part { first: at, blocks: 1, data: None });
+                read.left += 1;
+                read.fetch_part(number, read.parts.len() - 1, cx);
+            }
+        } else if data.is_none() {
+            read.bad.get_or_insert(read.request.block + first as u64);
+            cx.counters.read_errors += self.unreadable.count(read.cell_of(first));
+        }
+        read.parts[part].data = data;
+        read.left -= 1;
+    }
+
+    /// Completes the disk read of a checksum page, and discards a corrupt `image`. Returns the reads
+    /// that must now [`Self::take_crcs`].
+    pub fn on_crc_page(
+        &mut self,
+        page: u64,
+        image: &mut Option<Bytes>,
+        cx: &mut Context,
+    ) -> Vec<u64> {
+        let (requested, readers) = self.pages.remove(&page).expect("the page is being read");
+        if cx.state.crcs.page(page) != Some(requested) {
+            // A checkpoint moved the page during the read.
+            self.fetch_crc_page(page, readers, cx);
+            return Vec::new();
+        }
+        image.take_if(|image| cx.seal.sum(image) != requested.crc);
+        readers
     }
 
     /// Fills in a read's missing checksums from a page; `image` is `None` if the page is corrupt.
-    fn take_crcs(&mut self, number: u64, page: u64, image: Option<&[u8]>) {
-        let read = self.reads.running.get_mut(&number).expect("a read outlives its commands");
+    pub fn take_crcs(&mut self, number: u64, page: u64, image: Option<&[u8]>, cx: &mut Context) {
+        let read = self.running.get_mut(&number).expect("a read outlives its commands");
         read.left -= 1;
         for (i, fetch) in read.blocks.iter_mut().enumerate() {
             let Fetch::Cell { cell, crc: crc @ None } = fetch else { continue };
@@ -471,84 +419,116 @@ impl Store {
                 read.bad.get_or_insert(read.request.block + i as u64);
                 continue;
             };
-            self.state.crcs.fill(*cell, image, read.request.blocks >= DIRECT_BLOCKS_MIN);
-            *crc = Some(self.state.crcs.get_with(*cell, image));
+            cx.state.crcs.fill(*cell, image, read.request.blocks >= DIRECT_BLOCKS_MIN);
+            *crc = Some(cx.state.crcs.get_with(*cell, image));
         }
     }
 
-    fn finish_read_if_done(&mut self, number: u64) {
-        if self.reads.running.get(&number).is_none_or(|r| r.left > 0) {
-            return;
+    /// Verifies a read if all of its commands have completed, and then answers or restarts it. For a
+    /// repair, it may instead return the token and the change that the store has to commit.
+    pub fn finish(
+        &mut self,
+        number: u64,
+        queue: &CommitQueue,
+        cx: &mut Context,
+    ) -> Option<(u64, Change)> {
+        if self.running[&number].left > 0 {
+            return None;
         }
-        let mut read = self.reads.running.remove(&number).expect("checked above");
-        let mismatch = verify(&mut read).into_iter().chain(self.verify_pieces(&mut read)).min();
-        if read.request.mode == ReadMode::Pack {
-            return self.finish_pack_read(read);
-        }
+        let mut read = self.running.remove(&number).expect("checked above");
+        let mismatch = verify(&mut read).into_iter().chain(read.verify_pieces(cx)).min();
+        let Request { token, pg, layer, mode, restarts, .. } = read.request;
         let Some(block) = mismatch.or(read.bad) else {
-            if read.request.mode == ReadMode::Repair {
-                return self.skip_repair(read.request.token);
-            }
-            let reply = build_reply(read);
-            return self.done(reply.0, Ok(reply.1));
+            self.reply(read, cx);
+            return None;
         };
-        let restarts = read.request.restarts;
-        let is_first = restarts == 0 && mismatch.is_some();
-        if is_first || (restarts < RESTARTS_MAX && self.has_moved(&read, block)) {
-            read.request.restarts += 1;
-            return self.start_or_wait(read.request);
-        }
+        let has_moved = || read.has_moved(block, &cx.state);
         // A repair must not enter the queue after a write to the same block, which could be folded
         // into the same cell first.
-        if read.request.mode == ReadMode::Repair && self.is_written(&read, block) {
-            return self.start_or_wait(read.request);
-        }
-        match read.request.mode {
-            ReadMode::Repair => self.repair_corrupt_block(read.request.token, corrupt_block(&read)),
-            ReadMode::Checksums => {
-                self.done(read.request.token, Err(StoreError::BadBlock { block }))
+        let is_written = || queue.last_touching(pg, layer, block, 1).is_some() || has_moved();
+        let is_first_mismatch = restarts == 0 && mismatch.is_some();
+        match mode {
+            ReadMode::Pack => self.reply(read, cx),
+            _ if is_first_mismatch || (restarts < RESTARTS_MAX && has_moved()) => {
+                self.submit(Request { restarts: restarts + 1, ..read.request }, queue, cx);
             }
-            ReadMode::Description => {
-                let reply = build_reply(read);
-                self.done(reply.0, Ok(reply.1));
+            ReadMode::Repair if is_written() => self.submit(read.request, queue, cx),
+            ReadMode::Repair => {
+                let replacement = self.repairs.remove(&token).expect("kept until its read ends");
+                match corrupt_block(&read).repair(replacement, cx) {
+                    Ok(Some(change)) => return Some((token, change)),
+                    result => cx.out.done(token, result.map(|_| StoreReply::Done)),
+                }
             }
-            ReadMode::Pack => unreachable!("it has finished above"),
+            ReadMode::Description => self.reply(read, cx),
+            ReadMode::Checksums => self.fail(read.request, StoreError::BadBlock { block }, cx),
             ReadMode::Content | ReadMode::Versioned => {
-                self.count_bad(&read, block);
-                self.done(read.request.token, Err(StoreError::BadBlock { block }));
+                cx.counters.bad_blocks += self.count_bad(&read, block);
+                self.fail(read.request, StoreError::BadBlock { block }, cx);
             }
         }
+        None
     }
 
-    /// Returns whether a pending op touches the block, or the block has changed since the lookup.
-    fn is_written(&self, read: &Read, block: u64) -> bool {
-        let Request { pg, layer, .. } = read.request;
-        self.commits.last_touching(pg, layer, block, 1).is_some() || self.has_moved(read, block)
-    }
-
-    /// Counts a corrupt block, unless it was stored as lost, which is not this disk's fault.
-    fn count_bad(&mut self, read: &Read, block: u64) {
-        let at = (block - read.request.block) as usize;
-        let (cell, _) = read.blocks[at].location().expect("a bad block has a cell");
-        if read.stored(at).is_none_or(|bytes| bytes[..] != LOST_MARKER) {
-            self.counters.bad_blocks += self.reads.bad.count(cell);
+    fn reply(&mut self, read: Read, cx: &mut Context) {
+        let token = read.request.token;
+        match read.request.mode {
+            ReadMode::Pack => self.end_unit(read.request, read.blocks, cx),
+            // The block is readable, because it was rewritten or repaired in the meantime.
+            ReadMode::Repair => {
+                self.repairs.remove(&token);
+                cx.out.done(token, Ok(StoreReply::Done));
+            }
+            _ => cx.out.done(token, Ok(build_reply(read))),
         }
     }
 
-    /// Returns whether a new lookup of the block gives a different result.
-    fn has_moved(&self, read: &Read, block: u64) -> bool {
-        let Request { pg, layer, .. } = read.request;
-        let Some(at) = self.state.tables.locate(pg, layer, block) else { return true };
-        let used = read.blocks[(block - read.request.block) as usize].location();
-        let mut moved = true;
-        // A checksum that was unavailable may have been set since by a newer write.
-        let looked_up =
-            self.look_up_run(at, 1, |_, now| moved = used.is_none() || now.location() != used);
-        moved || looked_up.is_err()
+    /// Returns 1 for a new corrupt block, unless it was stored as lost, which is not this disk's fault.
+    fn count_bad(&mut self, read: &Read, block: u64) -> u64 {
+        let at = (block - read.request.block) as usize;
+        let is_lost = read.stored(at).is_some_and(|bytes| bytes[..] == LOST_MARKER);
+        if is_lost { 0 } else { self.bad.count(read.cell_of(at)) }
+    }
+}
+
+impl State {
+    fn pin_run(&mut self, first: BlockAt, count: u64) -> Pins {
+        let mut pins = Pins::default();
+        first.keys(count).for_each(|key| self.index.load_key(key, |_| true, &mut pins));
+        pins
+    }
+
+    /// Passes the stamp and the location of `count` consecutive blocks to `found`, in order. It stops
+    /// at a block whose index page is not in memory.
+    fn look_up_run(
+        &self,
+        first: BlockAt,
+        count: u64,
+        mut found: impl FnMut(Stamp, Fetch),
+    ) -> Result<(), NotCached> {
+        let Self { dirty, index, crcs, .. } = self;
+        let mut chunk = None;
+        let mut entry = Ok(None);
+        for at in (first.block..first.block + count).map(|block| first.with(block)) {
+            if at == first || at.bit() == 0 {
+                chunk = dirty.chunk(at.key());
+                entry = index.get(at.key());
+            }
+            let (stamp, fetch) = match chunk.and_then(|chunk| chunk.get(at.bit())) {
+                Some(block) => locate_dirty(block),
+                None => locate_indexed(entry?.map(|entry| entry.find(at.bit())), crcs),
+            };
+            found(stamp, fetch);
+        }
+        Ok(())
     }
 }
 
 impl Request {
+    pub fn new(token: u64, (pg, layer, block, blocks): BlockRun, mode: ReadMode) -> Self {
+        Self { token, pg, layer, block, blocks: blocks.into(), mode, restarts: 0 }
+    }
+
     fn is_versioned(&self) -> bool {
         !matches!(self.mode, ReadMode::Content | ReadMode::Pack)
     }
@@ -560,6 +540,28 @@ impl Request {
 }
 
 impl Read {
+    /// Returns the cell of a block that is not in memory, or the first one of its piece.
+    fn cell_of(&self, at: usize) -> u64 {
+        self.blocks[at].location().expect("the block has a cell").0
+    }
+
+    fn fetch_part(&self, read: u64, part: usize, cx: &mut Context) {
+        let Part { first, blocks, .. } = self.parts[part];
+        cx.out.read_cells(IoUse::Data { read, part }, self.cell_of(first), blocks as u64);
+    }
+
+    /// Returns whether a new lookup of the block gives a different result.
+    fn has_moved(&self, block: u64, state: &State) -> bool {
+        let Request { pg, layer, .. } = self.request;
+        let Some(at) = state.tables.locate(pg, layer, block) else { return true };
+        let used = self.blocks[(block - self.request.block) as usize].location();
+        let mut moved = true;
+        // A checksum that was unavailable may have been set since by a newer write.
+        let looked_up =
+            state.look_up_run(at, 1, |_, now| moved = used.is_none() || now.location() != used);
+        moved || looked_up.is_err()
+    }
+
     /// Returns the raw content of the block's cell, if the disk read succeeded.
     fn stored(&self, at: usize) -> Option<&[u8]> {
         self.parts.iter().find_map(|part| {
@@ -622,18 +624,17 @@ fn verify(read: &mut Read) -> Option<u64> {
     bad
 }
 
-fn build_reply(read: Read) -> (u64, StoreReply) {
+fn build_reply(read: Read) -> StoreReply {
     let states = read.blocks.into_iter().map(|fetch| match fetch {
         Fetch::State(state) => state,
         Fetch::Cell { crc, .. } => BlockState::Lost { crc: crc.unwrap_or(UNKNOWN) },
         Fetch::Packed { crc, .. } => BlockState::Lost { crc },
     });
-    let reply = if read.request.is_versioned() {
+    if read.request.is_versioned() {
         let versioned = read.stamps.into_iter().zip(states);
         StoreReply::Versioned(versioned.map(|(s, state)| (s.version, s.epoch, state)).collect())
     } else {
         let content = |state| if state == BlockState::Pass { BlockState::Absent } else { state };
         StoreReply::Blocks(states.map(content).collect())
-    };
-    (read.request.token, reply)
+    }
 }

@@ -6,14 +6,12 @@
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
-use shoal_types::{BLOCK_BYTES, BlockState, LayerId, PgId};
+use shoal_types::{BLOCK_BYTES, BlockState};
 
-use super::{Fetch, Read, ReadMode, Request};
+use super::{BlockRun, Fetch, Read, ReadMode, Reader, Request};
+use crate::context::{Context, IoUse, Outbox};
 use crate::index::{PackedPiece, Pins};
-use crate::io::IoKind;
-use crate::ondisk::layout::CELL_BYTES;
 use crate::state::CHUNK;
-use crate::store::{IoUse, Store};
 
 impl Fetch {
     fn piece(&self) -> Option<PackedPiece> {
@@ -21,50 +19,34 @@ impl Fetch {
     }
 }
 
-impl Store {
+impl Read {
     /// Issues one disk read for each piece that the read with this `number` needs.
-    pub(super) fn fetch_pieces(&mut self, number: u64, read: &mut Read) {
-        for piece in read.blocks.iter().filter_map(Fetch::piece) {
-            if read.pieces.last().is_none_or(|(last, _)| *last != piece) {
-                let cells = piece.cells();
-                let len = (cells.end - cells.start) * CELL_BYTES;
-                let usage = IoUse::Piece { read: number, piece: read.pieces.len() };
-                self.issue(usage, IoKind::Read { offset: cells.start * CELL_BYTES, len });
-                read.pieces.push((piece, None));
+    pub(super) fn fetch_pieces(&mut self, number: u64, out: &mut Outbox) {
+        for piece in self.blocks.iter().filter_map(Fetch::piece) {
+            if self.pieces.last().is_none_or(|(last, _)| *last != piece) {
+                let usage = IoUse::Piece { read: number, piece: self.pieces.len() };
+                out.read_cells(usage, piece.cells().start, piece.cells().count() as u64);
+                self.pieces.push((piece, None));
             }
         }
     }
 
-    /// Completes the disk read of a piece; `data` is `None` if it failed.
-    pub(crate) fn on_piece(&mut self, number: u64, position: usize, data: Option<Bytes>) {
-        let read = self.reads.running.get_mut(&number).expect("a read outlives its commands");
-        let (piece, cells) = &mut read.pieces[position];
-        if data.is_none() {
-            let first = read.blocks.iter().position(|fetch| fetch.piece() == Some(*piece));
-            read.bad.get_or_insert(read.request.block + first.expect("a block needs it") as u64);
-            self.counters.read_errors += self.reads.unreadable.count(piece.cells().start);
-        }
-        *cells = data;
-        read.left -= 1;
-        self.finish_read_if_done(number);
-    }
-
-    /// Decompresses the pieces, and stores their valid blocks in `read.blocks`. Returns the first
+    /// Decompresses the pieces, and stores their valid blocks in `blocks`. Returns the first
     /// block that is corrupt.
-    pub(super) fn verify_pieces(&mut self, read: &mut Read) -> Option<u64> {
+    pub(super) fn verify_pieces(&mut self, cx: &mut Context) -> Option<u64> {
         let mut bad = None;
-        for (fetched, cells) in &read.pieces {
+        for (fetched, cells) in &self.pieces {
             // `on_piece` has recorded a piece that could not be read.
             let Some(cells) = cells else { continue };
-            let blocks = self.codec.unpack(cells, fetched.blocks(), self.seal);
-            for (block, fetch) in (read.request.block..).zip(&mut read.blocks) {
+            let blocks = cx.codec.unpack(cells, fetched.blocks(), cx.seal);
+            for (block, fetch) in (self.request.block..).zip(&mut self.blocks) {
                 let Fetch::Packed { piece, crc } = *fetch else { continue };
                 if piece != *fetched {
                     continue;
                 }
                 let from = piece.rank((block % CHUNK) as usize) * BLOCK_BYTES;
                 let data = blocks.as_ref().map(|all| all.slice(from..from + BLOCK_BYTES));
-                match data.filter(|data| block_crc(read.request.layer, block, data) == crc) {
+                match data.filter(|data| block_crc(self.request.layer, block, data) == crc) {
                     Some(data) => *fetch = Fetch::State(BlockState::Data { data, crc }),
                     None => bad = bad.or(Some(block)),
                 }
@@ -72,25 +54,40 @@ impl Store {
         }
         bad
     }
+}
 
-    /// Starts the read of a unit, which ends with `on_pack_read`. It does not wait for ops, because
-    /// they may be waiting for the job.
-    pub(crate) fn start_pack_read(
-        &mut self,
-        unit: usize,
-        (pg, layer, block, blocks): (PgId, LayerId, u64, u64),
-    ) {
-        let (token, mode) = (unit as u64, ReadMode::Pack);
-        let request = Request { token, pg, layer, block, blocks, mode, restarts: 0 };
-        self.start_read(request, self.commits.next_op(), Pins::default());
+impl Reader {
+    /// Completes the disk read of a piece; `data` is `None` if it failed.
+    pub fn on_piece(&mut self, number: u64, at: usize, data: Option<Bytes>, cx: &mut Context) {
+        let read = self.running.get_mut(&number).expect("a read outlives its commands");
+        let (piece, cells) = &mut read.pieces[at];
+        if data.is_none() {
+            let first = read.blocks.iter().position(|fetch| fetch.piece() == Some(*piece));
+            read.bad.get_or_insert(read.request.block + first.expect("a block needs it") as u64);
+            cx.counters.read_errors += self.unreadable.count(piece.cells().start);
+        }
+        *cells = data;
+        read.left -= 1;
     }
 
-    /// Passes the intact data blocks of a read to the pack job.
-    pub(super) fn finish_pack_read(&mut self, read: Read) {
-        let intact = read.blocks.into_iter().filter_map(|fetch| match fetch {
+    /// Starts the read of a unit for the pack job. It does not wait for ops, because they may be
+    /// waiting for the job.
+    pub fn read_unit(&mut self, unit: usize, run: BlockRun, next_op: u64, cx: &mut Context) {
+        self.start(Request::new(unit as u64, run, ReadMode::Pack), next_op, Pins::default(), cx);
+    }
+
+    /// Takes a unit whose read has ended, with its intact data blocks and their checksums.
+    pub fn take_unit(&mut self) -> Option<(usize, Vec<(Bytes, u32)>)> {
+        self.units.pop()
+    }
+
+    pub(super) fn end_unit(&mut self, request: Request, blocks: Vec<Fetch>, cx: &mut Context) {
+        let intact = blocks.into_iter().filter_map(|fetch| match fetch {
             Fetch::State(BlockState::Data { data, crc }) => Some((data, crc)),
             _ => None,
         });
-        self.on_pack_read(read.request.token as usize, intact.collect());
+        let intact: Vec<_> = intact.collect();
+        cx.counters.pack_read_bytes += (intact.len() * BLOCK_BYTES) as u64;
+        self.units.push((request.token as usize, intact));
     }
 }

@@ -6,14 +6,15 @@
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
-use shoal_types::{BLOCK_BYTES, BlockState, LayerId, LayerSet, PgId, Presence, VolumeId, mutant};
+use shoal_types::{BLOCK_BYTES, BlockState, LayerId, mutant};
 
-use super::Fetch;
+use super::{BlockRun, Fetch};
 use crate::ondisk::layout::CELL_BYTES;
-use crate::store::Store;
+use crate::state::State;
 use crate::write::change::check_range;
+use crate::write::queue::CommitQueue;
 
-/// The result of [`Store::plan_read`].
+/// The result of [`Store::plan_read`](crate::Store::plan_read).
 #[derive(Debug)]
 pub enum ReadPlan {
     /// The content of the blocks, which needs no disk access.
@@ -55,26 +56,18 @@ impl CellRead {
     }
 }
 
-impl Store {
-    /// Plans the equivalent of `StoreOp::Read`.
-    ///
-    /// Returns `None` if that op is needed: it would fail or wait for a write, a checksum or an
-    /// index page is not cached, or the blocks are neither all in memory nor all in consecutive cells.
-    pub fn plan_read(
-        &mut self,
-        pg: PgId,
-        layer: LayerId,
-        block: u64,
-        blocks: u32,
-    ) -> Option<ReadPlan> {
+impl State {
+    /// See [`Store::plan_read`](crate::Store::plan_read).
+    pub fn plan_read(&self, run: BlockRun, queue: &CommitQueue) -> Option<ReadPlan> {
+        let (pg, layer, block, blocks) = run;
         let count = u64::from(blocks);
         check_range(block, count).ok()?;
-        let must_wait = self.commits.last_touching(pg, layer, block, count).is_some();
+        let must_wait = queue.last_touching(pg, layer, block, count).is_some();
         mutant!(PlannedReadOvertakes => let must_wait = false);
-        if must_wait || self.is_fenced() {
+        if must_wait {
             return None;
         }
-        let tables = &self.state.tables;
+        let tables = &self.tables;
         let at = tables
             .locate(pg, layer, block)
             .filter(|at| !tables.is_lost(at.keys_of_all_layers(count)))?;
@@ -100,28 +93,5 @@ impl Store {
                 states.is_empty().then_some(ReadPlan::OnDisk(CellRead { cell, layer, block, crcs }))
             }
         }
-    }
-
-    /// Returns the layer to which `StoreOp::Resolve` would resolve all of these blocks, if there is
-    /// one, it holds data for each, and the index pages are cached.
-    pub fn data_layer(
-        &self,
-        (volume, pg): (VolumeId, PgId),
-        layers: &LayerSet,
-        block: u64,
-        blocks: u32,
-    ) -> Option<LayerId> {
-        check_range(block, blocks.into()).ok()?;
-        let keys = self.state.chain_keys((volume, pg), block, blocks.into())?;
-        if !self.state.index.is_cached(keys) || self.state.tables.is_lost(keys) {
-            return None;
-        }
-        if blocks == 1 {
-            let (layer, presence) = self.state.resolve_block(keys, layers, block);
-            return (presence == Presence::Data).then_some(layer);
-        }
-        let found = self.state.resolve(keys, layers, block..block + u64::from(blocks));
-        let (layer, _) = found[0];
-        found.iter().all(|one| *one == (layer, Presence::Data)).then_some(layer)
     }
 }

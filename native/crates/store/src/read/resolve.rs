@@ -5,11 +5,11 @@
 
 use shoal_types::{LayerId, LayerSet, PgId, Presence, StoreError, StoreReply, VolumeId};
 
+use crate::context::Context;
 use crate::index::{Encoded, Key, KeyRange, Pins, Place};
-use crate::read::Lookup;
+use crate::read::{Loading, Lookup, Reader};
 use crate::state::dirty::{Content, DirtyBlock, DirtyChunk};
 use crate::state::{BlockAt, CHUNK, State};
-use crate::store::Store;
 
 const ABSENT: (LayerId, Presence) = (LayerId(0), Presence::Absent);
 
@@ -30,26 +30,26 @@ struct Candidate<'a> {
     entry: Option<Encoded<'a>>,
 }
 
-impl Store {
+impl Reader {
     /// Answers the op, or makes it wait for its pages. `next_op` is the first op that follows it.
-    pub(crate) fn start_resolve(&mut self, resolve: Resolve, next_op: u64) {
+    pub fn resolve(&mut self, resolve: Resolve, next_op: u64, cx: &mut Context) {
         let Resolve { token, volume, pg, block, blocks, .. } = resolve;
-        let Some(keys) = self.state.chain_keys((volume, pg), block, blocks) else {
-            return self.done(token, Ok(StoreReply::Resolved(vec![ABSENT; blocks as usize])));
+        let Some(keys) = cx.state.chain_keys((volume, pg), block, blocks) else {
+            return cx.out.done(token, Ok(StoreReply::Resolved(vec![ABSENT; blocks as usize])));
         };
-        if self.state.tables.is_lost(keys) {
-            return self.done(token, Err(StoreError::BadBlock { block }));
+        if cx.state.tables.is_lost(keys) {
+            return cx.out.done(token, Err(StoreError::BadBlock { block }));
         }
-        if !self.state.index.is_cached(keys) {
+        if !cx.state.index.is_cached(keys) {
             let mut pins = Pins::default();
-            self.state.index.load(keys, |_| true, &mut pins);
-            return self.reads.wait_for_pages(pins, next_op, Lookup::Resolve(resolve));
+            cx.state.index.load(keys, |_| true, &mut pins);
+            return self.loading.push(Loading { pins, next_op, lookup: Lookup::Resolve(resolve) });
         }
         let found = match blocks {
-            1 => vec![self.state.resolve_block(keys, &resolve.layers, block)],
-            _ => self.state.resolve(keys, &resolve.layers, block..block + blocks),
+            1 => vec![cx.state.resolve_block(keys, &resolve.layers, block)],
+            _ => cx.state.resolve(keys, &resolve.layers, block..block + blocks),
         };
-        self.done(token, Ok(StoreReply::Resolved(found)));
+        cx.out.done(token, Ok(StoreReply::Resolved(found)));
     }
 }
 

@@ -79,7 +79,7 @@ fn apply(record: RootRecord, state: &mut State) -> Option<()> {
         RootRecord::IndexPage { pg, summary, image } => {
             state.index.add_page(pg, summary, image).then_some(())?
         }
-        RootRecord::CrcPage { number, image } => _ = state.crcs.set_image(number, image),
+        RootRecord::CrcPage { number, image } => _ = state.crcs.set_image(number.into(), image),
         RootRecord::Zone { number, words } => state.space.load_zone(number, &words)?,
         RootRecord::FullZone { number } => {
             state.space.load_zone(number, &[u32::MAX; ZONE_SLOTS])?

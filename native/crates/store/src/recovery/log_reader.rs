@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 
 use crate::io::IoError;
+use crate::log::Log;
 use crate::ondisk::layout::{CELL_BYTES, Region};
-use crate::ondisk::ring::Ring;
 use crate::task::Disk;
 
 /// Size of the read-ahead window, in cells.
@@ -68,7 +68,7 @@ impl<'a> LogReader<'a> {
     }
 
     async fn read_at_once(&self, lsn: u64, count: u64) -> Result<Bytes, IoError> {
-        let (offset, before_wrap) = Ring::place(self.region, lsn);
+        let (offset, before_wrap) = Log::place(self.region, lsn);
         let first = count.min(before_wrap);
         let mut wanted = vec![(offset, first * CELL_BYTES)];
         if first < count {
@@ -87,7 +87,7 @@ impl<'a> LogReader<'a> {
         let cells: Vec<u64> =
             (lsn..lsn + count).filter(|at| !self.unreadable.contains(at)).collect();
         for group in cells.chunks(SINGLE_READS) {
-            let place = |at: &u64| (Ring::place(self.region, *at).0, CELL_BYTES);
+            let place = |at: &u64| (Log::place(self.region, *at).0, CELL_BYTES);
             let wanted: Vec<(u64, u64)> = group.iter().map(place).collect();
             for (at, cell) in group.iter().zip(self.disk.read_all(&wanted).await) {
                 let from = ((at - lsn) * CELL_BYTES) as usize;

@@ -12,17 +12,18 @@ mod scan;
 use bytes::Bytes;
 use shoal_types::mutant;
 
+use crate::context::{Context, Outbox};
 use crate::error::{Damage, RecoveryError};
-use crate::io::{Device, DiskIo, IoError, IoId};
-use crate::ondisk::batch::{LogKind, LogPoint};
+use crate::io::{Device, IoError};
+use crate::log::{Log, Logs};
+use crate::ondisk::batch::LogKind;
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, LOG_DEVICE_OFFSET};
-use crate::ondisk::ring::Ring;
 use crate::ondisk::superblock::{Parsed, Superblock, parse_label};
 use crate::params::Params;
 use crate::state_backup::StateBackup;
 use crate::stats::RecoveryStats;
-use crate::store::{Store, StoreParts};
+use crate::store::Store;
 use crate::task::{Disk, DiskTask};
 
 use scan::Scan;
@@ -47,41 +48,19 @@ impl CutLogs {
     }
 }
 
-/// A recovery in progress. Call [`Self::poll`] and [`Self::on_io`] until [`Self::take`] returns the
-/// result.
-pub struct Recovery(DiskTask<Outcome>);
+/// A recovery in progress. Its result is the recovered store, or a [`RecoveryError`].
+pub type Recovery = DiskTask<Outcome>;
 
 impl Recovery {
     /// Starts recovering the store on a disk.
     pub fn new(params: Params) -> Self {
-        Self(DiskTask::new(|disk| async move { recover(&disk, &params, CutLogs::Reject).await }))
+        Self::spawn(|disk| async move { recover(&disk, &params, CutLogs::Reject).await })
     }
 
     /// Like [`Self::new`], but replays a damaged log up to its damage instead of failing. Such a store
     /// lacks writes, which [`RecoveredStore::log_damage`] reports, and can only be read.
     pub fn salvage(params: Params) -> Self {
-        Self(DiskTask::new(|disk| async move { recover(&disk, &params, CutLogs::Accept).await }))
-    }
-
-    /// Returns the next disk command, or `None` until another command completes.
-    pub fn poll(&mut self) -> Option<DiskIo> {
-        self.0.poll()
-    }
-
-    /// Returns the backoff to apply before executing the command that [`Self::poll`] just returned,
-    /// in milliseconds. A driver without a clock may ignore it.
-    pub fn pause_ms(&mut self) -> Option<u64> {
-        self.0.pause_ms()
-    }
-
-    /// Completes a command that [`Self::poll`] returned.
-    pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        self.0.on_io(id, result);
-    }
-
-    /// Returns the recovered store or a [`RecoveryError`] once, when the recovery has finished.
-    pub fn take(&mut self) -> Option<Outcome> {
-        self.0.take()
+        Self::spawn(|disk| async move { recover(&disk, &params, CutLogs::Accept).await })
     }
 }
 
@@ -117,33 +96,40 @@ async fn load_store(disk: &Disk, params: &Params, cut_logs: CutLogs) -> Outcome 
     let (root, state) =
         load::load_root(disk, &superblock.layout, seal, params.budget, &mut stats).await?;
     let mut replay = replay::Replay::new(state, root.data);
-    let meta = scan_meta(disk, &superblock, root.meta, &mut replay).await?;
+    let scan = Scan::new(disk, LogKind::Meta, &superblock, root.meta);
+    let meta = scan.run(|one| replay.meta_batch(one)).await?;
     cut_logs.check(meta.gap)?;
     replay.claim_stored()?;
     let data_tail = replay.data_tail;
-    let data = scan_data(disk, &superblock, data_tail, &mut replay).await?;
+    let scan = Scan::new(disk, LogKind::Data, &superblock, data_tail);
+    let data = scan.run(|one| replay.data_batch(one)).await?;
     let short_log = find_short_log(&meta, &data, root.meta_end);
     let log_damage = cut_logs.check(meta.gap.or(data.gap).or(short_log))?;
     stats.meta_log_bytes = (meta.end.lsn - root.meta.lsn) * CELL_BYTES;
     stats.data_log_bytes = (data.end.lsn - data_tail.lsn) * CELL_BYTES;
     stats.replayed_batches = meta.batches + data.batches;
     let state = replay.finish(&mut stats)?;
-    let data_log = Ring::new(superblock.layout.data_log, data_tail, data.end);
-    let meta_log = Ring::new(superblock.layout.meta_log, root.meta, meta.end);
-    let map = StateBackup::load(disk, &superblock.layout, seal).await;
-    let store = Store::new(StoreParts {
-        identity: superblock.identity,
+    let Superblock { identity, layout, .. } = superblock;
+    let logs = Logs {
+        data: Log::new(LogKind::Data, layout.data_log, data_tail, data.end),
+        meta: Log::new(LogKind::Meta, layout.meta_log, root.meta, meta.end),
+    };
+    let backup = StateBackup::load(disk, &layout, seal).await;
+    let cx = Context {
+        identity,
         superblock: superblock_image,
-        layout: superblock.layout,
+        layout,
+        seal,
         start_id: params.start_id,
         budget: params.budget,
+        now_ms: 0,
+        closing: None,
         state,
-        data_log,
-        meta_log,
-        root,
-        map,
-        next_io: disk.next_id(),
-    });
+        codec: Default::default(),
+        counters: Default::default(),
+        out: Outbox::new(disk.next_id()),
+    };
+    let store = Store::new(cx, logs, root, backup);
     let ends_in_open = data.ends_in_open;
     Ok((RecoveredStore { store: Box::new(store), ends_in_open, log_damage }, stats))
 }
@@ -218,34 +204,6 @@ async fn find_superblock(
         return Err(RecoveryError::DeviceTooSmall { need_bytes });
     }
     Ok((superblock, image))
-}
-
-async fn scan_meta(
-    disk: &Disk,
-    superblock: &Superblock,
-    start: LogPoint,
-    replay: &mut replay::Replay,
-) -> Result<scan::ScanResult, RecoveryError> {
-    let region = superblock.layout.meta_log;
-    let mut scan = Scan::new(disk, LogKind::Meta, region, superblock, start);
-    while let Some(batch) = scan.next().await? {
-        replay.meta_batch(&batch)?;
-    }
-    scan.finish().await
-}
-
-async fn scan_data(
-    disk: &Disk,
-    superblock: &Superblock,
-    tail: LogPoint,
-    replay: &mut replay::Replay,
-) -> Result<scan::ScanResult, RecoveryError> {
-    let region = superblock.layout.data_log;
-    let mut scan = Scan::new(disk, LogKind::Data, region, superblock, tail);
-    while let Some(batch) = scan.next().await? {
-        replay.data_batch(&batch)?;
-    }
-    scan.finish().await
 }
 
 /// Checks that neither log is shorter than the other one recorded, and that the metadata log reaches

@@ -4,14 +4,13 @@
 
 use std::ops::Deref;
 
-use bytes::Bytes;
-
 use crate::error::Damage;
-use crate::io::{DiskIo, IoError, IoId};
-use crate::ondisk::batch::{BatchDraft, LogKind};
+use crate::io::IoError;
+use crate::log::{Batch, Logs};
+use crate::ondisk::codec::Codec;
 use crate::ondisk::data_record::DataRecord;
-use crate::read_only::ReadOnlyStore;
 use crate::store::Store;
+use crate::store::read_only::ReadOnlyStore;
 use crate::task::{Disk, DiskTask};
 use crate::write::admission::OPEN_CELLS;
 
@@ -32,7 +31,7 @@ impl RecoveredStore {
     /// If the store has [`Self::log_damage`].
     pub fn begin(self) -> Opening {
         assert!(self.log_damage.is_none(), "a salvaged store is never written");
-        Opening(DiskTask::new(|disk| async move { begin(disk, self).await }))
+        Opening::spawn(|disk| begin(disk, self))
     }
 
     /// Returns the damage at which [`Recovery::salvage`](crate::Recovery::salvage) has cut a log.
@@ -54,31 +53,14 @@ impl Deref for RecoveredStore {
     }
 }
 
-/// The write of the `Open` record in progress. Drive it like a [`Recovery`](crate::Recovery).
-pub struct Opening(DiskTask<Result<Box<Store>, IoError>>);
-
-impl Opening {
-    /// Returns the next disk command, or `None` until another command completes.
-    pub fn poll(&mut self) -> Option<DiskIo> {
-        self.0.poll()
-    }
-
-    /// Completes a command that [`Self::poll`] returned.
-    pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        self.0.on_io(id, result);
-    }
-
-    /// Returns the store, ready to serve, or the write error, once the write has finished.
-    pub fn take(&mut self) -> Option<Result<Box<Store>, IoError>> {
-        self.0.take()
-    }
-}
+/// The write of the `Open` record in progress. Its result is the store, ready to serve.
+pub type Opening = DiskTask<Result<Box<Store>, IoError>>;
 
 /// Overwrites any torn batch at the end of the log, so that no later start can accept it. If the
 /// log is completely full, the `Open` record of an earlier start serves that purpose.
 async fn begin(disk: Disk, found: RecoveredStore) -> Result<Box<Store>, IoError> {
     let RecoveredStore { mut store, ends_in_open, .. } = found;
-    if store.data_log.room() > 1 || !ends_in_open {
+    if store.logs.data.room() > 1 || !ends_in_open {
         append_open(&disk, &mut store).await?;
     }
     Ok(store)
@@ -92,24 +74,15 @@ async fn begin(disk: Disk, found: RecoveredStore) -> Result<Box<Store>, IoError>
 /// state. Ordinary batches are shorter than the maximum and never use the last `OPEN_CELLS`. When
 /// only those are left, nothing was in flight, and each start uses one.
 async fn append_open(disk: &Disk, store: &mut Store) -> Result<(), IoError> {
-    let before_last = (store.data_log.room() + 1).saturating_sub(OPEN_CELLS);
-    let cells = store.data_log.batch_cells_max().min(before_last).max(1);
+    let Logs { data, meta } = &mut store.logs;
+    let before_last = (data.room() + 1).saturating_sub(OPEN_CELLS);
+    let cells = data.batch_cells_max().min(before_last).max(1);
     let mut records = Vec::new();
-    DataRecord::Open { start_id: store.start_id }.encode(&mut records);
-    let batch = BatchDraft {
-        kind: LogKind::Data,
-        at: store.data_log.head,
-        start_id: store.start_id,
-        other_head: store.meta_log.head.lsn,
-        store_uuid: &store.identity.store_uuid,
-        data_cells: cells as u32 - 1,
-        record_count: 1,
-        records: &records,
-    };
-    let (header, next) = batch.encode(store.seal);
-    for (offset, bufs) in store.data_log.split(store.data_log.head.lsn, vec![header]) {
+    DataRecord::Open { start_id: store.cx.start_id }.encode(&mut records);
+    let batch = Batch { records: &records, count: 1, data: Vec::new(), data_cells: cells - 1 };
+    for (offset, bufs) in data.begin_batch(batch, meta, &store.cx) {
         disk.write(offset, bufs, true).await?;
+        data.on_write();
     }
-    store.data_log.head = next;
     Ok(())
 }

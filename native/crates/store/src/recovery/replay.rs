@@ -7,7 +7,7 @@ use shoal_types::{BLOCK_BYTES, mutant};
 use crate::error::{Damage, RecoveryError};
 use crate::index::Key;
 use crate::ondisk::batch::LogPoint;
-use crate::ondisk::codec::Reader;
+use crate::ondisk::codec::{Codec, Reader};
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::ondisk::meta_record::MetaRecord;
 use crate::recovery::load::damaged;
@@ -114,15 +114,13 @@ impl Replay {
             }
             DataRecord::Pg { local, pg, epoch } => tables.set_pg(local, pg, epoch),
             DataRecord::Split(row) => tables.split_pg(row),
+            DataRecord::Watermark { pg, .. } | DataRecord::Newest { pg, .. }
+                if !tables.has_pg(pg) => {}
             DataRecord::Watermark { volume, pg, watermark } => {
-                if tables.has_pg(pg) {
-                    tables.raise_watermark(volume, pg, watermark);
-                }
+                tables.raise_watermark(volume, pg, watermark);
             }
             DataRecord::Newest { volume, pg, newest } => {
-                if tables.has_pg(pg) {
-                    tables.raise_newest(volume, pg, newest);
-                }
+                tables.raise_newest(volume, pg, newest);
             }
             DataRecord::NewLayer { local, tree, layer, volume } => {
                 tables.set_layer(local, LayerRow::live(layer, volume, tree));
@@ -160,15 +158,14 @@ impl Replay {
         let space = self.state.tables.space_of(run.pg);
         for i in 0..count {
             let at = BlockAt { pg: run.pg, space, tree: row.tree, layer, block: run.block + i };
-            let content = content(run, &inline, i as usize);
+            // A slice would keep the whole read-ahead window alive, but the memory budget counts
+            // only the block.
+            let content = run.content(i as usize, |bytes| Bytes::copy_from_slice(&inline[bytes]));
             let has_cell = self.state.has_cell(at);
             let reserves = matches!(content, Content::Inline { .. }) && has_cell != Ok(true);
             let frees = reserves && has_cell.is_err();
-            self.state.put_dirty(
-                row.volume,
-                at,
-                DirtyBlock { lsn, stamp: run.stamp, content, reserves, frees },
-            );
+            let block = DirtyBlock { lsn, stamp: run.stamp, content, reserves, frees };
+            self.state.put_dirty(row.volume, at, block);
         }
         Ok(())
     }
@@ -203,19 +200,4 @@ fn claim(space: &mut Space, cell: u64) -> Result<(), RecoveryError> {
         return Err(damaged(Damage::CellShared { cell }));
     }
     Ok(())
-}
-
-fn content(run: &Run, inline: &Bytes, i: usize) -> Content {
-    match &run.body {
-        RunBody::Inline { crcs } => {
-            // A slice would keep the whole read-ahead window alive, but the memory budget counts
-            // only the block.
-            let bytes = &inline[i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES];
-            Content::Inline { data: Bytes::copy_from_slice(bytes), crc: crcs[i] }
-        }
-        RunBody::Direct { cell, crcs } => Content::Direct { cell: cell + i as u64, crc: crcs[i] },
-        RunBody::Zero => Content::Zero,
-        RunBody::Pass => Content::Pass,
-        RunBody::Absent => Content::Absent,
-    }
 }

@@ -9,7 +9,7 @@ use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::error::{Damage, RecoveryError};
 use crate::ondisk::batch::{BatchHeader, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
-use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::codec::{Codec, Reader, Seal};
 use crate::ondisk::data_record::{DataRecord, RunBody};
 use crate::ondisk::layout::{Region, batch_cells_max};
 use crate::ondisk::superblock::Superblock;
@@ -41,6 +41,7 @@ impl Batch {
 }
 
 /// The result of a complete scan.
+#[derive(Default)]
 pub(super) struct ScanResult {
     pub end: LogPoint,
     /// The furthest end of the other log that any batch recorded.
@@ -58,20 +59,13 @@ pub(super) struct Scan<'a> {
     seal: Seal,
     uuid: [u8; 16],
     start: u64,
-    at: LogPoint,
-    other_head: u64,
-    batches: u64,
-    ends_in_open: bool,
+    found: ScanResult,
 }
 
 impl<'a> Scan<'a> {
-    pub fn new(
-        disk: &'a Disk,
-        kind: LogKind,
-        region: Region,
-        superblock: &Superblock,
-        at: LogPoint,
-    ) -> Self {
+    pub fn new(disk: &'a Disk, kind: LogKind, superblock: &Superblock, at: LogPoint) -> Self {
+        let layout = &superblock.layout;
+        let region = if kind == LogKind::Data { layout.data_log } else { layout.meta_log };
         let uuid = superblock.identity.store_uuid;
         Self {
             cells: LogReader::new(disk, region),
@@ -80,60 +74,67 @@ impl<'a> Scan<'a> {
             seal: Seal::new(&uuid),
             uuid,
             start: at.lsn,
-            at,
-            other_head: 0,
-            batches: 0,
-            ends_in_open: false,
+            found: ScanResult { end: at, ..ScanResult::default() },
         }
+    }
+
+    /// Passes each batch of the chain to `replay`.
+    pub async fn run(
+        mut self,
+        mut replay: impl FnMut(&Batch) -> Result<(), RecoveryError>,
+    ) -> Result<ScanResult, RecoveryError> {
+        while let Some(batch) = self.next().await? {
+            replay(&batch)?;
+        }
+        self.finish().await
     }
 
     /// Returns the next batch, or `None` at the end of the chain. An unreadable cell is treated
     /// like a checksum mismatch; `finish` detects whether the log continued after it.
-    pub async fn next(&mut self) -> Result<Option<Batch>, RecoveryError> {
-        let limit = self.start + self.region.cells;
-        if self.at.lsn >= limit {
+    async fn next(&mut self) -> Result<Option<Batch>, RecoveryError> {
+        let (at, limit) = (self.found.end, self.start + self.region.cells);
+        if at.lsn >= limit {
             return Ok(None);
         }
-        let Some(first) = self.cells.get(self.at.lsn, 1).await? else { return Ok(None) };
+        let Some(first) = self.cells.get(at.lsn, 1).await? else { return Ok(None) };
         let Some(header) = parse_fixed(&first, &self.uuid) else { return Ok(None) };
-        let chained = header.at.chain == self.at.chain;
+        let chained = header.at.chain == at.chain;
         mutant!(NoChain => let chained = true);
-        let room = limit - self.at.lsn;
+        let room = limit - at.lsn;
         let max_cells = batch_cells_max(self.region.cells).min(room);
         let fits = header.kind == self.kind
-            && header.at.lsn == self.at.lsn
+            && header.at.lsn == at.lsn
             && chained
             && u64::from(header.cells) <= max_cells;
         if !fits {
             return Ok(None);
         }
         let header_cells = u64::from(header.header_cells);
-        let header_bytes = self.cells.get(self.at.lsn, header_cells).await?;
+        let header_bytes = self.cells.get(at.lsn, header_cells).await?;
         let Some(header_bytes) = header_bytes else { return Ok(None) };
         let Some(crc) = verify_crc(&header_bytes, self.seal) else { return Ok(None) };
         let mut batch = Batch { header, header_bytes, data: Bytes::new() };
         // An `Open` batch spans cells that it does not write.
         let is_open = self.kind == LogKind::Data && batch.is_open();
         if !is_open {
-            let whole = self.cells.get(self.at.lsn, u64::from(batch.header.cells)).await?;
+            let whole = self.cells.get(at.lsn, u64::from(batch.header.cells)).await?;
             let Some(whole) = whole else { return Ok(None) };
             batch.data = whole.slice(batch.header_bytes.len()..);
         }
         if self.kind == LogKind::Data && !self.verify_data(&batch)? {
             return Ok(None);
         }
-        self.other_head = self.other_head.max(batch.header.other_head);
-        self.batches += 1;
-        self.ends_in_open = is_open;
-        self.at = batch.header.next(crc);
+        self.found.other_head = self.found.other_head.max(batch.header.other_head);
+        self.found.batches += 1;
+        self.found.ends_in_open = is_open;
+        self.found.end = batch.header.next(crc);
         Ok(Some(batch))
     }
 
     /// Searches beyond the end of the chain. Only one batch is ever in flight, so a valid batch
     /// there proves that the gap was durable and has been corrupted.
-    pub async fn finish(mut self) -> Result<ScanResult, RecoveryError> {
-        let end = self.at.lsn;
-        let mut gap = None;
+    async fn finish(mut self) -> Result<ScanResult, RecoveryError> {
+        let end = self.found.end.lsn;
         let distance = SEARCH_BATCHES * batch_cells_max(self.region.cells);
         let limit = (end + distance).min(self.start + self.region.cells);
         for lsn in end + 1..limit {
@@ -145,17 +146,11 @@ impl<'a> Scan<'a> {
             }
             let Some(header) = self.cells.get(lsn, cells).await? else { continue };
             if verify_crc(&header, self.seal).is_some() {
-                gap = Some(self.gap(end, lsn));
+                self.found.gap = Some(self.gap(end, lsn));
                 break;
             }
         }
-        Ok(ScanResult {
-            end: self.at,
-            other_head: self.other_head,
-            batches: self.batches,
-            ends_in_open: self.ends_in_open,
-            gap,
-        })
+        Ok(self.found)
     }
 
     fn gap(&self, end: u64, found: u64) -> Damage {

@@ -38,6 +38,8 @@ pub struct Space {
     pinned: PinnedCells,
     /// The cells of the log device that hold pages.
     log_pages: Option<(Region, FreeMap)>,
+    /// The cells of replaced pages, which the newest root may still reference.
+    retired: Vec<u64>,
     /// The number of cells freed in each zone since it was last discarded.
     freed: BTreeMap<usize, u64>,
     /// The zones in which so many were freed that they are to be discarded.
@@ -56,6 +58,7 @@ impl Space {
             pinned: PinnedCells::default(),
             log_pages: log_pages
                 .map(|pages| (pages, FreeMap::new(pages.cells, CellSet::default()))),
+            retired: Vec::new(),
             freed: BTreeMap::new(),
             undiscarded: BTreeSet::new(),
         }
@@ -167,6 +170,21 @@ impl Space {
             Some((region, map)) if region.contains(cell) => map.release(cell - region.first),
             _ => self.release(cell),
         }
+    }
+
+    /// Keeps the cell of a replaced page allocated until a new root is durable (rule 6).
+    pub fn retire_page(&mut self, cell: u64) {
+        self.retired.push(cell);
+    }
+
+    pub fn retired_pages(&self) -> &[u64] {
+        &self.retired
+    }
+
+    /// Frees up to `limit` retired pages.
+    pub fn free_retired_pages(&mut self, limit: usize) {
+        let kept = self.retired.len().saturating_sub(limit);
+        self.retired.split_off(kept).into_iter().for_each(|cell| self.release_page(cell));
     }
 
     /// Marks a cell as used if it is a free one of the log device. Returns whether it did.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use shoal_types::BLOCK_BYTES;
 
 use crate::index::{ChunkKey, Key, KeyRange, Stamp};
+use crate::ondisk::batch::LogPoint;
 use crate::state::ordered_map::OrderedMap;
 
 /// The newest content of a block.
@@ -81,6 +82,30 @@ impl DirtyChunk {
         let rank = self.rank(bit);
         self.mask &= !(1 << bit);
         Some(self.blocks.remove(rank))
+    }
+}
+
+/// The dirty blocks that the running fold has taken. Ops run between the slices of planning: a block
+/// that is superseded before it is planned is omitted, and a planned block belongs to the fold.
+#[derive(Clone, Copy)]
+pub struct FoldScope {
+    /// The fold covers all records before this position.
+    pub cut: LogPoint,
+    /// The first chunk that is not planned yet.
+    pub next: Key,
+}
+
+impl FoldScope {
+    pub const NONE: Self = Self { cut: LogPoint { lsn: 0, chain: 0 }, next: Key::MIN };
+
+    /// Returns whether the fold has planned this chunk, so that its cells may change owner.
+    pub fn has_planned(self, key: Key) -> bool {
+        key < self.next
+    }
+
+    /// Returns whether the fold is moving this dirty block, in which case the index will own its cell.
+    pub fn owns(self, key: Key, lsn: u64) -> bool {
+        self.has_planned(key) && lsn < self.cut.lsn
     }
 }
 

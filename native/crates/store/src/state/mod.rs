@@ -10,7 +10,7 @@ pub mod pack_backlog;
 pub mod splits;
 pub mod tables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use shoal_types::{LayerId, VolumeId, mutant};
 
@@ -40,6 +40,10 @@ pub struct State {
     /// Packed pieces with overwritten blocks can make it negative.
     pub layer_savings: BTreeMap<u32, i64>,
     pub backlog: PackBacklog,
+    /// Blocks stored as lost since this start. The write with their data may still arrive, with the
+    /// same version and stamp. After a restart the member rejoins, so any such write has a newer
+    /// stamp.
+    pub lost_blocks: HashSet<BlockAt>,
 }
 
 /// The newest state of a block, and where it was found.
@@ -105,6 +109,7 @@ impl State {
             reservations: Reservations::default(),
             layer_savings: BTreeMap::new(),
             backlog: PackBacklog::default(),
+            lost_blocks: HashSet::new(),
         }
     }
 
@@ -229,6 +234,14 @@ impl State {
         let number = self.tables.live_layer(layer);
         let number = number.filter(|number| !self.layer_savings.contains_key(number));
         number.and_then(|number| self.layer_blocks.get(&number)).copied().unwrap_or(0)
+    }
+
+    /// Returns whether the records before `lsn` have left no dirty block, except for a purge.
+    pub fn is_folded_below(&self, lsn: u64) -> bool {
+        self.dirty.from(Key::MIN).all(|(key, chunk)| {
+            chunk.iter().all(|(_, block)| block.lsn >= lsn)
+                || self.tables.layer(key.chunk.layer).is_none()
+        })
     }
 
     /// Drops the dirty blocks of deleted layers and dropped PGs.

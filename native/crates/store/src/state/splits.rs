@@ -6,12 +6,11 @@
 
 use std::ops::Bound::{self, Unbounded};
 
-use bytes::BufMut;
 use shoal_types::fast_hash::FastMap;
 use shoal_types::split::PgSplit;
-use shoal_types::{PgEpoch, PgId, PolicyId, VolumeId};
+use shoal_types::{PgEpoch, PgId, VolumeId};
 
-use crate::ondisk::codec::{GetLe, Reader};
+use crate::ondisk::codec::{Codec, Reader, codec_struct};
 use crate::state::ordered_map::OrderedMap;
 
 /// The split of one PG, as the logs and the root record it.
@@ -35,26 +34,17 @@ impl SplitRow {
         [(self.lower, self.split.pg), (self.lower + 1, self.split.upper())]
     }
 
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let PgSplit { pg, pg_count, extent_len } = self.split;
-        let words =
-            [self.parent, self.lower, pg.policy.0, pg.index, pg_count, extent_len, self.epoch.0];
-        words.into_iter().for_each(|word| out.put_u32_le(word));
-    }
-
-    /// Returns `None` if the bytes are not a valid row.
-    pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        let (parent, lower) = (r.u32().ok()?, r.u32().ok()?);
-        let pg = PgId { policy: PolicyId(r.u32().ok()?), index: r.u32().ok()? };
-        let split = PgSplit { pg, pg_count: r.u32().ok()?, extent_len: r.u32().ok()? };
-        let is_valid = (parent..u32::MAX - 1).contains(&lower)
+    fn is_valid(&self) -> bool {
+        let Self { parent, lower, split, .. } = *self;
+        (parent..u32::MAX - 1).contains(&lower)
             && parent != lower
             && split.pg_count.is_power_of_two()
-            && (pg.index..1 << 31).contains(&split.pg_count)
-            && split.extent_len > 0;
-        is_valid.then_some(Self { parent, lower, split, epoch: r.pg_epoch().ok()? })
+            && (split.pg.index..1 << 31).contains(&split.pg_count)
+            && split.extent_len > 0
     }
 }
+
+codec_struct!(SplitRow { parent, lower, split, epoch } if Self::is_valid);
 
 /// The tree of all splits that still have a half.
 #[derive(Default)]

@@ -109,7 +109,7 @@ fn a_check_rewrites_a_corrupt_label() {
 fn survives_discards(seed: u64) -> bool {
     let mut rng = SeededRng::new(seed);
     let mut rig = Rig::fresh(&mut rng);
-    rig.store.budget.discard_rate = u64::MAX;
+    rig.store.cx.budget.discard_rate = u64::MAX;
     (0..8).for_each(|chunk| write(&mut rig, (PG, 1), chunk * 32, 32, &mut rng));
     assert_eq!(rig.store.stats().discarded_bytes, 0, "nothing was freed yet");
     rig.submit(StoreOp::DeleteLayer { layer: LayerId(1) });

@@ -87,7 +87,7 @@ fn each_batch_carries_a_small_share_and_no_write_waits_for_memory() {
         }
         let (mut ready, mut folded): (VecDeque<_>, _) =
             (batch.take().into_iter().flatten().collect(), 0);
-        let log = store.layout.data_log;
+        let log = store.cx.layout.data_log;
         let commits = store.stats().commits;
         loop {
             // A test build plans only two blocks per poll.
@@ -119,7 +119,7 @@ fn each_batch_carries_a_small_share_and_no_write_waits_for_memory() {
 fn a_client_that_outruns_the_disk_is_slowed_and_never_stalls() {
     let store = &mut small_store(&mut SeededRng::new(1)).store;
     store.set_budget(Budget { dirty_bytes: 640 << 10, background_depth: 2, ..Budget::default() });
-    let cells = store.layout.cells;
+    let cells = store.cx.layout.cells;
     let (mut fast, mut slow) = (VecDeque::new(), VecDeque::new());
     let (mut seq, mut waited, mut longest) = (1, 0, 0);
     store.submit(seq, write(seq));

@@ -15,7 +15,7 @@ use crate::index::{
     ChunkKey, Encoded, Entry, Group, Image, KeyRange, PackedPiece, Place, Stamp, Usage,
 };
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
-use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::codec::{Codec, Reader, Seal};
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::ondisk::layout::{Layout, Region};
 use crate::ondisk::meta_record::{CellChanges, EntryChange, MetaRecord, TableItem};
@@ -271,7 +271,7 @@ fn encode_root(records: &[RootRecord]) -> Vec<u8> {
         body_bytes: body.finish(),
     };
     let pieces = std::iter::from_fn(|| body.take_piece()).flat_map(|(_, piece)| piece);
-    header.encode(Seal::new(&UUID)).into_iter().chain(pieces).collect()
+    header.to_cell(Seal::new(&UUID)).into_iter().chain(pieces).collect()
 }
 
 fn decode_root(bytes: &[u8]) -> Option<Vec<RootRecord>> {

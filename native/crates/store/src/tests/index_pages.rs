@@ -189,7 +189,7 @@ fn follow_a_map(seed: u64) {
         }
         paged.flush();
         paged.rig.owners().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-        let index = &paged.rig.store.state.index;
+        let index = &paged.rig.store.cx.state.index;
         assert_eq!(index.overlay_bytes(), 0);
         assert!(
             index.page_count() <= 1 + index.entry_bytes() * 4 / CAPACITY as u64,
@@ -227,7 +227,9 @@ fn folds_continue_during_a_checkpoint() {
     paged.rig.store.fold();
     paged.rig.settle(&mut paged.rng);
     let store = &mut paged.rig.store;
-    paged.rig.disk.stalled_cell = Some(store.layout.root_copy(store.root.generation + 1, 0).first);
+    paged.rig.disk.stalled_cell = Some(
+        store.cx.layout.root_copy(store.background.checkpoints.root().generation + 1, 0).first,
+    );
     store.checkpoint();
     // These fill the data log twice.
     for seq in 101..600 {

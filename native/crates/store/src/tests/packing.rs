@@ -80,7 +80,7 @@ impl Test {
 
     /// Lets time pass as a driver does, from one deadline to the next.
     fn wait(&mut self, ms: u64) {
-        let until = self.rig.store.now_ms() + ms;
+        let until = self.rig.store.cx.now_ms + ms;
         while let Some(at) = self.rig.store.next_deadline().filter(|at| *at < until) {
             self.rig.store.tick(at);
             self.settle();
@@ -117,7 +117,7 @@ fn only_cold_data_of_compressed_volumes_is_packed() {
     let mut t = Test::new();
     t.write(0..64, COMPRESSIBLE).unwrap();
     for _ in 0..25 {
-        assert_eq!(t.usage().1 == 32 + 2 * PIECE_CELLS, t.rig.store.now_ms() > AGE_MS);
+        assert_eq!(t.usage().1 == 32 + 2 * PIECE_CELLS, t.rig.store.cx.now_ms > AGE_MS);
         t.write(40..41, COMPRESSIBLE).unwrap();
         t.wait(AGE_MS / 10);
     }

@@ -1,59 +1,92 @@
 //! Applies an op to the in-memory state and appends its records to the batch being formed.
 //!
 //! Version conflicts are resolved here, so log records are unconditional and replay makes no
-//! decisions. The commit queue is the only caller.
+//! decisions.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use shoal_types::split::PgSplit;
-use shoal_types::{BLOCK_BYTES, LayerId, PgEpoch, PgId, Raise, StoreError, VolumeId};
+use shoal_types::{
+    BLOCK_BYTES, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, Version, VolumeId,
+};
 
-use crate::index::{Key, NotCached, Stamp};
+use crate::index::{Place, Stamp};
+use crate::ondisk::codec::Codec;
 use crate::ondisk::data_record::{DataRecord, Run, RunBody};
-use crate::state::BlockAt;
-use crate::state::dirty::{Content, DirtyBlock};
+use crate::state::dirty::{Content, DirtyBlock, FoldScope};
 use crate::state::splits::SplitRow;
 use crate::state::tables::LayerRow;
-use crate::store::Store;
-use crate::write::change::{Assign, Change, PendingBody, PendingRun, Room, WriteRaise};
-use crate::write::commit::Draft;
+use crate::state::{BlockAt, Newest, State};
+use crate::write::change::{
+    Assign, Change, OP_RECORD_BYTES, PendingBody, PendingRun, Room, WriteRaise,
+};
+
+/// The most ops for which a new batch allocates memory in advance.
+const EXPECTED_OPS_MAX: usize = 256;
+
+/// Records and data of the batch that is being formed.
+#[derive(Default)]
+pub(crate) struct Draft {
+    pub records: Vec<u8>,
+    pub count: u32,
+    pub data: Vec<Bytes>,
+    pub data_cells: u64,
+    /// Number of blocks that its ops cover, whether or not they change them.
+    pub blocks: u64,
+    /// Whether it deletes a layer or drops a PG.
+    pub deletes: bool,
+    /// Whether it forgets a layer.
+    pub forgets: bool,
+}
+
+impl Draft {
+    /// Creates a draft with room for `count` writes of one block.
+    pub fn for_ops(count: usize) -> Self {
+        let count = count.min(EXPECTED_OPS_MAX);
+        let records = Vec::with_capacity(count * OP_RECORD_BYTES);
+        Self { records, data: Vec::with_capacity(count + 1), ..Self::default() }
+    }
+
+    fn push(&mut self, record: &DataRecord) {
+        record.encode(&mut self.records);
+        self.count += 1;
+    }
+}
 
 /// The destination of a run's blocks, with IDs resolved to local numbers.
 #[derive(Clone, Copy)]
 struct Target {
-    lsn: u64,
     volume: VolumeId,
     layer: LayerId,
     /// The address of the layer's block 0.
     origin: BlockAt,
 }
 
-impl Store {
-    pub(crate) fn apply(
-        &mut self,
-        lsn: u64,
-        change: Change,
-        draft: &mut Draft,
-    ) -> Result<(), StoreError> {
+/// Applies ops to the state, and records them in the batch at `lsn`.
+pub(crate) struct Applier<'a> {
+    pub state: &'a mut State,
+    pub draft: &'a mut Draft,
+    pub lsn: u64,
+    pub fold: FoldScope,
+}
+
+impl Applier<'_> {
+    pub fn apply(&mut self, change: Change) -> Result<(), StoreError> {
+        self.draft.blocks += change.blocks();
         match change {
-            Change::Assign(assign) => return self.apply_assign(lsn, assign, draft),
-            Change::Raise(raise) => self.apply_raise(&raise, draft),
-            Change::OpenLayer { volume, layer } => {
-                return self.apply_open_layer(volume, layer, draft);
-            }
-            Change::DeleteLayer { layer } => self.apply_delete_layer(lsn, layer, draft),
-            Change::ForgetLayer { layer } => self.apply_forget_layer(lsn, layer, draft),
-            Change::DropPg { pg } => self.apply_drop_pg(lsn, pg, draft),
-            Change::SplitPg(split) => self.apply_split(split, draft),
+            Change::Assign(assign) => return self.apply_assign(assign),
+            Change::Raise(raise) => self.apply_raise(&raise),
+            Change::OpenLayer { volume, layer } => return self.apply_open_layer(volume, layer),
+            Change::DeleteLayer { layer } => self.apply_delete_layer(layer),
+            Change::ForgetLayer { layer } => self.apply_forget_layer(layer),
+            Change::DropPg { pg } => self.apply_drop_pg(pg),
+            Change::SplitPg(split) => self.apply_split(split),
         }
         Ok(())
     }
 
-    fn apply_assign(
-        &mut self,
-        lsn: u64,
-        assign: Assign,
-        draft: &mut Draft,
-    ) -> Result<(), StoreError> {
+    fn apply_assign(&mut self, assign: Assign) -> Result<(), StoreError> {
         let tables = &self.state.tables;
         let number = tables.layer_number(assign.layer);
         let row = number.and_then(|number| tables.layer(number));
@@ -63,33 +96,48 @@ impl Store {
             assign.runs.iter().for_each(|run| self.release_run(run, 0..run.blocks()));
             return Err(StoreError::NoLayer);
         };
-        let pg = self.pg_number(assign.pg, draft);
+        let pg = self.pg_number(assign.pg);
         let origin = BlockAt { pg, space: self.state.tables.space_of(pg), tree, layer, block: 0 };
         if let Some(cell) = assign.expected_cell
             && !self.is_in_cell(origin.with(assign.runs[0].block), cell)
         {
             return Ok(());
         }
-        let target = Target { lsn, volume: assign.volume, layer: assign.layer, origin };
+        let target = Target { volume: assign.volume, layer: assign.layer, origin };
         let is_copy = matches!(assign.room, Room::Resync | Room::Merge | Room::Flatten);
         for run in assign.runs {
             if is_copy && assign.expected_cell.is_none() {
                 self.state.backlog.on_copied((assign.volume, pg), run.stamp.version);
             }
             match run.body {
-                PendingBody::Clear { .. } => self.apply_clear(target, &run, assign.forced, draft),
-                _ => self.apply_run(target, run, assign.forced, draft),
+                PendingBody::Clear { .. } => self.apply_clear(target, &run, assign.forced),
+                _ => self.apply_run(target, run, assign.forced),
             }
         }
         if let Some(raise) = assign.raise {
-            self.apply_write_raise(target, assign.pg, raise, draft);
+            self.apply_write_raise(target, assign.pg, raise);
         }
         Ok(())
     }
 
+    /// Returns whether the block's newest content is in `cell`, or in the piece that starts there.
+    fn is_in_cell(&self, at: BlockAt, cell: u64) -> bool {
+        match self.state.newest(at) {
+            Newest::Dirty(block) => {
+                matches!(block.content, Content::Direct { cell: now, .. } if now == cell)
+            }
+            Newest::Indexed(found) => match found.place {
+                Place::Packed { piece, .. } => piece.cells().start == cell,
+                place => place == Place::Cell(cell),
+            },
+            Newest::Nothing => false,
+            Newest::NotCached => unreachable!("a repair loads its page"),
+        }
+    }
+
     /// Writes tombstones over existing blocks. Absent blocks get an `Absent` record, which leaves
     /// no index entry but still makes the volume's newest version durable.
-    fn apply_clear(&mut self, target: Target, run: &PendingRun, forced: bool, draft: &mut Draft) {
+    fn apply_clear(&mut self, target: Target, run: &PendingRun, forced: bool) {
         let mut block = run.block;
         let end = run.block + run.blocks();
         let place = |block| target.origin.with(block);
@@ -104,13 +152,13 @@ impl Store {
                 PendingBody::Zero { blocks }
             };
             let part = PendingRun { block, stamp: run.stamp, is_lost: false, body };
-            self.apply_run(target, part, forced, draft);
+            self.apply_run(target, part, forced);
             block = until;
         }
     }
 
     /// Writes one record for each range of consecutive blocks that accept the new content.
-    fn apply_run(&mut self, target: Target, run: PendingRun, forced: bool, draft: &mut Draft) {
+    fn apply_run(&mut self, target: Target, run: PendingRun, forced: bool) {
         let blocks = run.blocks();
         // The usual write is the newest of its volume in this PG, and needs no lookup.
         let row = self.state.tables.watermark_row(target.volume, target.origin.pg);
@@ -121,7 +169,7 @@ impl Store {
             let first = accepts(from);
             let until = (from + 1..blocks).find(|at| accepts(*at) != first).unwrap_or(blocks);
             if first {
-                self.apply_range(target, &run, from..until, draft);
+                self.apply_range(target, &run, from..until);
             } else {
                 self.release_run(&run, from..until);
             }
@@ -140,27 +188,22 @@ impl Store {
             return false;
         }
         let at = target.origin.with(block);
-        let is_lost = !self.lost_blocks.is_empty() && self.lost_blocks.contains(&at);
+        let is_lost = !self.state.lost_blocks.is_empty() && self.state.lost_blocks.contains(&at);
         self.state.is_older(at, stamp) || is_lost && self.state.exact_stamp(at) == Some(stamp)
     }
 
-    fn apply_range(
-        &mut self,
-        target: Target,
-        run: &PendingRun,
-        part: std::ops::Range<u64>,
-        draft: &mut Draft,
-    ) {
+    /// Logs a part of a run, and makes it the newest state of its blocks.
+    fn apply_range(&mut self, target: Target, run: &PendingRun, part: Range<u64>) {
         let range = part.start as usize..part.end as usize;
+        let mut inline = Bytes::new();
         let body = match &run.body {
             PendingBody::Data { data, crcs } => {
-                draft.data.push(data.slice(range.start * BLOCK_BYTES..range.end * BLOCK_BYTES));
-                draft.data_cells += range.len() as u64;
+                inline = data.slice(range.start * BLOCK_BYTES..range.end * BLOCK_BYTES);
                 RunBody::Inline { crcs: crcs[range].to_vec() }
             }
             PendingBody::Direct { cell, crcs } => {
                 let cell = cell + part.start;
-                self.state.space.pin(target.lsn, cell, part.end - part.start);
+                self.state.space.pin(self.lsn, cell, part.end - part.start);
                 RunBody::Direct { cell, crcs: crcs[range].to_vec() }
             }
             PendingBody::Zero { .. } => RunBody::Zero,
@@ -168,139 +211,125 @@ impl Store {
             PendingBody::Absent { .. } => RunBody::Absent,
             PendingBody::Clear { .. } => unreachable!("`apply_clear` resolves a clear"),
         };
-        draft.push(&DataRecord::Run(Run {
-            layer: target.layer,
-            pg: target.origin.pg,
-            block: run.block + part.start,
-            count: (part.end - part.start) as u16,
-            stamp: run.stamp,
-            body,
-        }));
+        let (block, count) = (run.block + part.start, (part.end - part.start) as u16);
+        let (layer, pg, stamp) = (target.layer, target.origin.pg, run.stamp);
+        let record = Run { layer, pg, block, count, stamp, body };
         let mut cells = Ok(0);
-        for i in part.clone() {
-            let at = target.origin.with(run.block + i);
-            if i == part.start || at.bit() == 0 {
+        for (i, at) in (block..).take(count.into()).map(|at| target.origin.with(at)).enumerate() {
+            if i == 0 || at.bit() == 0 {
                 cells = self.state.cell_mask(at.key());
             }
-            self.put_block(target, run, i, cells.map(|mask| mask >> at.bit() & 1 == 1));
+            let content = record.content(i, |bytes| inline.slice(bytes));
+            let has_cell = cells.map(|mask| mask >> at.bit() & 1 == 1);
+            let is_inline = matches!(content, Content::Inline { .. });
+            let reserves = is_inline && self.reserves(at, has_cell == Ok(true));
+            let frees =
+                if is_inline { reserves && has_cell.is_err() } else { has_cell == Ok(true) };
+            let block = DirtyBlock { lsn: self.lsn, stamp, content, reserves, frees };
+            if run.is_lost {
+                self.state.lost_blocks.insert(at);
+            } else if !self.state.lost_blocks.is_empty() {
+                self.state.lost_blocks.remove(&at);
+            }
+            // The cell of a superseded direct write is free, unless the running fold is moving it to
+            // the index.
+            if let Some(old) = self.state.put_dirty(target.volume, at, block)
+                && let Content::Direct { cell, .. } = old.content
+                && !self.fold.owns(at.key(), old.lsn)
+            {
+                self.state.space.release(cell);
+            }
+        }
+        self.draft.push(&DataRecord::Run(record));
+        if !inline.is_empty() {
+            self.draft.data_cells += u64::from(count);
+            self.draft.data.push(inline);
         }
     }
 
-    fn put_block(
-        &mut self,
-        target: Target,
-        run: &PendingRun,
-        i: u64,
-        has_cell: Result<bool, NotCached>,
-    ) {
-        let at = target.origin.with(run.block + i);
-        let content = run.content(i as usize);
-        let is_inline = matches!(content, Content::Inline { .. });
-        let reserves = is_inline && self.reserves(at, has_cell == Ok(true));
-        let frees = if is_inline { reserves && has_cell.is_err() } else { has_cell == Ok(true) };
-        let block = DirtyBlock { lsn: target.lsn, stamp: run.stamp, content, reserves, frees };
-        if run.is_lost {
-            self.lost_blocks.insert(at);
-        } else if !self.lost_blocks.is_empty() {
-            self.lost_blocks.remove(&at);
+    /// Returns whether folding a block that is written now may need a new cell. `has_cell` is
+    /// whether the index is known to have one for it.
+    fn reserves(&self, at: BlockAt, has_cell: bool) -> bool {
+        let key = at.key();
+        let planned = self.fold.has_planned(key);
+        let Some(old) = self.state.dirty.get(key, at.bit()) else {
+            // A fold does not affect blocks that are not dirty.
+            return !has_cell;
+        };
+        if self.fold.owns(key, old.lsn) {
+            // After the running fold, the block has a cell exactly if the old content is data.
+            return !old.content.is_data();
         }
-        if let Some(old) = self.state.put_dirty(target.volume, at, block) {
-            self.release_replaced(at.key(), &old);
+        match old.content {
+            Content::Inline { .. } => old.reserves && (planned || !has_cell),
+            // If the chunk is already planned, it is unknown here whether the block keeps its cell.
+            _ => planned || !has_cell,
         }
     }
 
-    /// Releases the cell of a superseded direct write, unless the running fold has already planned
-    /// to move it to the index.
-    fn release_replaced(&mut self, key: Key, old: &DirtyBlock) {
-        if let Content::Direct { cell, .. } = old.content
-            && !self.fold_owns(key, old.lsn)
-        {
-            self.state.space.release(cell);
-        }
-    }
-
-    fn release_run(&mut self, run: &PendingRun, part: std::ops::Range<u64>) {
+    fn release_run(&mut self, run: &PendingRun, part: Range<u64>) {
         if let PendingBody::Direct { cell, .. } = run.body {
             part.for_each(|i| self.state.space.release(cell + i));
         }
     }
 
-    fn apply_write_raise(
-        &mut self,
-        target: Target,
-        pg: PgId,
-        raise: WriteRaise,
-        draft: &mut Draft,
-    ) {
-        if self.state.tables.raise_head(target.volume, raise.head_epoch) {
-            draft.push(&DataRecord::Volume { volume: target.volume, epoch: raise.head_epoch });
-        }
-        self.raise_pg(target.origin.pg, pg, raise.pg_epoch, draft);
+    fn apply_write_raise(&mut self, target: Target, pg: PgId, raise: WriteRaise) {
+        self.raise_head(target.volume, raise.head_epoch);
+        self.raise_pg(target.origin.pg, pg, raise.pg_epoch);
         if let Some(watermark) = raise.watermark {
-            self.raise_watermark(target.volume, target.origin.pg, watermark, draft);
+            self.raise_watermark(target.volume, target.origin.pg, watermark);
         }
     }
 
-    fn apply_raise(&mut self, raise: &Raise, draft: &mut Draft) {
-        for (volume, epoch) in &raise.volumes {
-            if self.state.tables.raise_head(*volume, *epoch) {
-                draft.push(&DataRecord::Volume { volume: *volume, epoch: *epoch });
-            }
-        }
+    fn apply_raise(&mut self, raise: &Raise) {
+        raise.volumes.iter().for_each(|(volume, epoch)| self.raise_head(*volume, *epoch));
         for (pg, epoch) in &raise.pgs {
-            let local = self.pg_number(*pg, draft);
-            self.raise_pg(local, *pg, *epoch, draft);
+            let local = self.pg_number(*pg);
+            self.raise_pg(local, *pg, *epoch);
         }
         for (volume, pg, watermark) in &raise.watermarks {
-            let pg = self.pg_number(*pg, draft);
-            self.raise_watermark(*volume, pg, *watermark, draft);
+            let pg = self.pg_number(*pg);
+            self.raise_watermark(*volume, pg, *watermark);
         }
-        for (volume, pg, newest) in &raise.newest {
-            let volume = *volume;
-            let pg = self.pg_number(*pg, draft);
-            let newest = *newest;
+        for &(volume, pg, newest) in &raise.newest {
+            let pg = self.pg_number(pg);
             if self.state.tables.raise_newest(volume, pg, newest) {
-                draft.push(&DataRecord::Newest { volume, pg, newest });
+                self.draft.push(&DataRecord::Newest { volume, pg, newest });
             }
         }
     }
 
-    fn raise_watermark(
-        &mut self,
-        volume: VolumeId,
-        pg: u32,
-        watermark: shoal_types::Version,
-        draft: &mut Draft,
-    ) {
-        if self.state.tables.raise_watermark(volume, pg, watermark) {
-            draft.push(&DataRecord::Watermark { volume, pg, watermark });
+    fn raise_head(&mut self, volume: VolumeId, epoch: HeadEpoch) {
+        if self.state.tables.raise_head(volume, epoch) {
+            self.draft.push(&DataRecord::Volume { volume, epoch });
         }
     }
 
-    fn raise_pg(&mut self, local: u32, pg: PgId, epoch: PgEpoch, draft: &mut Draft) {
+    fn raise_watermark(&mut self, volume: VolumeId, pg: u32, watermark: Version) {
+        if self.state.tables.raise_watermark(volume, pg, watermark) {
+            self.draft.push(&DataRecord::Watermark { volume, pg, watermark });
+        }
+    }
+
+    fn raise_pg(&mut self, local: u32, pg: PgId, epoch: PgEpoch) {
         if epoch > self.state.tables.pg_epoch(pg) {
             self.state.tables.set_pg(local, pg, epoch);
-            draft.push(&DataRecord::Pg { local, pg, epoch });
+            self.draft.push(&DataRecord::Pg { local, pg, epoch });
         }
     }
 
     /// Returns the PG's local number, assigning one on first use.
-    fn pg_number(&mut self, pg: PgId, draft: &mut Draft) -> u32 {
+    fn pg_number(&mut self, pg: PgId) -> u32 {
         let tables = &mut self.state.tables;
         tables.pg_number(pg).unwrap_or_else(|| {
             let local = tables.next_pg();
             tables.set_pg(local, pg, PgEpoch::ZERO);
-            draft.push(&DataRecord::Pg { local, pg, epoch: PgEpoch::ZERO });
+            self.draft.push(&DataRecord::Pg { local, pg, epoch: PgEpoch::ZERO });
             local
         })
     }
 
-    fn apply_open_layer(
-        &mut self,
-        volume: VolumeId,
-        layer: LayerId,
-        draft: &mut Draft,
-    ) -> Result<(), StoreError> {
+    fn apply_open_layer(&mut self, volume: VolumeId, layer: LayerId) -> Result<(), StoreError> {
         let tables = &mut self.state.tables;
         if let Some(row) = tables.remembered_layer(layer) {
             let is_same = !row.deleted && row.volume == volume;
@@ -309,30 +338,30 @@ impl Store {
         let local = tables.next_layer();
         let tree = tables.tree_of(volume).unwrap_or(local);
         tables.set_layer(local, LayerRow::live(layer, volume, tree));
-        draft.push(&DataRecord::NewLayer { local, tree, layer, volume });
+        self.draft.push(&DataRecord::NewLayer { local, tree, layer, volume });
         Ok(())
     }
 
-    fn apply_delete_layer(&mut self, lsn: u64, layer: LayerId, draft: &mut Draft) {
+    fn apply_delete_layer(&mut self, layer: LayerId) {
         // The layer is unknown, or the deletion is repeated.
         let Some(local) = self.state.tables.live_layer(layer) else { return };
         self.state.tables.delete_layer(local, false);
-        draft.push(&DataRecord::DeleteLayer { local });
-        self.background.request_purge(lsn);
+        self.draft.push(&DataRecord::DeleteLayer { local });
+        self.draft.deletes = true;
     }
 
-    fn apply_forget_layer(&mut self, lsn: u64, layer: LayerId, draft: &mut Draft) {
+    fn apply_forget_layer(&mut self, layer: LayerId) {
         // The store never had the layer, or has already purged it.
         let Some(local) = self.state.tables.layer_number(layer) else { return };
         if self.state.tables.live_layer(layer).is_some() {
-            draft.push(&DataRecord::DeleteLayer { local });
+            self.draft.push(&DataRecord::DeleteLayer { local });
         }
         self.state.tables.delete_layer(local, true);
-        draft.push(&DataRecord::ForgetLayer { local });
-        self.background.request_forget(lsn);
+        self.draft.push(&DataRecord::ForgetLayer { local });
+        self.draft.forgets = true;
     }
 
-    fn apply_split(&mut self, split: PgSplit, draft: &mut Draft) {
+    fn apply_split(&mut self, split: PgSplit) {
         let tables = &mut self.state.tables;
         let epoch = tables.pg_epoch(split.pg);
         // The member may have been admitted to the PG without having stored anything.
@@ -342,12 +371,12 @@ impl Store {
         let parent = tables.pg_number(split.pg).expect("a PG with an epoch has a number");
         let row = SplitRow { parent, lower: tables.next_pg(), split, epoch: epoch.split() };
         tables.split_pg(row);
-        draft.push(&DataRecord::Split(row));
+        self.draft.push(&DataRecord::Split(row));
     }
 
     /// Drops a PG by giving it a new local number. The data under the old number is unreachable
     /// immediately and is purged later.
-    fn apply_drop_pg(&mut self, lsn: u64, pg: PgId, draft: &mut Draft) {
+    fn apply_drop_pg(&mut self, pg: PgId) {
         // A full join drops a PG even if the store has never had it.
         let Some(old) = self.state.tables.pg_number(pg) else { return };
         if !self.state.has_pg_data(old) {
@@ -357,29 +386,7 @@ impl Store {
         let epoch = tables.pg_epoch(pg);
         let local = tables.next_pg();
         tables.set_pg(local, pg, epoch);
-        draft.push(&DataRecord::Pg { local, pg, epoch });
-
-        self.background.request_purge(lsn);
+        self.draft.push(&DataRecord::Pg { local, pg, epoch });
+        self.draft.deletes = true;
     }
-}
-
-impl PendingRun {
-    fn content(&self, i: usize) -> Content {
-        match &self.body {
-            PendingBody::Data { data, crcs } => {
-                Content::Inline { data: block_of(data, i), crc: crcs[i] }
-            }
-            PendingBody::Direct { cell, crcs } => {
-                Content::Direct { cell: cell + i as u64, crc: crcs[i] }
-            }
-            PendingBody::Zero { .. } => Content::Zero,
-            PendingBody::Pass { .. } => Content::Pass,
-            PendingBody::Absent { .. } => Content::Absent,
-            PendingBody::Clear { .. } => unreachable!("`apply_clear` resolves a clear"),
-        }
-    }
-}
-
-fn block_of(data: &Bytes, i: usize) -> Bytes {
-    data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES)
 }

@@ -130,6 +130,11 @@ impl PendingRun {
         matches!(self.body, PendingBody::Zero { .. } | PendingBody::Pass { .. })
     }
 
+    /// Returns the numbers of its blocks.
+    pub fn range(&self) -> std::ops::Range<u64> {
+        self.block..self.block + self.blocks()
+    }
+
     pub fn blocks(&self) -> u64 {
         match &self.body {
             PendingBody::Data { crcs, .. } | PendingBody::Direct { crcs, .. } => crcs.len() as u64,
@@ -155,9 +160,12 @@ impl Assign {
         self.runs.iter().any(|run| run.is_lost)
     }
 
+    pub fn data_runs(&self) -> impl Iterator<Item = &PendingRun> {
+        self.runs.iter().filter(|run| matches!(run.body, PendingBody::Data { .. }))
+    }
+
     pub fn data_blocks(&self) -> u64 {
-        let data = self.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
-        data.map(PendingRun::blocks).sum()
+        self.data_runs().map(PendingRun::blocks).sum()
     }
 
     /// Returns an upper bound of the number of chunks that receive zeros.
@@ -173,6 +181,11 @@ impl Assign {
 }
 
 impl Change {
+    /// Returns whether the change assigns blocks, and may use this room.
+    pub fn is_in(&self, room: Room) -> bool {
+        matches!(self, Self::Assign(assign) if assign.room == room)
+    }
+
     /// Returns the number of blocks that the change covers.
     pub fn blocks(&self) -> u64 {
         let Self::Assign(assign) = self else { return 0 };

@@ -1,8 +1,7 @@
 //! Direct writes: the data of large ops, which goes to new cells before their records are logged.
 //!
 //! A client's data is written at once. A resync delivers a stream of chunks, which get consecutive
-//! cells, so those that arrive while its writes are in flight are merged into one. `Store` owns the
-//! queue.
+//! cells, so those that arrive while its writes are in flight are merged into one.
 
 use std::collections::VecDeque;
 
@@ -10,12 +9,13 @@ use bytes::Bytes;
 use shoal_types::fast_hash::FastMap;
 use shoal_types::{BLOCK_BYTES, mutant};
 
+use crate::context::{Context, IoUse, Outbox};
 use crate::io::IoKind;
 use crate::ondisk::data_record::RUN_BLOCKS_MAX;
 use crate::ondisk::layout::CELL_BYTES;
 use crate::space::Stream;
-use crate::store::{IoUse, Store};
-use crate::write::change::{Assign, PendingBody, PendingRun, Room};
+use crate::write::change::{Change, PendingBody, PendingRun, Room};
+use crate::write::queue::{CommitQueue, PendingOp};
 
 /// A resync's write is held for merging while this many direct writes are in flight.
 const HOLD_DEPTH: usize = 2;
@@ -57,51 +57,47 @@ impl DirectWrites {
         let may_wait = !is_urgent && self.held.len() == 1 && self.in_flight.len() >= HOLD_DEPTH;
         if may_wait { None } else { self.held.pop_front() }
     }
-}
 
-impl Store {
-    /// Allocates cells for all data of the op and starts writing it. Returns the number of ranges of
-    /// cells, for each of which `on_direct_range` follows.
-    pub(crate) fn write_direct(&mut self, number: u64, assign: &mut Assign) -> u32 {
+    /// Allocates cells for all data of the op and starts writing it.
+    pub fn write(&mut self, op: &mut PendingOp, cx: &mut Context) {
+        let Change::Assign(assign) = &mut op.change else { unreachable!("only data is written") };
+        assert!(op.need == 0 && op.direct_left == 0, "the op has no other cells");
         let mut left = assign.data_blocks();
         let mut ranges = Vec::new();
         while left > 0 {
             let (cell, len) =
-                self.state.space.allocate(Stream::Runs, left).expect("admission found cells");
+                cx.state.space.allocate(Stream::Runs, left).expect("admission found cells");
             ranges.push((cell, len));
             left -= len;
         }
-        self.counters.direct_bytes += assign.data_blocks() * CELL_BYTES;
+        cx.counters.direct_bytes += assign.data_blocks() * CELL_BYTES;
         let (runs, writes) = place_runs(std::mem::take(&mut assign.runs), &ranges);
         assign.runs = runs;
-        let count = writes.len() as u32;
+        op.direct_left = writes.len() as u32;
+        mutant!(DirectNotDurable => op.direct_left = 0);
         for ((cell, cells), bufs) in ranges.into_iter().zip(writes) {
-            self.direct.hold(Extent { cell, cells, bufs, ops: vec![number] });
+            self.hold(Extent { cell, cells, bufs, ops: vec![op.number] });
         }
-        self.issue_direct(assign.room != Room::Resync);
-        mutant!(DirectNotDurable => return 0);
-        count
+        self.issue(assign.room != Room::Resync, &mut cx.out);
     }
 
     /// Completes the direct write that starts at `cell`.
-    pub(crate) fn on_direct_io(&mut self, cell: u64) {
-        let ops = self.direct.in_flight.remove(&cell).expect("the write is in flight");
-        self.issue_direct(false);
+    pub fn on_write(&mut self, cell: u64, queue: &mut CommitQueue, out: &mut Outbox) {
+        let ops = self.in_flight.remove(&cell).expect("the write is in flight");
+        self.issue(false, out);
         mutant!(DirectNotDurable => return);
-        ops.into_iter().for_each(|number| self.commits.on_direct_range(number));
+        ops.into_iter().for_each(|number| queue.on_direct_range(number));
     }
 
     /// Issues the held writes. With `is_urgent`, none is kept for merging.
-    pub(crate) fn issue_direct(&mut self, is_urgent: bool) {
+    pub fn issue(&mut self, is_urgent: bool, out: &mut Outbox) {
         let durable = true;
         mutant!(DirectNotDurable => let durable = false);
-        while let Some(Extent { cell, bufs, ops, .. }) = self.direct.pop(is_urgent) {
-            let earlier = self.direct.in_flight.insert(cell, ops);
+        while let Some(Extent { cell, bufs, ops, .. }) = self.pop(is_urgent) {
+            let earlier = self.in_flight.insert(cell, ops);
             assert!(earlier.is_none(), "cell {cell} has one write in flight");
-            self.issue(
-                IoUse::Direct(cell),
-                IoKind::Write { offset: cell * CELL_BYTES, bufs, durable },
-            );
+            let offset = cell * CELL_BYTES;
+            out.issue(IoUse::Direct(cell), IoKind::Write { offset, bufs, durable });
         }
     }
 }

@@ -7,11 +7,9 @@
 use shoal_types::erasure::Area;
 use shoal_types::mutant;
 
-use crate::state::BlockAt;
-use crate::state::dirty::Content;
-use crate::store::Store;
+use crate::state::dirty::{Content, FoldScope};
+use crate::state::{BlockAt, State};
 use crate::write::change::{Assign, Change, PendingBody, PendingRun, Room};
-use crate::write::commit::PendingOp;
 
 /// Returns the run that an op writes, if the op also removes that run from the pending area.
 pub(crate) fn moved_run(assign: &Assign) -> Option<&PendingRun> {
@@ -23,45 +21,42 @@ pub(crate) fn moved_run(assign: &Assign) -> Option<&PendingRun> {
     is_moved.then_some(run)
 }
 
-impl Store {
-    /// Gives an op that `may_move` the cells of its pending shard, and returns `true`. The op must then
-    /// be applied at once. If the shard has no such cells, this starts a direct write instead.
-    pub(crate) fn take_pending_cells(&mut self, op: &mut PendingOp) -> bool {
-        let Change::Assign(assign) = &mut op.change else { unreachable!("only data is moved") };
-        op.may_move = false;
-        self.commits.queued_need -= std::mem::take(&mut op.need);
-        let Some(blocks) = self.movable_blocks(assign) else {
-            op.direct_left = self.write_direct(op.number, assign);
-            return false;
-        };
-        let PendingRun { mut block, stamp, .. } = assign.runs.remove(0);
-        for part in blocks.chunk_by(|one, next| one.1 + 1 == next.1) {
-            let crcs = part.iter().map(|(.., crc)| *crc).collect();
-            let body = PendingBody::Direct { cell: part[0].1, crcs };
-            assign.runs.push(PendingRun { block, stamp, is_lost: false, body });
-            block += part.len() as u64;
-        }
-        for (at, ..) in blocks {
-            mutant!(MovedCellReleased => continue);
-            // The cell changes its owner, so the removal must not release it.
-            self.state.dirty.remove(at.key(), at.bit());
-        }
-        true
+/// Gives an op that `may_move` the cells of its pending shard. The op must then be applied at once.
+/// Returns `false` if the shard has no such cells, so that the data has to be written again.
+pub(crate) fn take_pending_cells(change: &mut Change, fold: FoldScope, state: &mut State) -> bool {
+    let Change::Assign(assign) = change else { unreachable!("only data is moved") };
+    let Some(blocks) = movable_blocks(assign, fold, state) else { return false };
+    let PendingRun { mut block, stamp, .. } = assign.runs.remove(0);
+    for part in blocks.chunk_by(|one, next| one.1 + 1 == next.1) {
+        let crcs = part.iter().map(|(.., crc)| *crc).collect();
+        let body = PendingBody::Direct { cell: part[0].1, crcs };
+        assign.runs.push(PendingRun { block, stamp, is_lost: false, body });
+        block += part.len() as u64;
     }
+    for (at, ..) in blocks {
+        mutant!(MovedCellReleased => continue);
+        // The cell changes its owner, so the removal must not release it.
+        state.dirty.remove(at.key(), at.bit());
+    }
+    true
+}
 
-    /// Returns the address, cell and checksum of each pending block, if all of them can be moved.
-    fn movable_blocks(&self, assign: &Assign) -> Option<Vec<(BlockAt, u64, u32)>> {
-        let run = moved_run(assign)?;
-        let PendingBody::Data { crcs, .. } = &run.body else { return None };
-        let origin = self.state.tables.locate(assign.pg, assign.layer, 0)?;
-        let movable = |(row, expected): (u64, &u32)| {
-            let at = origin.with(Area::Pending.address(row));
-            let dirty = self.state.dirty.get(at.key(), at.bit())?;
-            let Content::Direct { cell, crc } = dirty.content else { return None };
-            let is_owned = self.fold_owns(at.key(), dirty.lsn) || self.lost_blocks.contains(&at);
-            mutant!(FoldedCellMoved => let is_owned = false);
-            (crc == *expected && !is_owned).then_some((at, cell, crc))
-        };
-        (run.block..).zip(crcs).map(movable).collect()
-    }
+/// Returns the address, cell and checksum of each pending block, if all of them can be moved.
+fn movable_blocks(
+    assign: &Assign,
+    fold: FoldScope,
+    state: &State,
+) -> Option<Vec<(BlockAt, u64, u32)>> {
+    let run = moved_run(assign)?;
+    let PendingBody::Data { crcs, .. } = &run.body else { return None };
+    let origin = state.tables.locate(assign.pg, assign.layer, 0)?;
+    let movable = |(row, expected): (u64, &u32)| {
+        let at = origin.with(Area::Pending.address(row));
+        let dirty = state.dirty.get(at.key(), at.bit())?;
+        let Content::Direct { cell, crc } = dirty.content else { return None };
+        let is_owned = fold.owns(at.key(), dirty.lsn) || state.lost_blocks.contains(&at);
+        mutant!(FoldedCellMoved => let is_owned = false);
+        (crc == *expected && !is_owned).then_some((at, cell, crc))
+    };
+    (run.block..).zip(crcs).map(movable).collect()
 }

@@ -9,82 +9,89 @@ use shoal_types::mutant;
 
 use crate::index::Place;
 use crate::state::dirty::Content;
-use crate::state::{BlockAt, CHUNK, Newest};
-use crate::store::Store;
-use crate::write::admission::CHUNKS_PER_PAGE;
-use crate::write::change::{Assign, Change, PendingBody, PendingRun};
+use crate::state::{BlockAt, CHUNK, Newest, State};
+use crate::write::capacity::CHUNKS_PER_PAGE;
+use crate::write::change::{Assign, Change, PendingBody, PendingRun, Room};
 
-impl Store {
-    /// Returns the number of cells to reserve for an op whose data goes through the log.
-    pub(crate) fn cells_needed(&self, assign: &Assign) -> u64 {
-        let tables = &self.state.tables;
-        let Some(at) = tables.locate(assign.pg, assign.layer, 0) else {
-            return assign.data_blocks();
-        };
-        // Earlier ops in the queue may release the cells that these blocks have now. The count is
-        // exact only if there are none.
-        let uncertain = self.commits.queued_releasers() > 0 || repeats_a_block(assign);
+impl Assign {
+    /// Returns the number of cells to reserve for an op whose data goes through the log. `releasers`
+    /// earlier ops in the queue may release the cells that its blocks have now.
+    pub(super) fn cells_needed(&self, releasers: u64, state: &State) -> u64 {
+        let uncertain = releasers > 0 || self.repeats_a_block();
         mutant!(OverCommit => let uncertain = false);
-        if uncertain {
-            return assign.data_blocks();
+        match state.tables.locate(self.pg, self.layer, 0) {
+            Some(at) if !uncertain => {
+                let blocks = self.data_runs().flat_map(PendingRun::range);
+                blocks.filter(|block| needs_cell(at.with(*block), state)).count() as u64
+            }
+            _ => self.data_blocks(),
         }
-        let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
-        let blocks = data.flat_map(|r| r.block..r.block + r.blocks());
-        blocks.filter(|block| self.needs_cell(at.with(*block))).count() as u64
+    }
+
+    /// Returns whether a resync copy may list a block twice, so that one item could see the effect of
+    /// another.
+    fn repeats_a_block(&self) -> bool {
+        !self.runs.is_sorted_by(|a, b| a.range().end <= b.block)
+    }
+
+    /// Returns whether the op writes what a thick volume has reserved. A client's write may go to a layer
+    /// below the top, during a snapshot or a merge.
+    pub(super) fn uses_reservation(&self, state: &State) -> bool {
+        match self.room {
+            _ if self.bypasses_log() => false,
+            Room::Client | Room::Pending => state.reservations.has_volume(self.volume),
+            Room::Flatten | Room::Resync => state.reservations.has_layer(self.volume, self.layer),
+            Room::Merge | Room::Reserved => false,
+        }
     }
 
     /// Returns whether every block that the op writes data to already holds data that is not packed.
     /// For a pending shard, that is the block which it will replace.
-    pub(crate) fn overwrites_only(&self, assign: &Assign) -> bool {
-        let tables = &self.state.tables;
-        let Some(at) = tables.locate(assign.pg, assign.layer, 0) else { return false };
-        let holds_data = |block| match self.state.newest(at.with(block)) {
+    pub(super) fn overwrites_only(&self, state: &State) -> bool {
+        let Some(at) = state.tables.locate(self.pg, self.layer, 0) else { return false };
+        let holds_data = |block| match state.newest(at.with(block)) {
             Newest::Dirty(block) => block.content.is_data(),
             Newest::Indexed(found) => matches!(found.place, Place::Cell(_)),
             Newest::Nothing | Newest::NotCached => false,
         };
-        let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
-        data.flat_map(|r| r.block..r.block + r.blocks()).map(row_at).all(holds_data)
+        self.data_runs().flat_map(PendingRun::range).map(row_at).all(holds_data)
     }
 
     /// Returns whether the head cannot give the op up, and it needs cells because the data that it
     /// replaces is packed.
-    pub(crate) fn must_replace_packed(&self, assign: &Assign) -> bool {
+    pub(super) fn must_replace_packed(&self, state: &State) -> bool {
         mutant!(UndoWithoutReserve => return false);
-        if !assign.is_undo && !assign.bypasses_log() {
+        if !self.is_undo && !self.bypasses_log() {
             return false;
         }
-        let Some(at) = self.state.tables.locate(assign.pg, assign.layer, 0) else { return false };
-        let is_packed = |block| match self.state.newest(at.with(block)) {
+        let Some(at) = state.tables.locate(self.pg, self.layer, 0) else { return false };
+        let is_packed = |block| match state.newest(at.with(block)) {
             Newest::Indexed(found) => matches!(found.place, Place::Packed { .. }),
             Newest::Dirty(_) | Newest::Nothing | Newest::NotCached => false,
         };
-        assign.runs.iter().flat_map(|r| r.block..r.block + r.blocks()).map(row_at).any(is_packed)
+        self.runs.iter().flat_map(PendingRun::range).map(row_at).any(is_packed)
     }
 
     /// Returns whether the op duplicates a write that the store has already applied or superseded.
-    pub(crate) fn is_duplicate(&self, assign: &Assign) -> bool {
-        let tables = &self.state.tables;
-        let Some(at) = tables.locate(assign.pg, assign.layer, 0) else { return false };
-        let watermark = tables.watermark_row(assign.volume, at.pg).watermark;
+    pub(super) fn is_duplicate(&self, state: &State) -> bool {
+        let Some(at) = state.tables.locate(self.pg, self.layer, 0) else { return false };
+        let watermark = state.tables.watermark_row(self.volume, at.pg).watermark;
         let is_stale = |run: &PendingRun| {
             run.stamp.version <= watermark
-                || (run.block..run.block + run.blocks())
-                    .all(|block| !self.state.is_older(at.with(block), run.stamp))
+                || run.range().all(|block| !state.is_older(at.with(block), run.stamp))
         };
-        assign.raise.is_some() && !assign.forced && assign.runs.iter().all(is_stale)
+        self.raise.is_some() && !self.forced && self.runs.iter().all(is_stale)
     }
 
     /// Returns the number of pages by which the op's tombstones may grow the index.
-    pub(crate) fn growth_of_zeros(&self, assign: &Assign) -> u64 {
-        let at = self.state.tables.locate(assign.pg, assign.layer, 0);
-        let is_new = |at: BlockAt| {
-            matches!(self.state.newest(at), Newest::NotCached) || self.state.is_absent(at)
-        };
+    pub(super) fn growth_of_zeros(&self, state: &State) -> u64 {
+        let at = state.tables.locate(self.pg, self.layer, 0);
+        let is_new =
+            |at: BlockAt| matches!(state.newest(at), Newest::NotCached) || state.is_absent(at);
         let mut chunks = 0;
-        for run in assign.runs.iter().filter(|run| run.is_marker()) {
+        for run in self.runs.iter().filter(|run| run.is_marker()) {
             let mut last = None;
-            for block in run.block..run.block + run.blocks() {
+            for block in run.range() {
                 let chunk = block / CHUNK;
                 let grows = || at.is_none_or(|at| is_new(at.with(block)));
                 if last != Some(chunk) && grows() {
@@ -95,57 +102,21 @@ impl Store {
         }
         u64::div_ceil(chunks, CHUNKS_PER_PAGE)
     }
+}
 
-    /// Returns false if the block has a cell to overwrite, or inherits the reservation of an
-    /// earlier dirty write.
-    fn needs_cell(&self, at: BlockAt) -> bool {
-        mutant!(OverCommit => return self.state.has_cell(at) != Ok(true));
-        match self.state.newest(at) {
-            Newest::Dirty(block) => !matches!(block.content, Content::Inline { .. }),
-            Newest::Indexed(found) => !matches!(found.place, Place::Cell(_)),
-            Newest::Nothing | Newest::NotCached => true,
-        }
-    }
-
-    /// Returns whether folding a block that is written now may need a new cell. `has_cell` is
-    /// whether the index is known to have one for it.
-    pub(crate) fn reserves(&self, at: BlockAt, has_cell: bool) -> bool {
-        let key = at.key();
-        let planned = self.fold_has_planned(key);
-        let Some(old) = self.state.dirty.get(key, at.bit()) else {
-            // A fold does not affect blocks that are not dirty.
-            return !has_cell;
-        };
-        if self.fold_owns(key, old.lsn) {
-            // After the running fold, the block has a cell exactly if the old content is data.
-            return !old.content.is_data();
-        }
-        match old.content {
-            Content::Inline { .. } => old.reserves && (planned || !has_cell),
-            // If the chunk is already planned, it is unknown here whether the block keeps its cell.
-            _ => planned || !has_cell,
-        }
+/// Returns false if the block has a cell to overwrite, or inherits the reservation of an
+/// earlier dirty write.
+fn needs_cell(at: BlockAt, state: &State) -> bool {
+    mutant!(OverCommit => return state.has_cell(at) != Ok(true));
+    match state.newest(at) {
+        Newest::Dirty(block) => !matches!(block.content, Content::Inline { .. }),
+        Newest::Indexed(found) => !matches!(found.place, Place::Cell(_)),
+        Newest::Nothing | Newest::NotCached => true,
     }
 }
 
 /// Returns whether the change may release cells, or reservations, of blocks that later ops write.
 pub(crate) fn releases_cells(change: &Change) -> bool {
-    match change {
-        Change::Assign(assign) => {
-            assign.runs.iter().any(|run| !matches!(run.body, PendingBody::Data { .. }))
-        }
-        Change::DropPg { .. } => true,
-        Change::Raise(_)
-        | Change::SplitPg(_)
-        | Change::OpenLayer { .. }
-        | Change::DeleteLayer { .. }
-        | Change::ForgetLayer { .. } => false,
-    }
-}
-
-/// Returns whether a resync copy may list a block twice, so that one item could see the effect of
-/// another.
-fn repeats_a_block(assign: &Assign) -> bool {
-    let ends = |run: &PendingRun| run.block + run.blocks();
-    !assign.runs.is_sorted_by(|a, b| ends(a) <= b.block)
+    let Change::Assign(assign) = change else { return matches!(change, Change::DropPg { .. }) };
+    assign.runs.iter().any(|run| !matches!(run.body, PendingBody::Data { .. }))
 }

@@ -5,13 +5,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::listing::PageListing;
-use super::{Checkpoint, CheckpointIo, Phase};
-use crate::index::{Image, Pins};
-use crate::io::{IoKind, READ_RETRY_MS};
+use crate::context::{Context, IoUse};
+use crate::index::Image;
+use crate::io::READ_RETRY_MS;
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::CELL_BYTES;
-use crate::store::{IoUse, Store};
+use crate::state::crc_table::CrcTable;
 
 /// The pages of a batch, for each command that the checkpoint may have in flight.
 const PAGES_PER_DEPTH: usize = if cfg!(test) { 1 } else { 8 };
@@ -29,6 +28,17 @@ enum Base {
     Read(Bytes),
 }
 
+/// The next step of the pass.
+pub(super) enum CrcStep {
+    Wait,
+    /// This many reads were issued.
+    Reading(u32),
+    /// The batch has been read, so its pages can be merged and written.
+    Merge,
+    /// No page with changes is left.
+    Done,
+}
+
 #[derive(Default)]
 pub(super) struct CrcBatch {
     /// The number of the first page that follows this batch.
@@ -40,6 +50,42 @@ pub(super) struct CrcBatch {
 }
 
 impl CrcBatch {
+    /// Advances the batch, or starts the next one, whose size follows the queue `depth`.
+    pub fn step(&mut self, depth: u32, cx: &mut Context) -> CrcStep {
+        if self.has(|base| matches!(base, Base::Wanted(_))) {
+            return CrcStep::Wait;
+        }
+        cx.counters.bad_blocks += self.give_up();
+        if self.has(|base| matches!(base, Base::Failed { .. })) {
+            if !self.retry(cx.now_ms) {
+                return CrcStep::Wait;
+            }
+        } else if !self.pages.is_empty() {
+            return CrcStep::Merge;
+        } else {
+            let crcs = &cx.state.crcs;
+            let numbers = crcs.dirty_pages(self.next).take(PAGES_PER_DEPTH * depth as usize);
+            let base = |number| (number, crcs.page(number).map_or(Base::None, Base::Wanted));
+            let pages: Vec<_> = numbers.map(base).collect();
+            let Some(&(last, _)) = pages.last() else { return CrcStep::Done };
+            *self = Self { next: last + 1, pages, ..Self::default() };
+        }
+        CrcStep::Reading(self.read(cx))
+    }
+
+    pub fn len(&self) -> usize {
+        self.pages.len()
+    }
+
+    /// Ends the batch. Returns the new content and the number of each page.
+    pub fn merge(&mut self, crcs: &mut CrcTable) -> Vec<(Vec<u8>, Option<u64>)> {
+        let merge = |(number, base): (u64, Base)| {
+            let old = if let Base::Read(page) = &base { Some(&page[..]) } else { None };
+            (crcs.merge(number, old), Some(number))
+        };
+        self.pages.drain(..).map(merge).collect()
+    }
+
     pub fn retry_at(&self) -> Option<u64> {
         self.retry_at
     }
@@ -55,8 +101,8 @@ impl CrcBatch {
         }
     }
 
-    /// Returns the reads of the wanted pages. Adjacent ones share a read, except in a retry.
-    fn reads(&self) -> Vec<(CheckpointIo, IoKind)> {
+    /// Reads the wanted pages, adjacent ones together except in a retry. Returns the number of reads.
+    fn read(&self, cx: &mut Context) -> u32 {
         let mut runs: Vec<(usize, u64, usize)> = Vec::new();
         for (position, (_, base)) in self.pages.iter().enumerate() {
             let Base::Wanted(Image { cell, .. }) = *base else { continue };
@@ -70,11 +116,10 @@ impl CrcBatch {
                 _ => runs.push((position, cell, 1)),
             }
         }
-        let read = |(first, cell, count): (usize, u64, usize)| {
-            let kind = IoKind::Read { offset: cell * CELL_BYTES, len: count as u64 * CELL_BYTES };
-            (CheckpointIo::CrcRead { first, count }, kind)
-        };
-        runs.into_iter().map(read).collect()
+        for &(first, cell, count) in &runs {
+            cx.out.read_cells(IoUse::CheckpointRead { first, count }, cell, count as u64);
+        }
+        runs.len() as u32
     }
 
     fn has(&self, is_match: impl Fn(&Base) -> bool) -> bool {
@@ -111,63 +156,5 @@ impl CrcBatch {
             }
         }
         true
-    }
-}
-
-impl Store {
-    /// Advances the batch, or starts the next. Returns whether it made progress.
-    pub(super) fn merge_checksums(&mut self, job: &mut Checkpoint) -> bool {
-        let Phase::Checksums(batch) = &mut job.phase else { unreachable!("the phase was matched") };
-        if batch.has(|base| matches!(base, Base::Wanted(_))) {
-            return false;
-        }
-        self.counters.bad_blocks += batch.give_up();
-        if batch.has(|base| matches!(base, Base::Failed { .. })) {
-            if !batch.retry(self.now_ms()) {
-                return false;
-            }
-        } else if !batch.pages.is_empty() {
-            let pages = std::mem::take(&mut batch.pages);
-            self.write_checksums(job, pages);
-            return true;
-        } else if !self.choose_checksum_pages(batch) {
-            // A page moves to its new image when that is written.
-            let is_written = job.writes.is_empty();
-            if is_written {
-                job.phase = Phase::Pages(PageListing::new());
-            }
-            return is_written;
-        }
-        for (io, kind) in batch.reads() {
-            job.in_flight += 1;
-            self.issue(IoUse::Checkpoint(io), kind);
-        }
-        true
-    }
-
-    /// Starts a batch with the next pages that have changed. Returns whether there are any.
-    fn choose_checksum_pages(&self, batch: &mut CrcBatch) -> bool {
-        let crcs = &self.state.crcs;
-        let numbers =
-            crcs.dirty_pages(batch.next).take(PAGES_PER_DEPTH * self.checkpoint_depth() as usize);
-        let base = |number| (number, crcs.page(number).map_or(Base::None, Base::Wanted));
-        let pages: Vec<_> = numbers.map(base).collect();
-        let Some(next) = pages.last().map(|(last, _)| last + 1) else { return false };
-        *batch = CrcBatch { next, pages, ..CrcBatch::default() };
-        true
-    }
-
-    fn write_checksums(&mut self, job: &mut Checkpoint, pages: Vec<(u64, Base)>) {
-        if self.state.space.free_for_pages() < pages.len() as u64 {
-            job.phase = Phase::Aborting;
-            return;
-        }
-        let merge = |(number, base): (u64, Base)| {
-            let old = if let Base::Read(page) = &base { Some(&page[..]) } else { None };
-            (self.state.crcs.merge(number, old), Some(number))
-        };
-        let merged = pages.into_iter().map(merge).collect();
-        let pages = self.place_pages(merged).expect("the cells are free");
-        self.write_pages(job, pages, Pins::default());
     }
 }

@@ -63,7 +63,7 @@ impl PageListing {
             left -= 1;
         }
         for (number, image) in state.crcs.pages_from(self.crc_page).take(left) {
-            body.push(&RootRecord::CrcPage { number, image });
+            body.push(&RootRecord::CrcPage { number: number as u32, image });
             self.crc_page = number + 1;
             left -= 1;
         }

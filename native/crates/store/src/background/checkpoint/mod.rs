@@ -1,26 +1,37 @@
 //! The checkpoint: merges the overlays into new index and checksum pages, then writes a root that
 //! references them, which frees the metadata log up to where the checkpoint began.
 //!
+//! [`Phase`] lists its steps in order, [`Checkpoint::step`] runs them, and [`Checkpointer`] decides
+//! when one begins. Nothing that the previous root references is overwritten or freed until the new
+//! root is durable (docs/internals/store.md, rule 6).
+//!
 //! It runs beside folds and purges, which pause only while it lists the tables. Its pages may
-//! therefore reflect later records too; replaying those again gives the same result. The order is:
-//! pages and the root's body, sync, both root headers durably. Only then are the old page images
-//! freed and the metadata log's tail advanced (docs/internals/store.md, rule 6).
+//! therefore reflect later records too; replaying those again gives the same result.
 
 mod checksums;
 mod listing;
+mod schedule;
+
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_types::fast_hash::FastMap;
 use shoal_types::mutant;
 
+use crate::background::Step;
+use crate::background::throttle::checkpoint_depth;
+use crate::context::{Context, IoUse};
 use crate::index::{Image, Key, MergeStep, Pins};
 use crate::io::IoKind;
+use crate::log::{Log, Logs};
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::root::{BodyWriter, RootHeader};
-use crate::store::{IoUse, Store};
+use crate::state::State;
 
-use checksums::CrcBatch;
+use checksums::{CrcBatch, CrcStep};
 use listing::{PageListing, TableListing};
+pub(crate) use schedule::{Checkpointer, Trigger};
 
 /// A time slice ends after it has read or written about this many index pages, which takes a
 /// fraction of a millisecond.
@@ -29,32 +40,24 @@ const SLICE_PAGES: usize = if cfg!(test) { 1 } else { 16 };
 const FREED_PAGES: usize = if cfg!(test) { 2 } else { 1024 };
 
 enum Phase {
-    /// Listing the tables and the block counts. Folds and purges pause.
+    /// Listing the tables and the block counts in the root's body. Folds and purges pause.
     Tables(TableListing),
-    /// Merging the index from this key on.
+    /// Writing a new image of each index page that has changes, from this key on.
     Index(Key),
+    /// The same for the checksum pages.
     Checksums(CrcBatch),
-    /// Listing the pages and the zones.
+    /// Listing the pages and the free map in the root's body.
     Pages(PageListing),
-    /// Waiting for the writes of the body.
+    /// Waiting for the writes of the pages and the body.
     Body,
+    /// Waiting until those writes are stable.
     Syncing,
+    /// Durably writing both copies of the root's header, which commits the checkpoint.
     Header,
     /// The root is durable, and the old page images are being freed.
     Freeing,
     /// The root or a page does not fit. The previous root and the metadata log stay valid.
     Aborting,
-}
-
-/// The purpose of a checkpoint's disk command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckpointIo {
-    /// A write of pages from this cell on.
-    Pages(u64),
-    /// A read of `count` checksum pages of the current batch.
-    CrcRead { first: usize, count: usize },
-    /// A write of the root, or the sync.
-    Root,
 }
 
 /// A page that is about to be written.
@@ -74,45 +77,25 @@ pub(crate) struct Checkpoint {
     inputs: Pins,
     /// The pages of each write in flight, by first cell. Its pins keep index pages from being read
     /// before they are written.
-    writes: FastMap<u64, (Vec<NewPage>, std::sync::Arc<Pins>)>,
+    writes: FastMap<u64, (Vec<NewPage>, Arc<Pins>)>,
 }
 
 impl Checkpoint {
-    /// Returns whether folds and purges have to pause.
-    pub fn is_listing_tables(&self) -> bool {
-        matches!(self.phase, Phase::Tables(_))
-    }
-
-    /// Returns whether the write of this page is in flight.
-    pub fn is_writing(&self, image: Image) -> bool {
-        self.writes.values().flat_map(|(pages, _)| pages).any(|page| page.image == image)
-    }
-
-    /// Returns when unreadable checksum pages are retried, in milliseconds.
-    pub fn retry_at(&self) -> Option<u64> {
-        match &self.phase {
-            Phase::Checksums(batch) => batch.retry_at(),
-            _ => None,
-        }
-    }
-}
-
-impl Store {
-    /// Starts a checkpoint. Every record of the metadata log must be applied to memory.
-    pub(crate) fn begin_checkpoint(&mut self) -> Checkpoint {
-        assert!(!self.meta_is_in_flight(), "no metadata batch is in flight");
-        self.background.checkpoints_begun += 1;
+    /// Starts the successor of `root`. Every record of the metadata log must be applied to memory.
+    fn begin(root: &RootHeader, id: u64, logs: &Logs, cx: &Context) -> Self {
+        assert!(!logs.meta.is_busy(), "no metadata batch is in flight");
+        assert_eq!(root.meta, logs.meta.tail(), "the metadata log continues the newest root");
         let header = RootHeader {
-            generation: self.root.generation + 1,
-            id: self.start_id.rotate_left(32) ^ self.background.checkpoints_begun,
-            meta: self.meta_log.head,
-            data: self.data_log.tail,
-            entry_bytes: self.state.index.entry_bytes(),
+            generation: root.generation + 1,
+            id,
+            meta: logs.meta.head(),
+            data: logs.data.tail(),
+            entry_bytes: cx.state.index.entry_bytes(),
             ..RootHeader::default()
         };
-        Checkpoint {
+        Self {
             phase: Phase::Tables(TableListing::default()),
-            body: BodyWriter::new(header.id, self.seal),
+            body: BodyWriter::new(id, cx.seal),
             header,
             in_flight: 0,
             inputs: Pins::default(),
@@ -120,206 +103,190 @@ impl Store {
         }
     }
 
-    /// Advances the checkpoint by one time slice. Returns whether it made progress.
-    pub(crate) fn step_checkpoint(&mut self, mut job: Checkpoint) -> bool {
-        let may_write = job.in_flight < self.checkpoint_depth();
-        let is_drained = job.in_flight == 0;
-        let stepped = match &mut job.phase {
+    /// Runs one time slice, or issues the commands that are due. It replaces `root` when it commits.
+    fn step(&mut self, root: &mut RootHeader, meta_log: &mut Log, cx: &mut Context) -> Step {
+        let depth = checkpoint_depth(meta_log, cx);
+        let is_throttled = self.in_flight >= depth;
+        match &mut self.phase {
             Phase::Tables(listing) => {
-                if listing.step(&self.state, &mut job.body) {
-                    job.phase = Phase::Index(Key::MIN);
+                if listing.step(&cx.state, &mut self.body) {
+                    self.phase = Phase::Index(Key::MIN);
                 }
-                true
             }
-            Phase::Aborting if is_drained => {
-                self.background.checkpoints_blocked = true;
-                return true;
-            }
-            Phase::Aborting => false,
-            _ if job.body.has_piece() => may_write && self.write_piece(&mut job),
-            &mut Phase::Index(from) => may_write && self.merge_index(&mut job, from),
-            Phase::Checksums(_) => may_write && self.merge_checksums(&mut job),
+            Phase::Aborting if self.in_flight > 0 => return Step::Wait,
+            Phase::Aborting => return Step::Aborted,
+            // The body is written in pieces, as the listings complete them.
+            _ if self.body.has_piece() && is_throttled => return Step::Wait,
+            _ if self.body.has_piece() => self.write_piece(cx),
+            Phase::Index(_) | Phase::Checksums(_) if is_throttled => return Step::Wait,
+            &mut Phase::Index(from) => return self.merge_index(from, cx),
+            Phase::Checksums(batch) => match batch.step(depth, cx) {
+                CrcStep::Reading(count) => self.in_flight += count,
+                CrcStep::Merge if !has_cells(batch.len(), &cx.state) => {
+                    self.phase = Phase::Aborting
+                }
+                CrcStep::Merge => {
+                    let pages = place_pages(batch.merge(&mut cx.state.crcs), cx);
+                    self.write_pages(pages, Pins::default(), cx);
+                }
+                // A page moves to its new image when that is written.
+                CrcStep::Done if self.writes.is_empty() => {
+                    self.phase = Phase::Pages(PageListing::new())
+                }
+                CrcStep::Done | CrcStep::Wait => return Step::Wait,
+            },
             Phase::Pages(listing) => {
-                if listing.step(&mut self.state, &mut job.body) {
-                    job.header.body_bytes = job.body.finish();
-                    job.header.meta_end = self.meta_log.head.lsn;
-                    job.phase = Phase::Body;
+                if listing.step(&mut cx.state, &mut self.body) {
+                    self.header.body_bytes = self.body.finish();
+                    self.header.meta_end = meta_log.head().lsn;
+                    self.phase = Phase::Body;
                 }
-                true
             }
-            Phase::Body => is_drained && self.sync_checkpoint(&mut job),
-            Phase::Syncing => is_drained && self.write_header(&mut job),
-            Phase::Header => is_drained && self.commit_root(&mut job),
-            Phase::Freeing if self.background.retired.is_empty() => {
-                self.counters.checkpoints += 1;
-                return true;
+            Phase::Body | Phase::Syncing | Phase::Header if self.in_flight > 0 => {
+                return Step::Wait;
             }
-            Phase::Freeing => {
-                let kept = self.background.retired.len().saturating_sub(FREED_PAGES);
-                self.background
-                    .retired
-                    .drain(kept..)
-                    .for_each(|cell| self.state.space.release_page(cell));
-                true
+            Phase::Body => self.sync(cx),
+            Phase::Syncing => {
+                mutant!(RootNamesLaterPosition => self.header.meta = meta_log.head());
+                self.write_root_copies(0, &self.header.to_cell(cx.seal), true, cx);
+                self.phase = Phase::Header;
             }
-        };
-        self.background.checkpoint = Some(job);
-        stepped
+            Phase::Header => {
+                assert_eq!(self.header.generation, root.generation + 1, "roots commit in order");
+                *root = self.header;
+                meta_log.advance_tail(self.header.meta);
+                self.phase = Phase::Freeing;
+            }
+            Phase::Freeing if cx.state.space.retired_pages().is_empty() => return Step::Done,
+            Phase::Freeing => cx.state.space.free_retired_pages(FREED_PAGES),
+        }
+        Step::Continue
     }
 
-    /// Completes a command of the checkpoint. `data` is `None` for a write, and for a failed read.
-    pub(crate) fn on_checkpoint_io(&mut self, io: CheckpointIo, data: Option<Bytes>) {
-        let job = self.background.checkpoint.as_mut().expect("a checkpoint outlives its commands");
-        job.in_flight -= 1;
-        match (io, &mut job.phase) {
-            (CheckpointIo::Pages(cell), _) => {
-                for page in job.writes.remove(&cell).expect("the write is in flight").0 {
-                    let old =
-                        page.crc_page.and_then(|at| self.state.crcs.set_image(at, page.image));
-                    self.background.retired.extend(old);
-                }
+    /// Completes a write of `pages` from that cell on, or else of the root, or a sync.
+    pub fn on_write(&mut self, pages: Option<u64>, Context { state, .. }: &mut Context) {
+        self.in_flight = self.in_flight.checked_sub(1).expect("each command was counted");
+        let Some(cell) = pages else { return };
+        for page in self.writes.remove(&cell).expect("the write is in flight").0 {
+            if let Some(old) = page.crc_page.and_then(|at| state.crcs.set_image(at, page.image)) {
+                state.space.retire_page(old);
             }
-            (CheckpointIo::CrcRead { first, count }, Phase::Checksums(batch)) => {
-                batch.on_read(first..first + count, data, self.seal);
-            }
-            (CheckpointIo::CrcRead { .. } | CheckpointIo::Root, _) => {}
         }
     }
 
+    /// Completes a read of checksum pages; `data` is `None` if it failed.
+    pub fn on_read(&mut self, positions: Range<usize>, data: Option<Bytes>, cx: &Context) {
+        self.in_flight = self.in_flight.checked_sub(1).expect("each command was counted");
+        let Phase::Checksums(batch) = &mut self.phase else {
+            unreachable!("a batch is being read")
+        };
+        batch.on_read(positions, data, cx.seal);
+    }
+
     /// Merges the changes of some index pages from the key `from` on, and writes the new pages.
-    fn merge_index(&mut self, job: &mut Checkpoint, mut from: Key) -> bool {
+    fn merge_index(&mut self, mut from: Key, cx: &mut Context) -> Step {
         let mut pages = Vec::new();
         let mut pins = Pins::default();
         let mut work = 0;
-        while work < SLICE_PAGES && job.inputs.is_ready() {
-            let merge = match self.state.index.plan_merge(from, &mut job.inputs) {
+        while work < SLICE_PAGES && self.inputs.is_ready() {
+            let merge = match cx.state.index.plan_merge(from, &mut self.inputs) {
                 MergeStep::Ready(merge) => merge,
                 MergeStep::Loading => break,
                 MergeStep::Done => {
-                    job.inputs = Pins::default();
-                    job.phase = Phase::Checksums(CrcBatch::default());
+                    self.inputs = Pins::default();
+                    self.phase = Phase::Checksums(CrcBatch::default());
                     work += 1;
                     break;
                 }
             };
             work += 1 + merge.pages.len();
-            let encoded = merge.pages.iter().map(|run| (run.encode_page(merge.pg()), None));
-            let Some(mut new) = self.place_pages(encoded.collect()) else {
-                job.phase = Phase::Aborting;
+            if !has_cells(merge.pages.len(), &cx.state) {
+                self.phase = Phase::Aborting;
                 break;
-            };
+            }
+            let encoded = merge.pages.iter().map(|run| (run.encode_page(merge.pg()), None));
+            let mut new = place_pages(encoded.collect(), cx);
             from = merge.next();
-            job.phase = Phase::Index(from);
-            mutant!(PageInPlace => self.reuse_first_cell(&mut new, merge.first_replaced()));
+            self.phase = Phase::Index(from);
+            mutant!(PageInPlace => reuse_first_cell(&mut new, merge.first_replaced(), &mut cx.state));
             let images: Vec<Image> = new.iter().map(|page| page.image).collect();
-            let retired = self.state.index.install(merge, &images, &mut pins);
-            let is_retired = |cell: &u64| images.iter().all(|image| image.cell != *cell);
-            self.background.retired.extend(retired.into_iter().filter(is_retired));
+            for old in cx.state.index.install(merge, &images, &mut pins) {
+                mutant!(PageInPlace => if images.iter().any(|new| new.cell == old) { continue });
+                cx.state.space.retire_page(old);
+            }
             pages.append(&mut new);
         }
-        self.write_pages(job, pages, pins);
-        work > 0
-    }
-
-    /// The mutant `PageInPlace`: writes the first new page over the image of an old one.
-    fn reuse_first_cell(&mut self, new: &mut [NewPage], old: Option<Key>) {
-        if let Some((page, (_, old))) =
-            new.first_mut().zip(old.and_then(|key| self.state.index.page(key)))
-        {
-            self.state.space.release_page(std::mem::replace(&mut page.image.cell, old.cell));
-        }
-    }
-
-    /// Allocates a cell for each page, which comes with its number if it holds checksums. Returns
-    /// `None` if there are too few, which admission control is meant to prevent.
-    fn place_pages(&mut self, pages: Vec<(Vec<u8>, Option<u64>)>) -> Option<Vec<NewPage>> {
-        let space = &mut self.state.space;
-        if space.free_for_pages() < pages.len() as u64 {
-            return None;
-        }
-        let place = |(bytes, crc_page): (Vec<u8>, _)| {
-            let cell = space.allocate_page().expect("a cell is free");
-            NewPage {
-                image: Image { cell, crc: self.seal.sum(&bytes) },
-                bytes: bytes.into(),
-                crc_page,
-            }
-        };
-        Some(pages.into_iter().map(place).collect())
+        self.write_pages(pages, pins, cx);
+        Step::continue_if(work > 0)
     }
 
     /// Writes pages, those in adjacent cells together.
-    fn write_pages(&mut self, job: &mut Checkpoint, mut pages: Vec<NewPage>, pins: Pins) {
-        let pins = std::sync::Arc::new(pins);
+    fn write_pages(&mut self, mut pages: Vec<NewPage>, pins: Pins, cx: &mut Context) {
+        let pins = Arc::new(pins);
         while let Some(first) = pages.first().map(|page| page.image.cell) {
             let adjacent =
                 pages.iter().zip(first..).take_while(|(page, cell)| page.image.cell == *cell);
             let written: Vec<NewPage> = pages.drain(..adjacent.count()).collect();
             let bufs = written.iter().map(|page| page.bytes.clone()).collect();
-            job.writes.insert(first, (written, pins.clone()));
-            self.write_for(job, CheckpointIo::Pages(first), first * CELL_BYTES, bufs, false);
+            cx.counters.checkpoint_bytes += written.len() as u64 * CELL_BYTES;
+            self.writes.insert(first, (written, pins.clone()));
+            let offset = first * CELL_BYTES;
+            self.issue(Some(first), IoKind::Write { offset, bufs, durable: false }, cx);
         }
     }
 
     /// Writes the next piece of the body to both copies of the root.
-    fn write_piece(&mut self, job: &mut Checkpoint) -> bool {
-        let (offset, piece) = job.body.take_piece().expect("a piece is complete");
-        if offset + piece.len() as u64 > self.layout.root_bytes() {
-            job.phase = Phase::Aborting;
+    fn write_piece(&mut self, cx: &mut Context) {
+        let (offset, piece) = self.body.take_piece().expect("a piece is complete");
+        if offset + piece.len() as u64 > cx.layout.root_bytes() {
+            self.phase = Phase::Aborting;
         } else {
-            self.write_root_copies(job, offset, &piece, false);
+            self.write_root_copies(offset, &piece, false, cx);
         }
-        true
     }
 
-    fn sync_checkpoint(&mut self, job: &mut Checkpoint) -> bool {
-        job.phase = Phase::Syncing;
-        mutant!(RootBeforePages => return true);
+    fn sync(&mut self, cx: &mut Context) {
+        assert!(self.writes.is_empty(), "a sync covers only the writes that have completed");
+        self.phase = Phase::Syncing;
+        mutant!(RootBeforePages => return);
         // Pages may have spilled from the log device to the disk.
-        for device in self.layout.devices() {
-            job.in_flight += 1;
-            self.issue(IoUse::Checkpoint(CheckpointIo::Root), IoKind::Sync(*device));
+        for device in cx.layout.devices() {
+            self.issue(None, IoKind::Sync(*device), cx);
         }
-        true
     }
 
-    fn write_header(&mut self, job: &mut Checkpoint) -> bool {
-        mutant!(RootNamesLaterPosition => job.header.meta = self.meta_log.head);
-        self.write_root_copies(job, 0, &job.header.encode(self.seal), true);
-        job.phase = Phase::Header;
-        true
-    }
-
-    fn commit_root(&mut self, job: &mut Checkpoint) -> bool {
-        self.root = job.header;
-        self.meta_log.advance_tail(job.header.meta);
-        job.phase = Phase::Freeing;
-        true
-    }
-
-    fn write_root_copies(
-        &mut self,
-        job: &mut Checkpoint,
-        offset: u64,
-        bytes: &Bytes,
-        durable: bool,
-    ) {
+    /// Writes to both copies of this generation. Those of the previous one lie elsewhere.
+    fn write_root_copies(&mut self, offset: u64, bytes: &Bytes, durable: bool, cx: &mut Context) {
         for copy in 0..2 {
-            let offset = self.layout.root_copy(job.header.generation, copy).offset() + offset;
-            self.write_for(job, CheckpointIo::Root, offset, vec![bytes.clone()], durable);
+            let offset = cx.layout.root_copy(self.header.generation, copy).offset() + offset;
+            cx.counters.checkpoint_bytes += bytes.len() as u64;
+            self.issue(None, IoKind::Write { offset, bufs: vec![bytes.clone()], durable }, cx);
         }
     }
 
-    fn write_for(
-        &mut self,
-        job: &mut Checkpoint,
-        io: CheckpointIo,
-        offset: u64,
-        bufs: Vec<Bytes>,
-        durable: bool,
-    ) {
-        self.counters.checkpoint_bytes += bufs.iter().map(|buf| buf.len() as u64).sum::<u64>();
-        job.in_flight += 1;
-        self.issue(IoUse::Checkpoint(io), IoKind::Write { offset, bufs, durable });
+    fn issue(&mut self, pages: Option<u64>, kind: IoKind, cx: &mut Context) {
+        self.in_flight += 1;
+        cx.out.issue(IoUse::Checkpoint(pages), kind);
+    }
+}
+
+/// Returns whether this many pages can be placed, which admission control is meant to ensure.
+fn has_cells(pages: usize, state: &State) -> bool {
+    state.space.free_for_pages() >= pages as u64
+}
+
+/// Allocates a cell for each page, which comes with its number if it holds checksums.
+fn place_pages(pages: Vec<(Vec<u8>, Option<u64>)>, cx: &mut Context) -> Vec<NewPage> {
+    let place = |(bytes, crc_page): (Vec<u8>, _)| {
+        let cell = cx.state.space.allocate_page().expect("a cell is free");
+        NewPage { image: Image { cell, crc: cx.seal.sum(&bytes) }, bytes: bytes.into(), crc_page }
+    };
+    pages.into_iter().map(place).collect()
+}
+
+/// The mutant `PageInPlace`: writes the first new page over the image of an old one.
+fn reuse_first_cell(new: &mut [NewPage], old: Option<Key>, state: &mut State) {
+    if let Some((page, (_, old))) = new.first_mut().zip(old.and_then(|key| state.index.page(key))) {
+        state.space.release_page(std::mem::replace(&mut page.image.cell, old.cell));
     }
 }

@@ -1,24 +1,29 @@
-//! The fold job: moves dirty blocks from the data log to cells and the index, then advances the
-//! log's tail.
+//! The fold: moves the dirty blocks before its *cut* from the data log to cells and the index, then
+//! advances the log's tail to the cut.
 //!
-//! The order is: write the data, sync, durably log the table rows and index entries, update memory,
-//! durably log the new tail. Only then are the log space and the pinned cells freed
-//! (docs/internals/store.md, rules 3 and 4).
+//! [`Phase`] lists its steps in order, and [`Fold::step`] runs them. The order keeps every
+//! acknowledged block recoverable (docs/internals/store.md, rules 3 and 4): until the new tail is
+//! durable, a start replays the old log, which also covers any cell that a crash has torn.
 
 mod plan;
-mod writes;
+
+use std::collections::VecDeque;
 
 use shoal_types::mutant;
 
-use crate::background::write_delay::{Progress, WriteDelay};
-use crate::background::{Job, RecordQueue};
+use crate::background::cell_writes::CellWrites;
+use crate::background::throttle::{Pace, Pacer};
+use crate::background::write_delay::WriteDelay;
+use crate::background::{Conditions, Step};
+use crate::context::Context;
 use crate::index::{Key, Pins};
-use crate::ondisk::batch::LogPoint;
+use crate::log::{Log, Logs};
+use crate::ondisk::codec::Codec;
 use crate::ondisk::meta_record::MetaRecord;
-use crate::store::Store;
+use crate::state::State;
+use crate::state::dirty::FoldScope;
 
 use plan::Plans;
-pub(super) use writes::FoldWrites;
 
 /// Blocks planned per time slice, which takes about 0.25 ms. Tests use a smaller value, so that ops
 /// interleave between almost any two chunks.
@@ -33,243 +38,247 @@ const ENTRY_BYTES_MAX: usize = 32 << 10;
 /// Ranges of pinned cells freed per time slice, which takes as long as a slice of planning.
 const FREED_RANGES: usize = if cfg!(test) { 2 } else { 1024 };
 
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// Choosing a cell for each block, and building the new entry of each chunk.
     Planning,
+    /// Writing the blocks to their cells.
     Writing,
+    /// Waiting until those writes are stable.
     Syncing,
     /// Logging the table rows that the plan depends on, especially watermarks.
     Tables,
+    /// Logging the entries. Each batch is applied to memory once it is durable.
     Entries,
     /// Logging the rows that changed meanwhile, then the new tail.
     Tail,
-    /// The tail is durable, and pinned cells are being freed.
+    /// The tail is durable, and the cells that the folded records pinned are being freed.
     Freeing,
 }
 
-pub(crate) struct Fold {
-    /// The fold covers all records before this position.
-    cut: LogPoint,
+pub(super) struct Fold {
     phase: Phase,
-    /// The first chunk that is not planned yet.
-    next: Key,
+    scope: FoldScope,
     /// The index pages of the next chunks.
     pins: Pins,
     /// End of the batches formed during planning. They may have superseded blocks, which the plan
     /// then omitted.
     superseded_by: u64,
     plans: Plans,
+    writes: CellWrites,
+    /// The table rows and the tail record that are not logged yet.
     records: RecordQueue,
-    /// Number of plans whose records are durable.
+    /// Number of plans whose entries are logged, and of those that are also applied to memory.
+    logged: usize,
     applied: usize,
-    /// Number of plans in the batch in flight.
-    in_flight: usize,
-    pub(super) delay: Option<WriteDelay>,
+    delay: Option<WriteDelay>,
     /// The number of dirty chunks at the start, and of the runs of cells that the plan writes.
     chunks: u64,
     runs: u64,
 }
 
-impl Store {
-    /// Returns whether the current fold has planned this chunk, so that its cells may change owner.
-    pub(crate) fn fold_has_planned(&self, key: Key) -> bool {
-        self.background.fold().is_some_and(|fold| key < fold.next)
-    }
-
-    /// Returns whether the current fold is moving this dirty block, in which case the index will
-    /// own its cell.
-    pub(crate) fn fold_owns(&self, key: Key, lsn: u64) -> bool {
-        let cut = self.background.fold().map(|f| f.cut.lsn);
-        self.fold_has_planned(key) && cut.is_some_and(|cut| lsn < cut)
-    }
-
+impl Fold {
     /// Starts a fold, or returns `None` if the data log is empty.
-    pub(crate) fn begin_fold(&mut self) -> Option<Fold> {
+    pub fn begin(data_log: &Log, cx: &Context) -> Option<Self> {
         // Cut at the durable end. Everything before it is in the dirty map, and the batch in flight
         // lies after it.
-        let cut = self.data_log.head;
-        if cut == self.data_log.tail {
-            return None;
-        }
-        Some(Fold {
-            cut,
+        let cut = data_log.head();
+        (cut != data_log.tail()).then(|| Self {
             phase: Phase::Planning,
-            next: Key::MIN,
+            scope: FoldScope { cut, next: Key::MIN },
             pins: Pins::default(),
             superseded_by: cut.lsn,
-            plans: Plans::for_dirty(&self.state.dirty),
+            plans: Plans::for_dirty(&cx.state.dirty),
+            writes: CellWrites::default(),
             records: RecordQueue::default(),
+            logged: 0,
             applied: 0,
-            in_flight: 0,
-            delay: self.write_delay(),
-            chunks: self.state.dirty.chunk_count(),
+            delay: WriteDelay::new(data_log, cx),
+            chunks: cx.state.dirty.chunk_count(),
             runs: 0,
         })
     }
 
-    /// Advances the fold. Returns whether it made progress.
-    pub(crate) fn step_fold(&mut self, mut fold: Fold) -> bool {
-        let stepped = match fold.phase {
-            Phase::Planning => {
-                fold.pins.is_ready()
-                    && self.take_plan_slice(PLAN_SLICE_BLOCKS)
-                    && self.plan_slice(&mut fold)
+    /// Runs one time slice, or issues the commands that are due.
+    pub fn step(
+        &mut self,
+        now: Conditions,
+        pacer: &mut Pacer,
+        logs: &mut Logs,
+        cx: &mut Context,
+    ) -> Step {
+        if logs.meta.is_busy() {
+            return Step::Wait;
+        }
+        match self.phase {
+            Phase::Planning if !self.pins.is_ready() => Step::Wait,
+            Phase::Planning => self.plan_slice(now.pace, pacer, &logs.data, cx),
+            Phase::Writing => self.write_data(now, pacer, &logs.data, cx),
+            Phase::Syncing if !self.writes.is_drained() => Step::Wait,
+            Phase::Syncing => self.begin_logging(cx),
+            Phase::Entries => self.log_entries(now, logs, cx),
+            Phase::Tail if self.records.is_empty() => self.enter(Phase::Freeing),
+            Phase::Tables | Phase::Tail if !now.may_append(&logs.meta, cx) => Step::Wait,
+            Phase::Tables if self.records.is_empty() => {
+                self.phase = Phase::Entries;
+                self.append_entries(logs, cx)
             }
-            Phase::Writing => self.finish_writes(&mut fold),
-            Phase::Syncing => self.begin_appending(&mut fold),
-            Phase::Tables | Phase::Entries | Phase::Tail => return self.step_append(fold),
-            Phase::Freeing if self.state.space.free_below(fold.cut.lsn, FREED_RANGES) => {
-                self.end_fold(&fold);
-                return true;
-            }
-            Phase::Freeing => true,
-        };
-        self.background.job = Some(Job::Fold(fold));
-        stepped
+            Phase::Tables | Phase::Tail => self.append_records(logs, cx),
+            Phase::Freeing => self.free_log(&mut logs.data, cx),
+        }
     }
 
-    fn plan_slice(&mut self, fold: &mut Fold) -> bool {
+    fn enter(&mut self, phase: Phase) -> Step {
+        self.phase = phase;
+        Step::Continue
+    }
+
+    fn plan_slice(&mut self, pace: Pace, pacer: &mut Pacer, log: &Log, cx: &mut Context) -> Step {
+        if !pacer.take_plan_slice(PLAN_SLICE_BLOCKS, pace) {
+            return Step::Wait;
+        }
         let mut blocks = 0;
         while blocks < PLAN_SLICE_BLOCKS {
-            let Some((key, _)) = self.state.dirty.from(fold.next).next() else {
-                self.end_planning(fold);
-                break;
+            let Some((key, _)) = cx.state.dirty.from(self.scope.next).next() else {
+                pacer.begin_writes(cx);
+                return self.end_planning(log, cx);
             };
-            let Ok(planned) = fold.plans.add(&mut self.state, key, fold.cut.lsn) else {
-                self.load_pages_from(fold, key);
+            let Ok(planned) = self.plans.add(&mut cx.state, key, self.scope.cut.lsn) else {
+                self.load_pages_from(key, &mut cx.state);
                 break;
             };
             blocks += planned.max(1);
-            fold.next = key.next();
+            self.scope.next = key.next();
         }
-        true
+        Step::Continue
     }
 
-    fn load_pages_from(&mut self, fold: &mut Fold, first: Key) {
-        fold.pins = Pins::default();
-        for (key, _) in self.state.dirty.from(first).take(LOADED_CHUNKS) {
-            self.state.index.load_key(key, |_| true, &mut fold.pins);
+    fn load_pages_from(&mut self, first: Key, state: &mut State) {
+        self.pins = Pins::default();
+        for (key, _) in state.dirty.from(first).take(LOADED_CHUNKS) {
+            state.index.load_key(key, |_| true, &mut self.pins);
         }
     }
 
-    fn end_planning(&mut self, fold: &mut Fold) {
-        fold.pins = Pins::default();
-        fold.superseded_by = self.commits.formed_end(self.data_log.head);
-        self.background.writes = std::mem::take(&mut fold.plans.writes);
-        self.counters.fold_bytes += self.background.writes.bytes();
-        fold.runs = self.background.writes.runs();
-        self.background.quota = self.budget.gentle_depth.into();
-        fold.phase = Phase::Writing;
+    fn end_planning(&mut self, data_log: &Log, cx: &mut Context) -> Step {
+        self.pins = Pins::default();
+        self.superseded_by = data_log.formed_end();
+        self.writes = std::mem::take(&mut self.plans.writes);
+        self.runs = self.writes.runs();
+        cx.counters.fold_bytes += self.writes.bytes();
+        self.enter(Phase::Writing)
     }
 
-    fn finish_writes(&mut self, fold: &mut Fold) -> bool {
-        if !self.background.is_drained() {
-            return false;
+    /// Issues as many writes as the pace allows, and the sync once all have completed.
+    fn write_data(
+        &mut self,
+        now: Conditions,
+        pacer: &mut Pacer,
+        log: &Log,
+        cx: &mut Context,
+    ) -> Step {
+        if self.writes.is_drained() {
+            mutant!(NoSyncBeforeSet => return self.enter(Phase::Syncing));
+            // The data must be stable before any index entry references it.
+            if self.plans.len() > 0 {
+                self.writes.sync(cx);
+            }
+            return self.enter(Phase::Syncing);
         }
-        fold.phase = Phase::Syncing;
-        mutant!(NoSyncBeforeSet => return true);
-        // The data must be stable before any index entry references it.
-        if fold.plans.len() > 0 {
-            self.issue_sync();
+        let mut step = Step::Wait;
+        loop {
+            let is_delaying = self.delays_write(0, log, cx) && !now.is_stuck;
+            let pace = if is_delaying { Pace::Urgent } else { now.pace };
+            if !pacer.may_write(pace) || !self.writes.issue(pace.depth(log, cx), cx) {
+                return step;
+            }
+            pacer.count_write();
+            step = Step::Continue;
         }
-        true
     }
 
-    fn begin_appending(&mut self, fold: &mut Fold) -> bool {
-        if !self.background.is_drained() {
-            return false;
-        }
-        self.queue_tables(fold);
-        mutant!(TailEarly => fold.records.push(|out| MetaRecord::encode_tail(fold.cut, out)));
-        fold.phase = Phase::Tables;
-        true
+    fn begin_logging(&mut self, cx: &mut Context) -> Step {
+        self.queue_tables(cx);
+        mutant!(TailEarly => self.records.push(|out| MetaRecord::encode_tail(self.scope.cut, out)));
+        self.enter(Phase::Tables)
     }
 
-    fn queue_tables(&mut self, fold: &mut Fold) {
-        let items = self.state.tables.take_changed();
+    fn queue_tables(&mut self, cx: &mut Context) {
+        let items = cx.state.tables.take_changed();
         mutant!(NoTables => return);
-        items.into_iter().for_each(|item| fold.records.push(|out| item.encode(out)));
+        items.into_iter().for_each(|item| self.records.push(|out| item.encode(out)));
     }
 
-    /// Applies the previous metadata batch once it is durable, and appends the next.
-    fn step_append(&mut self, mut fold: Fold) -> bool {
-        if self.meta_is_in_flight() {
-            self.background.job = Some(Job::Fold(fold));
-            return false;
+    /// Applies the entries that have become durable. Then logs the next ones, or else the tail.
+    fn log_entries(&mut self, now: Conditions, logs: &mut Logs, cx: &mut Context) -> Step {
+        let applying = Step::continue_if(self.applied < self.logged);
+        for index in self.applied..self.logged {
+            let blocks = self.plans.apply(index, &mut cx.state, self.scope.cut.lsn);
+            cx.counters.folded_blocks += u64::from(blocks);
         }
-        assert!(self.background.is_drained(), "the data is written before an entry refers to it");
-        let has_applied = fold.in_flight > 0;
-        self.apply_durable(&mut fold);
-        if matches!(fold.phase, Phase::Tail) && fold.records.is_empty() {
-            fold.phase = Phase::Freeing;
-            self.background.job = Some(Job::Fold(fold));
-            return true;
+        self.applied = self.logged;
+        if !now.may_append(&logs.meta, cx) {
+            return applying;
         }
-        if !self.may_append_meta() {
-            self.background.job = Some(Job::Fold(fold));
-            return has_applied;
+        if self.applied < self.plans.len() {
+            return self.append_entries(logs, cx);
         }
         // The plan omits a block that a write in flight has superseded. The tail must not pass the
         // block's older, acknowledged record until the newer one is durable.
-        let all_applied = fold.applied == fold.plans.len();
-        let waits = self.data_log.head.lsn < fold.superseded_by;
+        let waits = logs.data.head().lsn < self.superseded_by;
         mutant!(TailUnwaiting => let waits = false);
-        if matches!(fold.phase, Phase::Entries) && all_applied && waits {
-            self.background.job = Some(Job::Fold(fold));
-            return has_applied;
+        if waits {
+            return applying;
         }
-        if fold.records.is_empty() {
-            self.next_append_phase(&mut fold);
-        }
-        let room = self.meta_batch_bytes();
-        let (bytes, count) = match fold.phase {
-            Phase::Entries => fold.take_entries(room.min(ENTRY_BYTES_MAX)),
-            _ => fold.records.take(room),
-        };
+        self.queue_tables(cx);
+        // The tail comes last, when everything before it is stored elsewhere.
+        let cut = self.scope.cut;
+        mutant!(TailTooFar => let cut = logs.data.head());
+        self.records.push(|out| MetaRecord::encode_tail(cut, out));
+        self.phase = Phase::Tail;
+        self.append_records(logs, cx)
+    }
+
+    fn append_entries(&mut self, logs: &mut Logs, cx: &mut Context) -> Step {
+        assert!(self.writes.is_drained(), "the data is stable before an entry refers to it");
+        let max_bytes = logs.meta.record_bytes_max().min(ENTRY_BYTES_MAX);
+        let (records, count) = self.plans.records(self.logged, max_bytes);
+        // The plan is empty if the log held only table rows, or blocks that were superseded.
         if count > 0 {
-            self.append_meta(&bytes, count);
+            logs.append_meta(records, count as u32, cx);
         }
-        self.background.job = Some(Job::Fold(fold));
-        true
+        self.logged += count;
+        Step::Continue
     }
 
-    /// Moves from the tables to the entries, and from the entries to the tail.
-    fn next_append_phase(&mut self, fold: &mut Fold) {
-        if matches!(fold.phase, Phase::Tables) {
-            fold.phase = Phase::Entries;
-        } else if fold.applied == fold.plans.len() {
-            self.queue_tables(fold);
-            // The tail comes last, when everything before it is stored elsewhere.
-            let cut = fold.cut;
-            mutant!(TailTooFar => let cut = self.data_log.head);
-            fold.records.push(|out| MetaRecord::encode_tail(cut, out));
-            fold.phase = Phase::Tail;
+    fn append_records(&mut self, logs: &mut Logs, cx: &mut Context) -> Step {
+        let (records, count) = self.records.take(logs.meta.record_bytes_max());
+        logs.append_meta(&records, count, cx);
+        Step::Continue
+    }
+
+    /// Frees some of the pinned cells, and the log's space after the last of them.
+    fn free_log(&mut self, data_log: &mut Log, cx: &mut Context) -> Step {
+        assert_eq!(self.applied, self.plans.len(), "the index has every block before the tail");
+        let cut = self.scope.cut;
+        if !cx.state.space.free_below(cut.lsn, FREED_RANGES) {
+            return Step::Continue;
         }
+        debug_assert!(cx.state.is_folded_below(cut.lsn), "no dirty block loses its record");
+        data_log.advance_tail(cut);
+        cx.counters.folds += 1;
+        Step::Done
     }
 
-    fn apply_durable(&mut self, fold: &mut Fold) {
-        let durable = fold.applied..fold.applied + std::mem::take(&mut fold.in_flight);
-        for index in durable.clone() {
-            let blocks = fold.plans.apply(index, &mut self.state, fold.cut.lsn);
-            self.counters.folded_blocks += u64::from(blocks);
-        }
-        fold.applied = durable.end;
+    pub fn on_io(&mut self) {
+        self.writes.on_io();
     }
 
-    fn end_fold(&mut self, fold: &Fold) {
-        assert_eq!(fold.applied, fold.plans.len(), "the index has every block before the tail");
-        assert!(fold.records.is_empty() && !self.meta_is_in_flight(), "the new tail is durable");
-        self.data_log.advance_tail(fold.cut);
-        self.counters.folds += 1;
-        // An op that still lacks space requests another fold.
-        self.background.fold_ended();
-        self.end_job();
+    pub fn scope(&self) -> FoldScope {
+        self.scope
     }
-}
 
-impl Fold {
-    /// Returns whether the current phase runs in time slices. Ops may run between two slices: a
-    /// block superseded before it is planned is omitted, and a planned block belongs to the fold
-    /// (see `fold_owns`).
+    /// Returns whether the current phase runs in time slices.
     pub fn has_slices(&self) -> bool {
         matches!(self.phase, Phase::Planning | Phase::Freeing)
     }
@@ -277,27 +286,59 @@ impl Fold {
     /// Returns whether it has logged entries or a tail that memory does not reflect yet. A root that
     /// began now would discard those records.
     pub fn has_unapplied_records(&self) -> bool {
-        let is_tail_logged = matches!(self.phase, Phase::Tail) && self.records.is_empty();
-        self.in_flight > 0 || is_tail_logged || matches!(self.phase, Phase::Freeing)
+        let is_tail_logged = self.phase == Phase::Tail && self.records.is_empty();
+        self.applied < self.logged || is_tail_logged || self.phase == Phase::Freeing
     }
 
-    /// Returns whether the fold is writing its data.
-    pub fn is_writing(&self) -> bool {
-        matches!(self.phase, Phase::Writing)
+    /// While the fold writes its data, returns the number of runs of cells that it has yet to issue.
+    pub fn runs_left(&self) -> Option<u64> {
+        (self.phase == Phase::Writing).then(|| self.writes.runs())
     }
 
-    /// Returns how far the fold is. `queued` are the writes that it has yet to issue.
-    pub(super) fn progress(&self, queued: &FoldWrites) -> Progress {
+    /// Returns whether a write has to wait for the fold, if `drafted` cells precede it in its batch.
+    pub fn delays_write(&self, drafted: u64, data_log: &Log, cx: &Context) -> bool {
+        let Some(delay) = self.delay else { return false };
         let (planned, ahead, past) = (self.plans.len() as u64, (0, 1), (1, 1));
-        match self.phase {
+        let progress = match self.phase {
             Phase::Planning => [(planned, self.chunks), ahead, ahead],
-            _ => [past, (self.runs - queued.runs(), self.runs), (self.applied as u64, planned)],
-        }
+            _ => {
+                [past, (self.runs - self.writes.runs(), self.runs), (self.applied as u64, planned)]
+            }
+        };
+        delay.is_exceeded(progress, data_log.used() + drafted, cx.state.dirty.bytes())
+    }
+}
+
+/// Encoded metadata records, waiting to be divided into batches.
+#[derive(Default)]
+struct RecordQueue {
+    records: VecDeque<Vec<u8>>,
+}
+
+impl RecordQueue {
+    /// Appends the record that `encode` writes.
+    fn push(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::new();
+        encode(&mut bytes);
+        self.records.push_back(bytes);
     }
 
-    fn take_entries(&mut self, max: usize) -> (Vec<u8>, u32) {
-        let (bytes, count) = self.plans.records(self.applied, max);
-        self.in_flight = count;
-        (bytes.to_vec(), count as u32)
+    fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Removes as many records as fit in `max` bytes. Returns their bytes and their number.
+    fn take(&mut self, max: usize) -> (Vec<u8>, u32) {
+        let mut bytes = Vec::new();
+        let mut count = 0;
+        while let Some(record) = self.records.front() {
+            if bytes.len() + record.len() > max {
+                break;
+            }
+            bytes.extend_from_slice(record);
+            count += 1;
+            self.records.pop_front();
+        }
+        (bytes, count)
     }
 }

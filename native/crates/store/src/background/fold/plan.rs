@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use shoal_types::{Version, mutant};
 
-use super::FoldWrites;
+use crate::background::cell_writes::CellWrites;
 use crate::index::entry::bits;
 use crate::index::packed::UNITS;
 use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp, Usage};
@@ -27,7 +27,7 @@ pub(super) struct Plans {
     records: Vec<u8>,
     /// The cells that the chunk being planned gains and loses.
     cells: CellChanges,
-    pub writes: FoldWrites,
+    pub writes: CellWrites,
 }
 
 struct ChunkPlan {
@@ -47,7 +47,7 @@ impl Plans {
             chunks: Vec::with_capacity(chunks),
             records: Vec::with_capacity(chunks * CHUNK_RECORD_BYTES + blocks * BLOCK_RECORD_BYTES),
             cells: CellChanges::default(),
-            writes: FoldWrites::default(),
+            writes: CellWrites::default(),
         }
     }
 

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use shoal_types::{LayerId, PgId, Version};
 
+use crate::context::Context;
 use crate::index::entry::bits;
 use crate::index::packed::{UNIT_BLOCKS, UNITS};
 use crate::index::{ChunkKey, Encoded, Entry, Key, KeyRange, PackedPiece, PageSummary, Place};
-use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::meta_record::{CellChanges, EntryChange};
-use crate::ondisk::packed_piece::PieceCodec;
+use crate::read::BlockRun;
 use crate::space::{Space, Stream};
 use crate::state::State;
 use crate::state::pack_backlog::Scope;
@@ -108,23 +108,17 @@ impl ChunkPack {
         })
     }
 
-    /// Returns the read that each unit needs, as (PG, layer, first block, blocks).
-    pub fn reads(&self) -> [Option<(PgId, LayerId, u64, u64)>; 2] {
+    /// Returns the read that each unit needs.
+    pub fn reads(&self) -> [Option<BlockRun>; 2] {
         [0, 1].map(|unit| {
             let block = self.key.first_block() + (unit * UNIT_BLOCKS) as u64;
-            (self.wanted[unit] != 0).then_some((self.pg, self.layer, block, UNIT_BLOCKS as u64))
+            (self.wanted[unit] != 0).then_some((self.pg, self.layer, block, UNIT_BLOCKS as u32))
         })
     }
 
     /// Gives the blocks of a unit new places if that saves space, and otherwise marks the unit.
     /// Returns `false` if that needs more than `room` cells, or more consecutive ones than are free.
-    pub fn rewrite(
-        &mut self,
-        unit: usize,
-        codec: &mut PieceCodec,
-        seal: Seal,
-        (space, room): (&mut Space, u64),
-    ) -> bool {
+    pub fn rewrite(&mut self, unit: usize, room: u64, cx: &mut Context) -> bool {
         let (mask, blocks) = (self.wanted[unit], std::mem::take(&mut self.blocks[unit]));
         // A unit with a corrupt block stays as it is, until a repair has rewritten that block.
         if mask == 0 || blocks.len() != mask.count_ones() as usize {
@@ -134,7 +128,7 @@ impl ChunkPack {
         let old_cells = u64::from((self.entry.cell_mask() & mask).count_ones())
             + (old_piece.end - old_piece.start);
         let plain = blocks.iter().map(|(data, _)| &data[..]).collect::<Vec<_>>().concat();
-        let packed = codec.pack(&plain, seal);
+        let packed = cx.codec.pack(&plain, cx.seal);
         let is_packed = packed.is_some();
         let data = packed.unwrap_or_else(|| plain.into());
         let count = data.len() as u64 / CELL_BYTES;
@@ -142,7 +136,7 @@ impl ChunkPack {
             self.entry.is_incompressible[unit] = true;
             return true;
         }
-        let Some(first) = allocate(space, count, room) else { return false };
+        let Some(first) = allocate(&mut cx.state.space, count, room) else { return false };
         let piece = PackedPiece::new(first..first + count, mask);
         for ((bit, (_, crc)), cell) in bits(mask).zip(blocks).zip(first..) {
             let place = if is_packed { Place::Packed { piece, crc } } else { Place::Cell(cell) };

@@ -10,19 +10,23 @@ mod chunk;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use shoal_types::erasure::AREA_BLOCKS;
-use shoal_types::{LayerId, VolumeId, mutant};
+use shoal_types::{VolumeId, mutant};
 
-use crate::background::Job;
+use crate::background::cell_writes::CellWrites;
+use crate::background::{Conditions, Step};
+use crate::context::Context;
 use crate::index::packed::UNIT_BLOCKS;
 use crate::index::{ChunkKey, Key, KeyRange, PageSummary, Pins};
+use crate::log::{Log, Logs};
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::meta_record::EntryChange;
-use crate::state::CHUNK;
+use crate::read::Reader;
 use crate::state::pack_backlog::Scope;
-use crate::store::Store;
+use crate::state::{CHUNK, State};
+use crate::write::capacity::Capacity;
 use crate::write::change::Change;
+use crate::write::queue::CommitQueue;
 
 use chunk::{ChunkPack, is_full};
 
@@ -39,7 +43,7 @@ pub(crate) struct Packer {
     /// The volumes to pack at once, each when the data log's tail has reached this LSN.
     requests: BTreeMap<VolumeId, u64>,
     /// Whether any op was submitted since the previous batch.
-    pub has_clients: bool,
+    has_clients: bool,
     paused_until_ms: u64,
 }
 
@@ -56,6 +60,104 @@ impl Pass {
             ChunkKey { chunk: (AREA_BLOCKS / CHUNK - 1) as u32, layer: u32::MAX, ..first.chunk };
         Self { scope, keys: KeyRange { pg: first.pg, first: first.chunk, last } }
     }
+
+    /// Takes the next item of the backlog. Items for which the store has no room stay there.
+    fn take_due(has_room: bool, State { backlog, tables, .. }: &mut State) -> Option<Self> {
+        while let Some(scope) = backlog.take_due(tables) {
+            let (volume, pg) = scope.pair;
+            match tables.tree_of(volume) {
+                Some(tree) if has_room => {
+                    let chunk = ChunkKey { tree, ..ChunkKey::MIN };
+                    return Some(Self::from(scope, Key { pg: tables.space_of(pg), chunk }));
+                }
+                _ => backlog.defer(scope.pair, scope.floor),
+            }
+        }
+        None
+    }
+}
+
+impl Packer {
+    /// See [`Store::set_compressed`](crate::Store::set_compressed).
+    pub fn set_volumes(&mut self, volumes: BTreeSet<VolumeId>, age_ms: u64, state: &mut State) {
+        self.requests.retain(|volume, _| volumes.contains(volume));
+        self.pass.take_if(|pass| !volumes.contains(&pass.scope.pair.0));
+        state.backlog.set_volumes(volumes, age_ms, &state.tables);
+    }
+
+    /// Requests a pass over all of a volume's data once the data log is folded up to `lsn`.
+    pub fn request(&mut self, volume: VolumeId, lsn: u64) {
+        self.requests.insert(volume, lsn);
+    }
+
+    /// Records that an op was submitted, so that the next batch is followed by a pause.
+    pub fn on_op(&mut self) {
+        self.has_clients = true;
+    }
+
+    /// Returns the end of the current pause between two batches, in milliseconds.
+    pub fn pause(&self, now_ms: u64) -> Option<u64> {
+        Some(self.paused_until_ms).filter(|until| now_ms < *until)
+    }
+
+    /// Returns whether a pass over the volume is requested or unfinished.
+    pub(super) fn has_pass(&self, volume: VolumeId) -> bool {
+        self.requests.contains_key(&volume)
+            || self.pass.as_ref().is_some_and(|pass| pass.scope.pair.0 == volume)
+    }
+
+    /// Returns whether a request is waiting for data that is still in the log.
+    pub(super) fn awaits_fold(&self, data_log: &Log) -> bool {
+        self.requests.values().any(|lsn| data_log.tail().lsn < *lsn)
+    }
+
+    /// Starts a batch if one is due.
+    pub(super) fn begin_batch(
+        &mut self,
+        capacity: &Capacity,
+        logs: &Logs,
+        cx: &mut Context,
+    ) -> Option<Pack> {
+        for (volume, _) in self.requests.extract_if(.., |_, lsn| *lsn <= logs.data.tail().lsn) {
+            cx.state.backlog.hasten(volume, &cx.state.tables);
+        }
+        let has_work = self.pass.is_some() || cx.state.backlog.has_due();
+        if !has_work || must_stop(&logs.meta, cx) || self.pause(cx.now_ms).is_some() {
+            return None;
+        }
+        if self.pass.is_none() {
+            let has_room = capacity.cells_for_packing(cx) >= UNIT_BLOCKS as u64;
+            self.pass = Pass::take_due(has_room, &mut cx.state);
+        }
+        Some(Pack {
+            phase: Phase::Scanning,
+            scope: self.pass.as_ref()?.scope,
+            started_ms: cx.now_ms,
+            pins: Pins::default(),
+            chunks: Vec::new(),
+            reads_left: 0,
+            writes: CellWrites::default(),
+            records: Vec::new(),
+        })
+    }
+
+    pub(super) fn end_batch(&mut self, pack: &Pack, now_ms: u64) {
+        assert!(pack.reads_left == 0 && pack.writes.is_drained(), "a batch outlives its commands");
+        if std::mem::take(&mut self.has_clients) {
+            let pause_ms = (now_ms - pack.started_ms) * PAUSE_FACTOR;
+            self.paused_until_ms = now_ms + pause_ms.min(PAUSE_MS_MAX);
+        }
+    }
+
+    /// Ends the pass early, and leaves its entries to a later one.
+    fn defer_pass(&mut self, scope: Scope, state: &mut State) {
+        self.pass = None;
+        state.backlog.defer(scope.pair, scope.floor);
+    }
+}
+
+fn must_stop(meta_log: &Log, cx: &Context) -> bool {
+    cx.closing.is_some() || !meta_log.has_room()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,7 +172,7 @@ enum Phase {
 }
 
 /// One batch.
-pub(crate) struct Pack {
+pub(super) struct Pack {
     phase: Phase,
     scope: Scope,
     started_ms: u64,
@@ -78,302 +180,183 @@ pub(crate) struct Pack {
     /// Unit `n` of the batch is unit `n % 2` of chunk `n / 2`.
     chunks: Vec<ChunkPack>,
     reads_left: usize,
+    writes: CellWrites,
     /// The records of the metadata batch in flight.
     records: Vec<u8>,
 }
 
 impl Pack {
-    pub fn has_slices(&self) -> bool {
-        matches!(self.phase, Phase::Scanning | Phase::Compressing(_))
-    }
-
-    /// Returns whether it has logged entries that memory does not reflect yet.
-    pub fn is_logging(&self) -> bool {
-        self.phase == Phase::Logging
-    }
-}
-
-impl Store {
-    /// Sets the volumes whose data is packed once it has not changed for `age_ms` milliseconds. What
-    /// is packed already stays so. A store forgets this when it is closed.
-    pub fn set_compressed(&mut self, volumes: BTreeSet<VolumeId>, age_ms: u64) {
-        self.packer.requests.retain(|volume, _| volumes.contains(volume));
-        self.packer.pass.take_if(|pass| !volumes.contains(&pass.scope.pair.0));
-        self.state.backlog.set_volumes(volumes, age_ms, &self.state.tables);
-    }
-
-    /// Packs the settled data of a compressed volume without waiting for it to be cold.
-    pub fn pack_now(&mut self, volume: VolumeId) {
-        if self.state.backlog.includes(volume) {
-            self.packer.requests.insert(volume, self.data_log.head.lsn);
+    /// Runs one time slice, or issues the commands that are due.
+    pub fn step(
+        &mut self,
+        now: Conditions,
+        packer: &mut Packer,
+        queue: &CommitQueue,
+        capacity: &Capacity,
+        reader: &mut Reader,
+        logs: &mut Logs,
+        cx: &mut Context,
+    ) -> Step {
+        while let Some((unit, blocks)) = reader.take_unit() {
+            self.chunks[unit / 2].blocks[unit % 2] = blocks;
+            self.reads_left -= 1;
         }
-    }
-
-    /// Returns whether a pass over the volume is running or due.
-    pub fn is_packing(&self, volume: VolumeId) -> bool {
-        let scopes =
-            [self.packer.pass.as_ref().map(|pass| pass.scope), self.pack().map(|p| p.scope)];
-        self.packer.requests.contains_key(&volume)
-            || self.state.backlog.is_due(volume)
-            || scopes.iter().flatten().any(|scope| scope.pair.0 == volume)
-    }
-
-    /// Returns the number of a layer's data blocks minus the number of cells that they occupy.
-    pub fn layer_savings(&self, layer: LayerId) -> i64 {
-        let number = self.state.tables.live_layer(layer);
-        number.and_then(|number| self.state.layer_savings.get(&number)).copied().unwrap_or(0)
-    }
-
-    fn pack(&self) -> Option<&Pack> {
-        if let Some(Job::Pack(pack)) = &self.background.job { Some(pack) } else { None }
-    }
-
-    /// Returns when packing needs the next tick, in milliseconds.
-    pub(crate) fn pack_deadline(&self) -> Option<u64> {
-        self.pack_pause().into_iter().chain(self.state.backlog.deadline()).min()
-    }
-
-    /// Returns the end of the current pause between two batches, in milliseconds.
-    pub(crate) fn pack_pause(&self) -> Option<u64> {
-        Some(self.packer.paused_until_ms).filter(|until| self.now_ms() < *until)
-    }
-
-    /// Returns whether [`Self::pack_now`] is waiting for data that is still in the log.
-    pub(super) fn pack_awaits_fold(&self) -> bool {
-        self.packer.requests.values().any(|lsn| self.data_log.tail.lsn < *lsn)
-    }
-
-    /// Returns whether a batch has taken cells, which it will soon return with others.
-    pub(crate) fn pack_holds_cells(&self) -> bool {
-        self.pack().is_some_and(|pack| pack.chunks.iter().any(ChunkPack::has_new_cells))
-    }
-
-    /// Returns whether a change has to wait for the entries that are being logged. Only they decide
-    /// whether its blocks have cells to overwrite.
-    pub(crate) fn is_being_packed(&self, change: &Change) -> bool {
-        mutant!(PackIgnoresOverwrite => return false);
-        let Some(pack) = self.pack().filter(|pack| pack.is_logging()) else { return false };
-        let Change::Assign(assign) = change else { return false };
-        pack.chunks.iter().any(|chunk| assign.touches(chunk.layer, chunk.key.first_block(), CHUNK))
-    }
-
-    /// Starts a batch if one is due. Returns whether it did.
-    pub(super) fn start_pack(&mut self) -> bool {
-        let tail = self.data_log.tail.lsn;
-        for (volume, _) in self.packer.requests.extract_if(.., |_, lsn| *lsn <= tail) {
-            self.state.backlog.hasten(volume, &self.state.tables);
-        }
-        let has_work = self.packer.pass.is_some() || self.state.backlog.has_due();
-        if !has_work || self.must_stop_packing() || self.pack_pause().is_some() {
-            return false;
-        }
-        let Some(pass) = self.packer.pass.take().or_else(|| self.begin_pass()) else {
-            return false;
-        };
-        self.background.job = Some(Job::Pack(Pack {
-            phase: Phase::Scanning,
-            scope: pass.scope,
-            started_ms: self.now_ms(),
-            pins: Pins::default(),
-            chunks: Vec::new(),
-            reads_left: 0,
-            records: Vec::new(),
-        }));
-        self.packer.pass = Some(pass);
-        true
-    }
-
-    fn must_stop_packing(&self) -> bool {
-        self.background.closing.is_some() || !self.meta_has_room()
-    }
-
-    /// Takes the next item of the backlog. Items for which the store has no room stay there.
-    fn begin_pass(&mut self) -> Option<Pass> {
-        let has_room = self.cells_for_packing() >= UNIT_BLOCKS as u64;
-        let (backlog, tables) = (&mut self.state.backlog, &self.state.tables);
-        while let Some(scope) = backlog.take_due(tables) {
-            let (volume, pg) = scope.pair;
-            match tables.tree_of(volume) {
-                Some(tree) if has_room => {
-                    let chunk = ChunkKey { tree, ..ChunkKey::MIN };
-                    return Some(Pass::from(scope, Key { pg: tables.space_of(pg), chunk }));
+        let must_stop = must_stop(&logs.meta, cx);
+        match self.phase {
+            Phase::Scanning if !self.pins.is_ready() => Step::Wait,
+            Phase::Reading if self.reads_left > 0 => Step::Wait,
+            Phase::Writing | Phase::Syncing if !self.writes.is_drained() => {
+                let depth = now.pace.depth(&logs.data, cx);
+                let mut step = Step::Wait;
+                while self.writes.issue(depth, cx) {
+                    step = Step::Continue;
                 }
-                _ => backlog.defer(scope.pair, scope.floor),
+                step
             }
-        }
-        None
-    }
-
-    /// Ends the pass early, and leaves its entries to a later one.
-    fn defer_pass(&mut self, scope: Scope) {
-        self.packer.pass = None;
-        self.state.backlog.defer(scope.pair, scope.floor);
-    }
-
-    /// Continues the pass with the chunk that found no room, once the batch has freed some. If it
-    /// frees none, the pass ends.
-    fn rewind_pass(&mut self, pack: &Pack, chunk: usize) {
-        let (scope, key) = (pack.scope, pack.chunks[chunk].key);
-        let frees_cells = pack.chunks.iter().any(ChunkPack::has_new_cells);
-        if frees_cells && self.state.backlog.includes(scope.pair.0) {
-            self.packer.pass = Some(Pass::from(scope, key));
-        } else {
-            self.defer_pass(scope);
-        }
-    }
-
-    /// Advances the batch. Returns whether it made progress.
-    pub(super) fn step_pack(&mut self, mut pack: Pack) -> bool {
-        let is_ready = match pack.phase {
-            Phase::Scanning => pack.pins.is_ready(),
-            Phase::Reading => pack.reads_left == 0,
-            Phase::Compressing(_) => true,
-            Phase::Writing => self.background.is_drained(),
-            Phase::Syncing => {
-                self.background.is_drained() && (self.may_append_meta() || self.must_stop_packing())
+            Phase::Logging if logs.meta.is_busy() => Step::Wait,
+            Phase::Logging => self.apply(&mut cx.state),
+            _ if must_stop => self.abandon(packer, &mut cx.state),
+            Phase::Scanning => match self.scan(packer, &mut cx.state) {
+                Step::Continue if !self.chunks.is_empty() => self.read(queue, reader, cx),
+                Step::Continue if packer.pass.is_none() || now.is_awaited => Step::Done,
+                step => step,
+            },
+            Phase::Reading => self.enter(Phase::Compressing(0)),
+            Phase::Compressing(unit) => {
+                self.compress(unit, capacity.cells_for_packing(cx), packer, cx)
             }
-            Phase::Logging => !self.meta_is_in_flight(),
-        };
-        let next = match pack.phase {
-            phase if !is_ready => Some(phase),
-            Phase::Logging => self.apply_packed(&pack),
-            _ if self.must_stop_packing() => self.abandon_batch(&pack),
-            Phase::Scanning => self.scan_for_packing(&mut pack),
-            Phase::Reading => Some(Phase::Compressing(0)),
-            Phase::Compressing(unit) => Some(self.compress_unit(&mut pack, unit)),
-            Phase::Writing => Some(self.sync_pieces(&pack)),
-            Phase::Syncing => self.log_packed(&mut pack),
-        };
-        match next {
-            Some(phase) => {
-                pack.phase = phase;
-                self.background.job = Some(Job::Pack(pack));
-                if is_ready && phase == Phase::Reading {
-                    self.read_units();
-                }
-            }
-            None => self.end_batch(&pack),
+            Phase::Writing => self.sync(cx),
+            Phase::Syncing if !now.may_append(&logs.meta, cx) => Step::Wait,
+            Phase::Syncing => self.log_entries(queue, logs, cx),
         }
-        is_ready
     }
 
-    /// Scans a few index pages for chunks to pack. Returns the next phase, or `None` to end the batch.
-    fn scan_for_packing(&mut self, pack: &mut Pack) -> Option<Phase> {
-        if self.state.tables.live_pg(pack.scope.pair.1).is_none() {
-            return self.abandon_batch(pack);
+    fn enter(&mut self, phase: Phase) -> Step {
+        self.phase = phase;
+        Step::Continue
+    }
+
+    /// Scans a few index pages for chunks to pack.
+    fn scan(&mut self, packer: &mut Packer, state: &mut State) -> Step {
+        if state.tables.live_pg(self.scope.pair.1).is_none() {
+            return self.abandon(packer, state);
         }
-        let is_wanted = |page: &PageSummary| page.version_max >= pack.scope.floor;
+        let is_wanted = |page: &PageSummary| page.version_max >= self.scope.floor;
         for _ in 0..SLICE_PAGES {
-            let Some(Pass { scope, keys }) = self.packer.pass else { break };
-            let Some(segment) = self.state.index.next_segment(keys, is_wanted, &mut pack.pins)
-            else {
+            let Some(Pass { scope, keys }) = packer.pass else { break };
+            let Some(segment) = state.index.next_segment(keys, is_wanted, &mut self.pins) else {
                 break;
             };
-            let last = self.state.choose_chunks(scope, segment, &mut pack.chunks);
-            self.packer.pass = keys.after(last).map(|keys| Pass { scope, keys });
-            if is_full(&pack.chunks) {
+            let last = state.choose_chunks(scope, segment, &mut self.chunks);
+            packer.pass = keys.after(last).map(|keys| Pass { scope, keys });
+            if is_full(&self.chunks) {
                 break;
             }
         }
-        if !pack.chunks.is_empty() {
-            return Some(Phase::Reading);
+        Step::Continue
+    }
+
+    fn read(&mut self, queue: &CommitQueue, reader: &mut Reader, cx: &mut Context) -> Step {
+        for (unit, run) in self.chunks.iter().flat_map(ChunkPack::reads).enumerate() {
+            let Some(run) = run else { continue };
+            self.reads_left += 1;
+            reader.read_unit(unit, run, queue.next_op(), cx);
         }
-        let must_yield = self.fold_is_due() || self.background.purge_is_pending();
-        (self.packer.pass.is_some() && !must_yield).then_some(Phase::Scanning)
+        self.enter(Phase::Reading)
     }
 
-    /// Starts the reads of the batch, any of which may complete at once.
-    fn read_units(&mut self) {
-        let Some(Job::Pack(pack)) = &mut self.background.job else { unreachable!("it is running") };
-        let units = pack.chunks.iter().flat_map(ChunkPack::reads).enumerate();
-        let reads: Vec<_> = units.filter_map(|(unit, read)| Some((unit, read?))).collect();
-        pack.reads_left = reads.len();
-        reads.into_iter().for_each(|(unit, read)| self.start_pack_read(unit, read));
-    }
-
-    /// Completes the read of a unit with its intact data blocks and their checksums.
-    pub(crate) fn on_pack_read(&mut self, unit: usize, blocks: Vec<(Bytes, u32)>) {
-        let Some(Job::Pack(pack)) = &mut self.background.job else {
-            unreachable!("a batch outlives its reads")
-        };
-        self.counters.pack_read_bytes += blocks.len() as u64 * CELL_BYTES;
-        pack.chunks[unit / 2].blocks[unit % 2] = blocks;
-        pack.reads_left -= 1;
-    }
-
-    fn compress_unit(&mut self, pack: &mut Pack, unit: usize) -> Phase {
-        let room = self.cells_for_packing();
-        let (chunk, space) = (&mut pack.chunks[unit / 2], &mut self.state.space);
-        let has_room = chunk.rewrite(unit % 2, &mut self.codec, self.seal, (space, room));
-        if !has_room {
-            self.rewind_pass(pack, unit / 2);
-        } else if unit + 1 < 2 * pack.chunks.len() {
-            return Phase::Compressing(unit + 1);
+    fn compress(&mut self, unit: usize, room: u64, packer: &mut Packer, cx: &mut Context) -> Step {
+        if !self.chunks[unit / 2].rewrite(unit % 2, room, cx) {
+            // The pass continues with the chunk that found no room, if this batch frees some.
+            if self.holds_cells() && cx.state.backlog.includes(self.volume()) {
+                packer.pass = Some(Pass::from(self.scope, self.chunks[unit / 2].key));
+            } else {
+                packer.defer_pass(self.scope, &mut cx.state);
+            }
+        } else if unit + 1 < 2 * self.chunks.len() {
+            return self.enter(Phase::Compressing(unit + 1));
         }
-        for (first, data) in pack.chunks.iter_mut().flat_map(|chunk| chunk.writes.drain(..)) {
-            self.counters.pack_written_bytes += data.len() as u64;
+        for (first, data) in self.chunks.iter_mut().flat_map(|chunk| chunk.writes.drain(..)) {
+            cx.counters.pack_written_bytes += data.len() as u64;
             for (cell, content) in (first..).zip(data.chunks(CELL_BYTES as usize)) {
-                self.background.writes.push((cell, data.slice_ref(content)));
+                self.writes.push((cell, data.slice_ref(content)));
             }
         }
-        Phase::Writing
+        self.enter(Phase::Writing)
     }
 
-    fn sync_pieces(&mut self, pack: &Pack) -> Phase {
-        mutant!(PackNotSynced => return Phase::Syncing);
-        if pack.chunks.iter().any(ChunkPack::has_new_cells) {
-            self.issue_sync();
+    fn sync(&mut self, cx: &mut Context) -> Step {
+        mutant!(PackNotSynced => return self.enter(Phase::Syncing));
+        if self.holds_cells() {
+            self.writes.sync(cx);
         }
-        Phase::Syncing
+        self.enter(Phase::Syncing)
     }
 
     /// Logs the new entries. A chunk that an op has touched is given up, because the op may have
     /// counted on overwriting its cells.
-    fn log_packed(&mut self, pack: &mut Pack) -> Option<Phase> {
-        pack.chunks.retain(|chunk| {
+    fn log_entries(&mut self, queue: &CommitQueue, logs: &mut Logs, cx: &mut Context) -> Step {
+        self.chunks.retain(|chunk| {
             let block = chunk.key.first_block();
-            let is_touched = self.state.dirty.chunk(chunk.key).is_some()
-                || self.commits.last_touching(chunk.pg, chunk.layer, block, CHUNK).is_some();
+            let is_touched = cx.state.dirty.chunk(chunk.key).is_some()
+                || queue.last_touching(chunk.pg, chunk.layer, block, CHUNK).is_some();
             mutant!(PackIgnoresOverwrite => let is_touched = false);
             if is_touched {
-                chunk.release_new_cells(&mut self.state.space);
-                self.state.backlog.defer(pack.scope.pair, chunk.version);
+                chunk.release_new_cells(&mut cx.state.space);
+                cx.state.backlog.defer(self.scope.pair, chunk.version);
             }
             !is_touched && chunk.is_changed()
         });
-        if pack.chunks.is_empty() {
-            return None;
+        if self.chunks.is_empty() {
+            return Step::Done;
         }
-        pack.chunks.iter_mut().for_each(|chunk| chunk.encode_change(&mut pack.records));
-        self.append_meta(&pack.records, pack.chunks.len() as u32);
-        mutant!(PackFreesBeforeDurable => self.apply_early(pack));
-        Some(Phase::Logging)
+        self.chunks.iter_mut().for_each(|chunk| chunk.encode_change(&mut self.records));
+        logs.append_meta(&self.records, self.chunks.len() as u32, cx);
+        mutant!(PackFreesBeforeDurable => self.apply(&mut cx.state));
+        self.enter(Phase::Logging)
     }
 
-    /// The mutant `PackFreesBeforeDurable`: applies the entries while their batch is in flight.
-    fn apply_early(&mut self, pack: &mut Pack) {
-        self.apply_packed(pack);
-        pack.records.clear();
-        pack.chunks.clear();
+    /// Applies the durable entries, which frees the old cells.
+    fn apply(&mut self, state: &mut State) -> Step {
+        EntryChange::decode_all(&self.records).for_each(|change| state.apply_change(change));
+        self.records.clear();
+        self.chunks.clear();
+        Step::Done
     }
 
-    fn apply_packed(&mut self, pack: &Pack) -> Option<Phase> {
-        EntryChange::decode_all(&pack.records).for_each(|change| self.state.apply_change(change));
-        None
+    fn abandon(&self, packer: &mut Packer, state: &mut State) -> Step {
+        self.chunks.iter().for_each(|chunk| chunk.release_new_cells(&mut state.space));
+        packer.defer_pass(self.scope, state);
+        Step::Done
     }
 
-    fn abandon_batch(&mut self, pack: &Pack) -> Option<Phase> {
-        pack.chunks.iter().for_each(|chunk| chunk.release_new_cells(&mut self.state.space));
-        self.defer_pass(pack.scope);
-        None
+    pub fn on_io(&mut self) {
+        self.writes.on_io();
     }
 
-    fn end_batch(&mut self, pack: &Pack) {
-        let now_ms = self.now_ms();
-        if std::mem::take(&mut self.packer.has_clients) {
-            let pause_ms = (now_ms - pack.started_ms) * PAUSE_FACTOR;
-            self.packer.paused_until_ms = now_ms + pause_ms.min(PAUSE_MS_MAX);
-        }
-        self.end_job();
+    pub fn volume(&self) -> VolumeId {
+        self.scope.pair.0
+    }
+
+    pub fn has_slices(&self) -> bool {
+        matches!(self.phase, Phase::Scanning | Phase::Compressing(_))
+    }
+
+    pub fn has_unapplied_records(&self) -> bool {
+        self.phase == Phase::Logging
+    }
+
+    /// Returns whether the batch has taken cells, which it will soon return with others.
+    pub fn holds_cells(&self) -> bool {
+        self.chunks.iter().any(ChunkPack::has_new_cells)
+    }
+
+    /// Returns whether a change has to wait for the entries that are being logged. Only they decide
+    /// whether its blocks have cells to overwrite.
+    pub fn blocks(&self, change: &Change) -> bool {
+        mutant!(PackIgnoresOverwrite => return false);
+        let Change::Assign(assign) = change else { return false };
+        let is_touched = |one: &ChunkPack| assign.touches(one.layer, one.key.first_block(), CHUNK);
+        self.phase == Phase::Logging && self.chunks.iter().any(is_touched)
     }
 }

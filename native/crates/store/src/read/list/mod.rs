@@ -16,7 +16,6 @@ use crate::index::{ChunkKey, Encoded, Key, KeyRange, PageSummary, Pins};
 use crate::state::dirty::DirtyChunk;
 use crate::state::tables::{LayerRow, Tables};
 use crate::state::{CHUNK, State};
-use crate::store::Store;
 
 use selection::{Found, Selection};
 
@@ -75,8 +74,13 @@ impl List {
         Self { token, pg, next_op, selection, after, layers, next_layer, scan, pins, found }
     }
 
+    /// Returns whether the pages for the next time slice are in memory.
+    pub fn is_ready(&self) -> bool {
+        self.pins.is_ready()
+    }
+
     /// Runs one time slice. Returns the reply once the list is complete.
-    fn step(&mut self, state: &mut State) -> Option<Result<StoreReply, StoreError>> {
+    pub fn step(&mut self, state: &mut State) -> Option<Result<StoreReply, StoreError>> {
         let mut work = 0;
         let pg = state.tables.pg_number(self.pg);
         while let Some(pg) = pg
@@ -167,23 +171,5 @@ impl List {
         }
         self.scan = keys.after(segment.last).map(|keys| Scan { keys, ..scan });
         Some(work)
-    }
-}
-
-impl Store {
-    /// Runs one time slice of a list, and keeps it for the next one unless it is complete.
-    pub(crate) fn step_list(&mut self, mut list: List) {
-        match list.step(&mut self.state) {
-            Some(result) => self.reply_when_durable(list.token, result),
-            None => self.reads.lists.push_back(list),
-        }
-    }
-
-    /// Advances the list that has waited longest among those that have their pages. Returns whether
-    /// there was one.
-    pub(crate) fn pump_lists(&mut self) -> bool {
-        let ready = self.reads.lists.iter().position(|list| list.pins.is_ready());
-        let list = ready.and_then(|position| self.reads.lists.remove(position));
-        list.map(|list| self.step_list(list)).is_some()
     }
 }

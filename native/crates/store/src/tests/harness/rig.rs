@@ -168,7 +168,7 @@ impl Rig {
         let (volume, layer, pg) = (VolumeId(3), LayerId(99), shoal_types::PgId::new(9, 9));
         rig.submit(StoreOp::OpenLayer { volume, layer });
         let mut block = 0;
-        while rig.store.state.space.free() > free + 40 {
+        while rig.store.cx.state.space.free() > free + 40 {
             // Every block in the test has unique content.
             let seeds: Vec<u64> = (0..32).map(|i| (1 << 50) + block + i).collect();
             let body = super::workload::data(layer, block, &seeds);
@@ -199,7 +199,9 @@ impl Rig {
     /// rejects new blocks.
     pub fn fill_root(&mut self, pages: u64, rng: &mut SeededRng) {
         let mut id = 1 << 20;
-        while self.store.root_bytes() + pages * INDEX_REF_BYTES < self.store.root_bytes_max() {
+        while self.store.stats().root_bytes + pages * INDEX_REF_BYTES
+            < self.store.stats().root_bytes_max
+        {
             self.submit(StoreOp::OpenLayer { volume: VolumeId(id), layer: LayerId(id) });
             self.settle(rng);
             self.ops.clear();
@@ -219,7 +221,7 @@ impl Rig {
         self.store.set_compressed([VolumeId(1), VolumeId(2)].into(), 20);
         match rng.below(24) {
             volume @ 1..=2 => self.store.pack_now(VolumeId(volume)),
-            3..8 => self.store.tick(self.store.now_ms() + 10),
+            3..8 => self.store.tick(self.store.cx.now_ms + 10),
             _ => {}
         }
         self.drain();
@@ -257,8 +259,9 @@ impl Rig {
     /// Completes one disk command. If none is in flight, it ends the pause of a paced fold, of a
     /// page read or of packing, or else returns false.
     pub fn step(&mut self, rng: &mut SeededRng) -> bool {
-        let pause = self.store.pacing_deadline().or(self.store.index_reads.retry_at());
-        let pause = pause.or(self.store.pack_pause());
+        let Store { background, queue, index_reads, cx, .. } = &*self.store;
+        let pause = background.pacing_deadline(queue, cx).or(index_reads.retry_at());
+        let pause = pause.or(background.packer.pause(cx.now_ms));
         match (self.disk.complete_one(rng), pause) {
             (Some((id, bytes)), _) => self.store.on_io(id, Ok(bytes)),
             (None, Some(due_ms)) => self.store.tick(due_ms),

@@ -59,9 +59,9 @@ fn with_a_newer_checksum(rng: &mut SeededRng) -> (Rig, u64) {
     write(&mut rig, 3, 1, rng);
     rig.store.fold();
     rig.settle(rng);
-    let changed = Vec::from_iter(rig.store.state.crcs.dirty_pages(0));
+    let changed = Vec::from_iter(rig.store.cx.state.crcs.dirty_pages(0));
     let [number] = changed[..] else { panic!("one page: {changed:?}") };
-    let page = rig.store.state.crcs.page(number).expect("stored").cell;
+    let page = rig.store.cx.state.crcs.page(number).expect("stored").cell;
     (rig, page)
 }
 
@@ -207,7 +207,7 @@ fn checksum_repaired_during_a_checkpoint_survives() {
         write(&mut rig, 3, 1, &mut rng);
         rig.store.fold();
         rig.settle(&mut rng);
-        assert!(rig.store.state.crcs.dirty_pages(0).eq([number]));
+        assert!(rig.store.cx.state.crcs.dirty_pages(0).eq([number]));
         let bytes = bytes::Bytes::from(fill(bad));
         let crc = block_crc(LAYER, bad, &bytes);
         let (mut step, mut repair) = (0, None);

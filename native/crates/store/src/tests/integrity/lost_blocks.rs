@@ -275,7 +275,7 @@ fn full_index_accepts_it_over_an_existing_block() {
             fixture.fold();
         }
     }
-    assert!(fixture.rig.store.metadata_full() && chunks > 100, "{chunks} chunks");
+    assert!(fixture.rig.store.stats().tables_full && chunks > 100, "{chunks} chunks");
     for round in 0..3 {
         for chunk in 0..100 {
             let taken = write(&mut fixture, chunk * 32, Body::Lost { crc: 7 });

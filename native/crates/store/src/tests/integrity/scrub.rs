@@ -10,7 +10,7 @@ use shoal_types::{LayerId, PgEpoch, PgId, RepairSource, StoreError, StoreOp, Ver
 
 use crate::Budget;
 use crate::index::{Entry, Key, Place};
-use crate::integrity::scrub::PAGES_PER_STEP;
+use crate::store::scrub::PAGES_PER_STEP;
 use crate::tests::harness::disk::{Disk, Image};
 use crate::tests::harness::effort;
 use crate::tests::harness::model::{Model, Value, fill};
@@ -129,7 +129,7 @@ fn scrub_of_absent_layers_scans_the_index_in_steps() {
     rig.settle(&mut rng);
     rig.store.checkpoint();
     rig.settle(&mut rng);
-    let pages = rig.store.state.index.page_count();
+    let pages = rig.store.cx.state.index.page_count();
     assert!(pages > PAGES_PER_STEP, "{pages}");
     let empty = LayerId(100);
     rig.submit(StoreOp::OpenLayer { volume, layer: empty });
@@ -163,7 +163,7 @@ enum CellUse {
 }
 
 fn cell_use(rig: &Rig, entries: &BTreeMap<Key, Entry>, cell: u64) -> CellUse {
-    let tables = &rig.store.state.tables;
+    let tables = &rig.store.cx.state.tables;
     for (key, entry) in entries {
         let Some(bit) = entry.places.iter().position(|p| *p == Place::Cell(cell)) else { continue };
         let live = tables.live_pg(key.pg).zip(tables.layer(key.chunk.layer));
@@ -175,10 +175,12 @@ fn cell_use(rig: &Rig, entries: &BTreeMap<Key, Entry>, cell: u64) -> CellUse {
             None => CellUse::Nothing,
         };
     }
-    let roots = (0..2).map(|copy| rig.store.layout.root_copy(rig.store.root.generation, copy));
+    let roots = (0..2).map(|copy| {
+        rig.store.cx.layout.root_copy(rig.store.background.checkpoints.root().generation, copy)
+    });
     let mut metadata = rig.index_cells();
     metadata.extend(roots.map(|region| region.first));
-    metadata.extend([0, rig.store.layout.device_cells - 1]);
+    metadata.extend([0, rig.store.cx.layout.device_cells - 1]);
     if metadata.contains(&cell) { CellUse::Metadata } else { CellUse::Nothing }
 }
 
@@ -186,12 +188,12 @@ fn cell_use(rig: &Rig, entries: &BTreeMap<Key, Entry>, cell: u64) -> CellUse {
 /// affected blocks and the number of metadata cells.
 fn damage(rig: &mut Rig, count: usize, rng: &mut SeededRng) -> (BTreeSet<BadBlock>, u64) {
     // A corrupt index page can be rewritten only while it is cached.
-    rig.store.set_budget(Budget { index_bytes: 4 << 20, ..rig.store.budget });
+    rig.store.set_budget(Budget { index_bytes: 4 << 20, ..rig.store.cx.budget });
     scrub(rig, rng);
-    let (layout, entries) = (rig.store.layout, rig.entries());
+    let (layout, entries) = (rig.store.cx.layout, rig.entries());
     let mut candidates: Vec<u64> = (layout.cells.first..layout.cells.end()).collect();
     candidates.extend([0, layout.device_cells - 1]);
-    let root = layout.root_copy(rig.store.root.generation, rng.below(2));
+    let root = layout.root_copy(rig.store.background.checkpoints.root().generation, rng.below(2));
     candidates.push(root.first);
     let (mut blocks, mut metadata, mut hit) = (BTreeSet::new(), 0, 0);
     let mut seen = BTreeSet::new();
@@ -307,7 +309,7 @@ fn unfolded_direct_writes_are_scrubbed() {
         origin: Default::default(),
     });
     rig.settle(&mut rng);
-    let direct = rig.store.state.dirty.from(Key::MIN).flat_map(|(_, chunk)| chunk.iter());
+    let direct = rig.store.cx.state.dirty.from(Key::MIN).flat_map(|(_, chunk)| chunk.iter());
     let cells = direct.filter_map(|(bit, block)| match block.content {
         crate::state::dirty::Content::Direct { cell, .. } => Some((bit as u64, cell)),
         _ => None,
@@ -448,7 +450,7 @@ fn lost_checksum_page_is_rebuilt_from_other_replicas() {
             model.blocks.iter().map(|(&(layer, block), &(pg, _))| BadBlock { pg, layer, block });
         blocks.filter(|block| cell_of(&rig, *block).is_some_and(|c| c / 1024 == page)).count()
     };
-    let fullest = rig.store.state.crcs.pages_from(0).max_by_key(|(page, _)| blocks_under(*page));
+    let fullest = rig.store.cx.state.crcs.pages_from(0).max_by_key(|(page, _)| blocks_under(*page));
     let (number, crate::index::Image { cell, .. }) = fullest.expect("a page is stored");
     rig.disk.rot(cell * 4096 + 100, 8);
     // Restart, so that no checksum is cached.

@@ -240,7 +240,7 @@ fn pack_with_discards() -> Option<String> {
         rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
         Action::LongWrite.begin(&mut rig);
         rig.settle(&mut rng);
-        rig.store.budget.discard_rate = u64::MAX;
+        rig.store.cx.budget.discard_rate = u64::MAX;
         rig.store.set_compressed([VOLUME].into(), 600_000);
         Action::Pack.begin(&mut rig);
         while rig.step(&mut rng) {

@@ -4,11 +4,11 @@
 use shoal_types::rng::SeededRng;
 use shoal_types::{HeadEpoch, LayerId, StoreOp, VolumeId};
 
+use crate::log::Log;
 use crate::mutants::{Mutant, enable};
 use crate::ondisk::batch::{BatchDraft, LogKind, LogPoint};
-use crate::ondisk::codec::Seal;
+use crate::ondisk::codec::{Codec, Seal};
 use crate::ondisk::data_record::DataRecord;
-use crate::ondisk::ring::Ring;
 use crate::state::dirty::Content;
 use crate::tests::harness::disk::{Disk, Image};
 use crate::tests::harness::model::Model;
@@ -20,7 +20,7 @@ use crate::write::admission::OPEN_CELLS;
 use crate::{Damage, RecoveryError};
 
 /// Returns an image whose data log holds several unfolded batches, and that log.
-pub fn written(rng: &mut SeededRng) -> (Image, Ring) {
+pub fn written(rng: &mut SeededRng) -> (Image, Log) {
     let mut rig = Rig::fresh(rng);
     let (volume, layer) = (VolumeId(1), LayerId(2));
     rig.submit(StoreOp::OpenLayer { volume, layer });
@@ -43,26 +43,26 @@ pub fn written(rng: &mut SeededRng) -> (Image, Ring) {
             assert!(rig.step(rng));
         }
     }
-    let log = rig.store.data_log.clone();
+    let log = rig.store.logs.data.clone();
     assert!(log.used() >= 20);
     let disk = std::mem::replace(&mut rig.disk, Disk::new(Image::blank(0)));
     (disk.settle(), log)
 }
 
-pub fn place(log: &Ring, lsn: u64) -> u64 {
+pub fn place(log: &Log, lsn: u64) -> u64 {
     let layout = crate::ondisk::layout::Layout::choose(crate::tests::harness::rig::DISK_BYTES)
         .expect("large enough");
     assert_eq!(layout.data_log.cells, log.cells());
-    Ring::place(layout.data_log, lsn).0
+    Log::place(layout.data_log, lsn).0
 }
 
 /// Writes a valid batch with one record at `at`.
-fn append(image: &mut Image, log: &Ring, at: LogPoint) {
+fn append(image: &mut Image, log: &Log, at: LogPoint) {
     append_many(image, log, at, 1);
 }
 
 /// Writes a valid batch with `record_count` records at `at`, and returns the position after it.
-fn append_many(image: &mut Image, log: &Ring, at: LogPoint, record_count: u32) -> LogPoint {
+fn append_many(image: &mut Image, log: &Log, at: LogPoint, record_count: u32) -> LogPoint {
     let mut records = Vec::new();
     for number in 0..u64::from(record_count) {
         let (volume, epoch) = (VolumeId(77 + number), HeadEpoch(5));
@@ -93,12 +93,12 @@ fn has_volume_77(image: &Image, rng: &mut SeededRng) -> bool {
 fn batch_of_another_chain_is_ignored() {
     let mut rng = SeededRng::new(1);
     let (mut image, log) = written(&mut rng);
-    append(&mut image, &log, LogPoint { chain: log.head.chain ^ 1, ..log.head });
+    append(&mut image, &log, LogPoint { chain: log.head().chain ^ 1, ..log.head() });
     assert!(!has_volume_77(&image, &mut rng));
     enable(Some(Mutant::NoChain));
     assert!(has_volume_77(&image, &mut rng), "the NoChain mutant was not caught");
     enable(None);
-    append(&mut image, &log, log.head);
+    append(&mut image, &log, log.head());
     assert!(has_volume_77(&image, &mut rng));
 }
 
@@ -109,18 +109,18 @@ fn gap_in_the_log_is_damage_but_a_torn_end_is_not() {
     // The `Open` batch spans these cells without writing them.
     let skipped = log.batch_cells_max();
     let mut refused = 0;
-    for lsn in log.tail.lsn..log.head.lsn {
+    for lsn in log.tail().lsn..log.head().lsn {
         let mut damaged = image.clone();
         damaged.flip(place(&log, lsn) + 20, 1);
         let (_, outcome) = recover(Disk::new(damaged), &mut rng, |_, _| {});
         match outcome {
-            Ok(_) if (log.tail.lsn + 1..log.tail.lsn + skipped).contains(&lsn) => {}
+            Ok(_) if (log.tail().lsn + 1..log.tail().lsn + skipped).contains(&lsn) => {}
             Err(RecoveryError::Damaged { what: Damage::DataLogMiddle { end, found } }) => {
                 assert!(end <= lsn && lsn < found);
                 refused += 1;
             }
             // Only corruption of the last batch (its header or its block) goes undetected.
-            Ok(_) => assert!(lsn + 2 >= log.head.lsn, "cell {lsn} of {log:?}"),
+            Ok(_) => assert!(lsn + 2 >= log.head().lsn, "cell {lsn} of {log:?}"),
             Err(other) => panic!("{other:?}"),
         }
     }
@@ -134,7 +134,7 @@ fn replayed_blocks_own_their_memory_and_are_folded() {
     let (image, _) = written(&mut rng);
     let (disk, outcome) = recover(Disk::new(image), &mut rng, |_, _| {});
     let mut rig = Rig::new(disk, outcome.expect("an intact log").0, Model::default());
-    let dirty = &rig.store.state.dirty;
+    let dirty = &rig.store.cx.state.dirty;
     assert_eq!(dirty.blocks(), 10);
     for (_, block) in dirty.from(crate::index::Key::MIN).flat_map(|(_, chunk)| chunk.iter()) {
         let Content::Inline { data, .. } = &block.content else { panic!("small writes") };
@@ -181,8 +181,8 @@ fn start_advances_the_log_beyond_any_batch_in_flight() {
     let (written, log) = written(&mut rng);
     let max_cells = log.batch_cells_max();
     for room in OPEN_CELLS + 1..3 * max_cells {
-        let (mut image, mut head) = (written.clone(), log.head);
-        while log.tail.lsn + log.cells() - head.lsn > room {
+        let (mut image, mut head) = (written.clone(), log.head());
+        while log.tail().lsn + log.cells() - head.lsn > room {
             head = append_many(&mut image, &log, head, 1);
         }
         let mut older = image.clone();
@@ -206,7 +206,7 @@ fn log_full_of_open_records_accepts_writes() {
     }
     let (disk, store) = recover(Disk::new(image), &mut rng, |_, _| {});
     let mut rig = Rig::new(disk, store.expect("intact").0, Model::default());
-    assert!(rig.store.data_log.room() <= 1);
+    assert!(rig.store.logs.data.room() <= 1);
     rig.submit(StoreOp::OpenLayer { volume: VolumeId(1), layer: LayerId(2) });
     rig.settle(&mut rng);
     assert_eq!(rig.outstanding(), 0);
@@ -222,7 +222,7 @@ fn reformatted_store_starts_beyond_its_predecessor() {
     let (volume, layer) = (VolumeId(1), LayerId(2));
     old.submit(StoreOp::OpenLayer { volume, layer });
     for i in 0.. {
-        if old.store.log_position() > last_known + 3 * old.store.data_log.cells() {
+        if old.store.log_position() > last_known + 3 * old.store.logs.data.cells() {
             break;
         }
         let (pg, version) = (pg_of(0), shoal_types::Version::new(1, i + 1));

@@ -5,8 +5,8 @@ use shoal_types::message::BlockState;
 use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
+use crate::log::Log;
 use crate::mutants::{Mutant, enable};
-use crate::ondisk::ring::Ring;
 use crate::tests::harness::disk::Disk;
 use crate::tests::harness::model::seed_of;
 use crate::tests::harness::rig::{Rig, recover};
@@ -83,7 +83,7 @@ fn loses_superseded_block(mutant: Option<Mutant>) -> bool {
     let mut rig = Rig::fresh(&mut rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     write_data(&mut rig, 0, &mut rng);
-    let next = Ring::place(rig.store.layout.data_log, rig.store.data_log.head.lsn).0 / 4096;
+    let next = Log::place(rig.store.cx.layout.data_log, rig.store.logs.data.head().lsn).0 / 4096;
     rig.disk.stalled_cell = Some(next);
     let body = data(LAYER, 3, &[1000]);
     let (volume, pg, layer, block, watermark) = (VOLUME, PG, LAYER, 3, None);

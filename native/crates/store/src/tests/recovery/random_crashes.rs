@@ -95,7 +95,7 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
     for _ in 0..steps {
         rig.disk.lags = seed % 4 == 1;
         if seed >= FIRST_DEVICE_SEED && seed % 2 == 1 {
-            rig.store.budget.discard_rate = u64::MAX;
+            rig.store.cx.budget.discard_rate = u64::MAX;
         }
         if rig.outstanding() < busy {
             let op = workload.next(&mut rng);
@@ -114,7 +114,7 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
         for _ in 0..rng.below(if packs { 12 } else { 4 }) {
             rig.step(&mut rng);
         }
-        crashes.with_pieces += u64::from(!rig.store.state.layer_savings.is_empty());
+        crashes.with_pieces += u64::from(!rig.store.cx.state.layer_savings.is_empty());
         if rng.one_in(12) {
             let cut = Disk::new(rig.disk.power_cut(&mut rng));
             crashes.check(cut, &rig, &mut rng, DEPTH);

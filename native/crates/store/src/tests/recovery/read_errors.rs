@@ -30,7 +30,7 @@ fn start(
             out.push(io);
         }
         if let Some(outcome) = recovery.take() {
-            return (outcome.map(|(found, _)| found.data_log.head.lsn), pauses);
+            return (outcome.map(|(found, _)| found.log_position()), pauses);
         }
         for io in out {
             let answer: Result<Option<Bytes>, IoError> = match io.kind {
@@ -72,11 +72,11 @@ fn used_store() -> (Image, Box<crate::Store>) {
 fn unreadable_cell_after_the_end_of_a_log_is_ignored() {
     let (image, store) = used_store();
     for (log, region) in
-        [(&store.data_log, store.layout.data_log), (&store.meta_log, store.layout.meta_log)]
+        [(&store.logs.data, store.cx.layout.data_log), (&store.logs.meta, store.cx.layout.meta_log)]
     {
         for distance in 0..5 {
-            let cell = region.first + (log.head.lsn + distance) % region.cells;
-            assert_eq!(with_bad_cells(&image, cell..cell + 1), Ok(store.data_log.head.lsn));
+            let cell = region.first + (log.head().lsn + distance) % region.cells;
+            assert_eq!(with_bad_cells(&image, cell..cell + 1), Ok(store.logs.data.head().lsn));
         }
     }
 }
@@ -94,7 +94,7 @@ fn transient_read_error_changes_nothing() {
             left -= u32::from(fails);
             fails
         });
-        assert_eq!(found, Ok(store.data_log.head.lsn), "cell {cell}");
+        assert_eq!(found, Ok(store.logs.data.head().lsn), "cell {cell}");
         waited += u32::from(pauses.len() as u32 >= TRANSIENT_FAILURES - 1 && left == 0);
     }
     assert!(waited > 100, "{waited} cells were retried");
@@ -107,7 +107,7 @@ fn unreadable_log_cell_is_treated_as_a_checksum_mismatch() {
     let mut rng = SeededRng::new(2);
     let (image, log) = written(&mut rng);
     let mut refused = 0;
-    for lsn in log.tail.lsn..log.head.lsn {
+    for lsn in log.tail().lsn..log.head().lsn {
         let mut flipped = image.clone();
         flipped.flip(place(&log, lsn) + 20, 1);
         let cell = place(&log, lsn) / 4096;
@@ -127,7 +127,7 @@ fn unresponsive_disk_is_not_reported_as_damaged() {
         reads += 1;
         false
     });
-    assert_eq!(intact, (Ok(store.data_log.head.lsn), Vec::new()));
+    assert_eq!(intact, (Ok(store.logs.data.head().lsn), Vec::new()));
     let mut failed = 0;
     for answered in 0..reads {
         let mut left = answered;
@@ -143,7 +143,7 @@ fn unresponsive_disk_is_not_reported_as_damaged() {
         }
     }
     assert!(failed > 4);
-    let log = store.layout.data_log;
+    let log = store.cx.layout.data_log;
     let silent = with_bad_cells(&image, log.first..log.end());
     assert!(matches!(silent, Err(RecoveryError::Io(_))), "{silent:?}");
 }

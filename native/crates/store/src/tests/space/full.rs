@@ -369,7 +369,7 @@ fn full_index_accepts_new_blocks_after_a_delete() {
             w.rig.settle(&mut w.rng);
         }
     }
-    assert!(w.rig.store.metadata_full() && chunks > 300, "{chunks} chunks");
+    assert!(w.rig.store.stats().tables_full && chunks > 300, "{chunks} chunks");
     assert_eq!(w.run(StoreOp::DeleteLayer { layer: others }), Ok(()));
     let more = chunks + chunks / 4;
     for chunk in chunks..more {
@@ -386,8 +386,8 @@ fn full_index_accepts_new_blocks_after_a_delete() {
 fn root_overflow_fences_the_store_without_losing_data() {
     let mut w = Writer::new(12);
     let filled = w.fill(32);
-    let roots = w.rig.store.layout.roots;
-    w.rig.store.layout.roots.cells = 4;
+    let roots = w.rig.store.cx.layout.roots;
+    w.rig.store.cx.layout.roots.cells = 4;
     w.rig.store.checkpoint();
     w.rig.settle(&mut w.rng);
     assert_eq!(w.write(filled + 100, 1, 1), Err(StoreError::NoSpace));
@@ -408,7 +408,7 @@ fn root_overflow_fences_the_store_without_losing_data() {
     let image = std::mem::replace(&mut w.rig.disk, Disk::new(Image::blank(0))).settle();
     let (disk, store) = recover(Disk::new(image), &mut w.rng, |_, _| {});
     w.rig = Rig::new(disk, store.expect("the store is intact").0, Model::default());
-    assert_eq!(w.rig.store.layout.roots, roots);
+    assert_eq!(w.rig.store.cx.layout.roots, roots);
     assert_eq!(w.first_word(filled - 1), Some(filled - 1));
     assert_eq!(w.first_word(0), Some(7));
 }

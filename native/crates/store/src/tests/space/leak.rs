@@ -26,12 +26,12 @@ fn check_fully_folded(rig: &mut Rig, model: &Model, filler: u64, rng: &mut Seede
     let is_data =
         |held: &&crate::tests::harness::model::ModelBlock| matches!(held.value, Value::Data(_));
     let blocks = model.blocks.values().map(|(_, held)| held).filter(is_data).count() as u64;
-    let saved: i64 = rig.store.state.layer_savings.values().sum();
+    let saved: i64 = rig.store.cx.state.layer_savings.values().sum();
     assert_eq!(count("data").strict_add_signed(saved), blocks + filler, "blocks of data");
     assert_eq!(rig.store.stats().blocks_logical, blocks + filler, "blocks in the statistics");
     assert_eq!((count("direct write"), count("retired page")), (0, 0), "everything is folded");
-    assert_eq!(rig.store.state.space.quarantined(), 0, "no cell is quarantined");
-    assert_eq!(rig.store.state.dirty.blocks(), 0);
+    assert_eq!(rig.store.cx.state.space.quarantined(), 0, "no cell is quarantined");
+    assert_eq!(rig.store.cx.state.dirty.blocks(), 0);
 }
 
 fn run(seed: u64, steps: u64, packs: bool) {
@@ -40,7 +40,7 @@ fn run(seed: u64, steps: u64, packs: bool) {
         0 => Rig::fresh(&mut rng),
         kind => Rig::crowded(150 * kind, &mut rng),
     };
-    let filler = rig.store.stats().blocks_stored + rig.store.state.dirty.blocks();
+    let filler = rig.store.stats().blocks_stored + rig.store.cx.state.dirty.blocks();
     let mut workload = Workload::new();
     workload.is_compressible = packs;
     for i in 0..steps {
@@ -100,7 +100,7 @@ fn leaked_cell_is_detected() {
     let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     assert!(rig.owners().is_ok());
-    rig.store.state.space.allocate(Stream::Blocks, 1).expect("an empty disk");
+    rig.store.cx.state.space.allocate(Stream::Blocks, 1).expect("an empty disk");
     assert!(rig.owners().is_err());
 }
 

@@ -55,7 +55,7 @@ fn write(rig: &mut Rig, layer: LayerId, block: u64, seq: u64) {
 
 /// Returns the number of entries, which must all have one piece and no group.
 fn entries(rig: &Rig) -> usize {
-    rig.store.state.index.entry_bytes() as usize / (HEAD_BYTES + PIECE_BYTES)
+    rig.store.cx.state.index.entry_bytes() as usize / (HEAD_BYTES + PIECE_BYTES)
 }
 
 /// Runs a purge to its end, one disk completion at a time, and checks the size of each step.
@@ -127,7 +127,7 @@ fn deleted_volume_leaves_only_small_rows() {
     rig.settle(&mut rng);
     let mut rig = restarted(rig, &mut rng);
     let limit = 60 * volumes + 20 * u64::from(pgs);
-    let bytes = rig.store.state.tables.bytes();
+    let bytes = rig.store.cx.state.tables.bytes();
     assert!(bytes < limit, "{bytes} of {limit} bytes after replay");
     assert_eq!(rig.store.layers().len() as u64, volumes, "late writes are refused");
     assert_eq!(rig.store.head_epoch(VolumeId(100)), HeadEpoch(3), "and so are old heads");
@@ -169,7 +169,7 @@ fn a_forgotten_layer_reopens_empty_wherever_the_power_fails() {
             rig.settle(&mut rng);
         }
         if is_finished {
-            assert_eq!(rig.store.state.tables.deleted_layers().count(), 0);
+            assert_eq!(rig.store.cx.state.tables.deleted_layers().count(), 0);
             assert!(is_acknowledged && entries(&rig) == 1);
             break;
         }
@@ -235,7 +235,7 @@ fn fold_interleaves_with_a_purge_that_finds_little() {
     let mut between = false;
     purge(&mut rig, &mut rng, |rig| {
         let background = &rig.store.background;
-        between |= background.fold().is_some() && background.purge_is_pending();
+        between |= background.fold_scope().is_some() && background.purge_is_pending();
     });
     assert!(between, "the fold waited for the end of the purge");
     assert_eq!(entries(&rig), CHUNKS as usize);
@@ -286,9 +286,9 @@ fn close_abandons_a_checkpoint_and_a_slow_fold() {
         }
         let is_running = |Rig { store, .. }: &Rig| {
             if folds {
-                store.background.fold().is_some()
+                store.background.fold_scope().is_some()
             } else {
-                store.background.checkpoint.is_some()
+                store.background.checkpoints.is_running()
             }
         };
         while !is_running(&rig) || rig.outstanding() > 0 {
@@ -320,7 +320,7 @@ fn close_abandons_a_checkpoint_and_a_slow_fold() {
 fn checkpoint_frees_old_pages_in_small_steps() {
     let mut rng = SeededRng::new(4);
     let mut rig = filled(&mut rng);
-    rig.store.set_budget(crate::Budget { index_bytes: 64 << 20, ..rig.store.budget });
+    rig.store.set_budget(crate::Budget { index_bytes: 64 << 20, ..rig.store.cx.budget });
     rig.store.checkpoint();
     let (volume, pg, layer, block) = (VOLUME, PG, LAYER, CHUNKS * 32);
     let (version, stamp, watermark) = (Version::new(1, CHUNKS + 1), PgEpoch(1), None);
@@ -345,14 +345,14 @@ fn checkpoint_frees_old_pages_in_small_steps() {
     rig.settle(&mut rng);
     rig.disk.stalled_cell = rig.cell_of(PG, LAYER, block);
     rig.submit_read(StoreOp::Read { pg, layer, block, blocks: 1 });
-    let (before, pages) = (rig.store.stats().checkpoints, rig.store.state.index.page_count());
+    let (before, pages) = (rig.store.stats().checkpoints, rig.store.cx.state.index.page_count());
     rig.store.checkpoint();
-    let (mut free, mut steps) = (rig.store.state.space.free(), 0);
+    let (mut free, mut steps) = (rig.store.cx.state.space.free(), 0);
     while rig.store.stats().checkpoints == before {
         if !rig.step(&mut rng) {
             rig.drain();
         }
-        let now = rig.store.state.space.free();
+        let now = rig.store.cx.state.space.free();
         assert!(now <= free + 4, "{} images were freed at once", now - free);
         steps += u64::from(now > free);
         free = now;

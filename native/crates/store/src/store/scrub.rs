@@ -1,5 +1,6 @@
 //! Schedules the reads of a scrub. The driver submits them like client reads, which verify
-//! checksums, and repairs the corrupt blocks that they find.
+//! checksums, and repairs the corrupt blocks that they find (docs/internals/store.md, "Scrub and
+//! repair").
 //!
 //! A scrub first checks the metadata. It then empties both logs with a fold and a checkpoint, so
 //! that corruption in them can do no harm. Finally it reads the data: first the unfolded blocks,
@@ -214,7 +215,7 @@ impl Scrub {
             None => store.stats().blocks_logical,
             Some(layers) => layers.iter().map(|layer| store.layer_usage(*layer)).sum(),
         };
-        let index = &store.state.index;
+        let index = &store.cx.state.index;
         let passed =
             u128::from(self.stats.blocks_total) * u128::from(index.pages_before(self.next));
         self.stats.blocks_passed = (passed / u128::from(index.page_count().max(1))) as u64;
@@ -277,7 +278,7 @@ impl Scrub {
 
     fn list_unfolded(&mut self, store: &Store) {
         let mut listed = BTreeMap::new();
-        for (key, chunk) in store.state.dirty.from(Key::MIN) {
+        for (key, chunk) in store.cx.state.dirty.from(Key::MIN) {
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             let data = chunk.iter().filter(|(_, block)| block.content.is_data());
             let mask = data.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
@@ -289,31 +290,30 @@ impl Scrub {
 
     /// Queues the runs of the next index page.
     fn list_page(&mut self, store: &mut Store) {
-        let Some((keys, layers)) = store.state.index.next_range(self.next, |_| self.trees.as_ref())
+        let Some((keys, layers)) =
+            store.cx.state.index.next_range(self.next, |_| self.trees.as_ref())
         else {
             self.listed = true;
             return;
         };
         let is_wanted = |page: &PageSummary| page.may_hold(layers);
         // The store reads the page when it is polled.
-        let Some(segment) = store.state.index.next_segment(keys, is_wanted, &mut self.pins) else {
+        let Some(segment) = store.cx.state.index.next_segment(keys, is_wanted, &mut self.pins)
+        else {
             return;
         };
         let from =
             std::mem::replace(&mut self.next, Key { pg: keys.pg, chunk: segment.last }.next());
         let mut is_allocated = true;
-        for entry in store.state.index.entries(segment, is_wanted) {
+        for entry in store.cx.state.index.entries(segment, is_wanted) {
             let key = Key { pg: keys.pg, chunk: entry.key() };
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
-            is_allocated &= entry.decode().cells().all(|cell| store.state.space.is_indexed(cell));
+            is_allocated &=
+                entry.decode().cells().all(|cell| store.cx.state.space.is_indexed(cell));
             let dirty_mask = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
             let mask = entry.data_mask() & !dirty_mask.copied().unwrap_or(0);
-            if !store.state.tables.is_lost(KeyRange::of_chunks(
-                key.pg,
-                key.chunk.tree,
-                key.chunk.chunk,
-                key.chunk.chunk,
-            )) {
+            let Key { pg: space, chunk: ChunkKey { tree, chunk, .. } } = key;
+            if !store.cx.state.tables.is_lost(KeyRange::of_chunks(space, tree, chunk, chunk)) {
                 self.queue.extend(runs_of(mask, key, (pg, layer), from));
             }
         }
@@ -325,7 +325,7 @@ impl Scrub {
 
     /// Returns the PG and layer of a chunk, if both still exist and the layer is in scope.
     fn wanted(&self, key: Key, store: &Store) -> Option<(PgId, LayerId)> {
-        let tables = &store.state.tables;
+        let tables = &store.cx.state.tables;
         let pg = tables.live_pg(tables.owner_of(key))?.pg;
         let layer = tables.layer(key.chunk.layer).filter(|layer| !layer.deleted)?.layer;
         let wants = self.layers.as_ref().is_none_or(|layers| layers.contains(&layer));
@@ -335,7 +335,7 @@ impl Scrub {
 
 /// Returns the trees of these layers, each with their bits for [`PageSummary`].
 fn trees_of(layers: &BTreeSet<LayerId>, store: &Store) -> BTreeMap<u32, u64> {
-    let tables = &store.state.tables;
+    let tables = &store.cx.state.tables;
     let mut trees = BTreeMap::new();
     for number in layers.iter().filter_map(|layer| tables.live_layer(*layer)) {
         let row = tables.layer(number).expect("numbered layers have rows");

@@ -23,7 +23,7 @@ impl Store {
         crcs: &[u32],
     ) {
         assert!(self.is_idle() && block.is_multiple_of(CHUNK), "whole chunks, and no job runs");
-        let state = &mut self.state;
+        let state = &mut self.cx.state;
         let at = state.tables.locate(pg, layer, block).expect("the layer and the PG exist");
         let mut bytes = Vec::new();
         for (key, crcs) in at.keys(crcs.len() as u64).zip(crcs.chunks_exact(CHUNK as usize)) {

@@ -1,0 +1,414 @@
+//! The `Store` state machine: accepts ops and disk completions, and emits disk commands and results.
+//!
+//! `Store` passes each event to the part that owns its state, and carries out the step that the part
+//! returns. No part calls back into the store.
+//!
+//! - `CommitQueue` orders the changes, `Admission` grants them space, and `DirectWrites` writes the
+//!   data of large ones. `commit` moves a change through them into the data log.
+//! - `Logs` are the data log and the metadata log.
+//! - `Reader` answers reads and lists, and `IndexReads` loads the index pages that any part needs.
+//! - `Background` schedules folds, purges, packs and checkpoints.
+//! - `Discards`, `MetadataCheck`, `Growth` and `StateBackup` run beside them.
+//! - `Context` holds what all parts consult.
+
+mod commit;
+mod fixture;
+mod queries;
+pub(crate) mod read_only;
+pub(crate) mod scrub;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use shoal_types::{Reservation, StoreError, StoreOp, VolumeId};
+
+use crate::background::Background;
+use crate::background::discard::Discards;
+use crate::background::metadata_check::{CheckStep, Metadata, MetadataCheck};
+use crate::context::{Context, IoUse};
+use crate::error::GrowError;
+use crate::growth::Growth;
+use crate::io::{IoError, IoId, Output};
+use crate::log::Logs;
+use crate::ondisk::root::RootHeader;
+use crate::params::Budget;
+use crate::read::index_pages::{IndexReads, PageOutcome};
+use crate::read::repair::Replacement;
+use crate::read::resolve::Resolve;
+use crate::read::{BlockRun, ReadMode, Reader, Request};
+use crate::space::Reservations;
+use crate::state_backup::{MapOrder, MapRefused, StateBackup};
+use crate::write::admission::Admission;
+use crate::write::change::{check_range, prepare};
+use crate::write::direct::DirectWrites;
+use crate::write::queue::CommitQueue;
+
+/// Time limit for the fold of a closing store, in milliseconds. The runtime waits three seconds for
+/// a store to close.
+const CLOSING_FOLD_MS: u64 = 2_000;
+
+/// The store of one disk, obtained from [`Opening`](crate::Opening).
+///
+/// After every [`submit`](Self::submit), [`on_io`](Self::on_io) and [`tick`](Self::tick), the
+/// driver must call [`poll`](Self::poll) until it returns `None`.
+pub struct Store {
+    pub(crate) cx: Context,
+    pub(crate) logs: Logs,
+    pub(crate) queue: CommitQueue,
+    pub(crate) admission: Admission,
+    direct: DirectWrites,
+    reader: Reader,
+    pub(crate) index_reads: IndexReads,
+    pub(crate) background: Background,
+    pub(crate) discards: Discards,
+    check: Option<MetadataCheck>,
+    growth: Option<Growth>,
+    backup: StateBackup,
+}
+
+/// The event loop.
+impl Store {
+    pub(crate) fn new(cx: Context, logs: Logs, root: RootHeader, backup: StateBackup) -> Self {
+        Self {
+            background: Background::new(root, &logs.data, &cx),
+            cx,
+            logs,
+            queue: CommitQueue::default(),
+            admission: Admission::default(),
+            direct: DirectWrites::default(),
+            reader: Reader::default(),
+            index_reads: IndexReads::default(),
+            discards: Discards::default(),
+            check: None,
+            growth: None,
+            backup,
+        }
+    }
+
+    /// Submits an op. [`Self::poll`] later returns its result as [`Output::Done`] with the same
+    /// `token`, which must be unique among pending ops.
+    pub fn submit(&mut self, token: u64, op: StoreOp) {
+        if let Err(error) = self.start(token, op) {
+            self.cx.out.done(token, Err(error));
+        }
+    }
+
+    fn start(&mut self, token: u64, op: StoreOp) -> Result<(), StoreError> {
+        match op {
+            _ if self.is_fenced() => return Err(StoreError::Fenced),
+            StoreOp::Read { pg, layer, block, blocks } => {
+                self.read(token, (pg, layer, block, blocks), ReadMode::Content)?;
+            }
+            StoreOp::ReadVersioned { pg, layer, block, blocks } => {
+                self.read(token, (pg, layer, block, blocks), ReadMode::Versioned)?;
+            }
+            StoreOp::Checksums { pg, layer, block, blocks } => {
+                self.read(token, (pg, layer, block, blocks), ReadMode::Checksums)?;
+            }
+            StoreOp::Describe { pg, layer, block } => {
+                self.read(token, (pg, layer, block, 1), ReadMode::Description)?;
+            }
+            StoreOp::Resolve { volume, pg, layers, block, blocks } => {
+                check_range(block, blocks.into())?;
+                let resolve = Resolve { token, volume, pg, layers, block, blocks: blocks.into() };
+                self.reader.resolve(resolve, self.queue.next_op(), &mut self.cx);
+            }
+            StoreOp::Repair { pg, layer, block, data, crc, source } => {
+                let replacement = Replacement { data, crc, source };
+                replacement.check(layer, block).and(check_range(block, 1))?;
+                self.reader.add_replacement(token, replacement);
+                self.read(token, (pg, layer, block, 1), ReadMode::Repair)?;
+            }
+            StoreOp::Unsettled { .. }
+            | StoreOp::Changed { .. }
+            | StoreOp::Recent { .. }
+            | StoreOp::ListAreas { .. } => {
+                self.reader.submit_list(token, op, &self.queue, &mut self.cx);
+            }
+            _ => self.enqueue(token, prepare(op).expect("reads and lists were handled above")?),
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, token: u64, run: BlockRun, mode: ReadMode) -> Result<(), StoreError> {
+        let (.., block, blocks) = run;
+        check_range(block, blocks.into())?;
+        self.background.packer.on_op();
+        self.reader.submit(Request::new(token, run, mode), &self.queue, &mut self.cx);
+        Ok(())
+    }
+
+    /// Returns the next disk command or result, or `None` if the store is waiting for input.
+    pub fn poll(&mut self) -> Option<Output> {
+        if self.cx.out.is_empty() && !self.is_fenced() {
+            self.step();
+        }
+        self.cx.out.pop()
+    }
+
+    /// Like [`Self::poll`], but advances only reads and lists.
+    pub(crate) fn poll_reads(&mut self) -> Option<Output> {
+        if self.cx.out.is_empty() && !self.is_fenced() {
+            if self.reader.step_lists(&self.queue, &mut self.cx) {
+                self.cx.out.request_poll();
+            }
+            self.index_reads.issue(&mut self.cx);
+            self.cx.state.index.evict();
+        }
+        self.cx.out.pop()
+    }
+
+    /// Advances all parts until none makes progress, or a time slice has been used.
+    fn step(&mut self) {
+        loop {
+            let commit = self.step_queue();
+            if self.admission.is_starved() {
+                // The log can never be emptied. Fencing lets the other members continue without
+                // this store.
+                return self.fence();
+            }
+            let Self { queue, reader, background, logs, cx, .. } = self;
+            let capacity = self.admission.capacity();
+            let list = reader.step_lists(queue, cx);
+            let checkpoint = background.step_checkpoint(queue, capacity, logs, cx);
+            let job = background.step_job(queue, capacity, reader, logs, cx);
+            self.index_reads.issue(cx);
+            if !(commit || list || checkpoint || job) {
+                break;
+            }
+            // Yield after each time slice. The next disk completion resumes a job, or `Output::More`
+            // if there is none. A list has a caller that waits, so it does not depend on the disk.
+            if list || checkpoint || background.has_slices() {
+                if list || cx.out.is_disk_idle() {
+                    cx.out.request_poll();
+                }
+                break;
+            }
+        }
+        self.discards.step(self.admission.capacity(), &mut self.cx);
+        self.cx.state.index.evict();
+    }
+
+    /// Completes a disk command that [`Self::poll`] returned. A failed write or sync fences the
+    /// store.
+    ///
+    /// # Panics
+    /// If `id` is not in flight.
+    pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
+        let usage = self.cx.out.complete(id);
+        if self.is_fenced() {
+            return;
+        }
+        let cx = &mut self.cx;
+        match usage {
+            IoUse::Data { read, part } => {
+                self.reader.on_data(read, part, result.ok().flatten(), cx);
+                self.finish_read(read);
+            }
+            IoUse::Piece { read, piece } => {
+                self.reader.on_piece(read, piece, result.ok().flatten(), cx);
+                self.finish_read(read);
+            }
+            IoUse::CrcPage(page) => {
+                let mut image = result.ok().flatten();
+                for read in self.reader.on_crc_page(page, &mut image, cx) {
+                    self.reader.take_crcs(read, page, image.as_deref(), &mut self.cx);
+                    self.finish_read(read);
+                }
+            }
+            IoUse::IndexPage(cell) => {
+                match self.index_reads.on_read(cell, result.ok().flatten(), cx) {
+                    PageOutcome::Loaded => self.reader.start_loaded(cx),
+                    PageOutcome::Retrying => {}
+                    PageOutcome::Lost => {
+                        self.background.checkpoints.request(1);
+                        self.reader.start_loaded(cx);
+                    }
+                    PageOutcome::DiskFailed => self.fence(),
+                }
+            }
+            IoUse::CheckpointRead { first, count } => {
+                let checkpoint = self.background.checkpoints.running();
+                checkpoint.on_read(first..first + count, result.ok().flatten(), cx);
+            }
+            IoUse::Check(slot) => self.run_check(|check, parts| check.on_io(slot, result, parts)),
+            IoUse::Discard => self.discards.on_done(&mut cx.state.space),
+            // A failed write or sync is never retried, because it is unknown what reached the
+            // media.
+            _ if result.is_err() => self.fence(),
+            IoUse::DataLog => self.on_data_log_write(),
+            IoUse::MetaLog => _ = self.logs.meta.on_write(),
+            IoUse::Direct(cell) => self.direct.on_write(cell, &mut self.queue, &mut cx.out),
+            IoUse::Job => self.background.on_job_io(),
+            IoUse::Checkpoint(pages) => self.background.checkpoints.running().on_write(pages, cx),
+            IoUse::Map => self.backup.on_write(cx),
+            IoUse::Growth => self.growth = self.growth.take().expect("it is running").on_write(cx),
+        }
+    }
+
+    fn finish_read(&mut self, read: u64) {
+        if let Some((token, repair)) = self.reader.finish(read, &self.queue, &mut self.cx) {
+            self.enqueue(token, repair);
+        }
+    }
+
+    fn run_check(&mut self, step: impl FnOnce(&mut MetadataCheck, Metadata<'_>) -> CheckStep) {
+        let Self { cx, background: Background { checkpoints, .. }, backup, .. } = self;
+        let metadata = Metadata { cx, checkpoints, backup, is_growing: self.growth.is_some() };
+        match step(self.check.as_mut().expect("a check is running"), metadata) {
+            CheckStep::Wait => {}
+            CheckStep::Done => self.check = None,
+            CheckStep::Fence => self.fence(),
+        }
+    }
+
+    /// Advances the store's clock to a monotonic time in milliseconds. The clock drives idle and
+    /// paced folds, read retries and the time limit of [`Self::close`].
+    pub fn tick(&mut self, now_ms: u64) {
+        let cx = &mut self.cx;
+        cx.now_ms = cx.now_ms.max(now_ms);
+        self.background.tick(cx.now_ms);
+        cx.state.backlog.tick(cx.now_ms, &cx.state.tables);
+    }
+
+    /// Returns when [`Self::tick`] should be called next, in milliseconds.
+    pub fn next_deadline(&self) -> Option<u64> {
+        let deadlines = [
+            self.background.deadline(&self.queue, &self.cx),
+            self.index_reads.retry_at(),
+            self.discards.deadline(self.admission.capacity(), &self.cx),
+        ];
+        if self.is_fenced() { None } else { deadlines.into_iter().flatten().min() }
+    }
+
+    /// Returns whether nothing is in flight or queued, and no job is running that a closing store
+    /// would wait for.
+    pub fn is_idle(&self) -> bool {
+        self.cx.out.is_empty()
+            && self.cx.out.is_disk_idle()
+            && self.queue.is_empty()
+            && self.reader.is_empty()
+            && self.check.is_none()
+            && self.backup.is_idle()
+            && self.index_reads.is_empty()
+            && self.background.is_idle(&self.queue, &self.logs.meta, &self.cx)
+    }
+}
+
+/// The driver's settings and requests.
+impl Store {
+    /// Fences the store until it is reopened, as after a write error. All pending ops fail with
+    /// [`StoreError::Fenced`].
+    pub fn fence(&mut self) {
+        self.cx.out.fence();
+        self.backup.cancel_writes();
+        let check = self.check.take().map(|check| check.token());
+        let ops = self.queue.drain_tokens().into_iter().chain(self.reader.drain_tokens());
+        for token in check.into_iter().chain(ops) {
+            self.cx.out.done(token, Err(StoreError::Fenced));
+        }
+    }
+
+    /// Prepares the store for shutdown; poll it until [`Self::is_idle`].
+    ///
+    /// The store folds its log for at most two seconds. Other background work continues only while
+    /// ops wait for it, and is otherwise resumed by the next start, as after a crash.
+    pub fn close(&mut self) {
+        self.check.iter_mut().for_each(MetadataCheck::cancel);
+        self.background.request_fold();
+        self.cx.closing = Some(self.cx.now_ms + CLOSING_FOLD_MS);
+    }
+
+    /// Requests a fold, however little the data log holds.
+    pub fn fold(&mut self) {
+        self.background.request_fold();
+    }
+
+    /// Requests a checkpoint, which starts after the running one.
+    pub fn checkpoint(&mut self) {
+        self.background.checkpoints.request(1);
+    }
+
+    /// Replaces the budget. Dirty data above the new limit is kept, but cannot grow.
+    pub fn set_budget(&mut self, budget: Budget) {
+        self.cx.budget = budget;
+        self.cx.state.index.set_budget(budget.index_bytes);
+        self.cx.state.crcs.set_cache_bytes(budget.crc_cache_bytes);
+    }
+
+    /// Replaces the reservations of thick volumes. The driver must call this before the first write.
+    pub fn set_reservations(&mut self, all: &[Reservation]) {
+        self.cx.state.reservations =
+            Reservations::new(all, |layer| self.cx.state.cells_held(layer));
+    }
+
+    /// Schedules a discard of all free space, like `fstrim`. The store does not remember across a
+    /// restart which cells it has discarded.
+    pub fn discard_free_space(&mut self) {
+        self.cx.state.space.forget_discards();
+    }
+
+    /// Sets the volumes whose data is packed once it has not changed for `age_ms` milliseconds. What
+    /// is packed already stays so. A store forgets this when it is closed.
+    pub fn set_compressed(&mut self, volumes: BTreeSet<VolumeId>, age_ms: u64) {
+        self.background.packer.set_volumes(volumes, age_ms, &mut self.cx.state);
+    }
+
+    /// Packs the settled data of a compressed volume without waiting for it to be cold.
+    pub fn pack_now(&mut self, volume: VolumeId) {
+        if self.cx.state.backlog.includes(volume) {
+            self.background.packer.request(volume, self.logs.data.head().lsn);
+        }
+    }
+
+    /// Reads and verifies all metadata, then completes `token` with `Done`.
+    ///
+    /// Corruption is counted in [`Stats::bad_metadata`](crate::Stats::bad_metadata) and triggers
+    /// checkpoints that repair it. A check that is already running completes with `Unsupported`,
+    /// and this one inherits its findings.
+    pub fn check_metadata(&mut self, token: u64) {
+        if self.is_fenced() {
+            return self.cx.out.done(token, Err(StoreError::Fenced));
+        }
+        if let Some(running) = &self.check {
+            self.cx.out.done(running.token(), Err(StoreError::Unsupported));
+        }
+        self.check = Some(MetadataCheck::new(token, self.check.take()));
+        self.run_check(MetadataCheck::step);
+    }
+
+    /// Starts to grow the store to `device_bytes`, which the disk must have. A size that is not
+    /// larger changes nothing. The growth is durable once [`Self::device_bytes`] shows it.
+    ///
+    /// # Errors
+    /// [`GrowError`] if nothing was started.
+    pub fn grow(&mut self, device_bytes: u64) -> Result<(), GrowError> {
+        if self.is_fenced() {
+            return Err(GrowError::Fenced);
+        }
+        if self.growth.is_some() || self.check.iter().any(MetadataCheck::is_at_superblocks) {
+            return Err(GrowError::Busy);
+        }
+        self.growth = Growth::begin(device_bytes, self.admission.capacity(), &mut self.cx)?;
+        Ok(())
+    }
+
+    /// Saves the cluster state in the background, unless the disk already has one at least as new.
+    /// A failed write fences the store, like any other.
+    ///
+    /// # Errors
+    /// [`MapRefused`] if the disk has no slots or the state does not fit.
+    pub fn save_map(&mut self, order: MapOrder, body: &Bytes) -> Result<(), MapRefused> {
+        if self.cx.layout.map.cells == 0 {
+            return Err(MapRefused::NoRegion);
+        }
+        let (bytes, max_bytes) = (body.len() as u64, self.cx.layout.map_bytes_max());
+        if bytes > max_bytes {
+            return Err(MapRefused::TooLarge { bytes, max_bytes });
+        }
+        if !self.is_fenced() {
+            self.backup.save(order, body, &mut self.cx);
+        }
+        Ok(())
+    }
+}
