@@ -50,9 +50,10 @@ export function memberNoun({ redundancy }: Pick<PolicyRecord, 'redundancy'>): 'r
 /** The PGs over which a volume's layers are spread. */
 export type VolumePlacement = Pick<VolumeRecord, 'policy' | 'lineage'>
 
-/** Returns where the volume has data. While its policy changes, the old placement comes second. */
+/** Returns where the volume has data. While its policy changes, the other placement comes second. */
 export function placementsOf(volume: VolumeRecord): VolumePlacement[] {
-  return volume.conversion?.phase === 'copying' ? [volume, volume.conversion] : [volume]
+  const { conversion } = volume
+  return conversion && conversion.phase !== 'draining' ? [volume, conversion] : [volume]
 }
 
 /** Whether the policy is the volume's own, or one that it is changing from or to. */
@@ -64,7 +65,9 @@ export function usesPolicy(volume: VolumeRecord, policy: number): boolean {
 export function conversionOf(volume: VolumeRecord): { from: number; to: number } | null {
   const { conversion, policy } = volume
   if (!conversion) return null
-  return conversion.phase === 'draining'
+  const awaitsSwitch =
+    conversion.phase === 'draining' || (conversion.phase === 'reversing' && conversion.step !== 'writing_back')
+  return awaitsSwitch
     ? { from: policy, to: conversion.policy }
     : { from: conversion.policy, to: policy }
 }

@@ -9,6 +9,7 @@ import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { cancelConversion, refuseIrreversible } from '../data/conversion.ts'
 import { newKey } from '../data/keys.ts'
 import { findVolume } from '../data/lookups.ts'
 import { downDisks, type Observations } from '../data/presence.ts'
@@ -23,13 +24,17 @@ import {
   policyById,
   redundancyText,
   snapshotsOf,
+  usesPolicy,
   type VolumeRecord,
   width,
 } from '../data/state.ts'
 import { refuseIfReceiving } from '../data/transfer-exports.ts'
+import { sparseFactor } from './row-estimate.ts'
 import { refuseIfConverting } from './snapshots/guards.ts'
 import type { MeasureVolumes } from './usage.ts'
 
+/** Rows that take more than this multiple of their data are mentioned in a refusal. */
+const sparseFactorMin = 1.1
 const domains = ['disk', 'peer', 'rack', 'zone'] as const
 
 /** One side of a policy change. `tolerates` is the number of members that a PG can lose. */
@@ -46,7 +51,7 @@ export interface ConversionView {
   to: SchemeView
   /** `planned` is the result of a dry run, and `done` means that the volume has the policy. */
   state: 'planned' | 'running' | 'done'
-  /** The bytes to copy, and the room for them under the new policy; null once it has started. */
+  /** The bytes that the copy takes of the new policy's usable space, and the room there; null once it has started. */
   space: { needed: number; available: number } | null
 }
 
@@ -69,7 +74,8 @@ export class Conversions {
   }
 
   /**
-   * Starts moving a volume to `policy`, unless it is there or on its way. A dry run only checks.
+   * Starts moving a volume to `policy`, unless it is there or on its way. Naming the policy that it
+   * is leaving cancels that move. A dry run only checks.
    * @throws ShoalError `not_found`; `conflict` for a clone or a volume with snapshots; `busy` during
    *   another change; `unavailable` unless the old policy is readable and the new one healthy;
    *   `no_space` if the data would not fit.
@@ -85,12 +91,15 @@ export class Conversions {
       return { ...view, state: 'running', space: null }
     const command = { type: 'convert_volume', volume: volume.id, policy: target.id } as const
     if (volume.rekey) refuseIfConverting(state, volume)
-    if (volume.policy === target.id) {
-      // This cancels a change that has not begun to copy, as when the volume's peer is down.
-      if (running && !isDryRun) await this.#cluster.propose(command)
-      return { ...view, state: running && isDryRun ? 'planned' : 'done', space: null }
+    if (running?.from === target.id && volume.conversion?.phase !== 'reversing') {
+      refuseIrreversible(state, volume)
+      if (isDryRun) return { ...view, state: 'planned', space: null }
+      await this.#cluster.propose(cancelConversion(volume))
+      const isDone = volume.conversion?.phase === 'draining'
+      return { ...view, state: isDone ? 'done' : 'running', space: null }
     }
     refuseIfConverting(state, volume)
+    if (volume.policy === target.id) return { ...view, state: 'done', space: null }
     refuseIfReceiving(state, volume)
     refuseLayered(state, volume, 'policy')
     refuseUnhealthy(state, source, target, this.#sources.presenceOf)
@@ -109,6 +118,7 @@ export class Conversions {
     const volume = findVolume(state, name)
     const policy = policyById(state, volume.policy)
     const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }
+    if (volume.conversion?.phase === 'reversing') refuseIfConverting(state, volume)
     if (volume.rekey) return { ...view, state: 'running', space: null }
     if (isEncrypted(volume) && !isRekey) return { ...view, state: 'done', space: null }
     const { key } = await newKey(this.#cluster, true)
@@ -125,16 +135,17 @@ export class Conversions {
   /** Returns whether `policy` survives the loss of fewer disks, peers, racks or zones than the volume's. */
   async reducesRedundancy(name: string, policy: string): Promise<boolean> {
     const state = await this.#cluster.state()
-    const [from, to] = [
-      policyById(state, findVolume(state, name).policy),
-      findPolicy(state, policy),
-    ]
+    const volume = findVolume(state, name)
+    const [from, to] = [policyById(state, volume.policy), findPolicy(state, policy)]
+    // During a move, the volume is no safer than either of its policies.
+    if (usesPolicy(volume, to.id)) return false
     return domains.some(domain => tolerated(to, domain) < tolerated(from, domain))
   }
 
   /** The old data is freed only at the end, so all of the new data must fit beside it. */
   async #checkSpace(state: ClusterState, volume: VolumeRecord, target: PolicyRecord) {
-    const others = state.volumes.filter(one => isActive(one) && one.conversion)
+    const others = state.volumes.filter(
+ one => isActive(one) && one.conversion && one.conversion.phase !== 'reversing')
     const [spaces, seen, usage] = await Promise.all([
       this.#sources.spaces(),
       this.#sources.seen(),
@@ -142,14 +153,16 @@ export class Conversions {
     ])
     // The copy is compressed only after it has been written.
     const logicalBytes = (id: number) => usage.get(id)?.logical ?? usage.get(id)?.bytes
-    const needed = logicalBytes(volume.id)
+    const data = logicalBytes(volume.id)
+    const factor = data ? await sparseFactor(this.#cluster, state, volume, target) : 1
     const room = roomUnder(state, target, spaces, seen)
-    if (needed === undefined || room === null) {
+    if (data === undefined || factor === null || room === null) {
       throw new ShoalError('unavailable', `cannot determine whether ${volume.name} would fit`, {
         why: 'some disks have not reported their usage',
         next: 'retry when shoal df shows the space of all disks',
       })
     }
+    const needed = Math.round(data * factor)
     let promised = 0
     for (const other of others) {
       const to = policyById(state, conversionOf(other)!.to)
@@ -162,7 +175,8 @@ export class Conversions {
       why:
         `it needs ${formatSize(needed)} until its old data is freed, and ${formatSize(available)} ` +
         `fit before a disk is ${100 * movementFullRatio} % full` +
-        (promised > 0 ? ', counting the policy changes in progress' : ''),
+        (promised > 0 ? ', counting the policy changes in progress' : '') +
+        (factor > sparseFactorMin ? `; its ${formatSize(data)} are sparse, and each row needs all of its parity` : ''),
       next: 'add disks, or delete or discard unneeded data: shoal df',
       data: { needed, available },
     })

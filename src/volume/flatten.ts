@@ -8,6 +8,7 @@ import { findVolume, type OwnedSnapshot, parentOf } from '../data/lookups.ts'
 import type { Observations } from '../data/presence.ts'
 import { type ClusterState, policyById, type VolumeRecord } from '../data/state.ts'
 import { roomUnder } from './conversions.ts'
+import { sparseFactor } from './row-estimate.ts'
 import { measureLayers } from './snapshots/space.ts'
 
 /** The space of a flatten, in bytes without redundancy. */
@@ -66,12 +67,17 @@ export class Flattens {
       this.#sources.seen(),
       Promise.all(volumes.map(volume => measureLayers(this.#cluster, state, volume))),
     ])
-    const available = roomUnder(state, policyById(state, clone.policy), spaces, seen)
+    const policy = policyById(state, clone.policy)
+    const available = roomUnder(state, policy, spaces, seen)
     if (available === null || !own || inherited.includes(null)) return null
     const stored = ancestors.reduce((sum, one, i) => sum + inherited[i]!(chainOf(one)), 0)
     // Only the holes of the clone's root are filled.
     const holes = clone.size_bytes - own([clone.tree.layers[0]!.id])
-    const needed = Math.max(0, Math.min(stored, holes, ancestors[0]!.snapshot.size_bytes))
+    const factors = await Promise.all(
+      ancestors.map(one => sparseFactor(this.#cluster, state, one.volume, policy)),
+    )
+    const rows = Math.round(stored * Math.max(...factors.map(factor => factor ?? 1)))
+    const needed = Math.max(0, Math.min(rows, holes, ancestors[0]!.snapshot.size_bytes))
     return { needed, available }
   }
 }

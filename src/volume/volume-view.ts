@@ -330,7 +330,7 @@ export function usedBytes(
   volume: VolumeRecord,
   writtenByDisk: Readonly<Record<string, number>>,
 ): Used | null {
-  if (volume.conversion?.phase === 'copying') return usedWhileCopying(state, volume, writtenByDisk)
+  if (placementsOf(volume).length > 1) return usedWhileCopying(state, volume, writtenByDisk)
   const estimate = usageEstimator(state, volume.policy, disk => writtenByDisk[disk] !== undefined)
   return estimate?.(disk => writtenByDisk[disk]!) ?? null
 }
@@ -344,7 +344,11 @@ function usedWhileCopying(
   const reports = Object.values(writtenByDisk)
   if (reports.length === 0) return null
   const stored = reports.reduce((sum, bytes) => sum + bytes, 0)
-  const [target, old] = placementsOf(volume).map(one => overheadOf(policyById(state, one.policy)))
+  const { from, to } = conversionOf(volume)!
+  const [source, target] = [from, to].map(policy => overheadOf(policyById(state, policy)))
+  // A reversal soon frees the copies, and returns to the layer that has all the data.
+  const isReversing = volume.conversion?.phase === 'reversing'
   const done = volume.sweeps.copy.progress.percent / 100
-  return { bytes: Math.round(stored / (old! + done * target!)), stored, isEstimate: true }
+  const overhead = isReversing ? target! : source! + done * target!
+  return { bytes: Math.round(stored / overhead), stored, isEstimate: true }
 }

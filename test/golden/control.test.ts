@@ -90,6 +90,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'key.generate': {},
   'secret.seal': { sealing_key: '09'.repeat(32), secret: 's' },
   'secret.open': { sealed: ['box'] },
+  'volume.rows': { volume: 5, policy: 2 },
 }
 
 const headerBytes = 4

@@ -256,6 +256,7 @@ export class PretendData {
       this.#commit({ type: 'request_scrub', volume: this.#findVolume(volume).id })
       return { scrub: this.state!.scrubs.at(-1)!.id }
     },
+    'volume.rows': () => ({ blocks: 0, rows: 0 }),
     'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
     'policy.usage': () => ({ disks: { 1: { 1: 8192 } } }),
     'store.usage': () => ({ disks: {} }),

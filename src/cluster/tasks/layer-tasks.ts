@@ -1,6 +1,7 @@
 // Presents the merges that follow the deletion of snapshots, the flattening of clones and changes of
 // policy as tasks. The heads do this work by themselves and record their progress in the cluster
 // state.
+import { reversalObstacle } from '../../data/conversion.ts'
 import { fullName, parentOf } from '../../data/lookups.ts'
 import {
   type ClusterState,
@@ -8,7 +9,6 @@ import {
   hasData,
   headPeer,
   isActive,
-  type LayerTree,
   peerName,
   policyName,
   type SweepStatus,
@@ -61,30 +61,32 @@ function sweepsOf(state: ClusterState, volume: VolumeRecord): Sweep[] {
     sweeps.push({ id, kind, volume, status, description })
   }
   const { merge, copy } = volume.sweeps
-  const count = countMerges(volume.tree)
+  const count = countMerges(volume)
   if (count > 0)
     add(
       'merge',
       merge,
       `${count} layer${count === 1 ? '' : 's'} of deleted snapshots left to merge`,
     )
-  const ids = conversionOf(volume)
-  if (ids) {
-    const [from, to] = [policyName(state, ids.from), policyName(state, ids.to)]
-    add(
-      'convert',
-      copy,
-      volume.rekey ? 'encrypting with a new key' : `moving from policy ${from} to ${to}`,
-    )
-  }
+  if (volume.conversion) add('convert', copy, describeConversion(state, volume))
   const parent = volume.parent?.is_flattening ? parentOf(state, volume) : null
   if (parent) add('flatten', copy, `copying the data of ${fullName(parent)}`)
   return sweeps
 }
 
+function describeConversion(state: ClusterState, volume: VolumeRecord): string {
+  const { conversion, rekey } = volume
+  const ids = conversionOf(volume)!
+  const [from, to] = [policyName(state, ids.from), policyName(state, ids.to)]
+  if (conversion?.phase !== 'reversing')
+    return rekey ? 'encrypting with a new key' : `moving from policy ${from} to ${to}`
+  const step = conversion.step === 'writing_back' ? '2 of 2' : '1 of 2'
+  return `${rekey ? 'giving up the new key' : `returning from policy ${from} to ${to}`}, step ${step}`
+}
+
 /** A layer absorbs its child if it has only one, and no snapshot. */
-function countMerges({ layers, snapshots }: LayerTree): number {
-  if (layers.length < 2) return 0
+function countMerges({ tree: { layers, snapshots }, conversion }: VolumeRecord): number {
+  if (layers.length < 2 || conversion?.phase === 'reversing') return 0
   const named = new Set(snapshots.map(one => one.layer))
   const children = Map.groupBy(layers, layer => layer.base)
   return layers.filter(({ id }) => !named.has(id) && children.get(id)?.length === 1).length
@@ -111,7 +113,7 @@ function taskOf(state: ClusterState, sweep: Sweep): TaskView {
 function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
   const { id, kind, volume, status } = sweep
   if (status.is_paused) return ['paused', `; paused until: shoal task resume ${id}`]
-  if (kind !== 'merge' && !volume.sweeps.merge.is_paused && countMerges(volume.tree) > 0)
+  if (kind !== 'merge' && !volume.sweeps.merge.is_paused && countMerges(volume) > 0)
     return ['queued', `; continues after merge-${volume.name}`]
   const stall = describeStall(state, sweep)
   return stall ? ['blocked', `; stalled because ${stall}`] : ['running', '']
@@ -119,6 +121,8 @@ function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
 
 function describeStall(state: ClusterState, sweep: Sweep): string | null {
   if (state.recovery) return 'the cluster recovery is not finished: shoal cluster finish-recovery'
+  const obstacle = sweep.volume.conversion?.phase === 'reversing' && reversalObstacle(state, sweep.volume)
+  if (obstacle) return `${obstacle.why}; ${obstacle.next}`
   const holder = headPeer(sweep.volume)
   if (holder === null) return 'no peer is available to do the work: shoal status'
   if (state.peers.some(peer => peer.id === holder && peer.state === 'down'))
@@ -135,9 +139,10 @@ function describeStall(state: ClusterState, sweep: Sweep): string | null {
   }
 }
 
-function describeLackOfSpace({ id, kind }: Sweep): string {
+function describeLackOfSpace({ id, kind, volume }: Sweep): string {
   const remedy = 'free some space or add a disk: shoal df'
   if (kind === 'merge') return `a disk is full, including its reserve; ${remedy}`
-  const cancel = kind === 'flatten' ? `; or give up: shoal task cancel ${id}` : ''
-  return `a disk is ${100 * movementFullRatio} % full, and the rest is left to clients; ${remedy}${cancel}`
+  if (volume.conversion?.phase === 'reversing')
+    return `a disk is full, and the blocks that were added during the move do not fit; ${remedy}`
+  return `a disk is ${100 * movementFullRatio} % full, and the rest is left to clients; ${remedy}; or give up: shoal task cancel ${id}`
 }

@@ -3,7 +3,8 @@
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { PausableTask } from '../../data/command.ts'
-import { type ClusterState, policyName } from '../../data/state.ts'
+import { cancelConversion, refuseIrreversible } from '../../data/conversion.ts'
+import { type ClusterState, conversionOf, policyName, type VolumeRecord } from '../../data/state.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import { allSweeps } from './layer-tasks.ts'
 import { type Movement, rebalanceId, rebuildId } from './movement.ts'
@@ -63,7 +64,7 @@ export class TaskControl {
   }
 
   /**
-   * Abandons a flatten, a scrub, a drain, or a change of policy that has not begun to copy. A dry run
+   * Abandons a flatten, a scrub, a drain, or a change of policy or key, which is reversed. A dry run
    * only checks. The message of the result describes what remains.
    * @throws ShoalError `refused` for any other task.
    */
@@ -82,7 +83,7 @@ export class TaskControl {
     const state = await this.#cluster.state()
     const sweep = allSweeps(state).find(one => one.id === task.id)
     if (!sweep) throw notCancellable(task)
-    const { id: volume, name, policy, conversion } = sweep.volume
+    const { id: volume, name } = sweep.volume
     if (sweep.kind === 'flatten') {
       return {
         effect: `${name} remains a clone, and keeps the data that has been copied`,
@@ -90,13 +91,12 @@ export class TaskControl {
           this.#cluster.propose({ type: 'cancel_task', task: { kind: 'flatten', volume } }),
       }
     }
-    if (sweep.kind === 'convert' && conversion?.phase === 'draining') {
-      return {
-        effect: `${name} keeps policy ${policyName(state, policy)}`,
-        run: () => this.#cluster.propose({ type: 'convert_volume', volume, policy }),
-      }
+    if (sweep.kind !== 'convert') throw notCancellable(task)
+    refuseIrreversible(state, sweep.volume)
+    return {
+      effect: describeReturn(state, sweep.volume),
+      run: () => this.#cluster.propose(cancelConversion(sweep.volume)),
     }
-    throw notCancellable(task)
   }
 
   #planUndrain(id: string): Cancellation {
@@ -132,6 +132,16 @@ interface Cancellation {
   run: () => Promise<unknown>
 }
 
+function describeReturn(state: ClusterState, volume: VolumeRecord): string {
+  const { name, conversion, rekey } = volume
+  const { from, to } = conversionOf(volume)!
+  const old = rekey
+    ? 'the key that it had, if any'
+    : `policy ${policyName(state, conversion?.phase === 'reversing' ? to : from)}`
+  if (conversion?.phase === 'draining') return `${name} keeps ${old}`
+  return `${name} returns to ${old}, with all of its writes: shoal task show convert-${name}`
+}
+
 function pausableTask(state: ClusterState, task: TaskView): PausableTask {
   if (task.kind === rebuildId || task.kind === 'resync') return { kind: 'rebuild' }
   if (task.kind === 'scrub') return { kind: 'scrub', disk: scrubbedDisk(task.id)! }
@@ -146,7 +156,6 @@ function pausableTask(state: ClusterState, task: TaskView): PausableTask {
 const rebuildReason = 'the data would be left without its redundancy'
 const cancelRefusals: Record<string, string> = {
   merge: 'the snapshots are already deleted, and only the merge frees their space',
-  convert: 'new writes are already stored under the new policy; move the volume back afterwards',
   rebalance: 'it follows from the disks and policies; revert the change that caused it instead',
   rebuild: rebuildReason,
   resync: rebuildReason,

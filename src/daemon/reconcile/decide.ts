@@ -2,6 +2,7 @@
 // input. The input may be stale and a command may be proposed twice; this is safe because every
 // command is a compare-and-set. `ReconcileLoop` calls it in each pass.
 
+import type { DiskSpaces } from '../../cluster/capacity/disk-space.ts'
 import type { DiskQueues } from '../../cluster/health/overload.ts'
 import {
   disksInJoinBackoff,
@@ -20,6 +21,7 @@ import { type JoinLimits, planCancels, planJoins } from './joins.ts'
 import { planPeerStates, type SessionView } from './liveness.ts'
 import { planGrowth } from './pg-growth.ts'
 import { planEvictions, planRemovals } from './removals.ts'
+import { planReversals } from './reversals.ts'
 import { afterTables, planTableChanges, type TableLimits } from './tables.ts'
 
 /** Everything that one reconciliation pass bases its decisions on. */
@@ -33,6 +35,8 @@ export interface ReconcileInput {
   absences: AbsenceTimes
   /** Used bytes by disk ID if a fill-factor correction is due, otherwise null. */
   usedBytes: ReadonlyMap<number, number> | null
+  /** The last reported space of the disks. */
+  spaces?: DiskSpaces
   /** The load of the disks, for the same correction. */
   queues?: DiskQueues | undefined
   /** The last reported store state, by disk ID. */
@@ -79,6 +83,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
     ...planJoins(afterTables(state, tables), present, delayed, limits),
     ...planRemovals(state, peerUp),
     ...planMinInSync(state),
+    ...planReversals(state, input.spaces ?? new Map()),
   ]
   if (commands.length > 0) return commands
   // Smaller PGs may even out the disks, so fill factors are corrected only afterwards.

@@ -21,6 +21,7 @@ import { decide, type Limits, presentDisks, type ReconcileInput } from './decide
 import { fillIntervalMs } from './fill-factors.ts'
 import { LivenessTracker } from './liveness.ts'
 import { RecentCopies } from './recent-copies.ts'
+import { waitsForSpace } from './reversals.ts'
 import { batchOf } from './tables.ts'
 
 /** The interval is this much longer on a follower, and on a leader with nothing pending. */
@@ -135,12 +136,13 @@ export class ReconcileLoop {
     const queues = isFillCheckDue ? await this.#init.queues?.() : undefined
     const { suspended } = budget
     const input = { state, sessions, batch, nowMs, absences, usedBytes, storeStates, suspended }
-    const commands = await this.#decide({ ...input, queues })
+    const commands = await this.#decide({ ...input, queues, spaces })
     // A store opens without any change of the cluster state, so keep polling while one that should
     // be serving is closed.
     const awaitsStore = hasClosedStore(state, storeStates)
     // Usage also changes outside the cluster state, and it can suspend or resume a copy.
-    const watchesSpace = batch?.copies.some(copy => copy.state !== 'queued') === true
+    const watchesSpace =
+ batch?.copies.some(copy => copy.state !== 'queued') === true || state.volumes.some(waitsForSpace)
     this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     else if (commands.length === 0) this.#awaitJoins(state)

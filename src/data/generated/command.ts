@@ -189,6 +189,11 @@ export type CancellableTask =
       /** The ID of the scrub. */
       scrub: number
     }
+  | {
+      kind: 'conversion'
+      /** The volume. */
+      volume: VolumeId
+    }
 
 /**
  * A new value for a policy's disk class. A plain optional could not distinguish "any class" from
@@ -1771,6 +1776,11 @@ export type LayerReport =
       kind: 'drained'
       /** The chain epoch under which the head holds new requests. */
       epoch: ChainEpoch
+    }
+  | {
+      kind: 'reversed'
+      /** The top layer, which differs between the two. */
+      top: LayerId
     }
 
 /** A change of one side of a mirror. `revision` identifies an attempt to receive. */

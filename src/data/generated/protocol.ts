@@ -362,6 +362,8 @@ export type DataMethods = {
   'volume.scrub': { params: VolumeParams; result: StartedScrub }
   /** Returns the space that a volume uses on the disks of all peers that reply within a second. */
   'volume.usage': { params: VolumeUsageParams; result: VolumeUsage }
+  /** Counts the rows that a sample of a volume would occupy under an erasure-coded policy. */
+  'volume.rows': { params: VolumeRowsParams; result: RowCount }
   /** Returns the space that each policy uses on the disks of all peers that reply within a second. */
   'policy.usage': { params: Empty; result: PolicyUsage }
   /**
@@ -1145,6 +1147,17 @@ export type RestoredDisk = {
   found_at: string | null
 }
 
+/**
+ * How a sample of a volume's blocks would fill the rows of an erasure code. Both numbers are 0 if the
+ * volume is empty, or if no disk has replied.
+ */
+export type RowCount = {
+  /** The blocks in the sample. */
+  blocks: number
+  /** The rows that hold at least one of them. */
+  rows: number
+}
+
 /** The progress of a scrub on one disk. */
 export type ScrubProgress = {
   /** The ID of the scrub; 0 for a background scrub. */
@@ -1680,6 +1693,14 @@ export type VolumeParams = {
 
 /** Selects a volume. Only its ID selects one that was deleted and is retained for its clones. */
 export type VolumeRef = string | VolumeId
+
+/** The parameters of `volume.rows`. */
+export type VolumeRowsParams = {
+  /** The volume to sample, which must have a replicated policy. */
+  volume: VolumeId
+  /** The erasure-coded policy whose rows are counted. */
+  policy: PolicyId
+}
 
 /** The space that a volume uses. */
 export type VolumeUsage = {

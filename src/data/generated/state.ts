@@ -436,7 +436,7 @@ export type CommandFailure = {
   reason: string
 }
 
-/** The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17). */
+/** The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 to E19). */
 export type Conversion =
   | {
       phase: 'draining'
@@ -450,6 +450,17 @@ export type Conversion =
       /** The lineage of the old layer. */
       lineage: LineageId
       /** The old layer. */
+      layer: LayerId
+    }
+  | {
+      phase: 'reversing'
+      /** How far the reversal has come. */
+      step: ReversalStep
+      /** The policy that the volume does not have. */
+      policy: PolicyId
+      /** The lineage of `layer`. */
+      lineage: LineageId
+      /** The layer under that policy. */
       layer: LayerId
     }
 
@@ -1373,6 +1384,9 @@ export type RestoreSource = {
   /** Makes this a test restore, whose volume is compared with this digest and then deleted. */
   digest?: string | null
 }
+
+/** The steps in which a change of policy is reversed (rules E18 and E19). */
+export type ReversalStep = 'unflattening' | 'draining' | 'writing_back'
 
 /** A peer that continues from a different recovery of the cluster than this one. */
 export type RivalPeer = {

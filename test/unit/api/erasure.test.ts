@@ -20,6 +20,7 @@ test.before.each(async context => {
     const stats = { used_bytes: 100 * MiB, writable_bytes: 900 * MiB }
     const open = { path: '', state: 'open', reason: null, scrub: null, checks: [], recovery: null }
     data.overrides.set('disk.list', () => [1, 2, 3].map(disk_id => ({ ...open, disk_id, stats })))
+    data.overrides.set('volume.rows', () => ({ blocks: 2, rows: 1 }))
     setWritten(data, 100 * MiB)
   })
 })
@@ -126,6 +127,10 @@ test('a change of policy needs room, a healthy target and a single layer', async
   await prepare(fixture, 'a', 'b')
   setWritten(fixture.data, 1700 * MiB)
   assert.match((await failure(move(fixture, 'a', 'ec'), 'no_space')).why!, '90 % full')
+  setWritten(fixture.data, 1300 * MiB)
+  fixture.data.overrides.set('volume.rows', () => ({ blocks: 1, rows: 1 }))
+  assert.match((await failure(move(fixture, 'a', 'ec'), 'no_space')).why!, 'are sparse')
+  fixture.data.overrides.set('volume.rows', () => ({ blocks: 2, rows: 1 }))
   setWritten(fixture.data, 1000 * MiB)
   await move(fixture, 'a', 'ec')
   assert.match((await failure(move(fixture, 'b', 'ec'), 'no_space')).why!, 'changes in progress')

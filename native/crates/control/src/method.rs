@@ -106,6 +106,8 @@ methods! {
     "volume.scrub" => ScrubVolume(VolumeParams) -> StartedScrub;
     /// Returns the space that a volume uses on the disks of all peers that reply within a second.
     "volume.usage" => GetUsage(VolumeUsageParams) -> VolumeUsage;
+    /// Counts the rows that a sample of a volume would occupy under an erasure-coded policy.
+    "volume.rows" => CountRows(VolumeRowsParams) -> RowCount;
     /// Returns the space that each policy uses on the disks of all peers that reply within a second.
     "policy.usage" => GetPolicyUsage(Empty) -> PolicyUsage;
     /// Returns the index size of each store and the space of a volume's layers, from all peers that

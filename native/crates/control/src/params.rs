@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains, WrappedKey};
-use shoal_types::{DiskId, VolumeId};
+use shoal_types::{DiskId, PolicyId, VolumeId};
 use ts_rs::TS;
 
 /// The parameters of `hello`.
@@ -221,6 +221,16 @@ pub enum VolumeRef {
 pub struct VolumeUsageParams {
     /// The volume to measure.
     pub volume: VolumeRef,
+}
+
+/// The parameters of `volume.rows`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeRowsParams {
+    /// The volume to sample, which must have a replicated policy.
+    pub volume: VolumeId,
+    /// The erasure-coded policy whose rows are counted.
+    pub policy: PolicyId,
 }
 
 /// The parameters of `store.usage`.

@@ -317,6 +317,8 @@ pub enum Mutant {
     LostBeyondEnd,
     /// A late report after a recovery adds a layer that has been purged since.
     PurgedLayerAdopted,
+    /// A read that is in flight at the end of a reversal does not look into the old layer.
+    ReadMissesNewBottom,
     /// A recovered cluster continues a conversion from an old layer that a disk has purged.
     PurgedSourceCopied,
     /// A stale replica that has purged a layer in use gets only the writes since its eviction.
@@ -379,7 +381,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 163] = [
+    pub const ALL: [Self; 164] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -518,6 +520,7 @@ impl Mutant {
         Self::PartlyLostRowZeroed,
         Self::LostBeyondEnd,
         Self::PurgedLayerAdopted,
+        Self::ReadMissesNewBottom,
         Self::PurgedSourceCopied,
         Self::PurgedReplicaResynced,
         Self::MergeAcrossAdoptedLayer,

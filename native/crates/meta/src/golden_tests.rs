@@ -367,6 +367,21 @@ fn commands() {
     }
 }
 
+#[test]
+fn reversals() {
+    let (volume, layer) = (VolumeId(5), LayerId(6));
+    let (policy, lineage) = (PolicyId(7), shoal_types::LineageId(8));
+    let steps = [ReversalStep::Unflattening, ReversalStep::Draining, ReversalStep::WritingBack];
+    let records = steps.map(|step| Conversion::Reversing { step, policy, lineage, layer });
+    let parts = records.iter().map(|record| encode_lowest(&[], record, 2)).chain([
+        encode_lowest(&[], &CancellableTask::Conversion { volume }, 2),
+        encode_lowest(&[], &LayerReport::Reversed { top: layer }, 2),
+    ]);
+    let (levels, bytes): (Vec<u32>, Vec<Vec<u8>>) = parts.unzip();
+    assert_eq!(levels, [2; 5]);
+    check("meta-reversals.bin", &joined(bytes));
+}
+
 /// Builds a cluster that uses most parts of the state.
 fn populated_cluster() -> Cluster {
     let mut cluster = Cluster::new(4);

@@ -189,6 +189,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::LostBeyondEnd,
     Mutant::PurgedLayerAdopted,
     Mutant::PurgedSourceCopied,
+    Mutant::ReadMissesNewBottom,
     Mutant::PurgedReplicaResynced,
     Mutant::MergeAcrossAdoptedLayer,
     Mutant::LeaderlessPeersPollEachOther,

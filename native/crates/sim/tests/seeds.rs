@@ -7,8 +7,8 @@ use std::process::Command;
 use shoal_sim::report::Report;
 use shoal_sim::{
     FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_OPTIONS_SEED,
-    FIRST_PACKING_SEED, FIRST_QOS_SEED, FIRST_RECOVERY_SEED, FIRST_SHARED_SEED,
-    FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
+    FIRST_PACKING_SEED, FIRST_QOS_SEED, FIRST_RECOVERY_SEED, FIRST_REVERSAL_SEED,
+    FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
 };
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
@@ -356,6 +356,13 @@ fn seeds_with_all_options_pass() {
     let report = run_seeds((first..first + count).map(|seed| FIRST_QOS_SEED + seed));
     assert!(report.reserved_writes > 0, "{report}");
     assert!(report.to_string().contains("queued request"), "{report}");
+}
+
+#[test]
+fn seeds_with_reversals_pass() {
+    let (first, count) = if is_long() { (fresh_seed() % 90_000_000, 200) } else { (0, 2) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_REVERSAL_SEED + seed));
+    assert!(report.to_string().contains("reversal"), "{report}");
 }
 
 #[test]

@@ -143,6 +143,25 @@ pub struct VolumeUsage {
     pub compression: BTreeMap<DiskId, DiskCompression>,
 }
 
+/// How a sample of a volume's blocks would fill the rows of an erasure code. Both numbers are 0 if the
+/// volume is empty, or if no disk has replied.
+#[derive(Clone, Copy, Debug, Default, Serialize, serde::Deserialize, TS)]
+pub struct RowCount {
+    /// The blocks in the sample.
+    pub blocks: u64,
+    /// The rows that hold at least one of them.
+    pub rows: u64,
+}
+
+impl std::iter::Sum for RowCount {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::default(), |sum, one| Self {
+            blocks: sum.blocks.saturating_add(one.blocks),
+            rows: sum.rows.saturating_add(one.rows),
+        })
+    }
+}
+
 /// The compression of a volume on one disk.
 #[derive(Clone, Copy, Debug, Serialize, serde::Deserialize, TS)]
 pub struct DiskCompression {

@@ -198,6 +198,18 @@ pub enum SweepTask {
         /// The root layer.
         root: LayerId,
     },
+    /// Frees the blocks of the root layer that equal those of the layer under the former policy
+    /// (`docs/internals/erasure-coding.md`, rule E18).
+    Unflatten {
+        /// The root layer.
+        root: LayerId,
+    },
+    /// Copies what the first of two ancestors has changed into the second, which is also the root layer
+    /// (`docs/internals/erasure-coding.md`, rule E19).
+    WriteBack {
+        /// The layer that receives the clients' writes meanwhile.
+        top: LayerId,
+    },
 }
 
 /// A result that the caller must propose to the cluster. The head repeats all but `Progress` until

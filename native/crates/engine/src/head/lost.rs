@@ -14,7 +14,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 ///
 /// A lost range can extend beyond the volume, for example that of an ancestor which has grown. No
 /// client can overwrite those blocks, so they would keep the volume's last row from being written.
-fn lost_end(pg_ref: PgRef, cx: &Context) -> u64 {
+pub(super) fn lost_end(pg_ref: PgRef, cx: &Context) -> u64 {
     let (pg, chain) = (&cx.pgs[pg_ref], cx.layers.chain());
     let lost = match usize::from(pg.level).checked_sub(1) {
         None => Some(&chain.lost),

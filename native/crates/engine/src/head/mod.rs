@@ -609,7 +609,7 @@ impl Head {
         if self.phase == HeadPhase::Active {
             self.sweeper.advance(is_idle, &mut self.subs, &mut self.cx);
         }
-        if is_idle {
+        if is_idle && !self.sweeper.is_running() {
             self.drain.advance(&mut self.writer.watermarks, &mut self.cx);
         }
     }

@@ -195,6 +195,39 @@ fn a_copy_names_its_origin() {
     assert_eq!((flattened.writes[0].block, flattened.writes[0].origin), (3, WriteOrigin::Flatten));
 }
 
+/// Reads a block of the old layer, and ends the reversal before the top layer has answered.
+#[cfg(feature = "mutants")]
+fn read_across_the_end_of_a_reversal() -> Result<ClientReply, ClientError> {
+    let ended = Chain {
+        readable: LayerSet::select([(LAYER, true), (UPPER, false), (TOP, true)]),
+        live: vec![LAYER, TOP],
+        ..Chain::flat(LAYER)
+    };
+    let parent = flattening(lost(0)).ancestors.remove(0);
+    let ancestor = |layer| Ancestor { layers: LayerSet::single(layer), ..parent.clone() };
+    let ancestors = vec![ancestor(UPPER), ancestor(LAYER)];
+    let reversing = Chain { readable: LayerSet::single(TOP), ancestors, ..ended.clone() };
+    let mut volume = Volume::new(reversing, LAYER, &[3]);
+    volume.run(1);
+    volume.head.request(1, ClientOp::Read { offset: 3 * 4096, len: 4096 });
+    volume.order(ended);
+    volume.run(1);
+    volume.head.done.remove(0).1
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_read_in_flight_finds_the_old_layer_after_a_reversal() {
+    let has_data = || {
+        let reply = read_across_the_end_of_a_reversal();
+        matches!(&reply, Ok(ClientReply::Read(parts)) if matches!(parts[..], [Segment::Data(_)]))
+    };
+    assert!(has_data());
+    shoal_engine::mutants::enable(Some(shoal_engine::mutants::Mutant::ReadMissesNewBottom));
+    assert!(!has_data());
+    shoal_engine::mutants::enable(None);
+}
+
 #[test]
 fn a_merge_carries_a_block_that_stays_corrupt_as_lost() {
     let mut volume = Volume::new(three_layers(Some(MERGE)), UPPER, &[3]);

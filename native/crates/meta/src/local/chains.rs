@@ -11,15 +11,17 @@ use shoal_types::{
 };
 
 use super::views_of;
-use crate::state::{ClusterState, Conversion, HeldLayers, Parent, Policy, StateCursor, Volume};
+use crate::state::{ClusterState, HeldLayers, Parent, Policy, ReversalStep, StateCursor, Volume};
 
 /// Returns the chain that the head of `volume` must serve, or `None` if a record is missing.
 pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
     let tree = &volume.tree;
     let mut ancestors: Vec<Ancestor> =
         state.ancestors(volume).map(|parent| ancestor(state, parent)).collect::<Option<_>>()?;
-    if let Some(Conversion::Copying { policy, lineage, layer }) = volume.conversion {
-        let placement = placement(state.policies().get(&policy)?, volume.id, lineage);
+    if let Some(conversion) = volume.conversion
+        && let Some((lineage, layer)) = conversion.source()
+    {
+        let placement = placement(state.policies().get(&conversion.policy())?, volume.id, lineage);
         ancestors.push(Ancestor {
             volume: volume.id,
             epoch: tree.epoch,
@@ -31,7 +33,20 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
     }
     let policy = state.policies().get(&volume.policy)?;
     let own = placement(policy, volume.id, volume.lineage);
-    let readable = tree.chain(tree.top);
+    let mut readable = tree.chain(tree.top);
+    if volume.reversal() == Some(ReversalStep::WritingBack) {
+        // The root is read last, beneath the layer that is being written back into it (rule E19).
+        let root = tree.root()?;
+        readable = LayerSet::select(tree.live().skip(1).map(|layer| (layer, true)));
+        ancestors.push(Ancestor {
+            volume: volume.id,
+            epoch: tree.epoch,
+            layers: LayerSet::single(root),
+            lost: state.losses().of(volume.lineage),
+            key: volume.encryption.layer_key(),
+            placement: own,
+        });
+    }
     let (source, layers) = match ancestors.first() {
         Some(snapshot) if volume.reader.is_some() => {
             (state.volumes().get(&snapshot.volume)?, &snapshot.layers)
@@ -48,7 +63,7 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         epoch: tree.epoch,
         live: tree.live().collect(),
         sweep: state.permitted_sweep(volume),
-        is_draining: matches!(volume.conversion, Some(Conversion::Draining { .. })),
+        is_draining: volume.is_draining(),
         placement: Some((own, policy.min_in_sync.into())),
         // Readers serve backups and mirrors, which have their own limits.
         limits: if volume.reader.is_some() {
@@ -224,6 +239,11 @@ impl ChainTracker {
 /// newer blocks below that layer, so a new head has to begin again (rule S22).
 fn inserts_layer(old: &Chain, new: &Chain) -> bool {
     mutant!(MergeAcrossAdoptedLayer => return false);
+    // A reversal puts the old root beneath a new top, but its head has drained for that (rule E19).
+    let lineage = |chain: &Chain| chain.placement.map(|(placement, _)| placement.lineage);
+    if lineage(old) != lineage(new) {
+        return false;
+    }
     let Some(highest) = old.live.last() else { return false };
     new.live.iter().any(|layer| layer < highest && old.live.binary_search(layer).is_err())
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use shoal_types::placement_hash::pg_index;
 use shoal_types::{BLOCK_BYTES, DiskId, PolicyId, Reservation, VolumeId};
 
-use crate::state::{ClusterState, Conversion, Policy, SpaceNeed, Volume};
+use crate::state::{ClusterState, Policy, SpaceNeed, Volume};
 
 /// The inputs that determine how a volume's blocks spread over PGs: its ID, its size in bytes, its
 /// policy and that policy's number of PGs.
@@ -48,8 +48,8 @@ fn needs_of(state: &ClusterState, volume: &Volume) -> impl Iterator<Item = Space
     let is_reserved = volume.is_thick && volume.is_active() && volume.recycled.is_none();
     let present = is_reserved.then(|| volume.need());
     let next = match (present, volume.conversion) {
-        (Some(need), Some(Conversion::Draining { policy })) => {
-            Some(SpaceNeed { policy, replaces_top: true, ..need })
+        (Some(need), Some(conversion)) if conversion.awaits_switch() => {
+            Some(SpaceNeed { policy: conversion.policy(), replaces_top: true, ..need })
         }
         _ => None,
     };

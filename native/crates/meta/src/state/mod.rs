@@ -90,7 +90,8 @@ pub use records::tasks::{
 pub use records::token::Token;
 pub use records::verification::{DamagedBackup, VerifyJob, VerifySchedule, VerifyStep};
 pub use records::volume::{
-    Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, Via, Volume, VolumeState,
+    Attachment, Conversion, Fenced, Head, HeadOwner, Recycled, ReversalStep, Via, Volume,
+    VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};
 pub use recovery::history::Branch;

@@ -54,6 +54,10 @@ impl SnapshotOperator {
             }
         } else if cx.rng.percent(plan.action_percent) {
             self.start_action(plan, operator, cluster, cx);
+        } else if plan.reverses_conversions
+            && let Some(command) = control_conversion(cx)
+        {
+            cluster.propose_anywhere(command, cx);
         }
         manage_readers(cluster, cx);
         read_snapshots(cluster, cx);
@@ -137,6 +141,18 @@ impl SnapshotOperator {
         self.offline.insert(volume, OfflineAction::Wait { until_us });
         true
     }
+}
+
+/// Pauses a conversion or its reversal, so that clients write meanwhile, resumes it, or cancels it.
+fn control_conversion(cx: &mut Context) -> Option<Command> {
+    let volume = cx.random_volume()?;
+    cx.newest(|state| state.volumes().get(&volume)?.conversion?.source())??;
+    let task = PausableTask::Copy { volume };
+    Some(match cx.rng.below(10) {
+        0..2 => Command::PauseTask { task, is_paused: true },
+        2..5 => Command::PauseTask { task, is_paused: false },
+        _ => Command::CancelTask { task: CancellableTask::Conversion { volume } },
+    })
 }
 
 /// Pauses, resumes or cancels a sweep. It also starts more flattens than the other runs have.

@@ -6,6 +6,7 @@ mod erasure;
 mod keys;
 mod packing;
 mod recovery;
+mod reversals;
 mod scenario;
 mod shared;
 mod snapshots;
@@ -18,6 +19,7 @@ pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
 pub use keys::{FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_QOS_SEED};
 pub use packing::FIRST_PACKING_SEED;
 pub use recovery::FIRST_RECOVERY_SEED;
+pub use reversals::FIRST_REVERSAL_SEED;
 use scenario::Scenario;
 use shared::SHARED_SEEDS_END;
 pub use shared::{FIRST_SHARED_SEED, SharedPlan};
@@ -136,6 +138,9 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Self {
         if (FIRST_SNAPSHOT_SEED..2 * FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_snapshots(seed);
+        }
+        if (FIRST_REVERSAL_SEED..FIRST_SHARED_SEED).contains(&seed) {
+            return Self::with_reversals(seed);
         }
         if (FIRST_ERASURE_SEED..FIRST_ERASURE_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
             return Self::with_erasure_coding(seed);

@@ -19,6 +19,8 @@ pub struct SnapshotPlan {
     pub has_branches: bool,
     /// Whether merges and flattens are paused, resumed and cancelled.
     pub controls_tasks: bool,
+    /// Whether changes of policy and key are cancelled, also after their copy has begun.
+    pub reverses_conversions: bool,
     /// Relative weight of the fault that delays a peer's reaction to the cluster state.
     pub stalled_supervisor_weight: u64,
 }
@@ -46,6 +48,7 @@ impl Plan {
             // A recovery cannot determine on which snapshot a missed rollback was based.
             has_branches: !plan.scenario.recovers && rng.percent(70),
             controls_tasks: seed % 4 == 3,
+            reverses_conversions: false,
             stalled_supervisor_weight: rng.below(4),
         });
         plan

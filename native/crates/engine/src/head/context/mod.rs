@@ -19,7 +19,7 @@ use shoal_types::{
 };
 
 use super::api::{HeadCommand, HeadConfig, ReadMode, ReportReason};
-use super::chain::{ChainReport, Placement};
+use super::chain::{Ancestor, ChainReport, Placement};
 use crate::common::Key;
 use extents::Extents;
 use keys::Keys;
@@ -149,7 +149,12 @@ impl Context {
     /// have shrunk, by a cluster recovery.
     pub(crate) fn changed_placement(&self) -> Option<(Placement, u32)> {
         let lineage = self.pgs.placement(0).lineage;
-        let has_new_level = self.layers.chain().ancestors.len() >= self.pgs.levels();
+        // A reversal restores the lineage, so only the ancestors may show that the policy has changed.
+        let is_new = |(level, ancestor): (u8, &Ancestor)| {
+            usize::from(level) >= self.pgs.levels()
+                || self.pgs.placement(level).lineage != ancestor.placement.lineage
+        };
+        let has_new_level = (1..).zip(&self.layers.chain().ancestors).any(is_new);
         let is_resized = !self.grant.is_granted()
             && (has_new_level || self.changed_pg_counts().next().is_some());
         self.layers

@@ -5,6 +5,7 @@
 
 mod cut;
 mod drain;
+mod reversal;
 mod runs;
 mod suspects;
 mod sweep;

@@ -1,5 +1,5 @@
 //! Merges and flattens layers by ordinary replicated writes (`docs/internals/snapshots.md`, rules
-//! S10–S12 and S17–S19).
+//! S10–S12 and S17–S19), and reverses a change of policy in the same way.
 //!
 //! A sweep visits the volume one *unit* at a time: an aligned range that fits in one message. A
 //! *step* locks a unit, reads it, and writes what it found to the target layer. No step changes
@@ -11,6 +11,7 @@ use std::ops::Range;
 use shoal_types::{BLOCK_BYTES, BlockState, Body, LayerId, WriteOrigin, mutant};
 
 use super::REPORT_INTERVAL_US;
+use super::reversal::Levels;
 use super::suspects::Suspects;
 use crate::common::Key;
 use crate::cover::cover;
@@ -65,6 +66,8 @@ struct Step {
     lock: Key,
     /// What to write to the target layer; `Absent` for the blocks that need no write.
     blocks: Vec<BlockState>,
+    /// What a reversal has read so far.
+    levels: Levels,
     open_writes: u32,
     stall: Option<Stall>,
 }
@@ -106,7 +109,7 @@ impl Sweeper {
     ) {
         let is_obsolete = |sweep: &mut Sweep| match sweep.task {
             SweepTask::Merge { upper, .. } => !cx.layers.is_live(upper),
-            SweepTask::Flatten { .. } => cx.layers.chain().ancestors.is_empty(),
+            _ => cx.layers.chain().ancestors.is_empty(),
         };
         if self.sweep.take_if(is_obsolete).is_none() {
             return;
@@ -179,6 +182,9 @@ impl Sweeper {
         cx: &mut Context,
     ) -> Next {
         let sweep = self.sweep.as_mut().expect("a sweep outlives its sub-requests");
+        if matches!(sweep.task, SweepTask::Unflatten { .. } | SweepTask::WriteBack { .. }) {
+            return sweep.on_level_fetched(lock, subs, cx);
+        }
         let is_flatten = sweep.is_flatten();
         let sub = &mut subs[lock];
         if is_flatten && cx.pgs[sub.pg].level == 0 {
@@ -189,29 +195,12 @@ impl Sweeper {
         if let Some(next) = read::descend(sub, cx) {
             return next;
         }
-        let unit = sub.block;
         let mut blocks = std::mem::take(&mut sub.fetched().found);
         if is_flatten {
             let zeros = blocks.iter_mut().filter(|state| **state == BlockState::Zero);
             zeros.for_each(|state| *state = BlockState::Absent);
         }
-        subs.rewind(lock, 0, cx);
-        if !sweep.suspects.may_copy(unit, &blocks, cx.env.now_us) {
-            return Next::Finish(Err(ClientError::BadBlock { offset: unit * BLOCK }));
-        }
-        mutant!(LostBlockSkipped => for state in &mut blocks {
-            if let BlockState::Lost { .. } = state {
-                *state = BlockState::Absent;
-            }
-        });
-        let pg = &cx.pgs[subs[lock].pg];
-        let runs = pg.scheme.sweeps().runs(unit, &mut blocks, pg);
-        if runs.is_empty() {
-            return Next::Finish(Ok(()));
-        }
-        sweep.step(unit).blocks = blocks;
-        runs.into_iter().for_each(|run| sweep.copy_run(unit, run, subs, cx));
-        Next::Wait
+        sweep.write_unit(lock, blocks, subs, cx)
     }
 
     /// Handles the end of a sweep's sub-request, which has been removed. After the last write of a
@@ -279,10 +268,14 @@ impl Sweep {
         matches!(self.task, SweepTask::Flatten { .. })
     }
 
+    fn is_merge(&self) -> bool {
+        matches!(self.task, SweepTask::Merge { .. })
+    }
+
     /// Returns whether the chain still orders this sweep. A merge does not yield to another merge.
     fn is_ordered(&self, order: Option<SweepTask>) -> bool {
         match order {
-            Some(SweepTask::Merge { .. }) => !self.is_flatten(),
+            Some(SweepTask::Merge { .. }) => self.is_merge(),
             _ => order == Some(self.task),
         }
     }
@@ -290,19 +283,25 @@ impl Sweep {
     /// Returns whether the sweep can be dropped. A complete merge cannot: its report may be in
     /// transit, so its upper layer must receive no more writes.
     fn can_stop(&self) -> bool {
-        self.open_lists == 0 && self.steps.is_empty() && (self.is_flatten() || !self.is_done)
+        self.open_lists == 0 && self.steps.is_empty() && !(self.is_merge() && self.is_done)
     }
 
     fn origin(&self) -> WriteOrigin {
         mutant!(SweepWritesAsClient => return WriteOrigin::Client);
-        if self.is_flatten() { WriteOrigin::Flatten } else { WriteOrigin::Merge }
+        match self.task {
+            SweepTask::Merge { .. } => WriteOrigin::Merge,
+            SweepTask::Flatten { .. } => WriteOrigin::Flatten,
+            // It writes only what clients have written, and frees the new layer when it ends.
+            SweepTask::Unflatten { .. } | SweepTask::WriteBack { .. } => WriteOrigin::Client,
+        }
     }
 
     /// Returns the layers whose extents the sweep visits.
     fn listed_scope(&self) -> Scope {
         match self.task {
             SweepTask::Merge { upper, .. } => Scope::Layer(upper),
-            SweepTask::Flatten { .. } => Scope::All,
+            SweepTask::Unflatten { root } => Scope::Layer(root),
+            SweepTask::Flatten { .. } | SweepTask::WriteBack { .. } => Scope::All,
         }
     }
 
@@ -310,7 +309,7 @@ impl Sweep {
     fn target(&self, cx: &Context) -> LayerId {
         match self.task {
             SweepTask::Merge { lower, .. } => lower,
-            SweepTask::Flatten { .. } => cx.layers.chain().live[0],
+            _ => cx.layers.chain().live[0],
         }
     }
 
@@ -371,7 +370,8 @@ impl Sweep {
         }
         let (layer, is_flatten) = match self.task {
             SweepTask::Merge { upper, .. } => (upper, false),
-            SweepTask::Flatten { root } => (root, true),
+            SweepTask::Flatten { root } | SweepTask::Unflatten { root } => (root, true),
+            SweepTask::WriteBack { top } => (top, true),
         };
         // The lock covers the whole unit, even beyond the end of a volume that may still grow.
         let blocks = unit..cx.pgs.unit_end(unit);
@@ -380,9 +380,66 @@ impl Sweep {
         sub.scope = Scope::Layer(layer);
         let lock = subs.insert(sub);
         self.failed.remove(&unit);
-        self.steps.insert(unit, Step { lock, blocks: Vec::new(), open_writes: 0, stall: None });
+        let (blocks, levels) = Default::default();
+        self.steps.insert(unit, Step { lock, blocks, levels, open_writes: 0, stall: None });
         mutant!(SweepWithoutLock => return cx.ready.push_back(lock));
         subs.lock(lock, cx);
+    }
+
+    /// Continues a step of a reversal in the next level, and writes its result after the last one.
+    fn on_level_fetched(&mut self, lock: Key, subs: &mut SubRequests, cx: &mut Context) -> Next {
+        let is_unflatten = matches!(self.task, SweepTask::Unflatten { .. });
+        let sub = &mut subs[lock];
+        let (unit, level, old_level) = (sub.block, cx.pgs[sub.pg].level, cx.layers.last_level());
+        // In a lost range, a block that is freed would be lost instead of showing the old layer.
+        if is_unflatten && level == 0 && unit < lost::lost_end(sub.pg, cx) {
+            return Next::Finish(Ok(()));
+        }
+        let levels = &mut self.step(unit).levels;
+        levels.add(sub, cx);
+        if level + 1 == old_level && levels.is_last_empty() {
+            return Next::Finish(Ok(()));
+        }
+        if level < old_level {
+            return Next::Restart { level: level + 1 };
+        }
+        let (levels, pg) = (std::mem::take(levels), &cx.pgs[cx.pgs.of_block(0, unit)]);
+        let blocks =
+            if is_unflatten { levels.duplicates(unit, pg) } else { levels.changes(unit, pg) };
+        self.write_unit(lock, blocks, subs, cx)
+    }
+
+    /// Starts the writes of the step with this lock, one for each run of `blocks` that is not absent.
+    fn write_unit(
+        &mut self,
+        lock: Key,
+        mut blocks: Vec<BlockState>,
+        subs: &mut SubRequests,
+        cx: &mut Context,
+    ) -> Next {
+        let unit = subs[lock].block;
+        subs.rewind(lock, 0, cx);
+        if !self.suspects.may_copy(unit, &blocks, cx.env.now_us) {
+            return Next::Finish(Err(ClientError::BadBlock { offset: unit * BLOCK }));
+        }
+        mutant!(LostBlockSkipped => for state in &mut blocks {
+            if let BlockState::Lost { .. } = state {
+                *state = BlockState::Absent;
+            }
+        });
+        let pg = &cx.pgs[subs[lock].pg];
+        let runs = pg.scheme.sweeps().runs(unit, &mut blocks, pg);
+        if runs.is_empty() {
+            return Next::Finish(Ok(()));
+        }
+        self.step(unit).blocks = blocks;
+        for run in runs {
+            match self.task {
+                SweepTask::Unflatten { .. } => self.release_run(unit, run, subs, cx),
+                _ => self.copy_run(unit, run, subs, cx),
+            }
+        }
+        Next::Wait
     }
 
     fn copy_run(&mut self, unit: u64, run: Range<u64>, subs: &mut SubRequests, cx: &mut Context) {
@@ -404,7 +461,7 @@ impl Sweep {
         subs: &mut SubRequests,
         cx: &mut Context,
     ) {
-        if let SweepTask::Merge { upper, .. } = self.task {
+        if let SweepTask::Merge { upper, .. } | SweepTask::Unflatten { root: upper } = self.task {
             let work = Work::Write(Body::Pass { blocks: (run.end - run.start) as u32 });
             let owner = Owner::Sweep(SweepPart::Release { unit });
             let write = SubRequest::new(owner, cx.pgs.of_block(0, unit), upper, run, work);
@@ -439,7 +496,7 @@ impl Sweep {
         // Each block that a merge can copy frees one in the upper layer, and so makes room for the next.
         let pg = &cx.pgs[copy.pg];
         let runs = pg.scheme.sweeps().smallest_runs(copy.range(), pg);
-        if runs.len() > 1 && !self.is_flatten() {
+        if runs.len() > 1 && self.is_merge() {
             cover!("sweep copies block by block");
             runs.into_iter().for_each(|run| self.copy_run(unit, run, subs, cx));
         } else {

@@ -4,7 +4,7 @@
 //! A sub-request that finds absent blocks keeps its lock and moves to the PG of the next ancestor.
 //! A sealed snapshot never changes, so these reads need neither a lease nor a confirmation.
 
-use shoal_types::{BlockState, Presence};
+use shoal_types::{BlockState, Presence, mutant};
 
 use crate::common::Key;
 use crate::cover::cover;
@@ -45,12 +45,20 @@ pub(in crate::head) fn interrupt_ancestor_reads(
     if old.ancestors == cx.layers.chain().ancestors {
         return Vec::new();
     }
+    // At the end of a reversal, the last ancestor becomes one of the volume's own layers (rule E19).
+    let has_new_bottom = cx.layers.chain().readable.lowest() < old.readable.lowest();
+    mutant!(ReadMissesNewBottom => let has_new_bottom = false);
+    let reads_chain =
+        |key: &&Key| subs[**key].is_read() || matches!(subs[**key].work, Work::Merge(..));
     let mut keys = Vec::new();
     for pg_ref in cx.pgs.refs() {
         let pg = &mut cx.pgs[pg_ref];
         if pg.level > 0 {
             keys.append(&mut pg.parked);
             keys.extend(&pg.active);
+            cx.extents.invalidate(pg_ref);
+        } else if has_new_bottom {
+            keys.extend(pg.active.iter().filter(reads_chain));
             cx.extents.invalidate(pg_ref);
         }
     }

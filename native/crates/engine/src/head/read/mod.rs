@@ -132,7 +132,7 @@ impl Reader {
                 sub.record_reply(disk, cx.env.now_us);
                 let layer = if sub.has_fixed_layer() { sub.layer } else { cx.layers.written() };
                 cx.on_refusal(sub.pg, disk, &refusal, layer)?;
-                if matches!(refusal, Refusal::NotInstalled { .. }) {
+                if matches!(refusal, Refusal::NotInstalled { .. }) && cx.pgs[sub.pg].level == 0 {
                     return Ok(Next::NotInstalled(disk));
                 }
                 FetchStep::Failed(disk)

@@ -7,7 +7,7 @@ use shoal_engine::insync::InsyncError;
 use shoal_types::{HeadEpoch, LineageId, PolicyId, VolumeId};
 
 use crate::state::{
-    Applied, ClusterState, Conversion, JoinItem, Loss, Losses, Outcome, PgOutcome, Severity, Volume,
+    Applied, ClusterState, JoinItem, Loss, Losses, Outcome, PgOutcome, Severity, Volume,
 };
 
 impl ClusterState {
@@ -86,15 +86,15 @@ impl ClusterState {
             self.losses.forget(lineage);
         }
         self.volumes.mark_where(|volume| !volume.is_idle());
+        if self.volumes[&id].reversal().is_some() {
+            self.update_job(id);
+        }
         Ok(Applied::Done)
     }
 }
 
 /// Iterates over the policies in which the volume has layers, each with their lineage.
 fn placements(volume: &Volume) -> impl Iterator<Item = (PolicyId, LineageId)> + use<> {
-    let old = match volume.conversion {
-        Some(Conversion::Copying { policy, lineage, .. }) => Some((policy, lineage)),
-        Some(Conversion::Draining { .. }) | None => None,
-    };
+    let old = volume.conversion.and_then(|from| Some((from.policy(), from.source()?.0)));
     old.into_iter().chain([(volume.policy, volume.lineage)])
 }

@@ -21,7 +21,7 @@ impl ClusterState {
         let volume = self.changeable(id)?;
         if is_thick && !volume.is_thick {
             // The plan covers one need, and the volume is about to have another.
-            if matches!(volume.conversion, Some(Conversion::Draining { .. })) {
+            if volume.conversion.is_some_and(Conversion::awaits_switch) {
                 return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Converting });
             }
             self.check_planned(volume, volume.need())?;

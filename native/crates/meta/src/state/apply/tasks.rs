@@ -50,6 +50,7 @@ impl ClusterState {
                 self.update_job(volume);
             }
             CancellableTask::Scrub { disk, scrub } => self.cancel_scrub(disk, scrub)?,
+            CancellableTask::Conversion { volume } => self.cancel_conversion(volume)?,
         }
         Ok(Applied::Done)
     }

@@ -129,6 +129,11 @@ pub enum LayerReport {
         /// The chain epoch under which the head holds new requests.
         epoch: ChainEpoch,
     },
+    /// One of the two sweeps that reverse a change of policy is complete.
+    Reversed {
+        /// The top layer, which differs between the two.
+        top: LayerId,
+    },
 }
 
 /// The progress of a volume's current merge or flatten.
@@ -202,6 +207,9 @@ impl From<ChainReport> for LayerReport {
             ChainReport::Drained(epoch) => Self::Drained { epoch },
             ChainReport::Swept(SweepTask::Merge { upper, lower }) => Self::Merged { upper, lower },
             ChainReport::Swept(SweepTask::Flatten { root }) => Self::Flattened { root },
+            ChainReport::Swept(
+                SweepTask::Unflatten { root: top } | SweepTask::WriteBack { top },
+            ) => Self::Reversed { top },
             ChainReport::Progress { percent, stall } => {
                 Self::Progress { progress: SweepProgress { percent, stall: stall.map(stall_of) } }
             }
@@ -221,6 +229,7 @@ codec_enum!(LayerReport: u8 {
     5 => Flattened { root },
     6 => Progress { progress },
     7 => Drained { epoch },
+    28 since 2 => Reversed { top },
 });
 codec_struct!(SweepProgress { percent, stall });
 codec_enum!(SweepStall: u8 { 1 => NoSpace, 2 => Unreadable, 3 => Degraded });

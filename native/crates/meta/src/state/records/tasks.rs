@@ -47,6 +47,11 @@ pub enum CancellableTask {
         /// The ID of the scrub.
         scrub: u64,
     },
+    /// A change of policy or key. It is reversed if its copy has begun.
+    Conversion {
+        /// The volume.
+        volume: VolumeId,
+    },
 }
 
 /// The state of the two kinds of sweep of one volume (`docs/internals/snapshots.md`, rules S10, S12).
@@ -114,7 +119,11 @@ codec_enum!(PausableTask: u8 {
     3 => Rebuild {},
     4 => Scrub { disk },
 });
-codec_enum!(CancellableTask: u8 { 1 => Flatten { volume }, 2 => Scrub { disk, scrub } });
+codec_enum!(CancellableTask: u8 {
+    1 => Flatten { volume },
+    2 => Scrub { disk, scrub },
+    23 since 2 => Conversion { volume },
+});
 codec_struct!(Sweeps { merge, copy });
 codec_struct!(SweepStatus { progress, is_paused });
 codec_struct!(TaskControls { is_rebuild_paused, scrubs });

@@ -115,7 +115,7 @@ pub struct Recycled {
     pub expires_ms: u64,
 }
 
-/// The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 and E17).
+/// The move of a volume to another policy (`docs/internals/erasure-coding.md`, rules E16 to E19).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(tag = "phase", rename_all = "snake_case")]
 pub enum Conversion {
@@ -133,6 +133,30 @@ pub enum Conversion {
         /// The old layer.
         layer: LayerId,
     },
+    /// The change was cancelled after its copy had begun. The volume has the new policy until the step
+    /// is `WritingBack`, and the old one from then on.
+    Reversing {
+        /// How far the reversal has come.
+        step: ReversalStep,
+        /// The policy that the volume does not have.
+        policy: PolicyId,
+        /// The lineage of `layer`.
+        lineage: LineageId,
+        /// The layer under that policy.
+        layer: LayerId,
+    },
+}
+
+/// The steps in which a change of policy is reversed (rules E18 and E19).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum ReversalStep {
+    /// The head frees the copies in the new layer, which then holds only what clients have changed.
+    Unflattening,
+    /// The head finishes its requests under the new policy.
+    Draining,
+    /// The old layer is the root again, and the head copies the changes into it.
+    WritingBack,
 }
 
 impl Conversion {
@@ -140,14 +164,31 @@ impl Conversion {
     pub fn policy(self) -> PolicyId {
         match self {
             Self::Draining { policy } | Self::Copying { policy, .. } => policy,
+            Self::Reversing { policy, .. } => policy,
         }
     }
 
-    /// Returns the layer that is being copied.
+    /// Returns the layer that is stored under [`Self::policy`], outside the volume's tree.
     pub fn old_layer(self) -> Option<LayerId> {
+        self.source().map(|(_, layer)| layer)
+    }
+
+    /// Returns [`Self::old_layer`] with its lineage.
+    pub fn source(self) -> Option<(LineageId, LayerId)> {
         match self {
-            Self::Copying { layer, .. } => Some(layer),
+            Self::Copying { lineage, layer, .. } | Self::Reversing { lineage, layer, .. } => {
+                Some((lineage, layer))
+            }
             Self::Draining { .. } => None,
+        }
+    }
+
+    /// Returns whether the volume has yet to get [`Self::policy`].
+    pub fn awaits_switch(self) -> bool {
+        match self {
+            Self::Draining { .. } => true,
+            Self::Copying { .. } => false,
+            Self::Reversing { step, .. } => step != ReversalStep::WritingBack,
         }
     }
 }
@@ -291,6 +332,20 @@ impl Volume {
             || self.conversion.is_some_and(|conversion| conversion.policy() == policy)
     }
 
+    /// Returns how far the reversal of a conversion has come, if there is one.
+    pub fn reversal(&self) -> Option<ReversalStep> {
+        match self.conversion {
+            Some(Conversion::Reversing { step, .. }) => Some(step),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the head must finish its requests, because the policy is about to change.
+    pub fn is_draining(&self) -> bool {
+        matches!(self.conversion, Some(Conversion::Draining { .. }))
+            || self.reversal() == Some(ReversalStep::Draining)
+    }
+
     /// Returns the space that the volume needs as it is.
     pub fn need(&self) -> SpaceNeed {
         SpaceNeed { size_bytes: self.size_bytes, policy: self.policy, replaces_top: false }
@@ -362,6 +417,16 @@ impl Volume {
     /// Returns the background task that the volume's head has to run next. A merge comes first,
     /// because it frees the space for which a flatten may be waiting (rule S17).
     pub fn next_sweep(&self) -> Option<SweepTask> {
+        if let Some(step) = self.reversal() {
+            return match step {
+                _ if self.sweeps.copy.is_paused => None,
+                ReversalStep::Unflattening => {
+                    Some(SweepTask::Unflatten { root: self.tree.root()? })
+                }
+                ReversalStep::Draining => None,
+                ReversalStep::WritingBack => Some(SweepTask::WriteBack { top: self.tree.top }),
+            };
+        }
         if !self.sweeps.merge.is_paused
             && let Some((upper, lower)) = self.tree.next_merge()
         {
@@ -435,7 +500,12 @@ codec_struct!(Volume {
 });
 codec_struct!(Recycled { name, deleted_ms, expires_ms });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
-codec_enum!(Conversion: u8 { 1 => Draining { policy }, 2 => Copying { policy, lineage, layer } });
+codec_enum!(Conversion: u8 {
+    1 => Draining { policy },
+    2 => Copying { policy, lineage, layer },
+    23 since 2 => Reversing { step, policy, lineage, layer },
+});
+codec_enum!(ReversalStep: u8 { 1 => Unflattening, 2 => Draining, 3 => WritingBack });
 codec_struct!(Head { epoch, owner });
 codec_struct!(HeadOwner { peer, process, generation });
 codec_struct!(Attachment { peer, generation, via, read_only, queues, boot, no_probe });

@@ -87,7 +87,8 @@ impl ClusterState {
     /// it could overwrite a snapshot that the survivor missed, or stop short of a missed resize.
     pub fn permitted_sweep(&self, volume: &Volume) -> Option<SweepTask> {
         mutant!(SweepDuringReview => return volume.next_sweep());
-        if self.review().is_some() { None } else { volume.next_sweep() }
+        let is_blocked = self.review().is_some() || self.is_reversal_blocked(volume);
+        if is_blocked { None } else { volume.next_sweep() }
     }
 
     /// Opens the review, or extends an unfinished one. This state is the base of a recovery.

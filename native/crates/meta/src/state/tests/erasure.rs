@@ -1,9 +1,9 @@
 //! Tests of erasure-coded policies, and of moving a volume to another policy.
 
-use shoal_engine::head::SweepTask;
+use shoal_engine::head::{Chain, HeadEvent, SweepTask};
 use shoal_engine::insync::PgRecord;
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
+use shoal_types::{DiskId, LayerId, LayerSet, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
 use super::snapshots::{record, report, serve, take_head};
 use crate::hex::Hex;
@@ -202,6 +202,79 @@ fn a_volume_that_is_deleted_during_its_move_is_purged_from_both_policies() {
         local::must_purge_layer(&cluster.state, DiskId(5), old),
         "only the old policy uses disk 5"
     );
+}
+
+const CANCEL: Command =
+    Command::CancelTask { task: CancellableTask::Conversion { volume: VOLUME } };
+
+/// Returns a cluster whose volume is being copied to the coded policy, with its old and its new layer.
+fn copying() -> (Cluster, LayerId, LayerId) {
+    let mut cluster = cluster();
+    let old = record(&cluster, VOLUME).tree.top;
+    serve(&mut cluster, VOLUME);
+    cluster.ok(convert(CODED));
+    drain(&mut cluster);
+    let new = record(&cluster, VOLUME).tree.top;
+    (cluster, old, new)
+}
+
+fn chain(cluster: &Cluster) -> Chain {
+    local::chain_of(&cluster.state, record(cluster, VOLUME)).unwrap()
+}
+
+#[test]
+fn a_reversal_returns_to_the_old_layer_and_drops_the_new_one() {
+    let (mut cluster, old, new) = copying();
+    cluster.ok(Command::PauseTask { task: PausableTask::Copy { volume: VOLUME }, is_paused: true });
+    cluster.ok(CANCEL);
+    report(&mut cluster, VOLUME, LayerReport::Flattened { root: new });
+    assert_eq!(chain(&cluster).sweep, Some(SweepTask::Unflatten { root: new }));
+    assert_eq!(fault(cluster.refused(convert(CODED))), Fault::Converting);
+    report(&mut cluster, VOLUME, LayerReport::Reversed { top: new });
+    assert!(chain(&cluster).is_draining);
+    let volume = record(&cluster, VOLUME);
+    let mut head = local::ChainTracker::new(volume, volume.generation, chain(&cluster));
+    drain(&mut cluster);
+    let event = head.update(&cluster.state, None);
+    assert!(matches!(event, Some(HeadEvent::Chain { .. })), "the head continues: {event:?}");
+
+    // Late duplicates change nothing.
+    cluster.ok(CANCEL);
+    report(&mut cluster, VOLUME, LayerReport::Reversed { top: new });
+    report(&mut cluster, VOLUME, LayerReport::Flattened { root: old });
+    let (top, writing_back) = (record(&cluster, VOLUME).tree.top, chain(&cluster));
+    assert_eq!(writing_back.sweep, Some(SweepTask::WriteBack { top }));
+    let below = writing_back.ancestors.iter().map(|one| (one.placement.policy, one.layers.clone()));
+    let expected = [(CODED, LayerSet::single(new)), (POLICY, LayerSet::single(old))];
+    assert_eq!(below.collect::<Vec<_>>(), expected);
+    assert_eq!(writing_back.readable, LayerSet::single(top));
+    let decoded = ClusterState::decode(&cluster.state.encode()).unwrap();
+    assert_eq!(&decoded.volumes()[&VOLUME], record(&cluster, VOLUME));
+
+    report(&mut cluster, VOLUME, LayerReport::Reversed { top });
+    let done = chain(&cluster);
+    assert_eq!(done.sweep, Some(SweepTask::Merge { upper: top, lower: old }));
+    assert!(done.ancestors.is_empty() && !done.readable.contains(new));
+    assert!(local::must_purge_layer(&cluster.state, DiskId(1), new));
+    cluster.ok(Command::DeletePolicy { policy: CODED });
+}
+
+#[test]
+fn a_reversal_waits_while_the_old_layer_has_lost_ranges() {
+    let (mut cluster, _, new) = copying();
+    let lineage = record(&cluster, VOLUME).conversion.and_then(Conversion::source).unwrap().0;
+    cluster.ok(CANCEL);
+    report(&mut cluster, VOLUME, LayerReport::Reversed { top: new });
+    let lineages = [(lineage, 4096)].into();
+    cluster.state.losses.add(Loss { policy: POLICY, pgs: [0].into(), lineages });
+    drain(&mut cluster);
+    let blocked = chain(&cluster);
+    assert_eq!(
+        (record(&cluster, VOLUME).policy, blocked.is_draining, blocked.sweep),
+        (CODED, false, None)
+    );
+    cluster.ok(Command::ClearLoss { volume: VOLUME });
+    assert_eq!(chain(&cluster).sweep, Some(SweepTask::Unflatten { root: new }));
 }
 
 #[test]

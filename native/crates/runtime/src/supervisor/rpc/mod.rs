@@ -74,6 +74,7 @@ impl Supervisor {
             Request::ScrubVolume(params, to) => integrity.scrub_volume(&params.volume, to),
             Request::GetUsage(params, to) => self.peer_queries.usage(&params, to, &reporter),
             Request::GetPolicyUsage(_, to) => self.peer_queries.policies(to, &reporter),
+            Request::CountRows(params, to) => self.peer_queries.rows(&params, to, &reporter),
             Request::GetStoreUsage(params, to) => self.peer_queries.stores(&params, to, &reporter),
             Request::CreateExport(params, to) => exports::create(context, &params, to),
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),

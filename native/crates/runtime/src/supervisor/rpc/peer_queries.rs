@@ -1,6 +1,6 @@
-//! Queries to the data processes of other peers, for `volume.usage`, `policy.usage`, `store.usage`,
-//! `iscsi.status` and `status.get`. The replies only inform the control process, and the protocol does
-//! not depend on them. A peer that does not reply in time is left out.
+//! Queries to the data processes of other peers, for `volume.usage`, `volume.rows`, `policy.usage`,
+//! `store.usage`, `iscsi.status` and `status.get`. The replies only inform the control process, and the
+//! protocol does not depend on them. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_control::{ControlError, Empty, Responder, params, reply};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, PeerId, PgId, VolumeId};
+use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
 
 use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
 use crate::os::clock;
@@ -40,12 +40,15 @@ enum Query {
     Target(VolumeId),
     /// Asks a gateway to clear the volume's reservations if they have this PRgeneration. It has no reply.
     Clear(VolumeId, u32),
+    /// The rows that a sample of the volume would occupy under the policy.
+    Rows(VolumeId, PolicyId),
 }
 
 /// A control request that waits for the replies to a query.
 enum Waiter {
     Usage(VolumeId, Responder<reply::VolumeUsage>),
     Stores(Option<VolumeId>, Responder<reply::StoreUsages>),
+    Rows(VolumeId, PolicyId, Responder<reply::RowCount>),
     Policies(Responder<reply::PolicyUsage>),
     Status(Responder<reply::DataStatus>),
     Target(VolumeId, Responder<reply::TargetStatus>),
@@ -102,6 +105,22 @@ impl PeerQueries {
             None => state.disks().keys().copied().collect(),
         });
         self.send(peers, Query::Stores(volume), Waiter::Stores(volume, responder), reporter);
+    }
+
+    /// Handles `volume.rows`, which covers every in-sync disk whose peer replies.
+    pub fn rows(
+        &mut self,
+        &params::VolumeRowsParams { volume, policy }: &params::VolumeRowsParams,
+        responder: Responder<reply::RowCount>,
+        reporter: &Reporter,
+    ) {
+        let peers = self.owners(|state| in_sync_disks(state, volume));
+        self.send(
+            peers,
+            Query::Rows(volume, policy),
+            Waiter::Rows(volume, policy, responder),
+            reporter,
+        );
     }
 
     /// Handles `policy.usage`, which covers all disks.
@@ -166,6 +185,9 @@ impl PeerQueries {
             Ok(Query::Stores(volume)) => {
                 PeerMessage::reply(message.id, &reporter.store_usage(volume))
             }
+            Ok(Query::Rows(volume, policy)) => {
+                PeerMessage::reply(message.id, &reporter.count_rows(volume, policy))
+            }
             Ok(Query::Joins) => PeerMessage::reply(message.id, &self.local_resyncs(reporter)),
             Ok(Query::Policies) => PeerMessage::reply(message.id, &reporter.policy_usage()),
             Ok(Query::Target(volume)) => {
@@ -194,6 +216,10 @@ impl PeerQueries {
                     let remote = parse_replies::<BTreeMap<DiskId, reply::StoreUsage>>(replies);
                     disks.extend(remote.flatten());
                     responder.answer(Ok(reply::StoreUsages { disks }));
+                }
+                Waiter::Rows(volume, policy, responder) => {
+                    let local = reporter.count_rows(volume, policy);
+                    responder.answer(Ok(parse_replies(replies).chain([local]).sum()));
                 }
                 Waiter::Policies(responder) => {
                     let remote = parse_replies::<PoliciesOnDisks>(replies).flatten();

@@ -12,13 +12,14 @@ use shoal_meta::state::{Via, Volume};
 use shoal_types::{DiskId, LayerId, PolicyId, VolumeId};
 
 use crate::metrics::Exposition;
+use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::disks::{Disks, StoreEntry, Stores};
 use crate::supervisor::integrity::Integrity;
 use crate::supervisor::volumes::{HeadEntry, Heads, serve_state};
 use crate::threads::io::PortReport;
 use crate::threads::io::volumes::PortKey;
-use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
+use crate::threads::store::{RowSample, RunningJoin, StoreMessage, StoreReport};
 
 /// A store that does not reply in this time is left out, so that it cannot block the supervisor.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -80,6 +81,31 @@ impl<'a> Reporter<'a> {
             Some((disk, (usage.iter().map(|(_, blocks)| blocks * 4096).sum(), compression)))
         };
         self.stores.iter().filter_map(usage).collect()
+    }
+
+    /// Counts the rows that the local replicas of a volume would occupy under `policy`. The disks work
+    /// in parallel, and one that takes too long is left out.
+    pub fn count_rows(&self, volume: VolumeId, policy: PolicyId) -> reply::RowCount {
+        let start = |(disk, entry): (DiskId, &StoreEntry)| {
+            let (pgs, layout) = self.context.meta.read(|state| {
+                let records = state.table(state.volumes().get(&volume)?.policy)?.records();
+                let held = records.filter(|record| record.is_in_sync(disk)).map(|record| record.pg);
+                Some((held.collect(), state.policies().get(&policy)?.layout()?))
+            })??;
+            let (answer, count) = sync_channel(1);
+            entry.sender()?.send(StoreMessage::CountRows(RowSample {
+                volume,
+                pgs,
+                layout,
+                answer,
+            }));
+            Some(count)
+        };
+        let counts: Vec<_> = self.stores.iter().filter_map(start).collect();
+        let started_us = clock::now_us();
+        let left =
+            || REPORT_TIMEOUT.saturating_sub(Duration::from_micros(clock::now_us() - started_us));
+        counts.into_iter().filter_map(|count| count.recv_timeout(left()).ok()).sum()
     }
 
     fn layers_of(&self, volume: VolumeId) -> Option<Vec<LayerId>> {

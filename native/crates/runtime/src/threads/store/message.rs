@@ -16,6 +16,7 @@ use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Reservation, StoreErro
 use super::join_clock::RunningJoin;
 use super::latency::Medians;
 use super::resync_throttle::ThrottleSettings;
+use super::row_sample::RowSample;
 use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult};
 use crate::disk::Shrinkage;
 use crate::net::{Established, LinkMessage, LocalRequest, LocalStore, ReplyPort};
@@ -83,6 +84,8 @@ pub enum StoreMessage {
     MembersChanged,
     /// Requests a [`StoreReport`] that includes the usage of `layers`.
     Report { layers: Vec<LayerId>, answer: SyncSender<StoreReport> },
+    /// Counts the rows in a sample of a volume.
+    CountRows(RowSample),
     /// Finishes the work in progress, signals the sender and ends the thread.
     Stop(SyncSender<()>),
 }

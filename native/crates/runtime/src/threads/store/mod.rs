@@ -18,6 +18,7 @@ mod resync_source_throttle;
 mod resync_throttle;
 mod resync_window;
 mod routes;
+mod row_sample;
 mod scrubs;
 mod slow_disk_detector;
 mod slow_ssd_detector;
@@ -34,7 +35,7 @@ use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
 use shoal_engine::scheduler::Scheduler;
 use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
 use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, PgView, Reply, Request};
+use shoal_types::{DiskId, PgView, Reply, Request, StoreOp};
 use tracing::warn;
 
 use compression::Compression;
@@ -53,6 +54,8 @@ use resync_source_throttle::SourceThrottle;
 pub(crate) use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
 use resync_throttle::{PendingRequest, ResyncThrottle};
 use routes::{Route, Routes};
+pub(crate) use row_sample::RowSample;
+use row_sample::RowSampler;
 use scrubs::Scrubs;
 pub(crate) use scrubs::{ScrubRequest, ScrubResult, scrub_interval_ms};
 use slow_ssd_detector::SlowSsdDetector;
@@ -90,6 +93,7 @@ pub(crate) struct StoreThread {
     fence_reported: bool,
     scrubs: Scrubs,
     lost: LostBlockWatcher,
+    rows: RowSampler,
     /// The health of the disk and of its log device, indexed by [`Device`].
     devices: [DeviceHealth; 2],
     is_rotating: bool,
@@ -158,6 +162,7 @@ impl StoreThread {
             fence_reported: false,
             scrubs: Scrubs::default(),
             lost: LostBlockWatcher::default(),
+            rows: RowSampler::default(),
             devices: Default::default(),
             is_rotating: false,
             discards: Discards::default(),
@@ -397,6 +402,10 @@ impl StoreThread {
             StoreMessage::Fence => self.fence(),
             StoreMessage::MembersChanged => self.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => _ = answer.send(self.report(&layers)),
+            StoreMessage::CountRows(request) => {
+                let list = self.rows.add(request);
+                self.sample_rows(list);
+            }
             StoreMessage::Stop(answer) => {
                 self.store.close();
                 self.stopping = Some(answer);
@@ -621,6 +630,10 @@ impl StoreThread {
                 Output::Done { token, result } if lost_blocks::is_own(token) => {
                     self.on_lost_read(&result);
                 }
+                Output::Done { token: row_sample::TOKEN, result } => {
+                    let list = self.rows.on_listed(result);
+                    self.sample_rows(list);
+                }
                 Output::Done { token, result } => {
                     self.member_events.push(MemberEvent::Store { token, result });
                 }
@@ -636,6 +649,12 @@ impl StoreThread {
             self.notify(StoreNotice::Fenced);
         }
         moved
+    }
+
+    fn sample_rows(&mut self, list: Option<StoreOp>) {
+        if let Some(op) = list {
+            self.store.submit(row_sample::TOKEN, op);
+        }
     }
 
     fn start_io(&mut self, io: DiskIo) {

@@ -91,7 +91,8 @@ impl Checks {
             if before.is_some_and(|(_, lineage)| lineage != volume.lineage)
                 && (cx.plan.second_policy.is_some() || cx.plan.has_keys)
             {
-                cx.counts.add_fault("conversion");
+                let kind = if volume.reversal().is_some() { "reversal" } else { "conversion" };
+                cx.counts.add_fault(kind);
             }
             for one in
                 volume.tree.snapshots.iter().filter(|one| one.state != SnapshotState::Pending)

@@ -258,6 +258,7 @@ impl Metadata {
                 | Command::ResizeVolume { .. }
                 | Command::ConvertVolume { .. }
                 | Command::RekeyVolume { .. }
+                | Command::CancelTask { .. }
         );
         if cx.plan.has_thick_volumes && may_need_space {
             self.may_need_space.insert(id, command.clone());

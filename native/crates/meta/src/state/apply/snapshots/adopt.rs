@@ -10,7 +10,8 @@ use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, LayerId, VolumeId, mutant};
 
 use crate::state::{
-    ClusterState, Counters, DroppedLayer, Encryption, HeldLayers, Rejection, Severity, Volume,
+    ClusterState, Counters, DroppedLayer, Encryption, HeldLayers, Rejection, ReversalStep,
+    Severity, Volume,
 };
 
 impl ClusterState {
@@ -125,6 +126,7 @@ impl ClusterState {
             Some(None) if is_unused && !has_snapshots => {
                 let spare = self.counters.next_layer();
                 self.volume_mut(other).tree.remove_root(spare);
+                self.keep_top_of_reversal(other);
                 self.update_job(other);
             }
             Some(_) => return false,
@@ -137,7 +139,13 @@ impl ClusterState {
         let base = self.with_layers(id).ok().and_then(|volume| volume.tree.layer(layer)?.base);
         match base {
             Some(_) if self.has_resumed(id) => self.report_missed_snapshots(id),
-            Some(base) => self.remove_layer(id, (layer, base), &self.disks_of_volume(id)),
+            Some(base) => {
+                // The top of a reversal is merged only after the reversal has ended (rule E19).
+                if self.volumes[&id].reversal() == Some(ReversalStep::WritingBack) {
+                    self.finish_conversion(id);
+                }
+                self.remove_layer(id, (layer, base), &self.disks_of_volume(id));
+            }
             None if self.has_resumed(id) => self.drop_unknown_layer(id, layer),
             None => {}
         }
@@ -176,6 +184,7 @@ impl ClusterState {
             let top = tree.top;
             self.add_top_layer(id, top);
         }
+        self.keep_top_of_reversal(id);
         self.on_tree_corrected(id);
     }
 

@@ -107,7 +107,9 @@ impl ClusterState {
     }
 
     pub(super) fn finish_flatten(&mut self, id: VolumeId, root: LayerId) {
-        if self.volumes[&id].tree.root() != Some(root) {
+        let volume = &self.volumes[&id];
+        // A reversal may have freed the copies since the report was sent.
+        if volume.tree.root() != Some(root) || volume.reversal().is_some() {
             return;
         }
         self.finish_conversion(id);

@@ -5,7 +5,7 @@ use shoal_types::{ChainEpoch, LineageId, PolicyId, VolumeId};
 
 use crate::state::{
     Applied, ClusterState, Conversion, DroppedLayer, Encryption, Fault, Kind, Layer, Outcome,
-    Rejection, Severity, SpaceNeed, Volume, WrappedKey,
+    Rejection, ReversalStep, Severity, SpaceNeed, Volume, WrappedKey,
 };
 
 impl ClusterState {
@@ -16,6 +16,12 @@ impl ClusterState {
             Some(Conversion::Draining { .. }) if policy == volume.policy => None,
             Some(Conversion::Draining { policy: wanted }) if policy == wanted => {
                 return Ok(Applied::Done);
+            }
+            Some(conversion @ Conversion::Reversing { .. }) if conversion.awaits_switch() => {
+                let is_on_its_way = policy == conversion.policy();
+                let converting =
+                    Rejection::Invalid { what: Kind::Volume, fault: Fault::Converting };
+                return if is_on_its_way { Ok(Applied::Done) } else { Err(converting) };
             }
             _ if policy == volume.policy => return Ok(Applied::Done),
             _ => {
@@ -42,7 +48,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    fn set_conversion(
+    pub(super) fn set_conversion(
         &mut self,
         id: VolumeId,
         conversion: Option<Conversion>,
@@ -66,7 +72,7 @@ impl ClusterState {
             return;
         }
         let Some(Conversion::Draining { policy }) = volume.conversion else {
-            return;
+            return self.switch_back(id);
         };
         if volume.tree.layers.len() > 1 {
             // A cluster recovery has found layers that the state had missed.
@@ -103,6 +109,9 @@ impl ClusterState {
         if volume.conversion.and_then(Conversion::old_layer).is_some() {
             let (name, policy) = (&volume.name, &self.policies[&volume.policy].name);
             let message = match volume.rekey {
+                Some(_) if volume.reversal() == Some(ReversalStep::WritingBack) => {
+                    format!("the change of the key of volume {name} is reversed")
+                }
                 Some(_) => format!("volume {name} is encrypted with its new key"),
                 None => format!("volume {name} has moved to policy {policy}"),
             };
@@ -119,7 +128,7 @@ impl ClusterState {
     /// Ends a conversion in either phase, and drops the old layer if there is one.
     pub(super) fn drop_conversion(&mut self, id: VolumeId) {
         let Some(conversion) = self.volume_mut(id).conversion.take() else { return };
-        if let Conversion::Copying { lineage, .. } = conversion {
+        if let Some((lineage, _)) = conversion.source() {
             self.losses.forget(lineage);
         }
         let purge = self.disks_of_policy(conversion.policy());

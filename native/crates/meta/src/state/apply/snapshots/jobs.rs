@@ -3,7 +3,7 @@
 
 use shoal_types::{PeerId, VolumeId};
 
-use crate::state::{ClusterState, Conversion, MemberState, Volume};
+use crate::state::{ClusterState, MemberState, Volume};
 
 impl ClusterState {
     /// Starts, moves or ends the volume's job, and forgets the sweeps that have ended. Each change of
@@ -36,7 +36,7 @@ impl ClusterState {
             && volume.recycled.is_none()
             && volume.attachments.is_empty()
             && (must_cut()
-                || matches!(volume.conversion, Some(Conversion::Draining { .. }))
+                || volume.is_draining()
                 || self.permitted_sweep(volume).is_some()
                 || !volume.fencing.is_empty())
     }

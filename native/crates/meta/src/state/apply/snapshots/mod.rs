@@ -3,8 +3,8 @@
 //!
 //! `create` takes snapshots, `delete` removes them and frees their layers, `locks` protects
 //! them, `clones` derives volumes
-//! from them, `conversion` moves a volume to another policy, `jobs` gives a head to each detached volume that has work to do, and `adopt`
-//! restores the layers that a recovered cluster has missed.
+//! from them, `conversion` moves a volume to another policy, `reversal` moves it back, `jobs` gives a head
+//! to each detached volume that has work to do, and `adopt` restores the layers that a recovered cluster has missed.
 
 mod adopt;
 mod clones;
@@ -13,6 +13,7 @@ mod create;
 mod delete;
 mod jobs;
 mod locks;
+mod reversal;
 
 use std::collections::BTreeSet;
 
@@ -97,11 +98,12 @@ impl ClusterState {
             LayerReport::Merged { upper, lower } => self.finish_merge(id, upper, lower),
             LayerReport::Flattened { root } => self.finish_flatten(id, root),
             LayerReport::Drained { epoch } => self.switch_policy(id, epoch),
+            LayerReport::Reversed { top } => self.advance_reversal(id, top),
             LayerReport::Progress { progress } => {
                 let volume = self.volume_mut(id);
                 match volume.next_sweep() {
                     Some(SweepTask::Merge { .. }) => volume.sweeps.merge.progress = progress,
-                    Some(SweepTask::Flatten { .. }) => volume.sweeps.copy.progress = progress,
+                    Some(_) => volume.sweeps.copy.progress = progress,
                     None => {}
                 }
             }

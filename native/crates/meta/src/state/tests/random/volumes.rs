@@ -82,6 +82,9 @@ pub fn next_report(draw: &mut Draw<'_>, volume: &Volume) -> Command {
         }
         (None, Some(SweepTask::Merge { upper, lower })) => LayerReport::Merged { upper, lower },
         (None, Some(SweepTask::Flatten { root })) => LayerReport::Flattened { root },
+        (None, Some(SweepTask::Unflatten { root: top } | SweepTask::WriteBack { top })) => {
+            LayerReport::Reversed { top }
+        }
         (None, None) => LayerReport::Drained { epoch: volume.tree.epoch },
     };
     Command::ReportLayers { volume: volume.id, head_epoch: volume.head.epoch, report }
@@ -108,6 +111,7 @@ pub fn snapshots(draw: &mut Draw<'_>) -> Command {
         14 => Command::PauseTask { task: draw.one_of([PausableTask::Merge { volume: busy.id }, PausableTask::Copy { volume: busy.id }]), is_paused: draw.percent(30) },
         15 => Command::CancelTask { task: CancellableTask::Flatten { volume: busy.id } },
         16 => Command::SetLabels { volume, snapshot: draw.maybe(50, snapshot), changes: [("k".into(), draw.maybe(50, "v".into()))].into() },
+        17 if busy.conversion.is_some() => Command::CancelTask { task: CancellableTask::Conversion { volume: busy.id } },
         _ => next_report(draw, busy),
     }
 }

@@ -1,0 +1,27 @@
+// Gives up a change of policy that would otherwise take the last space. Its copy stops at 90 %, but
+// every overwrite of the volume still takes new space, until the change has ended or is reversed.
+import { type DiskSpaces, fillOf, suspendRatio } from '../../cluster/capacity/disk-space.ts'
+import type { Command } from '../../data/command.ts'
+import { cancelConversion, reversalObstacle } from '../../data/conversion.ts'
+import { type ClusterState, isActive, pgsOf, type VolumeRecord } from '../../data/state.ts'
+
+/**
+ * Returns a command for each change of policy that waits for space while a disk of its new policy
+ * keeps filling up. A change of key is left to the operator, because its reversal weakens the volume.
+ */
+export function planReversals(state: ClusterState, spaces: DiskSpaces): Command[] {
+  const isFull = (disk: number) => spaces.has(disk) && fillOf(spaces.get(disk)!) >= suspendRatio
+  const mustReverse = (volume: VolumeRecord) =>
+    waitsForSpace(volume) &&
+    isActive(volume) &&
+    !volume.rekey &&
+    !volume.is_thick &&
+    reversalObstacle(state, volume) === null &&
+    pgsOf(state, volume.policy).some(pg => pg.members.some(isFull))
+  return state.recovery ? [] : state.volumes.filter(mustReverse).map(cancelConversion)
+}
+
+/** Whether the copy of the volume's conversion has stopped for lack of space. */
+export function waitsForSpace({ conversion, sweeps }: VolumeRecord): boolean {
+  return conversion?.phase === 'copying' && sweeps.copy.progress.stall === 'no_space'
+}
