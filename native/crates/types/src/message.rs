@@ -492,6 +492,8 @@ pub enum Refusal {
     Deleted,
     /// Only reserved cells are left. Nothing was written.
     NoSpace,
+    /// Like `NoSpace`, for a shard that fits once other pending shards are committed (rule E20).
+    Busy,
     /// The store is fenced after a disk error.
     Fenced,
     /// The block fails its checksum or cannot be read. The sender should try another replica.

@@ -330,6 +330,8 @@ pub enum StoreError {
     /// Rejected at admission for lack of space; nothing was written. Deletes and epoch changes need
     /// no cells and are always admitted.
     NoSpace,
+    /// Like `NoSpace`, for a pending shard that only replaces data. It fits once others are committed.
+    Busy,
     /// The layer is unknown or deleted.
     NoLayer,
     /// A block failed its checksum or could not be read. Other blocks are unaffected.

@@ -251,6 +251,13 @@ fn frames() {
     check("wire-frames.txt", &lines);
 }
 
+#[test]
+fn refusals_of_protocol_4() {
+    let reply = Reply::Refused(Refusal::Busy);
+    let frame = header_and_meta(|out| encode_reply(out, 0x0102, DiskId(7), &reply).expect("fits"));
+    check("wire-refusals-4.txt", &[("reply-refused-busy", frame)]);
+}
+
 const CLUSTER: [u8; 16] = *b"0123456789abcdef";
 
 #[test]

@@ -156,6 +156,7 @@ impl RequestStep {
 pub fn refusal_of(error: StoreError) -> Refusal {
     match error {
         StoreError::NoSpace => Refusal::NoSpace,
+        StoreError::Busy => Refusal::Busy,
         StoreError::NoLayer => Refusal::Deleted,
         StoreError::BadBlock { .. } | StoreError::Unsupported => Refusal::BadBlock,
         StoreError::Fenced => Refusal::Fenced,

@@ -105,6 +105,53 @@ fn a_partial_write_fails_if_it_would_leave_its_row_without_parity() {
     assert_eq!(head.done, [(1, Err(ClientError::BadBlock { offset: 4096 }))]);
 }
 
+/// Acknowledges all shards and voids, except that A refuses those with data.
+fn answer_shards(head: &mut Harness, refusal: Option<Refusal>) {
+    head.answer_by_disk(|disk, request| match (request, &refusal) {
+        (Request::WriteShard(write), Some(refusal)) if disk == A && write.body.is_some() => {
+            Some(Reply::Refused(refusal.clone()))
+        }
+        (Request::WriteShard(write), _) => Some(Reply::Written {
+            version: write.version,
+            pg_epoch: write.pg_epoch,
+            free_blocks: 0,
+        }),
+        _ => Some(Reply::Settled),
+    });
+}
+
+fn write_row(head: &mut Harness) {
+    let data = Bytes::from([[1; 4096], [2; 4096]].concat());
+    head.request(1, ClientOp::Write { offset: 0, data });
+}
+
+#[test]
+fn an_overwrite_that_finds_a_member_busy_is_voided_and_repeated() {
+    let mut head = head(&[A, B, C]);
+    write_row(&mut head);
+    (0..3).for_each(|_| answer_shards(&mut head, Some(Refusal::Busy)));
+    assert!(head.done.is_empty());
+    head.advance(50_000);
+    assert_eq!(sent_shards(&head), [Some(data(0, 1)), Some(data(0, 2)), Some(data(0, 3))]);
+    let Request::WriteShard(again) = &head.sent[0].2 else { panic!("it is a write") };
+    assert_eq!((again.watermark.seq, again.version.seq), (Seq(2), Seq(3)), "the void is complete");
+    answer_shards(&mut head, None);
+    assert_eq!(head.done, [(1, Ok(ClientReply::Written))]);
+}
+
+#[test]
+fn a_write_fails_if_a_member_is_full_or_stays_busy() {
+    for (refusal, seconds) in [(Refusal::NoSpace, 1), (Refusal::Busy, 32)] {
+        let mut head = head(&[A, B, C]);
+        write_row(&mut head);
+        for _ in 0..seconds {
+            (0..3).for_each(|_| answer_shards(&mut head, Some(refusal.clone())));
+            head.advance(1_000_000);
+        }
+        assert_eq!(head.done, [(1, Err(ClientError::NoSpace))]);
+    }
+}
+
 #[test]
 fn an_extent_is_a_hole_only_if_k_members_do_not_list_it() {
     let mut head = head(&[A, B, C]);

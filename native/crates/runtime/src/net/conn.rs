@@ -17,6 +17,7 @@ use slab::Slab;
 
 use super::conns::{ConnEvent, Forwarded};
 use super::established::{EarlyFrame, Established};
+use super::protocol_levels::for_protocol;
 use super::send_queue::{Addressed, Message, SendQueue};
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
@@ -87,7 +88,7 @@ impl PeerConn {
     /// Queues the reply to the request that arrived with `wire_id`. The replies of one `flow` are sent
     /// in order.
     pub fn reply(&mut self, disk: DiskId, flow: u64, wire_id: u64, reply: Reply) {
-        let message = Message::Reply(reply);
+        let message = Message::Reply(for_protocol(reply, self.greeting.protocol));
         self.queue.push(flow, Addressed { disk, wire_id, message }, &mut self.outgoing);
     }
 

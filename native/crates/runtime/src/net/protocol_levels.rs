@@ -6,6 +6,7 @@
 
 use shoal_meta::codec::DecodeError;
 use shoal_meta::level;
+use shoal_types::{Refusal, Reply};
 use shoal_wire::hello::{Greeter, HelloRefusal, PROTOCOL_LOWEST};
 
 fn protocol_of(level: u32) -> u16 {
@@ -22,6 +23,16 @@ fn at_levels(greeter: Greeter, lowest: u32, highest: u32) -> Greeter {
         protocol_lowest: protocol_of(lowest),
         protocol_highest: protocol_of(highest),
         ..greeter
+    }
+}
+
+/// Returns `reply` as a peer understands it with which this protocol version was agreed.
+pub fn for_protocol(reply: Reply, protocol: u16) -> Reply {
+    match reply {
+        Reply::Refused(Refusal::Busy) if protocol < protocol_of(2) => {
+            Reply::Refused(Refusal::NoSpace)
+        }
+        reply => reply,
     }
 }
 

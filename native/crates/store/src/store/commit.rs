@@ -11,7 +11,7 @@ use super::Store;
 use crate::log::Batch;
 use crate::ondisk::layout::CELL_BYTES;
 use crate::state::dirty::FoldScope;
-use crate::write::admission::Verdict;
+use crate::write::admission::{Verdict, refusal_of};
 use crate::write::apply::{Applier, Draft};
 use crate::write::change::{Change, Room};
 use crate::write::shard_move::take_pending_cells;
@@ -65,7 +65,8 @@ impl Store {
                 }
                 Verdict::Refused => {
                     cx.counters.refused_no_space += 1;
-                    queue.refuse_next(&mut cx.out);
+                    let error = refusal_of(&op.change, cx);
+                    queue.refuse_next(error, &mut cx.out);
                     has_refused = true;
                     continue;
                 }

@@ -5,7 +5,7 @@
 //! reservations of the admitted ops. Deletes and epoch changes need no cells and are always admitted
 //! (docs/internals/store.md, "Admission").
 
-use shoal_types::{BLOCK_BYTES, WriteOrigin, mutant};
+use shoal_types::{BLOCK_BYTES, StoreError, WriteOrigin, mutant};
 
 use crate::context::Context;
 use crate::log::{Log, Logs};
@@ -311,6 +311,15 @@ impl Admission {
     fn admit_if_rows_fit(&self, rows: u64, share: u64, cx: &Context) -> Verdict {
         if self.capacity.rows_fit(rows, share, cx) { Verdict::Admitted } else { Verdict::Refused }
     }
+}
+
+/// Returns the error of a refused change. Pending overwrites share three quarters of the reserve.
+pub(crate) fn refusal_of(change: &Change, cx: &Context) -> StoreError {
+    let Change::Assign(assign) = change else { return StoreError::NoSpace };
+    let fits_alone = assign.room == Room::Pending
+        && (1..=soft_reserve(&cx.layout) * 3 / 4).contains(&assign.data_blocks())
+        && assign.overwrites_only(&cx.state);
+    if fits_alone { StoreError::Busy } else { StoreError::NoSpace }
 }
 
 /// Returns whether a job may still free cells for `op`. An op that finds no space waits once, until

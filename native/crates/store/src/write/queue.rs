@@ -122,10 +122,10 @@ impl CommitQueue {
         assert!(self.admitted <= self.ops.len(), "an op was waiting for its admission");
     }
 
-    pub fn refuse_next(&mut self, out: &mut Outbox) {
+    pub fn refuse_next(&mut self, error: StoreError, out: &mut Outbox) {
         let op = self.ops.remove(self.admitted).expect("an op was waiting for its admission");
         assert!(op.need == 0 && op.direct_left == 0, "a refused op has taken no cell");
-        out.done(op.token, Err(StoreError::NoSpace));
+        out.done(op.token, Err(error));
     }
 
     /// Returns the first op, if it is admitted and its direct data is durable (rule 1).

@@ -45,6 +45,7 @@ mod refusal {
     pub const BAD_BLOCK: u8 = 10;
     pub const NOT_FOUND: u8 = 11;
     pub const STALE_CHAIN: u8 = 12;
+    pub const BUSY: u8 = 33;
 }
 
 /// Passes a reply's block data to `push`, in the order that the meta section lists the blocks.
@@ -201,6 +202,7 @@ fn encode_refusal(out: &mut Vec<u8>, refusal: &Refusal) {
         Refusal::BadBlock => (refusal::BAD_BLOCK, 0),
         Refusal::NotFound => (refusal::NOT_FOUND, 0),
         Refusal::StaleChain => (refusal::STALE_CHAIN, 0),
+        Refusal::Busy => (refusal::BUSY, 0),
     };
     out.put_u8(number);
     out.put_u32(epoch);
@@ -320,6 +322,7 @@ fn decode_refusal(r: &mut Reader<'_>) -> Result<Refusal, CodecError> {
         refusal::BAD_BLOCK => Refusal::BadBlock,
         refusal::NOT_FOUND => Refusal::NotFound,
         refusal::STALE_CHAIN => Refusal::StaleChain,
+        refusal::BUSY => Refusal::Busy,
         value => return Err(Malformed::Value { field: "refusal", value: value.into() }.into()),
     };
     if epoch != 0 {

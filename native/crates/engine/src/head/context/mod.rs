@@ -246,7 +246,7 @@ impl Context {
                 }
             }
             Refusal::Fenced => self.report_disk(disk, ReportReason::StoreFenced),
-            Refusal::NoSpace => self.report_full(disk, pg_ref),
+            Refusal::NoSpace | Refusal::Busy => self.report_full(disk, pg_ref),
             Refusal::Deleted => {
                 self.open_layers.forget_if_open(disk, layer);
                 self.open_layer(disk, layer);

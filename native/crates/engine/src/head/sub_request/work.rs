@@ -112,6 +112,8 @@ impl Siblings {
 pub(crate) struct RowWrite {
     pub(crate) rows: Range<u64>,
     pub(crate) content: Content,
+    /// What to send again after the void, if a member had no space only for the moment (rule E20).
+    pub(crate) postponed: Option<Content>,
 }
 
 #[derive(Clone, Debug)]
@@ -132,13 +134,15 @@ pub(crate) enum Content {
 impl RowWrite {
     /// Sends every member its shard, including those that were thought to hold it.
     pub(crate) fn send_all_shards(&mut self) {
-        if let Content::Shards { unchanged, .. } = &mut self.content {
+        if let Content::Shards { unchanged, .. } =
+            self.postponed.as_mut().unwrap_or(&mut self.content)
+        {
             *unchanged = 0;
         }
     }
 
     pub(crate) fn work(rows: Range<u64>, content: Content) -> Work {
-        Work::Shards(Box::new(Self { rows, content }))
+        Work::Shards(Box::new(Self { rows, content, postponed: None }))
     }
 
     pub(crate) fn is_void(&self) -> bool {

@@ -83,8 +83,8 @@ pub(super) trait WriteScheme {
     /// Builds the message of an encoded write for one target.
     fn request(&self, sub: &SubRequest, disk: DiskId, watermark: Version, cx: &Context) -> Request;
 
-    /// Handles a target that has no space for the write (`refusal` is `NoSpace`), or for its layer
-    /// (`Deleted`).
+    /// Handles a target that has no space for the write (`refusal` is `NoSpace` or `Busy`), or for
+    /// its layer (`Deleted`).
     fn on_no_space(
         &self,
         sub: &mut SubRequest,
@@ -192,7 +192,7 @@ impl Writer {
             Reply::Refused(refusal) => {
                 let lacks_layer =
                     refusal == Refusal::Deleted && cx.open_layers.is_refused(disk, sub.layer);
-                if refusal == Refusal::NoSpace || lacks_layer {
+                if matches!(refusal, Refusal::NoSpace | Refusal::Busy) || lacks_layer {
                     return Ok(cx.pgs[sub.pg]
                         .scheme
                         .writes()
@@ -235,11 +235,26 @@ impl Writer {
         assert!(stamp == pg.epoch(), "a write completed under a stale stamp");
         let result = match &sub.work {
             Work::Undo(_) => return no_space::on_undo_run_done(sub, self, cx),
+            Work::Shards(write) if write.postponed.is_some() => return self.repeat_later(sub, cx),
             Work::Shards(write) if write.is_void() => Err(ClientError::NoSpace),
             _ => Ok(()),
         };
         self.watermarks.finish(sub, cx);
         Next::Finish(result)
+    }
+
+    /// Completes the void of a write that a busy member has refused, and schedules the write under a new
+    /// version. The later writes, which hold the member's space, can then be committed (rule E20).
+    fn repeat_later(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        self.watermarks.finish(sub, cx);
+        self.watermarks.send_all(cx);
+        let Work::Shards(write) = &mut sub.work else { unreachable!("only shards are postponed") };
+        write.content = write.postponed.take().expect("the write was postponed");
+        sub.stage = Stage::Locked;
+        self.watermarks.assign_version(sub, cx);
+        stamp(sub, cx);
+        (0..cx.pgs[sub.pg].targets().len() as u8).for_each(|target| self.retry(sub, target, cx));
+        Next::Wait
     }
 
     /// Starts the discard that waited behind a client's sub-request, if there is one.
@@ -472,8 +487,8 @@ impl WriteScheme for Replicated {
         cx: &mut Context,
     ) -> Next {
         match refusal {
-            Refusal::NoSpace => no_space::on_write_refused(sub, target, writer, cx),
-            _ => no_space::on_layer_refused(sub, target, writer, cx),
+            Refusal::Deleted => no_space::on_layer_refused(sub, target, writer, cx),
+            _ => no_space::on_write_refused(sub, target, writer, cx),
         }
     }
 }

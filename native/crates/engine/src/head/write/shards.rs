@@ -20,6 +20,10 @@ use crate::head::context::{Context, Pg};
 use crate::head::scheme::ErasureCoded;
 use crate::head::sub_request::{Content, Next, Patch, RowWrite, SubRequest, Work};
 
+/// How long an overwrite is repeated while a member is busy. The shards in its way may be those of a
+/// head that has died, which stay pending until the next takeover.
+const BUSY_TIMEOUT_US: u64 = 30_000_000;
+
 impl WriteScheme for ErasureCoded {
     fn message_end(&self, block: u64, cx: &Context) -> u64 {
         cx.pgs.unit_end(block)
@@ -142,7 +146,7 @@ impl WriteScheme for ErasureCoded {
         &self,
         sub: &mut SubRequest,
         target: Target,
-        _: Refusal,
+        refusal: Refusal,
         writer: &mut Writer,
         cx: &mut Context,
     ) -> Next {
@@ -152,6 +156,7 @@ impl WriteScheme for ErasureCoded {
             return no_space::report_and_retry(sub, target, writer, cx);
         }
         let has_tombstones = sub.is_bottom && !may_clear(pg, Role::InSync, sub);
+        let may_wait = sub.is_client() && cx.env.now_us < sub.times.sent_us + BUSY_TIMEOUT_US;
         let Work::Shards(write) = &mut sub.work else { unreachable!("a shard was refused") };
         match write.content {
             // Only a member that holds nothing of the volume in this PG refuses a void.
@@ -159,7 +164,8 @@ impl WriteScheme for ErasureCoded {
             Content::Zero if has_tombstones => sub.write_mut().skip_tombstones = true,
             _ => {
                 cover!("shards: write voided for lack of space");
-                write.content = Content::Void;
+                let content = std::mem::replace(&mut write.content, Content::Void);
+                write.postponed = (refusal == Refusal::Busy && may_wait).then_some(content);
                 mutant!(VoidNotSent => sub.write_mut().pending = 0);
                 mutant!(VoidNotSent => return writer.try_complete(sub, cx));
             }

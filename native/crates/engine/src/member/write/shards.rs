@@ -3,7 +3,7 @@
 //! passed.
 
 use shoal_types::erasure::{AREA_BLOCKS, MESSAGE_ROWS_MAX, ShardWrite};
-use shoal_types::{Body, Refusal, Request, Role, StoreError, Version, mutant};
+use shoal_types::{Body, Refusal, Reply, Request, Role, StoreError, Version, mutant};
 
 use super::{WritePath, cover_refusal, epochs_of, refuse_no_space};
 use crate::member::ReplyTo;
@@ -78,9 +78,10 @@ impl WritePath {
         if let Some(to) = job.to {
             match result {
                 Ok(_) => outbox.reply(to, self.acknowledgement(id)),
-                Err(StoreError::NoSpace) => {
+                Err(error @ (StoreError::NoSpace | StoreError::Busy)) => {
                     self.remember_refusal(id, replica);
-                    refuse_no_space(to, id, outbox);
+                    let reply = Reply::Refused(refusal_of(error));
+                    outbox.reply_after(epochs_of(id, id.version.head_epoch), to, reply);
                 }
                 Err(error) => outbox.refuse(to, refusal_of(error)),
             }
