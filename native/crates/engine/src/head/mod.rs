@@ -273,6 +273,9 @@ impl Head {
         self.cx.links.record_reply(disk, self.cx.env.now_us);
         if self.cx.links.get(request).is_none_or(|sent| sent.disk != disk) {
             cover!("reply to a cancelled request");
+            if reply == Reply::Refused(Refusal::NoSpace) {
+                write::on_late_refusal(disk, request, &mut self.subs);
+            }
             return Ok(());
         }
         let sent = self.forget_request(request).expect("checked above");

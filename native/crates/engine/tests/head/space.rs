@@ -97,7 +97,7 @@ fn refused_by(by: DiskId) -> Harness {
     harness
 }
 
-/// Undoes a write that A refused after C accepted it. A also refuses the first attempt of the undo.
+/// Undoes a write that A refused after C accepted it. B refuses the first attempt of the undo.
 /// Returns the targets and the version of the second attempt.
 fn undone_at_the_second_try(old: BlockState) -> (Vec<DiskId>, Version) {
     let mut harness = refused_by(A);
@@ -105,7 +105,7 @@ fn undone_at_the_second_try(old: BlockState) -> (Vec<DiskId>, Version) {
     assert_eq!(harness.sent_to(), [A], "the refusing member has the old data");
     harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![old.clone()] }));
     assert_eq!(harness.sent_to(), [A, B, C]);
-    harness.answer_by_disk(|disk, r| if disk == A { no_space(r) } else { written_with_free(r, 0) });
+    harness.answer_by_disk(|disk, r| if disk == B { no_space(r) } else { written_with_free(r, 0) });
     harness.advance(50_000);
     let again = harness.sent_to();
     let Request::Write(write) = &harness.sent[0].2 else { panic!("an undo writes") };
@@ -123,6 +123,27 @@ fn a_write_that_another_member_refuses_is_undone() {
     let crc = checksum::block_crc(LAYER, 1, &data);
     let data = undone_at_the_second_try(BlockState::Data { data, crc });
     assert_eq!(data, (vec![A, B, C], Version::new(4, 4)), "data needs a new version");
+}
+
+/// Returns the result of a write that only C accepts, while A and B hold the old data compressed.
+fn undone_beside_compressed_data() -> Vec<(u64, Result<ClientReply, ClientError>)> {
+    let mut harness = full();
+    let only_c = |disk, r: &Request| if disk == C { written_with_free(r, 0) } else { no_space(r) };
+    harness.write(2, 1, 9);
+    (0..2).for_each(|_| harness.answer_by_disk(only_c));
+    harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(1, 7)] }));
+    assert_eq!(harness.sent_to(), [A, B, C]);
+    harness.answer_by_disk(only_c);
+    harness.done
+}
+
+#[test]
+fn an_undo_needs_no_space_on_the_members_that_refused_the_write() {
+    assert_eq!(undone_beside_compressed_data(), [(2, Err(ClientError::NoSpace))]);
+    enable(Some(Mutant::RefusedSameDataRepeated));
+    let repeated = undone_beside_compressed_data();
+    enable(None);
+    assert_eq!(repeated, []);
 }
 
 /// Returns a head whose write A has refused twice, although it holds the same data.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use shoal_types::{BlockState, Body, DiskId, LayerId, mutant};
 
 use super::in_doubt::{Candidates, InDoubt};
+use crate::common::Key;
 
 /// What a sub-request does. Most kinds turn into `Write` once the data to write is known.
 #[derive(Clone, Debug)]
@@ -74,6 +75,10 @@ pub(crate) struct Undo {
     /// The runs of old data that remain to be written back, as (first block, body). The first one
     /// is in flight.
     pub(crate) runs: VecDeque<(u64, Body)>,
+    /// The members that have refused the only version of the write, and so never lose the old data.
+    pub(crate) unchanged: Vec<DiskId>,
+    /// The requests of that version whose replies may add to those members.
+    pub(crate) unanswered: Vec<Key>,
 }
 
 /// The blocks of a partly written row that their members returned, as masks of shards. Such a shard

@@ -29,7 +29,7 @@ use crate::common::Key;
 use crate::cover::cover;
 use discard_queue::DiscardQueue;
 
-pub(super) use no_space::on_old_data_unreadable;
+pub(super) use no_space::{on_late_refusal, on_old_data_unreadable};
 pub(super) use shards::encode_rows;
 pub(super) use watermarks::Watermarks;
 

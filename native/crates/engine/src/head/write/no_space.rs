@@ -10,14 +10,16 @@
 //! not wait for space, because zeros and overwrites need none.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 
 use shoal_types::{BLOCK_BYTES, BlockState, Body, DiskId, Role, mutant};
 
 use super::{Target, Writer, body_of, may_clear};
+use crate::common::Key;
 use crate::cover::cover;
 use crate::head::api::{ClientError, ReportReason};
 use crate::head::context::Context;
-use crate::head::sub_request::{FetchStep, Next, SpaceProbe, SubRequest, Undo, Work};
+use crate::head::sub_request::{FetchStep, Next, SpaceProbe, SubRequest, SubRequests, Undo, Work};
 
 /// Returns the target index of the in-sync member with the least free space, if the write may not
 /// fit there. Joiners are not considered.
@@ -45,7 +47,7 @@ pub(super) fn probe_target(sub: &SubRequest, cx: &Context) -> Option<u8> {
 ///
 /// If the member is in sync and other members may have the write, it is undone. That includes a
 /// roll-forward: the member lacks the value, so it was never acknowledged. A joiner's refusal never
-/// fails a write, and a refused undo is retried until it succeeds.
+/// fails a write, and a refused undo is retried unless the member has kept the old data.
 pub(super) fn on_write_refused(
     sub: &mut SubRequest,
     target: Target,
@@ -151,11 +153,15 @@ pub(super) fn accept_refused_zeros(
     accept_refusal(sub, target, writer, cx)
 }
 
-/// Returns whether a member was found to hold the data that it refuses again. Its blocks are then
+/// Returns whether a member is known to hold the data that it refuses. Its blocks are then
 /// compressed, so they are settled, and it would refuse every further attempt too.
 fn holds_same_data(sub: &SubRequest, disk: DiskId) -> bool {
     mutant!(RefusedSameDataRepeated => return false);
-    matches!(sub.work, Work::Write(Body::Data { .. })) && sub.write().same_data.contains(&disk)
+    let holders = match &sub.work {
+        Work::Undo(undo) => &undo.unchanged,
+        _ => &sub.write().same_data,
+    };
+    matches!(sub.body().1, Body::Data { .. }) && holders.contains(&disk)
 }
 
 fn accept_refusal(
@@ -172,10 +178,29 @@ fn accept_refusal(
 /// Turns a write into an undo that needs the old data of `holder`, the member that refused it.
 fn begin_undo(sub: &mut SubRequest, holder: DiskId, cx: &mut Context) {
     cover!("no space: undone");
-    sub.cancel_requests(cx);
     let Work::Write(body) = &sub.work else { unreachable!("only a plain write can be undone") };
-    sub.work = Work::Undo(Undo { holder, new_body: body.clone(), runs: Default::default() });
+    let (new_body, runs, unchanged, unanswered) = (body.clone(), VecDeque::new(), vec![], vec![]);
+    let mut undo = Undo { holder, new_body, runs, unchanged, unanswered };
+    if sub.write().earlier.is_empty() {
+        undo.unchanged.push(holder);
+        // Before a roll-forward, the other members may differ from the holder.
+        if sub.is_client() {
+            undo.unanswered.extend(sub.write().requests.clone().into_keys());
+        }
+    }
+    sub.cancel_requests(cx);
+    sub.work = Work::Undo(undo);
     sub.stage.begin_undoing();
+}
+
+/// Handles the `NoSpace` refusal of a cancelled request. If that was a write which is being undone,
+/// the member still has the old data too.
+pub(in crate::head) fn on_late_refusal(disk: DiskId, request: Key, subs: &mut SubRequests) {
+    let awaits = |sub: &&SubRequest| matches!(&sub.work, Work::Undo(undo) if undo.unanswered.contains(&request));
+    let key = subs.iter().find(awaits).map(|sub| sub.key);
+    if let Some(Work::Undo(undo)) = key.map(|key| &mut subs[key].work) {
+        undo.unchanged.push(disk);
+    }
 }
 
 /// Handles an undo whose holder cannot read the old data, while all other members may have
