@@ -44,6 +44,14 @@ fn discarding_unwritten_extents_sends_no_writes() {
     assert_eq!(harness.done[4], done(5));
 }
 
+#[test]
+fn blocks_count_as_allocated_if_no_member_can_read_their_index() {
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.request(1, ClientOp::Allocation { offset: 0, len: 8192 });
+    (0..12).for_each(|_| harness.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock))));
+    assert_eq!(harness.done, [(1, Ok(ClientReply::Read(vec![Segment::Allocated(8192)])))]);
+}
+
 /// The member may have built its list before the write arrived.
 #[test]
 fn a_write_that_precedes_the_extent_list_is_also_discarded() {

@@ -12,7 +12,9 @@ mod replicas;
 mod request;
 mod shards;
 
-use shoal_types::{BLOCK_BYTES, BlockState, DiskId, LayerId, Refusal, Reply, checksum, mutant};
+use shoal_types::{
+    BLOCK_BYTES, BlockState, DiskId, LayerId, Presence, Refusal, Reply, checksum, mutant,
+};
 
 use super::api::{ClientError, HeadCommand};
 use super::context::{Context, Deposed, Listing, Pg};
@@ -314,7 +316,7 @@ fn on_corrupt_member(
 /// without any replica knowing it, so in that case the head first refreshes the view (rule 27).
 fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
     let (block, count) = sub.fetch_range();
-    if count > 1 {
+    if count > 1 && !sub.is_index_query() {
         cover!("read retried block by block");
         sub.fetch_mut().block_by_block = true;
         sub.fetch_mut().corrupt.clear();
@@ -329,9 +331,7 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
         return Next::Unreadable;
     }
     if sub.is_index_query() {
-        // A member's index may become readable again, and no block can be named as lost.
-        sub.fetch_mut().corrupt.clear();
-        return Next::Fetch(FetchStep::Starved);
+        return Next::Fetch(assume_allocated(sub, cx));
     }
     let has_joiner = cx.pgs[sub.pg].view().is_some_and(|view| view.joining.is_some());
     mutant!(CorruptionUnderStaleView => let has_joiner = false);
@@ -347,6 +347,19 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
         return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
     }
     Next::Finish(Err(ClientError::BadBlock { offset: block * BLOCK_BYTES as u64 }))
+}
+
+/// Answers a query that concerns an index page which every member has lost (rule 42). It is always
+/// safe to report blocks as allocated: the caller then reads them, which fails only for the lost ones.
+fn assume_allocated(sub: &SubRequest, cx: &mut Context) -> FetchStep {
+    if !matches!(sub.work, Work::List(_)) {
+        return FetchStep::Presence(vec![Presence::Data; sub.blocks as usize]);
+    }
+    if cx.extents.map(sub.scope).is_none() {
+        return FetchStep::Deleted;
+    }
+    cx.extents.record_listed(sub.scope, 0..cx.size_bytes.div_ceil(BLOCK_BYTES as u64));
+    listing::complete(sub, cx)
 }
 
 /// Returns whether the view was confirmed as current after this sub-request found its block corrupt.

@@ -55,6 +55,7 @@ impl ReadScheme for Replicated {
                 Reply::Allocation { blocks } if blocks.len() == sub.blocks as usize => {
                     FetchStep::Presence(blocks)
                 }
+                Reply::Refused(Refusal::BadBlock) => FetchStep::Corrupt { disk, block: None },
                 _ => FetchStep::Failed(disk),
             };
         }
