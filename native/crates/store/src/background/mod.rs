@@ -312,6 +312,22 @@ impl Background {
         }
     }
 
+    /// Advances the census of the cells. Returns whether it made progress.
+    pub fn step_census(&mut self, cx: &mut Context) -> bool {
+        if cx.closing.is_some() {
+            return false;
+        }
+        if cx.state.step_census() {
+            return true;
+        }
+        let is_quiet = self.job.is_none() && !self.checkpoints.is_running();
+        let has_found_cells = is_quiet && cx.state.finish_census();
+        if has_found_cells {
+            self.checkpoints.request(1);
+        }
+        has_found_cells
+    }
+
     /// Completes a write or sync of the running job.
     pub fn on_job_io(&mut self) {
         match &mut self.job {

@@ -30,11 +30,36 @@ pub use reservations::Reservations;
 /// space again, so a lower value would multiply the commands.
 const DISCARD_AFTER_CELLS: u64 = if cfg!(test) { 1 } else { ZONE_CELLS / 8 };
 
+/// A copy of the set of cells that index entries reference.
+pub struct IndexedCells {
+    region: Region,
+    cells: CellSet,
+}
+
+impl IndexedCells {
+    /// Removes a cell, which may lie beyond the region if the store has grown since the copy.
+    pub fn remove(&mut self, cell: u64) {
+        if self.region.contains(cell) {
+            self.cells.set(cell - self.region.first, false);
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = u64> + '_ {
+        let zones = (0..self.cells.zones()).filter(|zone| self.cells.count(*zone) > 0);
+        zones.flat_map(|zone| zone * ZONE_SLOTS..(zone + 1) * ZONE_SLOTS).flat_map(|slot| {
+            let first = self.region.first + slot as u64 * SLOT_CELLS;
+            bits(self.cells.word(slot)).map(move |bit| first + bit as u64)
+        })
+    }
+}
+
 pub struct Space {
     region: Region,
     map: FreeMap,
     /// The cells that index entries reference.
     indexed: CellSet,
+    /// The cells of lost entries, which the newest root may still list.
+    abandoned: Vec<u64>,
     pinned: PinnedCells,
     /// The cells of the log device that hold pages.
     log_pages: Option<(Region, FreeMap)>,
@@ -55,6 +80,7 @@ impl Space {
             region,
             map,
             indexed,
+            abandoned: Vec::new(),
             pinned: PinnedCells::default(),
             log_pages: log_pages
                 .map(|pages| (pages, FreeMap::new(pages.cells, CellSet::default()))),
@@ -243,6 +269,24 @@ impl Space {
     /// Records that an entry references the cell, or no longer does.
     pub fn set_indexed(&mut self, cell: u64, is_indexed: bool) {
         self.indexed.set(cell - self.region.first, is_indexed);
+    }
+
+    pub fn indexed_cells(&self) -> IndexedCells {
+        IndexedCells { region: self.region, cells: self.indexed.clone() }
+    }
+
+    /// Records that no entry references these cells. Returns whether there are any.
+    pub fn abandon(&mut self, cells: &IndexedCells) -> bool {
+        for cell in cells.iter() {
+            self.set_indexed(cell, false);
+            self.abandoned.push(cell);
+        }
+        !self.abandoned.is_empty()
+    }
+
+    /// Frees the abandoned cells, once a root without them is durable.
+    pub fn free_abandoned(&mut self) {
+        std::mem::take(&mut self.abandoned).into_iter().for_each(|cell| self.release(cell));
     }
 
     pub fn zones(&self) -> usize {

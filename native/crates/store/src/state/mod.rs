@@ -2,6 +2,7 @@
 //!
 //! Recovery builds it, and commits and background jobs modify it. It performs no I/O.
 
+mod census;
 mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
@@ -19,6 +20,7 @@ use crate::ondisk::layout::Layout;
 use crate::ondisk::meta_record::EntryChange;
 use crate::params::Budget;
 use crate::space::{Reservations, Space};
+use crate::state::census::Census;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock};
 use crate::state::pack_backlog::PackBacklog;
@@ -44,6 +46,7 @@ pub struct State {
     /// same version and stamp. After a restart the member rejoins, so any such write has a newer
     /// stamp.
     pub lost_blocks: HashSet<BlockAt>,
+    census: Option<Census>,
 }
 
 /// The newest state of a block, and where it was found.
@@ -110,6 +113,7 @@ impl State {
             layer_savings: BTreeMap::new(),
             backlog: PackBacklog::default(),
             lost_blocks: HashSet::new(),
+            census: None,
         }
     }
 
@@ -213,6 +217,7 @@ impl State {
     /// Applies a change of the index that has become durable, and frees the cells that it released.
     pub fn apply_change(&mut self, change: EntryChange<'_>) {
         self.replay_change(change);
+        self.census.iter_mut().for_each(|census| census.follow(change));
         change.written().for_each(|(cell, crc)| self.crcs.set(cell, crc));
         self.update_reservation(change.entry.key().layer);
         change.freed().for_each(|cell| self.space.release(cell));

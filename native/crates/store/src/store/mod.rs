@@ -68,7 +68,10 @@ pub struct Store {
 
 /// The event loop.
 impl Store {
-    pub(crate) fn new(cx: Context, logs: Logs, root: RootHeader, backup: StateBackup) -> Self {
+    pub(crate) fn new(mut cx: Context, logs: Logs, root: RootHeader, backup: StateBackup) -> Self {
+        if cx.state.tables.lost().next().is_some() {
+            cx.state.begin_census();
+        }
         Self {
             background: Background::new(root, &logs.data, &cx),
             cx,
@@ -171,14 +174,15 @@ impl Store {
             let capacity = self.admission.capacity();
             let list = reader.step_lists(queue, cx);
             let checkpoint = background.step_checkpoint(queue, capacity, logs, cx);
+            let census = background.step_census(cx);
             let job = background.step_job(queue, capacity, reader, logs, cx);
             self.index_reads.issue(cx);
-            if !(commit || list || checkpoint || job) {
+            if !(commit || list || checkpoint || census || job) {
                 break;
             }
             // Yield after each time slice. The next disk completion resumes a job, or `Output::More`
             // if there is none. A list has a caller that waits, so it does not depend on the disk.
-            if list || checkpoint || background.has_slices() {
+            if list || checkpoint || census || background.has_slices() {
                 if list || cx.out.is_disk_idle() {
                     cx.out.request_poll();
                 }
@@ -221,6 +225,7 @@ impl Store {
                     PageOutcome::Loaded => self.reader.start_loaded(cx),
                     PageOutcome::Retrying => {}
                     PageOutcome::Lost => {
+                        cx.state.begin_census();
                         self.background.checkpoints.request(1);
                         self.reader.start_loaded(cx);
                     }
@@ -322,6 +327,11 @@ impl Store {
     /// Requests a fold, however little the data log holds.
     pub fn fold(&mut self) {
         self.background.request_fold();
+    }
+
+    /// Starts a scan of the index that frees the cells which lost index pages have left behind.
+    pub fn reclaim_lost_cells(&mut self) {
+        self.cx.state.begin_census();
     }
 
     /// Requests a checkpoint, which starts after the running one.

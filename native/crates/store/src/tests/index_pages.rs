@@ -354,6 +354,40 @@ fn a_corrupt_page_loses_only_its_range_until_the_pg_is_dropped() {
     assert_caught(Mutant::BadPageReadsAbsent, lose_a_page);
 }
 
+/// Other writes continue during the census, and the power fails after some of its steps.
+#[test]
+fn the_cells_of_a_lost_page_are_freed() {
+    for steps in [0, 3, 10, 30, 100, 1000] {
+        let mut paged = Paged::new(13 + steps);
+        let block_at = |block| (block, data(LAYER, block, &[block + 1]).state_at(0));
+        for first in (0..600).step_by(50) {
+            paged.copy(PG, LAYER, (first..first + 50).map(|chunk| block_at(chunk * 32)));
+        }
+        paged.flush();
+        paged.cut_power();
+        let page = paged.rig.index_cells()[3];
+        paged.rig.disk.rot(page * 4096 + 77, 1);
+        let first_lost = (0..600).find(|chunk| paged.read(PG, chunk * 32).is_err()).unwrap();
+        paged.copy(PG, LAYER, [1, 599 * 32 + 1].into_iter().map(block_at));
+        paged.copy(PG, LAYER, [(0, BlockState::Zero), (599 * 32, BlockState::Zero)].into_iter());
+        paged.rig.store.fold();
+        paged.finish_ops();
+        (0..steps).for_each(|_| _ = paged.rig.step(&mut paged.rng));
+        if steps < 1000 {
+            paged.cut_power();
+        }
+
+        let lost = (first_lost..600).filter(|chunk| paged.read(PG, chunk * 32).is_err()).count();
+        paged.flush();
+        for _ in 0..2 {
+            paged.rig.owners().unwrap_or_else(|why| panic!("after {steps} steps: {why}"));
+            assert_eq!(paged.rig.store.stats().blocks_stored, 600 - lost as u64);
+            paged.cut_power();
+            paged.rig.settle(&mut paged.rng);
+        }
+    }
+}
+
 #[test]
 fn deleting_the_damaged_volume_makes_the_replica_intact() {
     let mut paged = Paged::filled(12);

@@ -33,6 +33,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
 use shoal_engine::scheduler::Scheduler;
+use shoal_meta::state::DISK_CHECK_ID_MIN;
 use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, PgView, Reply, Request, StoreOp};
@@ -364,7 +365,12 @@ impl StoreThread {
             StoreMessage::Split(mapping) => self.member_events.push(MemberEvent::Split(mapping)),
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
-            StoreMessage::Scrub(request) => self.scrubs.add(request),
+            StoreMessage::Scrub(request) => {
+                if request.id >= DISK_CHECK_ID_MIN {
+                    self.store.reclaim_lost_cells();
+                }
+                self.scrubs.add(request);
+            }
             StoreMessage::PauseScrubs(is_paused) => self.scrubs.set_paused(is_paused),
             StoreMessage::CancelScrub(id) => self.cancel_scrub(id),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),

@@ -157,7 +157,10 @@ impl Checkpoint {
                 meta_log.advance_tail(self.header.meta);
                 self.phase = Phase::Freeing;
             }
-            Phase::Freeing if cx.state.space.retired_pages().is_empty() => return Step::Done,
+            Phase::Freeing if cx.state.space.retired_pages().is_empty() => {
+                cx.state.space.free_abandoned();
+                return Step::Done;
+            }
             Phase::Freeing => cx.state.space.free_retired_pages(FREED_PAGES),
         }
         Step::Continue
