@@ -23,7 +23,10 @@ export function reversalObstacle(
   if (!conversion || conversion.phase === 'draining') return null
   if (conversion.phase === 'reversing' && conversion.step === 'writing_back') return null
   if (state.level < reversalLevel)
-    return { why: 'it needs cluster level 2', next: 'upgrade all peers, and run: shoal cluster upgrade' }
+    return {
+      why: 'it needs cluster level 2',
+      next: 'upgrade all peers, and run: shoal cluster upgrade',
+    }
   const isLost = state.losses.some(loss => loss.lineages.some(([id]) => id === conversion.lineage))
   if (!isLost) return null
   return {

@@ -66,7 +66,8 @@ export function conversionOf(volume: VolumeRecord): { from: number; to: number }
   const { conversion, policy } = volume
   if (!conversion) return null
   const awaitsSwitch =
-    conversion.phase === 'draining' || (conversion.phase === 'reversing' && conversion.step !== 'writing_back')
+    conversion.phase === 'draining' ||
+    (conversion.phase === 'reversing' && conversion.step !== 'writing_back')
   return awaitsSwitch
     ? { from: policy, to: conversion.policy }
     : { from: conversion.policy, to: policy }

@@ -1,12 +1,16 @@
 // Switches the compression of volumes on and off, and has the stores compress a volume at once. The
 // API routes call this service.
 import { findPolicy } from '../cluster/policies/policies.ts'
+import { sleep } from '../common/clock.ts'
 import { checkCompressible } from '../common/compressible.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { findVolume } from '../data/lookups.ts'
+import { volumeById } from '../data/sites.ts'
 import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../data/state.ts'
 import { measuredUsage } from './volume-view.ts'
+
+const pollMs = 100
 
 /** The output of `shoal volume compress`. Sizes are bytes, and null if no disk has replied. */
 export interface CompressionView {
@@ -61,6 +65,21 @@ export class Compression {
     if (!isCompressed(volume)) throw notCompressed(name)
     await this.#cluster.propose({ type: 'pack_volume', volume: volume.id })
     return this.show(name)
+  }
+
+  /**
+   * Returns once the stores have compressed what the volume holds now, or at once if it is not
+   * compressed. A job that fills a volume calls this, so that it needs little more than the final space.
+   */
+  async catchUp(id: number, signal: AbortSignal): Promise<void> {
+    const volume = volumeById(await this.#cluster.state(), id)
+    if (!isCompressed(volume)) return
+    const { name } = volume
+    for (let view = await this.start(name); view.pending_disks.length > 0; ) {
+      await sleep(pollMs)
+      signal.throwIfAborted()
+      view = await this.show(name)
+    }
   }
 
   async show(name: string): Promise<CompressionView> {

@@ -145,7 +145,8 @@ export class Conversions {
   /** The old data is freed only at the end, so all of the new data must fit beside it. */
   async #checkSpace(state: ClusterState, volume: VolumeRecord, target: PolicyRecord) {
     const others = state.volumes.filter(
- one => isActive(one) && one.conversion && one.conversion.phase !== 'reversing')
+      one => isActive(one) && one.conversion && one.conversion.phase !== 'reversing',
+    )
     const [spaces, seen, usage] = await Promise.all([
       this.#sources.spaces(),
       this.#sources.seen(),
@@ -176,7 +177,9 @@ export class Conversions {
         `it needs ${formatSize(needed)} until its old data is freed, and ${formatSize(available)} ` +
         `fit before a disk is ${100 * movementFullRatio} % full` +
         (promised > 0 ? ', counting the policy changes in progress' : '') +
-        (factor > sparseFactorMin ? `; its ${formatSize(data)} are sparse, and each row needs all of its parity` : ''),
+        (factor > sparseFactorMin
+          ? `; its ${formatSize(data)} are sparse, and each row needs all of its parity`
+          : ''),
       next: 'add disks, or delete or discard unneeded data: shoal df',
       data: { needed, available },
     })

@@ -121,7 +121,8 @@ function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
 
 function describeStall(state: ClusterState, sweep: Sweep): string | null {
   if (state.recovery) return 'the cluster recovery is not finished: shoal cluster finish-recovery'
-  const obstacle = sweep.volume.conversion?.phase === 'reversing' && reversalObstacle(state, sweep.volume)
+  const obstacle =
+    sweep.volume.conversion?.phase === 'reversing' && reversalObstacle(state, sweep.volume)
   if (obstacle) return `${obstacle.why}; ${obstacle.next}`
   const holder = headPeer(sweep.volume)
   if (holder === null) return 'no peer is available to do the work: shoal status'

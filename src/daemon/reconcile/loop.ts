@@ -142,7 +142,8 @@ export class ReconcileLoop {
     const awaitsStore = hasClosedStore(state, storeStates)
     // Usage also changes outside the cluster state, and it can suspend or resume a copy.
     const watchesSpace =
- batch?.copies.some(copy => copy.state !== 'queued') === true || state.volumes.some(waitsForSpace)
+      batch?.copies.some(copy => copy.state !== 'queued') === true ||
+      state.volumes.some(waitsForSpace)
     this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     else if (commands.length === 0) this.#awaitJoins(state)

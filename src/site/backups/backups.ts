@@ -366,7 +366,10 @@ export class Backups {
         next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
       })
     }
-    const settings = (with_settings && chain.links.at(-1)!.manifest?.settings) || {}
+    const saved = chain.links.at(-1)!.manifest?.settings ?? {}
+    // Without compression, the volume may not fit where the original did.
+    const essential: VolumeSettings = saved.compressed ? { compressed: true } : {}
+    const settings = with_settings ? saved : essential
     const volume = {
       name,
       size_bytes: chain.size,

@@ -6,6 +6,7 @@ import type { Command, RestoreStep } from '../../data/command.ts'
 import { canonicalName } from '../../data/held-names.ts'
 import { restoreJobId, volumeById } from '../../data/sites.ts'
 import type { ClusterState, RestoreJobRecord } from '../../data/state.ts'
+import { Compression } from '../../volume/compression.ts'
 import {
   type Attempt,
   type Job,
@@ -22,6 +23,8 @@ import type { Targets } from './targets.ts'
 import { digestOf } from './test-restores.ts'
 
 const checkpointMs = 3_000
+/** A restore waits this often for the compression of what it has written, to limit its uncompressed data. */
+const compressionRounds = 32
 
 /** Returns the command that applies a step to the restore of a volume. */
 export function restoreStep(volume: number, change: RestoreStep): Command {
@@ -116,10 +119,12 @@ export class Restorer {
             is_done,
           }),
         )
+      const compress = () => new Compression(cluster).catchUp(volume, attempt.signal)
+      const target = { socket: socketPath, name, compress }
       await whileTicking(
         checkpointMs,
         () => advance(false),
-        () => applyChain({ archive, chain, damage }, job, { socket: socketPath, name }, attempt),
+        () => applyChain({ archive, chain, damage }, job, target, attempt),
       )
       await advance(!source.digest)
       if (!source.digest) return
@@ -157,7 +162,7 @@ function stepsOf({ links }: Chain): Step[] {
 async function applyChain(
   { archive, chain, damage }: { archive: Archive; chain: Chain; damage: DamageLog },
   job: RestoreJobRecord,
-  target: { socket: string; name: string },
+  { compress, ...target }: { socket: string; name: string; compress: () => Promise<void> },
   attempt: Attempt,
 ): Promise<void> {
   const { source } = job
@@ -198,6 +203,8 @@ async function applyChain(
     job.position = [link.sequence, range[0] + range[1]]
     done += part?.bytes ?? 0
     loaded = await loading
+    if ((rest.length - 1 - index) % Math.ceil(all.length / compressionRounds) === 0)
+      await compress()
   }
 }
 

@@ -78,13 +78,20 @@ test('the shards of a returning peer catch up, and their parity is correct', asy
 
 test('a move is reversed, with the writes that it has taken', async () => {
   const task = { params: { id: 'convert-v' } }
-  await api().call('volume.set_policy', { params: { name: 'v' }, body: { policy: 'three', dry_run: false } })
+  await api().call('volume.set_policy', {
+    params: { name: 'v' },
+    body: { policy: 'three', dry_run: false },
+  })
   // On a fast machine, the copy may end first. The next move is then an ordinary one.
-  await api().call('task.pause', task).catch(() => undefined)
+  await api()
+    .call('task.pause', task)
+    .catch(() => undefined)
   await change('write -P 11 4k 6k', 'write -P 12 15M 4k', 'discard 5M 64k')
   await demo.json('p1', 'volume', 'set', 'v', '--policy', 'ec', '--wait')
   await change('write -P 13 8k 512')
-  await until('the merge', async () => (await api().call('task.list')).every(one => one.kind !== 'merge'))
+  await until('the merge', async () =>
+    (await api().call('task.list')).every(one => one.kind !== 'merge'),
+  )
   assert.is((await show()).policy, 'ec')
 })
 
