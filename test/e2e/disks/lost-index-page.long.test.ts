@@ -1,12 +1,12 @@
-// Corrupts an index page of the only replica, and follows the advice of `shoal status` until the
-// other volume of that PG has a second replica.
+// Corrupts an index page of the only replica, and follows the advice of `shoal status`: the readable
+// blocks are copied out, the other volume of that PG gets a second replica, and no space is left behind.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
-import { DemoCluster, type StatusResult } from '../../helpers/cluster/demo-cluster.ts'
+import { DemoCluster, type StatusResult, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -53,12 +53,21 @@ test('the last replica is a source again once the damaged volume is purged', asy
   await qemuIo(hit.uri, 'read -P 1 16M 16M')
   assert.instance(await qemuIo(hit.uri, 'read 0 4k').catch(error => error), Error)
 
+  await createVolume(api(), 'copy', 32 * 2 ** 20)
+  const copy = await open('copy')
+  const salvage = ['--salvage', '-n', '-f', 'raw', '-O', 'raw', hit.uri, copy.uri]
+  await tool('qemu-img', 'convert', '-q', ...salvage)
+  await qemuIo(copy.uri, 'read -P 0 0 4k', 'read -P 1 16M 16M')
+  await api().call('export.delete', { params: { id: copy.id }, query: { force: true } })
+  await api().call('volume.delete', { params: { name: 'copy' }, query: { purge: true } })
+
   await demo.json('p1', 'policy', 'set', 'one', '--copies', '2')
   await api().call('export.delete', { params: { id: hit.id }, query: { force: true } })
   await api().call('volume.delete', { params: { name: 'hit' }, query: { purge: true } })
   await demo.waitFor('two replicas', status => !isReported(status) && status.volumes.degraded === 0)
   await until('the copy', async () => (await api().call('disk.list')).every(d => !d.only_copies))
   await qemuIo(spared.uri, 'read -P 2 0 1M')
+  await until('the cells of the lost page', async () => (await stats())?.used_bytes === 2 ** 20)
 })
 
 test.run()
