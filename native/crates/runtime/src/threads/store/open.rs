@@ -4,10 +4,9 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
 use shoal_store::{
-    DiskIo, Format, FormatError, FormatParams, IoError, IoId, Opening, Params, RecoveredStore,
-    Recovery, RecoveryError, RecoveryStats, Store,
+    DiskTask, Format, FormatError, FormatParams, IoError, Params, RecoveredStore, Recovery,
+    RecoveryError, RecoveryStats, Store,
 };
 use shoal_types::buffer::BufferPool;
 
@@ -21,71 +20,6 @@ pub const RING_ENTRIES: u32 = 512;
 const READS_IDLE_BYTES: usize = 16 << 20;
 /// The longest sleep while a job runs. Any completion ends it early.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// A state machine that issues disk commands until it has a result.
-trait DiskJob {
-    type Result;
-    fn poll(&mut self) -> Option<DiskIo>;
-    fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>);
-    fn take(&mut self) -> Option<Self::Result>;
-
-    /// Returns the delay to apply before the command that was polled last.
-    fn pause_ms(&mut self) -> Option<u64> {
-        None
-    }
-}
-
-impl DiskJob for Format {
-    type Result = Result<(), FormatError>;
-
-    fn poll(&mut self) -> Option<DiskIo> {
-        Format::poll(self)
-    }
-
-    fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        Format::on_io(self, id, result);
-    }
-
-    fn take(&mut self) -> Option<Self::Result> {
-        Format::take(self)
-    }
-}
-
-impl DiskJob for Recovery {
-    type Result = Result<(RecoveredStore, RecoveryStats), RecoveryError>;
-
-    fn poll(&mut self) -> Option<DiskIo> {
-        Recovery::poll(self)
-    }
-
-    fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        Recovery::on_io(self, id, result);
-    }
-
-    fn take(&mut self) -> Option<Self::Result> {
-        Recovery::take(self)
-    }
-
-    fn pause_ms(&mut self) -> Option<u64> {
-        Recovery::pause_ms(self)
-    }
-}
-
-impl DiskJob for Opening {
-    type Result = Result<Box<Store>, IoError>;
-
-    fn poll(&mut self) -> Option<DiskIo> {
-        Opening::poll(self)
-    }
-
-    fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        Opening::on_io(self, id, result);
-    }
-
-    fn take(&mut self) -> Option<Self::Result> {
-        Opening::take(self)
-    }
-}
 
 /// Formats `disk` as an empty store.
 ///
@@ -124,11 +58,7 @@ pub fn begin(
     run(&mut found.begin(), disk, reactor)
 }
 
-fn run<J: DiskJob>(
-    job: &mut J,
-    disk: &DiskFile,
-    reactor: &mut Reactor<Tag>,
-) -> io::Result<J::Result> {
+fn run<T>(job: &mut DiskTask<T>, disk: &DiskFile, reactor: &mut Reactor<Tag>) -> io::Result<T> {
     let mut done = Vec::new();
     let pool = BufferPool::new(READS_IDLE_BYTES);
     loop {
