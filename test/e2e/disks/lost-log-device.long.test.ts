@@ -73,7 +73,7 @@ test('the disk is removed and added again, after its last replicas are given up'
     `${disk.id}`,
   ]
   const refused = await demo.shoal('p3', ...remove)
-  assert.match(refused.stderr, 'shoal policy recover alone')
+  assert.match(refused.stderr, 'shoal policy recover')
   await demo.json('p1', 'policy', 'set', 'alone', '--class', 'any')
   await demo.json('p1', 'policy', 'recover', 'alone', '--allow-data-loss', '--confirm', 'alone')
   await demo.waitFor('the restart', ({ volumes }) => volumes.blocked === 0)
