@@ -461,6 +461,26 @@ fn endpoint_with_tls() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn tokens_at_level_2() {
+    let token = |name: &str, hash, parent| Command::CreateApiToken { name: name.into(), hash, role: Role::Admin, ttl_ms: 9_000, scope: None, parent };
+    let report = RequestReport { account: Some("token a".into()), ..fixture::request(1, RequestOutcome::Done) };
+    let settings = MirrorSettings { every_ms: 1_000, limit: None, keep: vec![], is_paused: false, auto_yield: true };
+    let mut cluster = Cluster::new(1);
+    let child = token("b", Hex([2; 32]), Some(Hex([1; 32])));
+    cluster.ok(token("a", Hex([1; 32]), None));
+    cluster.ok(child.clone());
+    let parts = [
+        encode_lowest(&[], &child, u32::MAX),
+        encode_lowest(&[], &cluster.state.view().api_tokens, u32::MAX),
+        encode_lowest(&[], &report, u32::MAX),
+        encode_lowest(&[], &settings, u32::MAX),
+    ];
+    assert!(parts.iter().all(|(level, _)| *level == 2));
+    check("meta-tokens-level-2.bin", &joined(parts.map(|(_, bytes)| bytes)));
+}
+
+#[test]
 fn state_snapshot() {
     level::act_as(level::FIRST);
     let cluster = populated_cluster();

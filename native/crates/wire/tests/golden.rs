@@ -262,7 +262,8 @@ const CLUSTER: [u8; 16] = *b"0123456789abcdef";
 
 #[test]
 fn hello() {
-    let greeter = Greeter::new(CLUSTER, 2, PeerId(3), 0xfeed);
+    // The samples are those of the first release, which offered only protocol 3.
+    let greeter = Greeter { protocol_highest: 3, ..Greeter::new(CLUSTER, 2, PeerId(3), 0xfeed) };
     let accepted = HelloReply::Accepted {
         protocol: 1,
         features: 0,

@@ -114,7 +114,7 @@ mod tests {
         let mut prober = Prober::default();
         assert_eq!(prober.check(SIZE, 0), Check::default());
         prober.set_timeout(Some(2_000), 0);
-        assert_eq!(run(&mut prober, 0..10_100, Some(true)), []);
+        assert!(run(&mut prober, 0..10_100, Some(true)).is_empty());
         assert_eq!(run(&mut prober, 10_100..20_000, None), [12_000]);
         assert!(prober.is_cut_off());
         prober.on_answer(true, 20_000);
