@@ -28,12 +28,21 @@ export async function createExport(
     volume.export = served(paths.find(one => one.peer === peer)!.uri)
   } else if (kind === 'tls') {
     volume.export = served((await send(api, make.exportWithTls(peer))).uri)
+  } else if (kind === 'own-socket' && isSocketTaken(world, volume, peer)) {
+    await expectRefusal(world, api, make.exportOnSocket(true), ['conflict'])
+    await createExport(world, volume, 'socket', peer)
   } else if (kind === 'socket' || kind === 'own-socket') {
     volume.export = served((await send(api, make.exportOnSocket(kind === 'own-socket'))).uri)
   } else {
     await createService(world, volume, kind)
     volume.export = { kind, peer, uri: '', isEnabled: false }
   }
+}
+
+/** A volume that was renamed by force keeps the socket that has its former name. */
+function isSocketTaken({ model }: World, { site, name }: Volume, peer: string): boolean {
+  const exports = model.volumesOf(site).flatMap(one => one.export ?? [])
+  return exports.some(one => one.peer === peer && one.uri.endsWith(`/${name}.sock`))
 }
 
 /** The API refuses a service that no peer can serve, so this proposes the record that it starts with. */

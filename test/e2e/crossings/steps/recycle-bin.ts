@@ -1,4 +1,6 @@
 // The steps that delete, restore and purge volumes, and that give a name to another volume.
+import * as assert from 'uvu/assert'
+import { connect } from '../io.ts'
 import { isLocked, isSecondary, isServed, remove, type Volume } from '../model.ts'
 import { expectRefusal } from '../refusals.ts'
 import { Requests, request, send } from '../requests.ts'
@@ -76,7 +78,11 @@ async function reuseName(world: World, volume: Volume) {
   const isRenamed = volume.mirror || (world.model.room(site) > 0 && world.oneIn(2))
   if (isRenamed) await rename(world, volume, world.dice.pick(world.model.freeNames(site)))
   else await recycle(world, volume)
-  await createExport(world, await createVolume(world, site, name), kind, peer)
+  const successor = await createVolume(world, site, name)
+  await createExport(world, successor, kind, peer)
+  if (kind === 'iscsi') return
+  const plain = successor.export!.uri.replace(`~${successor.id}`, '')
+  assert.not(await connect(site, plain), `${plain} leads to the next volume of that name`)
 }
 
 async function reuseAnyName(world: World) {
