@@ -70,7 +70,7 @@ async function settingsOf({ sites }: World): Promise<unknown[]> {
 export function usesOfContent(make: Requests, volume: Volume): Request[] {
   const exports: Request[] = [make.exportOnSocket(), make.exportWithTls('p1')]
   if (!volume.export) exports.push(make.exportOverIscsi(), make.exportOverNvme(), make.share())
-  const changes = [make.resize(), make.delete(), make.purge(), ...rollbacks(make, volume)]
+  const changes = [make.resize(), make.delete(), ...rollbacks(make, volume)]
   return [
     ...exports,
     ...changes,
@@ -100,7 +100,7 @@ const rules: Rule[] = [
   [isSecondary, usesOfContent],
   [isSecondary, (_, volume) => [request('mirror.sync', ofMirror(volume))]],
   [one => isSecondary(one) && one.export, make => [make.setEnabled(true)]],
-  [one => one.mirror, make => [make.delete(), make.mirror()]],
+  [one => one.mirror, make => [make.delete(), make.purge(), make.mirror()]],
   [one => one.mirror, (make, volume) => [make.deleteSnapshot(volume.mirror!.point)]],
   [
     one => one.mirror && !isSecondary(one),

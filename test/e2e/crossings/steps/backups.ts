@@ -7,10 +7,10 @@ import { goldenKey } from '../../../helpers/fixtures/golden-backups.ts'
 import { until } from '../../../helpers/until.ts'
 import { checkBytes, expectSame } from '../checks.ts'
 import { type ClockedSite, policies } from '../clocked-site.ts'
-import { write } from '../io.ts'
+import { whenIdle, write } from '../io.ts'
 import { type Backup, isSecondary, isUsable, remove, type Volume } from '../model.ts'
 import { expectRefusal, usesOfContent } from '../refusals.ts'
-import { Requests, request, send } from '../requests.ts'
+import { type Request, Requests, request, send } from '../requests.ts'
 import { onAny, type Steps, type World } from '../world.ts'
 import { purge } from './recycle-bin.ts'
 
@@ -163,7 +163,10 @@ export async function failRestore(
   const incomplete = await startRestore(world, damaged, site, 'scratch')
   await untilRestore(incomplete, 'failed')
   await meanwhile(incomplete)
-  await site.api.call('backup.cancel', { body: { volume: incomplete.name } })
+  const cancel = request('backup.cancel', { body: { volume: incomplete.name } })
+  const abandon = world.dice.pick<Request>([cancel, new Requests(incomplete).purge()])
+  world.note(`abandon the restore with ${abandon.name}`)
+  await whenIdle(() => send(site.api, abandon))
   remove(world.model.volumes, incomplete)
   await restore(world, await backUp(world, volume, target, false))
   await deleteBackup(world, damaged)
