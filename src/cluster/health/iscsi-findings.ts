@@ -2,15 +2,19 @@
 // `clusterStatus` collects them.
 import { isPortalUp } from '../../data/iscsi.ts'
 import { volumeWithId } from '../../data/lookups.ts'
+import { reservedVolumes } from '../../data/sites.ts'
 import { type ClusterState, type IscsiTarget, peerName } from '../../data/state.ts'
 import { exportedName, type TlsExport, tlsExports } from '../../data/tls-exports.ts'
 import type { Finding } from './status.ts'
 
 /** Returns at most one finding per code, because one failed gateway affects all of its targets. */
 export function iscsiFindings(state: ClusterState): Finding[] {
+  // The export of a mirror's secondary must stay disabled.
+  const reserved = reservedVolumes(state)
+  const targets = state.iscsi.targets.filter(one => one.is_enabled || !reserved.has(one.volume))
   const all = [
     ...portalFindings(state),
-    ...state.iscsi.targets.flatMap(target => targetFinding(state, target) ?? []),
+    ...targets.flatMap(target => targetFinding(state, target) ?? []),
     ...secretFindings(state),
     ...tlsExports(state).flatMap(record => tlsFinding(state, record) ?? []),
   ]

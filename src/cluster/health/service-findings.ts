@@ -6,12 +6,17 @@ import {
   serviceCommand,
   serviceTitle,
 } from '../../data/services.ts'
+import { reservedVolumes } from '../../data/sites.ts'
 import { type ClusterState, type FloatingService, peerName } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
 /** Returns at most one finding per code, because one failed peer affects all of its services. */
 export function serviceFindings(state: ClusterState): Finding[] {
-  const all = state.services.flatMap(service => serviceFinding(state, service) ?? [])
+  // The service of a mirror's secondary must stay disabled.
+  const reserved = reservedVolumes(state)
+  const all = state.services
+    .filter(service => service.settings.is_enabled || !reserved.has(service.volume))
+    .flatMap(service => serviceFinding(state, service) ?? [])
   return [...Map.groupBy(all, one => one.code).values()].map(([first, ...others]) =>
     others.length > 0
       ? { ...first!, message: `${first!.message}; and ${others.length} more` }
