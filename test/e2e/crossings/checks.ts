@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert'
 import { isHealthy } from '../../helpers/cluster/health.ts'
 import type { ClockedSite } from './clocked-site.ts'
 import { connect, expectBytes, expectSnapshot, withVolume } from './io.ts'
-import { isSecondary, isServed, isUsable, type Volume } from './model.ts'
+import { hasService, isSecondary, isServed, isUsable, type Volume } from './model.ts'
 import { titleOf, type World } from './world.ts'
 
 /** Only the latest former exports are tried after each step. */
@@ -17,13 +17,25 @@ export async function checkAll(world: World): Promise<void> {
   await Promise.all(world.model.volumes.map(volume => checkBytes(world, volume)))
 }
 
-/** Also reads every snapshot, and waits until both clusters are healthy. */
+/** Also reads every snapshot, and waits until the status of both clusters is the expected one. */
 export async function audit(world: World): Promise<void> {
   for (const volume of world.model.volumes)
     for (const [name, { content }] of volume.snapshots)
       await expectSnapshot(world, volume, name, content)
-  for (const site of world.sites) await site.waitFor(`a healthy site ${site.name}`, isHealthy)
+  for (const site of world.sites) await untilExpectedStatus(world, site)
   await checkAll(world)
+}
+
+/** The only warnings are those about the exports that the operator could enable. */
+async function untilExpectedStatus({ model }: World, site: ClockedSite): Promise<void> {
+  const disabled = model.volumesOf(site).filter(one => !isUsable(one) && !isSecondary(one))
+  const codes = new Set<string>(
+    disabled.map(one => (hasService(one) ? 'service_disabled' : 'iscsi_disabled')),
+  )
+  await site.waitFor(`the warnings [${[...codes]}] at ${site.name}`, ({ health, reasons }) => {
+    const others = reasons.filter(one => !codes.has(one.code))
+    return reasons.length - others.length === codes.size && isHealthy({ health, reasons: others })
+  })
 }
 
 /** Whether a mirror or a backup has taken the snapshot. */
