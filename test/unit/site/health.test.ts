@@ -1,6 +1,8 @@
 // Tests when mirrors and backups are reported as late or failing, in the health findings and in the metrics.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { iscsiFindings } from '../../../src/cluster/health/iscsi-findings.ts'
+import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
 import { siteFindings } from '../../../src/cluster/health/site-findings.ts'
 import { siteLines } from '../../../src/daemon/api/site-metrics.ts'
 import type { ClusterState, SnapshotRecord } from '../../../src/data/state.ts'
@@ -130,6 +132,20 @@ test('a failed attempt is reported at once, with its next step', () => {
     'shoal_backup_failing{volume="db",target="t"} 1',
     'shoal_mirror_failing{mirror="m",role="primary"} 1',
   ])
+})
+
+test('a disabled export is a warning only where it can be enabled', () => {
+  const state = withJobs()
+  const target = { gateways: [], last_tag: 0, access: [], is_enabled: false, was_shared: false }
+  state.iscsi.targets.push({ id: 1, volume: 9, name: 'iqn.db', ...target })
+  const protocol = { type: 'nvme' as const, nqn: 'nqn.db', transports: [], hosts: [] }
+  const settings = { candidates: [], is_enabled: false, protocol }
+  const unassigned = { owner: null, epoch: 0, assigned_ms: 0, has_served: false, reports: [] }
+  state.services.push({ id: 2, volume: 9, identity: id, revision: 1, settings, ...unassigned })
+  const found = () => [...iscsiFindings(state), ...serviceFindings(state)].map(one => one.code)
+  assert.equal(found(), ['iscsi_disabled', 'service_disabled'])
+  state.sites.mirrors[0]!.state.role = 'secondary'
+  assert.equal(found(), [])
 })
 
 test.run()
