@@ -108,7 +108,8 @@ export class Restorer {
       // No earlier attempt can advance any more, so this position is the final one.
       const state = await cluster.state()
       const job = structuredClone(state.sites.restores.find(one => one.volume === volume)!)
-      const name = canonicalName(state, volumeById(state, volume))
+      const restored = volumeById(state, volume)
+      const name = canonicalName(state, restored)
       const advance = (is_done: boolean) =>
         cluster.propose(
           restoreStep(volume, {
@@ -120,7 +121,7 @@ export class Restorer {
           }),
         )
       const compress = () => new Compression(cluster).catchUp(volume, attempt.signal)
-      const target = { socket: socketPath, name, compress }
+      const target = { socket: socketPath, name, volume: restored.name, compress }
       await whileTicking(
         checkpointMs,
         () => advance(false),
@@ -136,6 +137,14 @@ export class Restorer {
       await this.#endTest(job, null)
     })
   }
+}
+
+/** The export into which a restore writes. Its name contains an ID, so commands take `volume` instead. */
+interface Destination {
+  socket: string
+  name: string
+  volume: string
+  compress: () => Promise<void>
 }
 
 /** A part of a backup, or a range for which its part is missing. */
@@ -162,12 +171,12 @@ function stepsOf({ links }: Chain): Step[] {
 async function applyChain(
   { archive, chain, damage }: { archive: Archive; chain: Chain; damage: DamageLog },
   job: RestoreJobRecord,
-  { compress, ...target }: { socket: string; name: string; compress: () => Promise<void> },
+  { volume, compress, ...target }: Destination,
   attempt: Attempt,
 ): Promise<void> {
   const { source } = job
   const refuseUnlessSkipping = (why: string) => {
-    const first = `run "shoal backup cancel ${target.name}"; then `
+    const first = `run "shoal backup cancel ${volume}"; then `
     if (!source.skips_damage) throw damagedError(fullName(source.target, source), why, first)
   }
   if (!chain.isComplete) refuseUnlessSkipping(describeDamage(chain))

@@ -124,6 +124,7 @@ test('a restore that meets damage marks the backups, raises an alert and ends th
   await flipBit('db', damaged)
   await startRestore('db', later, 'stuck')
   await until('the failure', async () => (await restoreOf('stuck'))?.state === 'failed')
+  assert.match((await restoreOf('stuck'))!.error!.next!, '"shoal backup cancel stuck"')
   const states = async () => (await list('db')).map(one => `${one.sequence} ${one.state}`)
   assert.ok((await codes()).includes('backup_damaged'))
   await site.backUp('db', 'nas')
