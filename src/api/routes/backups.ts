@@ -59,6 +59,7 @@ const BackupSchema = Type.Object({
   stored: Nullable(Type.Integer({ description: 'bytes in the target' })),
   identity: Nullable(Type.String()),
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
+  cluster_id: Type.String({ description: "the first 8 digits of that cluster's ID" }),
   own: Type.Boolean({ description: 'whether this cluster has written it' }),
   pinned: Type.Boolean(),
   locked_until: Nullable(Type.String({ description: 'in an immutable target' })),

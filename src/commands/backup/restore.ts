@@ -32,6 +32,10 @@ export default class BackupRestore extends ShoalCommand {
   }
   static override flags = {
     all: Flags.boolean({ description: 'restore every volume of the target', default: false }),
+    'from-cluster': Flags.string({
+      description: 'with --all, use only the backups of this cluster',
+      helpValue: 'NAME|ID',
+    }),
     'with-settings': Flags.boolean({
       description: "also restore the volume's policy, options, limits, labels and schedules",
       default: false,
@@ -68,7 +72,7 @@ export default class BackupRestore extends ShoalCommand {
     }
     if (flags.all && name === undefined && !args.backup.includes('/'))
       return this.#restoreAll(api, args.backup, options, flags)
-    if (flags.all || name === undefined) {
+    if (flags.all || flags['from-cluster'] !== undefined || name === undefined) {
       throw new ShoalError(
         'usage',
         'name either a backup and a new volume, or a target and --all',
@@ -116,9 +120,10 @@ export default class BackupRestore extends ShoalCommand {
     api: ApiClient,
     target: string,
     options: RestoreOptions,
-    { wait, json }: { wait: boolean; json: boolean },
+    flags: { wait: boolean; json: boolean; 'from-cluster': string | undefined },
   ): Promise<void> {
-    const started = await startRestores(api, target, options)
+    const { wait, json } = flags
+    const started = await startRestores(api, target, flags['from-cluster'] ?? null, options)
     const all = wait
       ? await followRestores(api, started, json ? null : `restore of ${target}`)
       : started

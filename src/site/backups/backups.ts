@@ -43,6 +43,7 @@ import {
   isFrom,
   type Position,
   timeIn,
+  writerOf,
 } from './layout.ts'
 import type { Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
@@ -75,6 +76,8 @@ export interface BackupView extends BackupId {
   identity: string | null
   /** The name of the cluster that has written it. */
   cluster: string | null
+  /** The first 8 digits of that cluster's ID. */
+  cluster_id: string
   /** Whether that is this cluster. */
   own: boolean
   pinned: boolean
@@ -278,6 +281,7 @@ export class Backups {
         stored: manifest?.stored_bytes ?? null,
         identity: manifest?.identity ?? null,
         cluster: manifest?.cluster ?? null,
+        cluster_id: writerOf(id.chain),
         own: id.chain.includes(ownTag),
         pinned: isPinned,
         locked_until: isoTime(lockEnds[at]!),

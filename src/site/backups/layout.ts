@@ -150,9 +150,14 @@ export function clusterTag(clusterId: string): string {
   return `-${clusterId.slice(0, 8)}-`
 }
 
+/** Returns the first 8 digits of the ID of the cluster that has written a chain. */
+export function writerOf(chain: string): string {
+  return chain.split('-')[2] ?? ''
+}
+
 /** Returns whether more than one cluster has written these backups. */
 export function hasSeveralWriters(backups: readonly BackupId[]): boolean {
-  return new Set(backups.map(one => one.chain.split('-')[2])).size > 1
+  return new Set(backups.map(one => writerOf(one.chain))).size > 1
 }
 
 /**

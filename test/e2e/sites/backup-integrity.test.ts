@@ -1,7 +1,7 @@
 // Checks in a real cluster of one peer that backups restore what they claim: across corrections of the
 // time, with damaged objects, without the target's marker, and beside a file server that hangs.
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
@@ -256,6 +256,30 @@ test('all volumes of a target are restored with their settings, although one is 
   await site.assertContent('lost', image)
   await site.run('backup restore whole/lost copy --with-settings')
   assert.equal((await recordOf('copy')).labels, { team: 'a' })
+})
+
+test('--from-cluster restores all volumes although another cluster has newer backups', async () => {
+  await addTarget('joint')
+  const image = Buffer.alloc(MiB)
+  await createVolume(site.api, 'twice', MiB)
+  await site.write('twice', image, 0, noise(7, 8 * KiB))
+  await site.backUp('twice', 'joint')
+  await site.api.call('volume.delete', { params: { name: 'twice' } })
+  const [own] = (await site.api.call('backup.list', { params: { name: 'joint' } })) as [Backup]
+  // Another cluster of the same name has started a later chain, which has no data.
+  const other = { chain: '20990101-000000-0123abcd-0000', snapshot: 'backup-20990101-000000-0000' }
+  const pathOf = (id: BackupId) => join(site.dir, 'joint', manifestKey(id))
+  const manifest = JSON.parse(readFileSync(pathOf(own), 'utf8'))
+  mkdirSync(dirname(pathOf({ ...own, ...other })))
+  writeFileSync(pathOf({ ...own, ...other }), JSON.stringify({ ...manifest, ...other }))
+  const command = 'backup restore joint --all --wait'
+  assert.match(
+    await site.run(command, exitCode.failed),
+    `--from-cluster with one of ${own.cluster_id}`,
+  )
+  await site.run(`${command} --from-cluster ${own.cluster}`, exitCode.conflict)
+  await site.run(`${command} --from-cluster ${own.cluster_id}`)
+  await site.assertContent('twice', image)
 })
 
 test('a target without its marker is still restored from', async () => {
