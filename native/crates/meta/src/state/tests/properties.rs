@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use shoal_types::rng::SeededRng;
 
 use super::random::Generator;
-use crate::codec::encode;
+use crate::codec::{Codec, Reader, Writer};
 use crate::state::fixture::{Cluster, genesis};
 use crate::state::*;
 
@@ -168,12 +168,16 @@ fn corrupt_input_never_panics() {
         let command = generator.command(&cluster.state);
         let _ = cluster.run(command);
     }
-    let body = encode(&cluster.state);
+    let level = cluster.state.level();
+    let mut body = Writer::new(level);
+    cluster.state.put(&mut body);
+    let body = body.into_bytes();
     let mut decoded = 0;
     for _ in 0..3_000 {
         let mut bytes = body.clone();
         random.corrupt(&mut bytes);
-        decoded += u32::from(crate::codec::decode::<ClusterState>(&bytes).is_ok());
+        decoded +=
+            u32::from(Reader::at_level(&bytes, level).unwrap().get_last::<ClusterState>().is_ok());
         let mut bytes = random.pick(&cluster.log).unwrap().encode().unwrap();
         random.corrupt(&mut bytes);
         decoded += u32::from(Proposal::decode(&bytes).is_ok());

@@ -339,6 +339,18 @@ impl StoreThread {
         self.inbox.recycle(batch);
     }
 
+    fn add_scrub(&mut self, request: ScrubRequest) {
+        if request.id >= DISK_CHECK_ID_MIN {
+            self.store.reclaim_lost_cells();
+        }
+        self.scrubs.add(request);
+    }
+
+    fn count_rows(&mut self, request: RowSample) {
+        let list = self.rows.add(request);
+        self.sample_rows(list);
+    }
+
     fn on_message(&mut self, message: StoreMessage) {
         match message {
             StoreMessage::Request { port, local: LocalRequest { owner, request_id, request } } => {
@@ -365,12 +377,7 @@ impl StoreThread {
             StoreMessage::Split(mapping) => self.member_events.push(MemberEvent::Split(mapping)),
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
-            StoreMessage::Scrub(request) => {
-                if request.id >= DISK_CHECK_ID_MIN {
-                    self.store.reclaim_lost_cells();
-                }
-                self.scrubs.add(request);
-            }
+            StoreMessage::Scrub(request) => self.add_scrub(request),
             StoreMessage::PauseScrubs(is_paused) => self.scrubs.set_paused(is_paused),
             StoreMessage::CancelScrub(id) => self.cancel_scrub(id),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
@@ -408,10 +415,7 @@ impl StoreThread {
             StoreMessage::Fence => self.fence(),
             StoreMessage::MembersChanged => self.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => _ = answer.send(self.report(&layers)),
-            StoreMessage::CountRows(request) => {
-                let list = self.rows.add(request);
-                self.sample_rows(list);
-            }
+            StoreMessage::CountRows(request) => self.count_rows(request),
             StoreMessage::Stop(answer) => {
                 self.store.close();
                 self.stopping = Some(answer);

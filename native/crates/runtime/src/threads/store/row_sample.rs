@@ -54,7 +54,9 @@ impl RowSampler {
         loop {
             let request = self.queue.front_mut()?;
             let limit = CHUNKS_MAX.saturating_sub(self.chunks);
-            if let Some(pg) = request.pgs.pop().filter(|_| limit > 0) {
+            if let Some(pg) = request.pgs.pop()
+                && limit > 0
+            {
                 let (until, above) = (PgEpoch(u32::MAX), vec![(request.volume, Version::ZERO)]);
                 return Some(StoreOp::Recent { pg, until, above, after: None, limit });
             }

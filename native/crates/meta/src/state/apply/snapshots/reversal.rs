@@ -52,7 +52,10 @@ impl ClusterState {
     /// Ends the step of a reversal whose sweep has run beneath `top`.
     pub(super) fn advance_reversal(&mut self, id: VolumeId, top: LayerId) {
         let volume = &self.volumes[&id];
-        match volume.reversal().filter(|_| volume.tree.top == top) {
+        if volume.tree.top != top {
+            return;
+        }
+        match volume.reversal() {
             Some(ReversalStep::Unflattening) => self.set_step(id, ReversalStep::Draining),
             Some(ReversalStep::WritingBack) => self.finish_conversion(id),
             Some(ReversalStep::Draining) | None => {}

@@ -26,7 +26,7 @@ pub fn cluster(draw: &mut Draw<'_>) -> Command {
         5 => Command::SetLongestLease { lease_ms: ms, expected: state.longest_lease_ms() },
         6 => Command::ConfirmTime {},
         7 => Command::SuspendExpiry { confirmed_ms: state.time_ms().saturating_sub(ms) },
-        8 | 9 => Command::StepTime { kind: draw.one_of([StepKind::Outage, StepKind::Accept, StepKind::Correct]), by_ms: draw.one_of([-900, 900, 100_000]), expected: state.clock().steps },
+        8 | 9 => Command::StepTime { kind: draw.one_of([StepKind::Outage, StepKind::Accept, StepKind::Correct]), by_ms: draw.one_of([-900, 900, 100_000_000]), expected: state.clock().steps },
         10 => Command::SetMoveRates { disk_rate: Some(ms), peer_rate: None },
         _ => Command::SetMovement { paused: Some(draw.flag()), per_disk: Some(ms as u32), per_peer: None, total: None },
     }
