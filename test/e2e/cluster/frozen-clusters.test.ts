@@ -18,7 +18,7 @@ import {
   sha256,
   unpackCluster,
 } from '../../helpers/cluster/frozen-cluster.ts'
-import { readRecords } from '../../helpers/cluster/frozen-records.ts'
+import { readRecords, withoutNewFields } from '../../helpers/cluster/frozen-records.ts'
 import { crc32c } from '../../helpers/crc32c.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
@@ -146,7 +146,8 @@ for (const name of frozenClusters()) {
 
   test('the schedules, mirrors, shares and NVMe exports have their settings', async () => {
     const found = await readRecords(cluster.api(), pathOf('p1'))
-    assert.equal({ ...found, ...cluster.contents.records }, found)
+    const { records } = cluster.contents
+    assert.equal(withoutNewFields(found, records), records)
   })
 
   test('the backup is restored', async () => {

@@ -28,6 +28,16 @@ export async function readRecords(api: ApiClient, dir: string): Promise<Record<s
   }
 }
 
+/** Returns `found` without the fields, at any depth, that a later version has added to `recorded`. */
+export function withoutNewFields(found: unknown, recorded: unknown): unknown {
+  const isObject = (value: unknown) => typeof value === 'object' && value !== null
+  if (!isObject(found) || !isObject(recorded)) return found
+  const valueAt = (key: PropertyKey) =>
+    withoutNewFields(Reflect.get(found, key), Reflect.get(recorded, key))
+  if (Array.isArray(found)) return found.map((_, index) => valueAt(index))
+  return Object.fromEntries(Object.keys(recorded).map(key => [key, valueAt(key)]))
+}
+
 function pick(rows: object[], fields: string): object[] {
   const entryOf = (row: object, field: string) => {
     if (!(field in row)) throw new Error(`no field ${field} in ${JSON.stringify(row)}`)
