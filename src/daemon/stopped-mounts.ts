@@ -1,4 +1,4 @@
-// Watches the file systems on this peer's devices, whoever has mounted them. One that has stopped after
+// Watches the file systems on this peer's devices, including those that other programs have mounted. One that has stopped after
 // an error is a finding in this peer's status, and an event for the whole cluster.
 import type { Finding } from '../cluster/health/status.ts'
 import type { Loop, Loops } from '../common/loop.ts'
