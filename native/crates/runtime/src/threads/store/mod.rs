@@ -346,6 +346,10 @@ impl StoreThread {
         self.scrubs.add(request);
     }
 
+    fn list_contents(&mut self) {
+        self.notify(StoreNotice::Contents(self.member.contents()));
+    }
+
     fn count_rows(&mut self, request: RowSample) {
         let list = self.rows.add(request);
         self.sample_rows(list);
@@ -405,9 +409,7 @@ impl StoreThread {
             StoreMessage::ForgetVolume(volume) => {
                 self.member_events.push(MemberEvent::ForgetVolume { volume });
             }
-            StoreMessage::ListContents => {
-                self.notify(StoreNotice::Contents(self.member.contents()));
-            }
+            StoreMessage::ListContents => self.list_contents(),
             StoreMessage::Link(message) => {
                 let Self { now_us, conns, reactor, link_events, .. } = self;
                 self.links.on_message(*now_us, message, conns, reactor, link_events);
