@@ -85,6 +85,9 @@ fn run(seed: u64) -> BTreeSet<&'static str> {
     level::act_as(if seed.is_multiple_of(2) { level::NEWEST } else { level::FIRST });
     let (mut generator, mut cluster) = (Generator::new(seed), Cluster::new(4));
     level::act_as(level::NEWEST);
+    // With the default, no volume would stay in the recycle bin until it expires.
+    let settings = Settings { volume_retention_ms: 100, ..Settings::default() };
+    cluster.ok(Command::SetSettings { settings });
     let (mut trace, mut accepted) = (Trace { seed, commands: Vec::new() }, BTreeSet::new());
     while trace.commands.len() < COMMANDS_PER_SEED {
         disturb(&mut generator, &mut cluster.state);
