@@ -8,6 +8,7 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import { volumeWithId } from '../data/lookups.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import { reportOf } from '../data/services.ts'
+import { reservedVolumes } from '../data/sites.ts'
 import { attachmentOn, type ClusterState, type ServiceReport } from '../data/state.ts'
 import {
   type LocalService,
@@ -207,6 +208,9 @@ export class ServiceAgent {
     const device = devices.find(
       one => one.volume_id === local.volume && one.kind !== 'export' && isOurs(one),
     )
+    // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
+    const attachment =
+      volume && !reservedVolumes(state).has(volume.id) && attachmentOn(volume, self)
     const expiresAtMs = (this.#confirmedMs ?? this.#startedMs) + holdMs
     const unexpired = this.#confirmedMs === null ? 'unknown' : 'valid'
     const hashes = service ? this.#hashes.hashesOf(service) : new Map()
@@ -216,7 +220,7 @@ export class ServiceAgent {
       isOwner: found?.owner === self,
       confirmation: clock.monotonicMs() < expiresAtMs ? unexpired : 'expired',
       device,
-      isAttached: Boolean(device ?? (found && volume && attachmentOn(volume, self))),
+      isAttached: Boolean(device ?? (found && attachment)),
       readAtMs,
       isStopping: this.#isStopping,
     }

@@ -3,6 +3,7 @@
 import type { Command } from '../data/command.ts'
 import { volumeWithId } from '../data/lookups.ts'
 import { candidateState, isAble, kindOf, reportOf, serviceTitle } from '../data/services.ts'
+import { reservedVolumes } from '../data/sites.ts'
 import { type ClusterState, type FloatingService, peerName } from '../data/state.ts'
 
 /** What the leader observes. */
@@ -122,6 +123,8 @@ function fenceOverdue(
 ): Command[] {
   const held = volumeWithId(state, service.volume)?.attachments[0]
   if (!held || held.peer === service.owner) return []
+  // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
+  if (reservedVolumes(state).has(service.volume)) return []
   const hasSilentServer = silent.has(held.peer) && kindOf(service) !== 'nvme'
   if (!hasSilentServer && nowMs - service.assigned_ms < 2 * holdMs) return []
   const { volume } = service

@@ -4,7 +4,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
 import type { Command } from '../../../src/data/command.ts'
-import type { ClusterState, ServicePhase } from '../../../src/data/state.ts'
+import type { ClusterState, MirrorRecord, ServicePhase } from '../../../src/data/state.ts'
 import { serviceChecks } from '../../../src/doctor/service-checks.ts'
 import { type FailoverInput, planFailover } from '../../../src/failover/plan.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
@@ -70,6 +70,18 @@ test('a service leaves an owner whose lease is over, for a standby that has one'
   assert.equal(pass(state, { lapsed: new Set([1]), live: new Set() }), [1])
   assert.equal(pass(state, { lapsed: new Set([1, 2]) }), [3])
   assert.is(state.events.at(-1)!.message, 'share docs1 moves from p1 to p3: its lease is over')
+})
+
+test("the transfer to a mirror's secondary is not fenced for its disabled share", () => {
+  const state = served()
+  state.services[0]!.owner = null
+  state.services[0]!.settings.is_enabled = false
+  const nowMs = state.time_ms + 10 * holdMs
+  const [live, none] = [new Set([1, 2, 3]), new Set<number>()]
+  const planned = () => planFailover({ state, nowMs, holdMs, live, lapsed: none, silent: none })
+  assert.is(planned()[0]?.type, 'fence_attachment')
+  state.sites.mirrors.push({ volumes: [1], state: { role: 'secondary' } } as MirrorRecord)
+  assert.equal(planned(), [])
 })
 
 test('a failed owner keeps a service only while no other peer is able', () => {
