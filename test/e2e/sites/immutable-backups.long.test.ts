@@ -90,7 +90,7 @@ test.after(async () => {
 
 test('each mistake in the address or the credentials has its own error', async () => {
   const mistakes: [object, RegExp][] = [
-    [{ access_key_id: 'nobody' }, /does not know the access key/],
+    [{ access_key_id: 'unknown-key' }, /does not know the access key/],
     [{ secret_access_key: 'wrong' }, /rejects the secret key/],
     [{ url: 's3://nothing/a' }, /bucket nothing does not exist/],
     [{ ca: readFileSync(old.peer('p1').ca_file, 'utf8') }, /certificate.*--endpoint-ca-file/],
