@@ -1613,6 +1613,24 @@ export type Command =
       /** The step. */
       change: VerifyStep
     }
+  | {
+      /** Replaces or deletes documents, if all of them have the expected versions. */
+      type: 'write_documents'
+      /** The changes, each of another document. */
+      writes: Array<DocumentWrite>
+    }
+
+/** A compare-and-set of one document. */
+export type DocumentWrite = {
+  /** `COLLECTION/NAME`. */
+  key: string
+  /** The current version, or 0 if the document must not exist. */
+  expected: number
+  /** The volume together with whose record the document is deleted. */
+  volume: VolumeId | null
+  /** The new content, of at most 64 KiB; absent to delete the document. */
+  body: string | null
+}
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -2238,6 +2256,7 @@ export type RejectionSubject =
   | 'host'
   | 'key'
   | 'service'
+  | 'document'
 
 /** The reason for an eviction. */
 export type RemovalReason =

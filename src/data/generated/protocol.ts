@@ -22,6 +22,7 @@ import type {
   DiskId,
   DiskRecord,
   DiskResult,
+  DocumentRecord,
   Domains,
   DownDisk,
   DownPeer,
@@ -1390,6 +1391,8 @@ export type StateView = {
   exports: Array<ExportRecord>
   /** The names that are reserved after a forced release, including some whose hold has ended. */
   held_names: Array<HeldName>
+  /** The records that only control processes read. */
+  documents: Array<DocumentRecord>
   /** The iSCSI portals, hosts and targets. */
   iscsi: Iscsi
   /** The shares and the NVMe exports, oldest first. */

@@ -360,6 +360,8 @@ export type ClusterState = {
   exports: Array<ExportRecord>
   /** The names that are reserved after a forced release, including some whose hold has ended. */
   held_names: Array<HeldName>
+  /** The records that only control processes read. */
+  documents: Array<DocumentRecord>
   /** The iSCSI portals, hosts and targets. */
   iscsi: Iscsi
   /** The shares and the NVMe exports, oldest first. */
@@ -548,6 +550,18 @@ export type DiskResult = {
   result: ScrubResult
   /** Whether a later scrub has read the same blocks, so that `result.postponed` is out of date. */
   is_superseded: boolean
+}
+
+/** One record of the control processes. */
+export type DocumentRecord = {
+  /** `COLLECTION/NAME`. */
+  key: string
+  /** The log index of the last write. A document that is deleted and created again has a new one. */
+  version: number
+  /** The volume together with whose record the document is deleted. */
+  volume: VolumeId | null
+  /** The content, as JSON. */
+  body: string
 }
 
 /**

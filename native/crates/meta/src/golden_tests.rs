@@ -54,6 +54,7 @@ pub fn every_command() -> Vec<Command> {
         failure_commands(),
         held_name_commands(),
         verification_commands(),
+        document_commands(),
     ]
     .concat()
 }
@@ -538,6 +539,11 @@ fn recovery_commands() -> Vec<Command> {
         Command::PgRestart { item: JoinItem { pg, disk, expected: epoch } },
         Command::ClearLoss { volume },
     ]
+}
+
+fn document_commands() -> Vec<Command> {
+    let (key, volume, body) = ("note/a".into(), Some(VolumeId(5)), Some("{}".into()));
+    vec![Command::WriteDocuments { writes: vec![DocumentWrite { key, expected: 7, volume, body }] }]
 }
 
 fn held_name_commands() -> Vec<Command> {

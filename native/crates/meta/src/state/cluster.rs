@@ -88,6 +88,7 @@ pub struct ClusterState {
     pub(super) history: RecoveryHistory,
     pub(super) integrity: Integrity,
     pub(super) tasks: super::TaskControls,
+    pub(super) documents: super::Documents,
     pub(super) derived: Derived,
 }
 
@@ -163,6 +164,7 @@ impl ClusterState {
             history: RecoveryHistory::default(),
             integrity: Integrity::default(),
             tasks: Default::default(),
+            documents: Default::default(),
             derived: Derived { changes: ChangeLog::starting_at(MapEpoch(1)), ..Derived::default() },
         })
     }
@@ -522,5 +524,6 @@ codec_struct!(ClusterState {
     history,
     integrity,
     tasks,
+    documents since 2,
     derived,
 });

@@ -1355,6 +1355,12 @@ commands! {
         /// The step.
         change: VerifyStep,
     } => cluster.change_verification(target, change);
+
+    /// Replaces or deletes documents, if all of them have the expected versions.
+    340 since 2 => WriteDocuments {
+        /// The changes, each of another document.
+        writes: Vec<super::DocumentWrite>,
+    } => cluster.documents.write(writes, cluster.index, |id| cluster.volumes.contains_key(&id));
 }
 
 impl Command {

@@ -37,6 +37,7 @@ impl ClusterState {
             peers: index(&view.peers, |peer| (peer.id, peer.clone())),
             snapshot_groups: index(&view.snapshot_groups, |group| (group.id, group.clone())),
             exports: index(&view.exports, |export| (export.id, export.clone())),
+            documents: view.documents.clone().into(),
             held_names: view.held_names.clone(),
             iscsi: view.iscsi.clone(),
             units: index(&view.iscsi.targets, |target| (target.volume, Default::default())),

@@ -46,6 +46,10 @@ pub const BACKUP_JOBS_MAX: usize = 16_384;
 pub const DAMAGED_BACKUPS_MAX: usize = 1_024;
 /// The number of damaged ranges that one restore records.
 pub const MISSING_RANGES_MAX: usize = 256;
+/// The size of one document.
+pub const DOCUMENT_BYTES_MAX: usize = 64 << 10;
+/// The size of all documents with their keys.
+pub const DOCUMENTS_BYTES_MAX: usize = 16 << 20;
 /// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
 /// The number of held names. A further one replaces the oldest.

@@ -42,6 +42,7 @@ pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role, T
 pub use records::clock::{ClockRecord, StepKind};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
+pub use records::documents::{Document, DocumentWrite, Documents};
 pub use records::drive::Drive;
 pub use records::event::{Event, Severity};
 pub use records::export::{Endpoint, Export, ExportOwner, Undo};

@@ -411,6 +411,8 @@ pub enum Kind {
     Key,
     /// A share or an NVMe export.
     Service,
+    /// A record of the control processes.
+    Document,
 }
 
 /// The validation rule that a command violates.
@@ -624,6 +626,7 @@ impl fmt::Display for Kind {
             Self::Host => "host",
             Self::Key => "key",
             Self::Service => "service",
+            Self::Document => "document",
         })
     }
 }
@@ -715,6 +718,7 @@ codec_enum!(Kind: u8 {
     91 => Host,
     110 => Key,
     230 => Service,
+    231 since 2 => Document,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,

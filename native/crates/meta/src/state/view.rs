@@ -58,6 +58,8 @@ pub struct StateView {
     pub exports: Vec<Export>,
     /// The names that are reserved after a forced release, including some whose hold has ended.
     pub held_names: Vec<super::HeldName>,
+    /// The records that only control processes read.
+    pub documents: Vec<super::Document>,
     /// The iSCSI portals, hosts and targets.
     pub iscsi: super::Iscsi,
     /// The shares and the NVMe exports, oldest first.
@@ -232,6 +234,7 @@ impl ClusterState {
             snapshot_groups: self.snapshot_groups.values().cloned().collect(),
             exports: self.exports.values().cloned().collect(),
             held_names: self.held_names.clone(),
+            documents: self.documents.all().to_vec(),
             iscsi: self.iscsi.clone(),
             services: self.services.clone(),
             tokens: self.tokens.values().cloned().collect(),

@@ -133,6 +133,7 @@ impl ClusterState {
         volume.generation += 1;
         if volume.reader.is_some() {
             self.volumes.remove(&id);
+            self.documents.forget_volume(id);
             self.clear_read_mode(id);
         }
         self.update_job(id);

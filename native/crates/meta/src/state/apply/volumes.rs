@@ -208,6 +208,7 @@ impl ClusterState {
         purge.retain(|disk| !disks.contains(disk));
         if purge.is_empty() {
             self.volumes.remove(&id);
+            self.documents.forget_volume(id);
         }
         Ok(Applied::Done)
     }

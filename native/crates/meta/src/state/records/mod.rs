@@ -6,6 +6,7 @@ pub mod api_access;
 pub mod clock;
 pub mod counters;
 pub mod disk;
+pub mod documents;
 pub mod drive;
 pub mod event;
 pub mod export;

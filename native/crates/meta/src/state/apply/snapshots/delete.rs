@@ -130,6 +130,7 @@ impl ClusterState {
         let parent = self.volume_mut(id).parent.take();
         if purge.is_empty() {
             self.volumes.remove(&id);
+            self.documents.forget_volume(id);
         } else {
             self.volume_mut(id).state = VolumeState::Deleting { purge };
             self.update_job(id);

@@ -212,8 +212,11 @@ pub fn access(draw: &mut Draw<'_>) -> Command {
 #[rustfmt::skip]
 pub fn alerts(draw: &mut Draw<'_>) -> Command {
     let (target, notification) = (fixture::alert_target(), fixture::alert_notification("n1"));
-    match draw.below(6) {
+    let (key, volume) = (draw.name("note/", 3), draw.volume());
+    let expected = draw.state.documents.all().iter().find(|one| one.key == key).map_or(0, |one| one.version);
+    match draw.below(8) {
         0 | 1 => Command::AddAlertTarget { target },
+        6 | 7 => Command::WriteDocuments { writes: vec![DocumentWrite { key, expected, volume: draw.maybe(50, volume), body: draw.maybe(80, "{}".into()) }] },
         2 => Command::RemoveAlertTarget { name: target.name },
         3 => Command::SilenceAlerts { code: draw.maybe(50, "degraded".into()), for_ms: draw.duration_ms(), reason: "r".into() },
         4 => Command::RecordAlerts { expected: draw.state.alerts.revision, active: vec![notification.changes[0].alert.clone()], notification: Some(notification) },

@@ -1,0 +1,95 @@
+// Typed records in the cluster state that only control processes read (decision 0066). A feature declares
+// a `Collection`, and keeps the rules of its records beside their users. Each write is a compare-and-set.
+import { ShoalError } from '../common/errors.ts'
+import type { ClusterPort } from './cluster-port.ts'
+import type { DocumentWrite } from './command.ts'
+import type { ClusterState, DocumentRecord } from './state.ts'
+
+/** How often `transact` decides again after another peer has changed one of its documents. */
+const attemptsMax = 10
+
+/**
+ * The documents of one kind, by name. A value is JSON of at most 64 KiB, and every role can read it.
+ * Peers of several versions share it, so a new field must be optional. Do not modify a returned value.
+ */
+export class Collection<T> {
+  readonly #prefix: string
+
+  /** @param kind The permanent name of the collection, such as `schedule`. */
+  constructor(kind: string) {
+    this.#prefix = `${kind}/`
+  }
+
+  /** Returns all values by name, in the order of their names. Below level 2 there are none. */
+  all(state: ClusterState): Map<string, T> {
+    const own = documentsOf(state).filter(({ key }) => key.startsWith(this.#prefix))
+    return new Map(own.map(({ key, body }) => [key.slice(this.#prefix.length), JSON.parse(body)]))
+  }
+
+  /** Returns the value of `name`, or undefined. */
+  get(state: ClusterState, name: string): T | undefined {
+    const found = this.#find(state, name)
+    return found && JSON.parse(found.body)
+  }
+
+  /**
+   * Returns the write for `transact` that replaces the document as `state` has it, or deletes it if
+   * `value` is undefined. A document with a `volume` ID is deleted when that volume has been purged.
+   */
+  write(state: ClusterState, name: string, value: T | undefined, volume?: number): DocumentWrite {
+    return {
+      key: this.#prefix + name,
+      expected: this.#find(state, name)?.version ?? 0,
+      volume: volume ?? null,
+      body: value === undefined ? null : JSON.stringify(value),
+    }
+  }
+
+  /** Changes one document by `transact`. `change` returns the new value, or undefined to delete it. */
+  update(
+    cluster: ClusterPort,
+    name: string,
+    change: (old: T | undefined, state: ClusterState) => T | undefined,
+    volume?: number,
+  ): Promise<boolean> {
+    return transact(cluster, state => [
+      this.write(state, name, change(this.get(state, name), state), volume),
+    ])
+  }
+
+  #find(state: ClusterState, name: string): DocumentRecord | undefined {
+    return documentsOf(state).find(({ key }) => key === this.#prefix + name)
+  }
+}
+
+/**
+ * Commits the writes that `decide` derives from the current state, all or none, and returns whether they
+ * changed anything. After a concurrent change it calls `decide` again, which must have no side effects.
+ *
+ * @throws ShoalError `unsupported` below cluster level 2, `unavailable` without a leader, and whatever
+ *   `decide` throws.
+ */
+export async function transact(
+  cluster: ClusterPort,
+  decide: (state: ClusterState) => DocumentWrite[],
+): Promise<boolean> {
+  for (let attempt = 1; ; attempt++) {
+    await cluster.catchUp()
+    const state = await cluster.state()
+    const writes = decide(state)
+    const bodies = new Map(documentsOf(state).map(({ key, body }) => [key, body]))
+    if (writes.every(({ key, body }) => body === (bodies.get(key) ?? null))) return false
+    try {
+      await cluster.propose({ type: 'write_documents', writes })
+      return true
+    } catch (thrown) {
+      const isStale = thrown instanceof ShoalError && thrown.data?.code === 'stale'
+      if (!isStale || attempt === attemptsMax) throw thrown
+    }
+  }
+}
+
+/** A data process of release 1.0, which runs until an upgrade replaces it, sends no such list. */
+function documentsOf(state: ClusterState): DocumentRecord[] {
+  return state.level >= 2 ? state.documents : []
+}
