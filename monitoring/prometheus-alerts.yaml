@@ -16,7 +16,7 @@ groups:
 
       - alert: ShoalHealthWarning
         # The delay covers a reboot and its resync.
-        expr: max without (instance) (shoal_health_detail{severity="warn"})
+        expr: max without (instance) (shoal_health_detail{severity="warn"} unless ignoring (severity) shoal_health_planned)
         for: 10m
         labels:
           severity: warning

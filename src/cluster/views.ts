@@ -11,6 +11,7 @@ import {
   dataShards,
   erasureCodeOf,
   type FailureDomain,
+  isInMaintenance,
   type PeerRecord,
   type PolicyRecord,
   peerName,
@@ -40,6 +41,8 @@ export interface PeerView {
   /** Number of replicas on its disks. `only_copies` counts those that are the last one in sync. */
   groups: number
   only_copies: number
+  /** Number of its replicas that are not in sync. */
+  out_of_sync: number
   is_client: boolean
   is_voter: boolean
   is_leader: boolean
@@ -109,12 +112,16 @@ export function displayState(
   return presence === 'suspect' ? 'suspect' : 'up'
 }
 
-/** Builds the view of one peer. Pass `held` to reuse one `holdings(state)` for many peers. */
+/**
+ * Builds the view of one peer. Pass `held` to reuse one `holdings(state)` for many peers. `nowMs` is the
+ * cluster time.
+ */
 export function peerView(
   state: ClusterState,
   peer: PeerRecord,
   presence: Presence | undefined,
   held: (disk: number) => ReplicaCounts = countReplicas(state),
+  nowMs: number = state.time_ms,
 ): PeerView {
   const own = state.disks.filter(disk => disk.peer === peer.id)
   return {
@@ -127,13 +134,15 @@ export function peerView(
     disks: own.length,
     groups: own.reduce((sum, disk) => sum + held(disk.id).pgs, 0),
     only_copies: own.reduce((sum, disk) => sum + held(disk.id).soleReplicas, 0),
+    out_of_sync: own.reduce((sum, disk) => sum + held(disk.id).outOfSync, 0),
     is_client: peer.client,
     is_voter: state.voters.includes(peer.id),
     is_leader: state.leader === peer.id,
     public_key: peer.public_key,
     joined_at: new Date(peer.joined_ms).toISOString(),
-    maintenance_until:
-      peer.maintenance_until_ms === 0 ? null : new Date(peer.maintenance_until_ms).toISOString(),
+    maintenance_until: isInMaintenance(peer, nowMs)
+      ? new Date(peer.maintenance_until_ms).toISOString()
+      : null,
   }
 }
 

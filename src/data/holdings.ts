@@ -10,19 +10,22 @@ export interface ReplicaCounts {
   pgs: number
   /** Number of PGs whose other in-sync members would not suffice for reads. */
   soleReplicas: number
+  /** Number of PGs in which the disk is a member, but not in sync. */
+  outOfSync: number
 }
 
 /** Scans all PG tables once and returns a lookup by disk ID. An unknown disk has zero counts. */
 export function countReplicas(state: ClusterState): (disk: number) => ReplicaCounts {
   const held = new Map<number, ReplicaCounts>()
   const countsOf = (disk: number): ReplicaCounts => {
-    const counts = held.get(disk) ?? { pgs: 0, soleReplicas: 0 }
+    const counts = held.get(disk) ?? { pgs: 0, soleReplicas: 0, outOfSync: 0 }
     held.set(disk, counts)
     return counts
   }
   for (const policy of state.policies) {
     for (const pg of policy.pgs) {
       for (const disk of pg.members) countsOf(disk).pgs++
+      for (const { disk } of pg.out) countsOf(disk).outOfSync++
       if (countInSync(pg) > dataShards(policy)) continue
       for (const disk of pg.in_sync) {
         const others = pg.in_sync.filter(one => one !== disk)
@@ -30,7 +33,7 @@ export function countReplicas(state: ClusterState): (disk: number) => ReplicaCou
       }
     }
   }
-  return disk => held.get(disk) ?? { pgs: 0, soleReplicas: 0 }
+  return disk => held.get(disk) ?? { pgs: 0, soleReplicas: 0, outOfSync: 0 }
 }
 
 /** Describes the PGs that a removal would make unreadable. `lost_coded` of them have shards. */

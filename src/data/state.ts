@@ -5,6 +5,7 @@ import { memberPosition, needsFullRebuild } from '../common/shards.ts'
 import type {
   AttachmentRecord,
   ClusterState,
+  PeerRecord,
   PgRecord,
   PolicyRecord,
   Recycled,
@@ -188,4 +189,9 @@ export function isEncrypted(volume: Pick<VolumeRecord, 'encryption'>): boolean {
 /** Returns whether the stores compress the volume's cold data. They leave out thick and encrypted volumes. */
 export function isCompressed(volume: VolumeRecord): boolean {
   return volume.is_compressed && !volume.is_thick && !isEncrypted(volume)
+}
+
+/** Returns whether a peer's maintenance window is open at the cluster time `nowMs`. */
+export function isInMaintenance(peer: PeerRecord, nowMs: number): boolean {
+  return peer.maintenance_until_ms > nowMs
 }

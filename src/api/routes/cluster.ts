@@ -98,6 +98,7 @@ const PeerSchema = Type.Object({
   disks: Type.Integer(),
   groups: Type.Integer(),
   only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
+  out_of_sync: Type.Integer({ description: 'PGs whose replica here is not in sync' }),
   is_client: Type.Boolean(),
   is_voter: Type.Boolean(),
   is_leader: Type.Boolean(),
@@ -333,10 +334,14 @@ export const clusterRoutes = {
           Type.Integer({ minimum: 0, maximum: 2_592_000_000 }),
           parseDuration(defaults.maintenance),
         ),
+        force: Type.Optional(
+          Type.Boolean({ description: 'start even if it is not safe to stop the peer' }),
+        ),
       }),
       reply: PeerSchema,
     },
-    ({ services, params, body }) => services.peers.maintenance(params.name, body.for_ms),
+    ({ services, params, body }) =>
+      services.peers.maintenance(params.name, body.for_ms, body.force === true),
   ),
   'peer.ok_to_stop': define(
     {

@@ -14,6 +14,9 @@ const StatusSchema = Type.Object({
       severity: Health,
       message: Type.String(),
       next: Type.String(),
+      planned: Type.Optional(
+        Type.Boolean({ description: 'the maintenance of a peer explains it' }),
+      ),
     }),
   ),
   cluster: Type.Object({

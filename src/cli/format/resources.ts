@@ -241,7 +241,7 @@ function healthFields(health: Disk['health']): [string, string][] {
 export const peerColumns: Column<Peer>[] = [
   { header: 'name', value: row => row.name },
   { header: 'id', value: row => String(row.id), align: 'right' },
-  { header: 'state', value: row => row.state },
+  { header: 'state', value: row => `${row.state}${row.maintenance_until ? ',maintenance' : ''}` },
   { header: 'role', value: peerRole },
   { header: 'disks', value: row => String(row.disks), align: 'right' },
   { header: 'rack', value: row => row.rack, isWide: true },
@@ -266,6 +266,7 @@ export function formatPeer(peer: Peer): string {
     ['disks', String(peer.disks)],
     ['pgs', String(peer.groups)],
     ['sole replicas', String(peer.only_copies)],
+    ['out of sync', String(peer.out_of_sync)],
     ['rack', peer.rack],
     ['zone', peer.zone],
     ['addresses', peer.addresses.join(', ')],
@@ -314,8 +315,8 @@ function limitFields(label: string, limits: IoLimits): [string, string][] {
 }
 
 function schemeField({ copies, ec, follows_peers }: Policy): [string, string] {
-  if (ec === null)
-    return ['copies', `${copies}${follows_peers ? ' (one per peer with disks, up to 3)' : ''}`]
+  const growth = ' (automatic: two on a single peer, then one per peer with disks, up to 3)'
+  if (ec === null) return ['copies', `${copies}${follows_peers ? growth : ''}`]
   const { data, parity } = parseErasureCode(ec)
   const overhead = ((data + parity) / data).toFixed(2)
   return ['erasure code', `${ec} (any ${parity} can be lost; ${overhead} times the data on disks)`]

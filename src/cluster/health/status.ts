@@ -56,11 +56,13 @@ import { type LoopFailures, loopFindings } from './loop-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
+import { withMaintenance } from './maintenance-findings.ts'
 import { writeOffAdvice } from './offline-advice.ts'
 import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
 import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
+import { singleReplicaFindings } from './redundancy-findings.ts'
 import { removedDriveFindings } from './removed-drives.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
@@ -83,6 +85,8 @@ export interface Reason {
   code: string
   message: string
   next: string
+  /** Set if the maintenance of a peer explains it. No alert is sent for it. */
+  planned?: boolean
 }
 
 /** Severity of a finding. The cluster's health is that of its worst finding. */
@@ -175,6 +179,17 @@ function accessFindings(state: ClusterState): Finding[] {
   return [...iscsiFindings(state), ...serviceFindings(state), ...labelFindings(state)]
 }
 
+/** Returns the findings about data that is lost, or could be. */
+function dataFindings(state: ClusterState): Finding[] {
+  return [
+    ...singleReplicaFindings(state),
+    ...lostBlockFindings(state),
+    ...lostRangeFindings(state),
+    ...unrepairedBlockFindings(state),
+    ...failureDomainFindings(state),
+  ]
+}
+
 /** Computes the cluster's health, its reasons, summary counts and running tasks. */
 export function clusterStatus(input: StatusInput): StatusView {
   const { state, spaces } = input
@@ -205,16 +220,14 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...alertTargetFindings(state),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
-    ...lostBlockFindings(state),
-    ...lostRangeFindings(state),
-    ...unrepairedBlockFindings(state),
-    ...failureDomainFindings(state),
+    ...dataFindings(state),
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
   ]
   // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
   const own = state.duplicate ? consensus : [...consensus, ...withRecycleBinAdvice(state, others)]
-  const findings = state.has_newer_state ? [ownNewerStateFinding] : own
+  const now = { nowMs: input.time?.time_ms ?? state.time_ms, presenceOf: input.presenceOf }
+  const findings = state.has_newer_state ? [ownNewerStateFinding] : withMaintenance(state, own, now)
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(toReason),
@@ -246,8 +259,8 @@ export function clusterStatus(input: StatusInput): StatusView {
   }
 }
 
-function toReason({ health, code, message, next }: Finding) {
-  return { code, severity: health, message, next }
+function toReason({ health, code, message, next, planned }: Finding) {
+  return { code, severity: health, message, next, ...(planned && { planned }) }
 }
 
 function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]): Finding[] {
@@ -318,13 +331,12 @@ function ownDownFinding({ name }: PeerRecord): Finding {
 
 /** Once a peer's replicas are being rebuilt elsewhere, starting it is no longer the advice. */
 function downFinding(state: ClusterState, peer: PeerRecord): Finding {
-  const { id, name, maintenance_until_ms: untilMs } = peer
+  const { id, name } = peer
   const own = state.disks.filter(disk => disk.peer === id)
   const isGivenUp = own.length > 0 && own.every(disk => disk.state === 'out')
-  const planned = untilMs > 0 ? `: maintenance until ${new Date(untilMs).toISOString()}` : ''
   const detail = isGivenUp
     ? ': it has been down so long that its replicas are being rebuilt elsewhere'
-    : planned
+    : ''
   const start = isGivenUp ? 'it rejoins automatically if it returns' : `start shoal on ${name}`
   return {
     health: 'warn',

@@ -14,9 +14,14 @@ import {
   type Observations,
 } from '../../data/presence.ts'
 import { isStrandedReader, releaseReader } from '../../data/readers.ts'
-import { attachedOn, type ClusterState, type PeerRecord } from '../../data/state.ts'
+import {
+  attachedOn,
+  type ClusterState,
+  isInMaintenance,
+  type PeerRecord,
+} from '../../data/state.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
-import { okToStop, type StopCheck } from './stop-check.ts'
+import { okToMaintain, okToStop, type StopCheck } from './stop-check.ts'
 import { canVote } from './voters.ts'
 
 /**
@@ -57,7 +62,8 @@ export class Peers {
   async list(): Promise<PeerView[]> {
     const state = await this.#cluster.state()
     const held = countReplicas(state)
-    return state.peers.map(peer => peerView(state, peer, this.#init.presenceOf(peer.id), held))
+    const nowMs = await this.#cluster.nowMs()
+    return state.peers.map(one => peerView(state, one, this.#init.presenceOf(one.id), held, nowMs))
   }
 
   async show(name: string): Promise<PeerView> {
@@ -107,13 +113,38 @@ export class Peers {
     return { state, peer, disks }
   }
 
-  /** Suppresses rebuilds of the peer's replicas for `forMs`. A value of 0 ends the maintenance. */
-  async maintenance(name: string, forMs: number): Promise<PeerView> {
-    const state = await this.#cluster.state()
+  /**
+   * Suppresses rebuilds of the peer's replicas for `forMs`. A value of 0 ends the maintenance.
+   * @throws ShoalError `refused` if it is not safe to stop the peer, unless `force` is set.
+   */
+  async maintenance(name: string, forMs: number, force = false): Promise<PeerView> {
+    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
     const peer = findPeer(state, name)
-    const maintenance_until_ms = forMs === 0 ? 0 : (await this.#cluster.nowMs()) + forMs
-    await this.#cluster.propose(updatePeer(peer.id, { maintenance_until_ms }))
-    return this.#view(state, { ...peer, maintenance_until_ms })
+    const setEnd = (maintenance_until_ms: number) =>
+      this.#cluster.propose(updatePeer(peer.id, { maintenance_until_ms }))
+    // A peer that is down already can do no further harm by stopping.
+    const isChecked = forMs > 0 && !force && !isInMaintenance(peer, nowMs) && peer.state !== 'down'
+    if (isChecked) await this.#refuseUnsafeStop(peer, nowMs)
+    await setEnd(forMs === 0 ? 0 : nowMs + forMs)
+    // The maintenance of another peer may have begun at the same moment.
+    if (isChecked) {
+      await this.#refuseUnsafeStop(peer, nowMs).catch(async thrown => {
+        await setEnd(0)
+        throw thrown
+      })
+    }
+    return this.show(name)
+  }
+
+  async #refuseUnsafeStop(peer: PeerRecord, nowMs: number): Promise<void> {
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
+    const { ok, reasons } = okToMaintain(state, peer, seen, nowMs)
+    if (ok) return
+    throw new ShoalError('refused', `it is not safe to stop ${peer.name}`, {
+      why: reasons.join('; '),
+      next: `wait until shoal status is healthy and no other peer is in maintenance, or accept it: shoal peer maintenance ${peer.name} on --force`,
+      data: { reasons },
+    })
   }
 
   /** Checks whether the peer can be stopped without affecting I/O or the quorum. */
@@ -122,8 +153,9 @@ export class Peers {
     return okToStop(state, findPeer(state, name), seen, isRestart)
   }
 
-  #view(state: ClusterState, peer: PeerRecord): PeerView {
-    return peerView(state, peer, this.#init.presenceOf(peer.id))
+  async #view(state: ClusterState, peer: PeerRecord): Promise<PeerView> {
+    const nowMs = await this.#cluster.nowMs()
+    return peerView(state, peer, this.#init.presenceOf(peer.id), countReplicas(state), nowMs)
   }
 }
 

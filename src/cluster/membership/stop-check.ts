@@ -8,6 +8,7 @@ import {
   attachedOn,
   type ClusterState,
   dataShards,
+  isInMaintenance,
   memberNoun,
   type PeerRecord,
   peerName,
@@ -41,6 +42,29 @@ export function okToStop(
     ...(isRestart ? [] : headReasons(state, peer)),
   ]
   return { ok: reasons.length === 0, reasons }
+}
+
+/**
+ * Checks the start of a maintenance window at the cluster time `nowMs`. Other peers that are in
+ * maintenance count as stopped. The peer's own volumes are no obstacle, because shares and NVMe exports
+ * leave a peer only once its maintenance has begun.
+ */
+export function okToMaintain(
+  state: ClusterState,
+  peer: PeerRecord,
+  seen: Observations,
+  nowMs: number,
+): StopCheck {
+  const others = state.peers.filter(one => one.id !== peer.id && isInMaintenance(one, nowMs))
+  const peers = state.peers.map(one =>
+    others.includes(one) ? { ...one, state: 'down' as const } : one,
+  )
+  const check = okToStop({ ...state, peers }, peer, seen, true)
+  if (check.ok) return check
+  return {
+    ok: false,
+    reasons: [...others.map(one => `${one.name} is in maintenance`), ...check.reasons],
+  }
 }
 
 function quorumReasons(state: ClusterState, peer: PeerRecord, seen: Observations): string[] {

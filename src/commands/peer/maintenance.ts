@@ -1,17 +1,25 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
+
+const pollMs = 500
 
 export default class PeerMaintenance extends ShoalCommand {
   static override summary = 'Start or end planned maintenance of a peer'
   static override description =
     "During maintenance, the peer's data is not rebuilt elsewhere and the peer is not " +
     'replaced as a voter. After starting maintenance, stop the daemon with SIGTERM. It shuts ' +
-    'down cleanly, so other peers do not wait for it.'
+    'down cleanly, so other peers do not wait for it.\n\n' +
+    'Maintenance is refused if stopping the peer would lose the quorum or block I/O. Other peers ' +
+    'that are in maintenance count as stopped. No alert is sent for the warnings that follow from ' +
+    'the absence of the peer.'
   static override examples = [
     '<%= config.bin %> peer maintenance p2 on --for 30m',
-    '<%= config.bin %> peer maintenance p2 off',
+    '<%= config.bin %> peer maintenance p2 off --wait',
   ]
   static override args = {
     peer: Args.string({ required: true, description: 'peer name' }),
@@ -23,17 +31,41 @@ export default class PeerMaintenance extends ShoalCommand {
       default: defaults.maintenance,
       helpValue: 'DURATION',
     }),
+    force: Flags.boolean({ description: 'start even if it is not safe to stop the peer' }),
+    wait: Flags.boolean({
+      char: 'w',
+      description: 'before ending it, wait until the peer is up and its replicas are in sync',
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerMaintenance)
     const for_ms = args.switch === 'on' ? parseDuration(flags.for) : 0
     const params = { name: args.peer }
-    const peer = await this.client(flags).call('peer.maintenance', { params, body: { for_ms } })
+    const api = this.client(flags)
+    if (flags.wait && args.switch === 'on')
+      throw new ShoalError('usage', '--wait applies only to off', { next: 'omit --wait' })
+    if (flags.wait) await this.#awaitResync(api, args.peer)
+    const body = { for_ms, force: flags.force === true }
+    const peer = await api.call('peer.maintenance', { params, body })
+    const mayStop = for_ms > 0 && !flags.force && peer.state !== 'down'
+    const check = mayStop ? await api.call('peer.ok_to_stop', { params }) : null
+    for (const reason of check?.reasons ?? []) this.note(`do not stop it yet: ${reason}`)
     this.print(flags.json, peer, () =>
       peer.maintenance_until === null
         ? `${peer.name} is not in maintenance`
         : `${peer.name} is in maintenance until ${peer.maintenance_until}`,
     )
+  }
+
+  async #awaitResync(api: ApiClient, name: string): Promise<void> {
+    for (let noted = ''; ; await sleep(pollMs)) {
+      const { state, out_of_sync } = await api.call('peer.show', { params: { name } })
+      const isAway = state === 'down' || state === 'suspect'
+      if (state === 'out' || (!isAway && out_of_sync === 0)) return
+      const awaited = isAway ? `waiting for ${name} to return` : `waiting for the resync of ${name}`
+      if (awaited !== noted) this.note(awaited)
+      noted = awaited
+    }
   }
 }

@@ -6,8 +6,10 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { TimeReport } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
+import { plannedCodes } from '../../monitoring/alerts/changes.ts'
 import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
+import { clusterLines, gauge } from './cluster-metrics.ts'
 import { serviceLines } from './service-metrics.ts'
 import { siteLines } from './site-metrics.ts'
 
@@ -53,6 +55,7 @@ export async function controlMetrics(
     if (state && time) lines.push(...clockLines(state, time))
     const nowMs = await cluster.nowMs().catch(() => undefined)
     if (state && nowMs) lines.push(...siteLines(state, peer.peerId, nowMs))
+    if (state?.is_leader && found && nowMs) lines.push(...clusterLines(state, found, nowMs))
   }
   const data = await cluster.data.request('metrics.get', {}).catch(() => ({ text: '' }))
   return `${lines.join('\n')}\n${data.text}`
@@ -147,6 +150,11 @@ function healthLines(status: StatusView): string[] {
       status.reasons.map(
         ({ code, severity }) => `shoal_health_detail{code="${code}",severity="${severity}"} 1`,
       ),
+    ),
+    ...gauge(
+      'shoal_health_planned',
+      'One for each of those reasons that the maintenance of a peer explains.',
+      [...plannedCodes(status.reasons)].map(code => [{ code }, 1]),
     ),
   ]
 }

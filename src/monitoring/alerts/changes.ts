@@ -38,6 +38,12 @@ export function alertsOf(reasons: StatusView['reasons']): AlertRecord[] {
   })
 }
 
+/** Returns the codes whose findings are all explained by maintenance. */
+export function plannedCodes(reasons: StatusView['reasons']): Set<string> {
+  const byCode = [...Map.groupBy(reasons, one => one.code)]
+  return new Set(byCode.filter(([, all]) => all.every(one => one.planned)).map(([code]) => code))
+}
+
 function joined(lines: string[]): string {
   return [...new Set(lines)].join('\n').slice(0, textLengthMax).toWellFormed()
 }
@@ -54,14 +60,16 @@ export function isSilenced(
 /**
  * Compares the `current` alerts with the recorded ones, and returns null if they agree. A silenced
  * code keeps its record, so whatever has changed is announced when the silence ends. An improvement
- * is recorded without a change, so that a relapse is announced.
+ * is recorded without a change, so that a relapse is announced. The `planned` codes are treated like
+ * silenced ones.
  */
 export function compareAlerts(
   { active: recorded, silences }: Pick<AlertsRecord, 'active' | 'silences'>,
   current: readonly AlertRecord[],
   nowMs: number,
+  planned: ReadonlySet<string> = new Set(),
 ): Difference | null {
-  const isFrozen = (alert: AlertRecord) => isSilenced(silences, alert.code, nowMs)
+  const isFrozen = ({ code }: AlertRecord) => planned.has(code) || isSilenced(silences, code, nowMs)
   const active = [...recorded.filter(isFrozen), ...current.filter(one => !isFrozen(one))]
   if (signatureOf(active) === signatureOf(recorded)) return null
   const changes: AlertChange[] = []

@@ -16,7 +16,7 @@ import {
   type ClusterState,
   peerName,
 } from '../../data/state.ts'
-import { alertsOf, compareAlerts, recipientsOf, Settling } from './changes.ts'
+import { alertsOf, compareAlerts, plannedCodes, recipientsOf, Settling } from './changes.ts'
 import type { Deliver } from './channels.ts'
 import { messageOf } from './message.ts'
 
@@ -94,7 +94,7 @@ export class AlertDispatcher {
     const [current, nowMs] = await Promise.all([reasons(), cluster.nowMs()])
     // The quorum was lost since `state` was read, which the next pass handles.
     if (current.some(one => outageCodes.includes(one.code))) return
-    const difference = compareAlerts(state.alerts, alertsOf(current), nowMs)
+    const difference = compareAlerts(state.alerts, alertsOf(current), nowMs, plannedCodes(current))
     if (!difference) return this.#settling.reset()
     const { active, changes } = difference
     if (!this.#settling.isDue(active, clock.monotonicMs())) return

@@ -196,7 +196,17 @@ export function toggleMaintenance({ name, maintenance_until }: Peer): Action {
     title: `${label} of ${name}`,
     role: 'operator',
     description: "During maintenance, the peer's data is not rebuilt elsewhere while it is down.",
-    fields: isStart ? [{ name: 'for_ms', label: 'Duration', initial: defaults.maintenance }] : [],
+    fields: isStart
+      ? [
+          { name: 'for_ms', label: 'Duration', initial: defaults.maintenance },
+          {
+            name: 'force',
+            label: 'Start even if it is not safe',
+            type: 'checkbox',
+            isOptional: true,
+          },
+        ]
+      : [],
     preview: async client => {
       if (!isStart) return null
       const { ok, reasons } = await client.call('peer.ok_to_stop', { params })
@@ -212,9 +222,10 @@ export function toggleMaintenance({ name, maintenance_until }: Peer): Action {
       )
     },
     command: form =>
-      `shoal peer maintenance ${name} ${isStart ? 'on' : 'off'}${form.flags({ for: 'for_ms' })}`,
+      `shoal peer maintenance ${name} ${isStart ? 'on' : 'off'}${form.flags({ for: 'for_ms', force: 'force' })}`,
     run: async (client, form) => {
-      const body = { for_ms: form.optional('for_ms', parsePositiveDuration) ?? 0 }
+      const for_ms = form.optional('for_ms', parsePositiveDuration) ?? 0
+      const body = { for_ms, force: form.isSet('force') }
       await client.call('peer.maintenance', { params, body })
       return `${name} is ${isStart ? '' : 'no longer '}in maintenance`
     },

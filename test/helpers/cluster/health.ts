@@ -2,7 +2,7 @@
 
 interface Status {
   health: string
-  reasons: readonly { code: string }[]
+  reasons: readonly { code: string; severity?: string }[]
 }
 
 /**
@@ -10,5 +10,6 @@ interface Status {
  * machine can cause one and it persists.
  */
 export function isHealthy({ health, reasons }: Status): boolean {
-  return health === 'ok' || reasons.every(reason => reason.code === 'disk_slower_than_class')
+  const problems = reasons.filter(reason => reason.severity !== 'ok')
+  return health === 'ok' || problems.every(reason => reason.code === 'disk_slower_than_class')
 }

@@ -279,16 +279,6 @@ status('a down disk on a running peer is named in the advice', () => {
   assert.is(next('degraded'), 'check the disks that are down: 3')
 })
 
-status('shows the end of the maintenance window of a down peer', () => {
-  const found = of(state => {
-    state.peers[2]!.state = 'down'
-    state.peers[2]!.maintenance_until_ms = Date.UTC(2026, 0, 2)
-  })
-  const down = found.reasons.find(reason => reason.code === 'peer_down')
-  assert.is(down?.message, 'peer p3 is down: maintenance until 2026-01-02T00:00:00.000Z')
-  assert.match(down!.next, /shoal peer remove p3 --force$/)
-})
-
 status('does not advise starting a peer whose disks were given up', () => {
   const gone = (state: ClusterState) => {
     state.peers[2]!.state = 'down'

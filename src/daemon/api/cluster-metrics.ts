@@ -1,0 +1,92 @@
+// Renders the metrics that describe the whole cluster. Only the leader exports them, so that a sum over
+// all peers counts each object once.
+import type { StatusView } from '../../cluster/health/status.ts'
+import { type ClusterState, isActive, isInMaintenance, snapshotsOf } from '../../data/state.ts'
+
+/** The labels of a series, and its value. A series without a value is omitted. */
+export type Sample = [labels: Record<string, string | number>, value: number | null | undefined]
+
+/** Renders one gauge with its series. */
+export function gauge(name: string, help: string, samples: readonly Sample[]): string[] {
+  const lines = samples.flatMap(([labels, value]) => {
+    const pairs = Object.entries(labels).map(([key, text]) => `${key}=${JSON.stringify(`${text}`)}`)
+    return value === null || value === undefined ? [] : [`${name}{${pairs.join(',')}} ${value}`]
+  })
+  return [`# HELP ${name} ${help}`, `# TYPE ${name} gauge`, ...lines]
+}
+
+/** Returns the leader's lines. `nowMs` is the cluster time. */
+export function clusterLines(state: ClusterState, status: StatusView, nowMs: number): string[] {
+  return [...memberLines(state, status, nowMs), ...taskLines(status), ...volumeLines(state, nowMs)]
+}
+
+function memberLines(state: ClusterState, { peers, disks }: StatusView, nowMs: number): string[] {
+  const peerStates = ['up', 'suspect', 'down', 'draining', 'out']
+  return [
+    ...gauge(
+      'shoal_peers',
+      'Peers in each state.',
+      peerStates.map(one => [{ state: one }, peers.filter(peer => peer.state === one).length]),
+    ),
+    ...gauge('shoal_disks', 'Disks in each state.', [
+      [{ state: 'in' }, disks.in],
+      [{ state: 'down' }, disks.down],
+      [{ state: 'leaving' }, disks.total - disks.in - disks.down],
+    ]),
+    ...gauge(
+      'shoal_peer_maintenance',
+      'Whether a peer is in maintenance.',
+      state.peers.map(peer => [{ peer: peer.name }, Number(isInMaintenance(peer, nowMs))]),
+    ),
+    ...gauge(
+      'shoal_token_expiry_seconds',
+      'Time until an API token expires; negative once it has.',
+      state.api_tokens.map(one => [{ token: one.name }, (one.expires_ms - nowMs) / 1000]),
+    ),
+  ]
+}
+
+/** Resyncs are left out, because there is one task for each PG. */
+function taskLines({ tasks }: StatusView): string[] {
+  const shown = tasks.filter(one => ['rebuild', 'rebalance', 'drain', 'scrub'].includes(one.kind))
+  const samples = (value: (task: StatusView['tasks'][number]) => number | null) =>
+    shown.map((task): Sample => [{ task: task.id, kind: task.kind }, value(task)])
+  return [
+    ...gauge(
+      'shoal_task_progress_ratio',
+      'Finished part of a rebuild, rebalance, drain or scrub.',
+      samples(({ done, total }) => (total > 0 ? done / total : null)),
+    ),
+    ...gauge(
+      'shoal_task_remaining_seconds',
+      'Estimated time until it has finished.',
+      samples(task => task.eta_seconds),
+    ),
+  ]
+}
+
+function volumeLines(state: ClusterState, nowMs: number): string[] {
+  const volumes = state.volumes.filter(isActive)
+  const samples = (value: (volume: (typeof volumes)[number]) => number | null) =>
+    volumes.map((one): Sample => [{ volume: one.name }, value(one)])
+  return [
+    ...gauge(
+      'shoal_volume_size_bytes',
+      'Size of a volume.',
+      samples(one => one.size_bytes),
+    ),
+    ...gauge(
+      'shoal_volume_snapshots',
+      'Snapshots of a volume.',
+      samples(one => snapshotsOf(one).length),
+    ),
+    ...gauge(
+      'shoal_volume_snapshot_age_seconds',
+      'Age of the newest snapshot of a volume.',
+      samples(one => {
+        const newest = snapshotsOf(one).at(-1)
+        return newest ? (nowMs - newest.created_ms) / 1000 : null
+      }),
+    ),
+  ]
+}

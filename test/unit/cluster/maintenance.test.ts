@@ -1,0 +1,74 @@
+// Tests that maintenance is refused when it is not safe, is shown, and holds back the alerts that it
+// explains.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { peerColumns } from '../../../src/cli/format/resources.ts'
+import { renderTable } from '../../../src/common/text/table.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { alertsOf, compareAlerts, plannedCodes } from '../../../src/monitoring/alerts/changes.ts'
+import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
+import { readExposition } from '../../helpers/prometheus.ts'
+
+const test = suite('maintenance')
+
+/** Returns the codes that are announced while p3 is down, in a window that ends in `leftMs`. */
+function announced(leftMs: number, change: (state: ClusterState) => void = () => undefined) {
+  const { reasons } = statusOf(state => {
+    Object.assign(state.peers[2]!, { state: 'down', maintenance_until_ms: state.time_ms + leftMs })
+    change(state)
+  })
+  const none = { active: [], silences: [] }
+  const difference = compareAlerts(none, alertsOf(reasons), 0, plannedCodes(reasons))
+  return difference?.changes.map(one => one.alert.code).sort() ?? []
+}
+
+test('a planned reboot sends no alert, but an overdue one and another failure do', () => {
+  const usual = ['degraded', 'peer_down', 'voter_down']
+  assert.equal(announced(60_000), [])
+  assert.equal(announced(-1), usual)
+  const loseReplica = (state: ClusterState) => {
+    state.policies[0]!.min_in_sync = 1
+    state.policies[0]!.pgs[0] = makePg(0, [1, 2, 3], [1, 3])
+  }
+  assert.equal(announced(60_000, loseReplica), usual)
+})
+
+test('the window is guarded, shown everywhere, and ends by itself', async () => {
+  const state = threePeers()
+  state.volumes.push(makeVolume(1, 'db'))
+  const { api, data, services, mutate, close } = await startApi(one =>
+    Object.assign(one, { state, selfId: 1 }),
+  )
+  const start = (name: string, force = false) =>
+    api.call('peer.maintenance', { params: { name }, body: { for_ms: 60_000, force } })
+  const notices = async () =>
+    (await api.call('status.show')).reasons.filter(one => one.code === 'peer_maintenance')
+  try {
+    await start('p2')
+    assert.match((await notices())[0]!.message, 'peer p2 is in maintenance until')
+    assert.match(renderTable(await api.call('peer.list'), peerColumns), /p2 .* up,maintenance/)
+    data.overrides.set('metrics.get', () => ({ text: '' }))
+    const metrics = readExposition(await services.metrics())
+    assert.is(metrics.get('shoal_peer_maintenance{peer="p2"}'), 1)
+    assert.is(metrics.get('shoal_peers{state="up"}'), 3)
+    assert.is(metrics.get('shoal_volume_size_bytes{volume="db"}'), 2 ** 30, 'it is not attached')
+    assert.match((await failure(start('p3'), 'refused')).why!, /^p2 is in maintenance; the quorum/)
+    await start('p2')
+    await start('p3', true)
+
+    data.time = { time_ms: Date.now() + 120_000 }
+    assert.equal(await notices(), [])
+    assert.not((await api.call('peer.list')).some(one => one.maintenance_until))
+    await mutate(one => {
+      one.policies[0]!.pgs[0] = makePg(0, [1, 2, 3], [1, 3])
+    })
+    assert.is((await api.call('peer.show', { params: { name: 'p2' } })).out_of_sync, 1)
+    assert.match((await failure(start('p3'), 'refused')).why!, 'fewer than 2 replicas in sync')
+  } finally {
+    await close()
+  }
+})
+
+test.run()
