@@ -89,7 +89,8 @@ export function formatAddedDisk({ id, path, peer, size, class: kind }: Disk): st
 export async function ensureDefaultPolicy(api: ApiClient, note: (text: string) => void) {
   const created = await api.call('policy.create_default').catch(() => null)
   if (!created) return
-  const replicas = created.width === 1 ? '1 replica and no redundancy' : `${created.width} replicas`
+  const several = `${created.width} replicas${created.failure_domain === 'disk' ? ' on different disks' : ''}`
+  const replicas = created.width === 1 ? '1 replica and no redundancy' : several
   const growth = `; it grows to ${defaults.copies} replicas as peers with disks are added`
   note(
     `created policy ${created.name} with ${replicas}${created.width < defaults.copies ? growth : ''}`,

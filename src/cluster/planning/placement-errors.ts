@@ -31,9 +31,10 @@ export function refuseShortPolicy(
   const ec = erasureCodeOf(policy)
   const need = ec && `; erasure code ${ec} needs ${width(policy)} ${policy.failure_domain}s`
   const narrower = ec === null ? 'lower --copies' : 'use a policy with fewer shards'
+  const byDisk = policy.failure_domain === 'peer' ? 'separate by disk with --domain disk, ' : ''
   throw new ShoalError('bad_request', `policy ${policy.name}: ${short.message}${need ?? ''}`, {
     why: `rejected by placement: ${short.code}`,
-    next: `add disks on more peers, racks or zones, ${narrower}, or add --allow-short`,
+    next: `add disks on more peers, racks or zones, ${narrower}, ${byDisk}or add --allow-short`,
     data: { placement_code: short.code },
   })
 }

@@ -27,7 +27,7 @@ import {
 } from '../planning/placement-input.ts'
 import { sweepAdvice } from '../tasks/layer-tasks.ts'
 import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
-import { feasibleCopies } from './default-policy.ts'
+import { initialRedundancy } from './default-policy.ts'
 import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
 
@@ -107,10 +107,10 @@ export class Policies {
    */
   async createDefault(): Promise<PolicyView | null> {
     const state = await this.#cluster.state()
-    const copies = feasibleCopies(state)
-    if (state.policies.length > 0 || copies === 0) return null
+    const redundancy = initialRedundancy(state)
+    if (state.policies.length > 0 || redundancy.copies === 0) return null
     const unset = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
-    const wanted = { name: defaults.policyName, copies, failure_domain: defaults.failureDomain }
+    const wanted = { name: defaults.policyName, ...redundancy }
     return this.#create(state, { ...wanted, ...unset }, { isAutomatic: true }).catch(thrown => {
       // Another request has just created it.
       if (thrown instanceof ShoalError && thrown.code === 'exists') return null

@@ -66,7 +66,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   if (state.unreported) return []
   const absences = planAbsences(state, input.absences)
   if (absences.length > 0) return absences
-  const redundancy = planAutomaticPolicy(state)
+  const redundancy = planAutomaticPolicy(state, input.spaces)
   // A change of redundancy makes the batch obsolete.
   const isPlanned = batch !== null && redundancy.length === 0
   const tables = isPlanned ? planTableChanges(state, batch, limits) : []

@@ -1,7 +1,10 @@
 // Tests the policy that a cluster creates for itself, and how it follows the number of peers.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { planAutomaticPolicy } from '../../../src/cluster/policies/default-policy.ts'
+import {
+  initialRedundancy,
+  planAutomaticPolicy,
+} from '../../../src/cluster/policies/default-policy.ts'
 import { type ClusterState, width } from '../../../src/data/state.ts'
 import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
@@ -10,9 +13,11 @@ import {
   addPeer,
   emptyState,
   makePg,
+  makePolicy,
   makeVolume,
   threePeers,
 } from '../../helpers/fixtures/cluster-fixture.ts'
+import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
 
 const test = suite('default policy')
 
@@ -39,6 +44,51 @@ test('it gains replicas with the peers, and requires them only once they are in 
   assert.equal(step(state), [3, 2])
   state.disks[2]!.state = 'out'
   assert.equal(planAutomaticPolicy(state), [], 'it never loses replicas')
+})
+
+/** One peer with two disks of 100 bytes and one replica. */
+function oneServer() {
+  const state = emptyState()
+  addDisk(state, addPeer(state, 'p1'))
+  addDisk(state, 1)
+  state.policies.push({
+    ...makePolicy(1, 'default', 1),
+    pgs: [0, 1, 2, 3].map(index => makePg(index, [1])),
+  })
+  state.volumes.push(makeVolume(1, 'db'))
+  state.automatic_policy = 1
+  const adjust = (used: number) => {
+    const spaces = new Map(state.disks.map(disk => [disk.id, { used, free: 100 - used }]))
+    for (const command of planAutomaticPolicy(state, spaces)) applyCommand(state, command)
+    return [width(state.policies[0]!), state.policies[0]!.failure_domain]
+  }
+  return { state, adjust }
+}
+
+test('one server mirrors its disks if the data fits, until a second one has disks', () => {
+  const { state, adjust } = oneServer()
+  assert.equal(initialRedundancy(state), { copies: 2, failure_domain: 'disk' })
+  assert.equal(adjust(40), [1, 'peer'], 'two replicas would fill 80 %')
+  assert.equal(adjust(30), [2, 'disk'])
+  addDisk(state, 1)
+  assert.equal(adjust(30), [2, 'disk'])
+  addDisk(state, addPeer(state, 'p2'))
+  assert.equal(adjust(30), [2, 'peer'])
+  state.peers[1]!.state = 'down'
+  assert.equal(adjust(30), [2, 'peer'], 'a failure does not bring the replicas together')
+})
+
+test('a tiny second disk, or a cluster of level 1, keeps one replica and gets a notice', () => {
+  const [uneven, old] = [oneServer(), oneServer()]
+  uneven.state.disks[1]!.size_bytes /= 8
+  old.state.level = 1
+  for (const { state, adjust } of [uneven, old]) {
+    assert.equal(adjust(0), [1, 'peer'])
+    const notice = statusOf(shown => Object.assign(shown, state)).reasons.find(
+      one => one.code === 'single_replica',
+    )
+    assert.match(notice!.next, 'shoal policy set default --copies 2 --domain disk')
+  }
 })
 
 test("the first volume creates it, and the operator's choice overrides it", async () => {
