@@ -23,6 +23,7 @@ import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
 import { replicaRoutes } from './routes/replicas.ts'
+import { scheduleRoutes } from './routes/schedules.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
 import { shareRoutes } from './routes/shares.ts'
 import { snapshotRoutes } from './routes/snapshots.ts'
@@ -52,6 +53,7 @@ export const routes = {
   ...mirrorRoutes,
   ...replicaRoutes,
   ...backupRoutes,
+  ...scheduleRoutes,
   ...benchRoutes,
   ...deviceRoutes,
   ...nbdRoutes,

@@ -10,7 +10,11 @@ import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { audited } from './access/audit.ts'
 import { throwIfTokenEnded } from './access/request-signal.ts'
 import { acceptsIfId, type NamingRequest, requireInScope, subjectsOf } from './access/scope.ts'
-import { hideForeignRelatives, refuseSelectingLabels } from './access/scope-leaks.ts'
+import {
+  hideForeignRelatives,
+  refuseSchedulingLabels,
+  refuseSelectingLabels,
+} from './access/scope-leaks.ts'
 import { coerce } from './coerce.ts'
 import { type Endpoint, parseEndpoint } from './endpoints.ts'
 import type { Services } from './services.ts'
@@ -142,6 +146,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         const { caller, params, query, body } = request
         requireInScope(caller, subjectsOf(name, request as NamingRequest))
         refuseSelectingLabels(caller, body)
+        refuseSchedulingLabels(body)
         const input = { services, caller, params, query, body: body ?? {}, signal: request.ended }
         try {
           const result = await (isChange

@@ -1,14 +1,13 @@
-// Implements `shoal backup restore --all`. Each volume has a job of its own in the cluster, so the command
-// keeps no state, and one volume that fails stops no other.
+// Implements `shoal backup restore --all` and `--group`. Each volume has a job of its own in the cluster,
+// so the command keeps no state, and one job that fails stops no other.
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { sleep } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import { Progress } from '../common/text/progress.ts'
+import { type Backup, chooseAll, chooseGroup } from './restore-selection.ts'
 
 const pollMs = 500
-
-type Backup = Reply<'backup.list'>[number]
 
 /** The options that apply to every volume. */
 export interface RestoreOptions {
@@ -16,13 +15,15 @@ export interface RestoreOptions {
   encrypt: boolean | undefined
   skip_damaged: boolean
   with_settings?: boolean
+  /** Follows the name of each original in the name of its new volume. */
+  suffix: string
 }
 
 /** The restore of one volume. One that `exists` was there before, whether restored or not. */
 export interface VolumeRestore {
   volume: string
   backup: string | null
-  state: 'running' | 'restored' | 'exists' | 'incomplete' | 'failed'
+  state: 'running' | 'restored' | 'exists' | 'renamed' | 'incomplete' | 'failed'
   error: string | null
 }
 
@@ -37,31 +38,97 @@ export async function startRestores(
   cluster: string | null,
   options: RestoreOptions,
 ): Promise<VolumeRestore[]> {
-  const backups = await api.call('backup.list', { params: { name: target } })
-  if (backups.length === 0) {
-    throw new ShoalError('not_found', `${target} has no backups`, {
-      next: 'check its address: shoal backup target list',
-    })
-  }
+  const backups = await listBackups(api, target, cluster)
   const { restores } = await api.call('backup.status')
   const all: VolumeRestore[] = []
-  const chosen = cluster === null ? backups : writtenBy(backups, cluster)
-  for (const [volume, own] of Map.groupBy(chosen, one => one.volume)) {
-    const snapshot = cluster === null ? null : own.at(-1)!.snapshot
-    const body = { target, volume, snapshot, name: volume, ...options }
+  for (const { backup, skip } of chooseAll(backups)) {
+    const volume = backup.volume + options.suffix
     try {
-      const job =
-        restores.find(one => one.volume === volume) ?? (await api.call('backup.restore', { body }))
-      all.push({ volume, backup: job.backup, state: job.state, error: job.error?.message ?? null })
+      const running = restores.find(one => one.volume === volume)
+      if (running) all.push(rowOf(running))
+      else if (!skip) all.push(await start(api, backup, cluster !== null, options))
+      else if (skip.state === 'failed' && (await exists(api, volume)))
+        all.push({ volume, backup: null, state: 'exists', error: null })
+      else all.push({ volume, backup: null, state: skip.state, error: skip.why })
     } catch (thrown) {
       const { code, message, why } = toShoalError(thrown)
-      const isInDoubt = code === 'conflict' && cluster === null && writersOf(chosen).size > 1
-      const detail = isInDoubt ? chooseOne(writersOf(chosen)) : why
+      const isInDoubt = code === 'conflict' && writersOf(backups).size > 1
+      const detail = isInDoubt ? chooseOne(writersOf(backups)) : why
       const error = code === 'exists' ? null : [message, detail].filter(Boolean).join(': ')
       all.push({ volume, backup: null, state: error ? 'failed' : 'exists', error })
     }
   }
   return all
+}
+
+/**
+ * Starts to restore all volumes of a group backup; see `chooseGroup`. If one cannot be started, the others
+ * are cancelled, because volumes of different instants do not belong together.
+ * @throws ShoalError `conflict` if several clusters have backed the volume up and none is named; the
+ *   errors of `chooseGroup` and of a restore.
+ */
+export async function startGroupRestore(
+  api: ApiClient,
+  selector: Parameters<typeof chooseGroup>[1],
+  cluster: string | null,
+  options: RestoreOptions,
+): Promise<VolumeRestore[]> {
+  const backups = await listBackups(api, selector.target, cluster)
+  const writers = writersOf(backups.filter(one => one.volume === selector.volume))
+  if (selector.snapshot === null && writers.size > 1) {
+    const message = `several clusters have backed up a volume named ${selector.volume}`
+    throw new ShoalError('conflict', message, { next: chooseOne(writers) })
+  }
+  const members = chooseGroup(backups, selector, options.skip_damaged)
+  for (const member of members) await start(api, member, true, { ...options, dry_run: true })
+  const all: VolumeRestore[] = []
+  try {
+    for (const member of members) all.push(await start(api, member, true, options))
+  } catch (thrown) {
+    await Promise.allSettled(
+      all.map(({ volume }) => api.call('backup.cancel', { body: { volume } })),
+    )
+    throw thrown
+  }
+  return all
+}
+
+async function listBackups(
+  api: ApiClient,
+  target: string,
+  cluster: string | null,
+): Promise<Backup[]> {
+  const backups = await api.call('backup.list', { params: { name: target } })
+  if (backups.length > 0) return cluster === null ? backups : writtenBy(backups, cluster)
+  throw new ShoalError('not_found', `${target} has no backups`, {
+    next: 'check its address: shoal backup target list',
+  })
+}
+
+/** Unless the backup `isNamed`, the cluster checks that it is certainly the newest of its volume. */
+async function start(
+  api: ApiClient,
+  { target, volume, snapshot }: Backup,
+  isNamed: boolean,
+  { suffix, ...options }: RestoreOptions & { dry_run?: boolean },
+): Promise<VolumeRestore> {
+  const selector = { target, volume, snapshot: isNamed ? snapshot : null }
+  const body = { ...selector, name: volume + suffix, ...options }
+  return rowOf(await api.call('backup.restore', { body }))
+}
+
+function rowOf({ volume, backup, state, error }: Reply<'backup.restore'>): VolumeRestore {
+  return { volume, backup, state, error: error?.message ?? null }
+}
+
+/** The requests may have run on a voter, whose state can be ahead. A lookup that misses catches up. */
+function exists(api: ApiClient, name: string): Promise<boolean> {
+  return api
+    .call('volume.show', { params: { name }, query: { usage: false } })
+    .then(Boolean, thrown => {
+      if (toShoalError(thrown).code === 'not_found') return false
+      throw thrown
+    })
 }
 
 /**
@@ -99,15 +166,7 @@ export async function followRestores(
   label: string | null,
 ): Promise<VolumeRestore[]> {
   const own = started.filter(one => one.backup !== null)
-  // The requests may have run on a voter, whose state can be ahead. A lookup that misses catches up.
-  const exists = ({ volume }: VolumeRestore) =>
-    api
-      .call('volume.show', { params: { name: volume }, query: { usage: false } })
-      .then(Boolean, thrown => {
-        if (toShoalError(thrown).code === 'not_found') return false
-        throw thrown
-      })
-  for (const one of own) await exists(one)
+  for (const one of own) await exists(api, one.volume)
   const bar = label === null || own.length === 0 ? null : new Progress(label, 'items')
   for (; ; await sleep(pollMs)) {
     const jobs = new Map((await api.call('backup.status')).restores.map(job => [job.volume, job]))
@@ -119,7 +178,7 @@ export async function followRestores(
       const job = jobs.get(one.volume)
       if (one.backup === null) all.push(one)
       else if (job) all.push({ ...one, state: job.state, error: job.error?.message ?? null })
-      else if (await exists(one)) all.push({ ...one, state: 'restored', error: null })
+      else if (await exists(api, one.volume)) all.push({ ...one, state: 'restored', error: null })
       else all.push({ ...one, state: 'failed', error: 'it was cancelled' })
     }
     return all

@@ -15,6 +15,17 @@ export const engineNameLabel = 'docker.name'
 /** The label that records the source of a clone which was created with `if_absent`. */
 export const cloneSourceLabel = 'shoal.source'
 
+/** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
+export const scheduleLabel = 'shoal.schedule'
+
+/** The labels by which a snapshot queues its own backup (src/data/backup-queue.ts). */
+export const backupLabels = {
+  target: 'shoal.backup-target',
+  groupSize: 'shoal.backup-group-size',
+  full: 'shoal.backup-full',
+  limit: 'shoal.backup-limit',
+} as const
+
 const labelsMax = 32
 const valueBytesMax = 255
 

@@ -79,7 +79,10 @@ export function mirrorJobId({ name }: MirrorRecord): string {
 }
 
 /** Returns the ID of a backup job. */
-export function backupJobId({ volume, target }: BackupJobRecord): string {
+export function backupJobId({
+  volume,
+  target,
+}: Pick<BackupJobRecord, 'volume' | 'target'>): string {
   return `backup-${volume}-${target}`
 }
 
@@ -120,12 +123,20 @@ export function mirrorLagMs(
 export function isMirrorLate(state: ClusterState, mirror: MirrorRecord, nowMs: number): boolean {
   const { role, base } = mirror.state
   if (role === 'secondary' && base?.is_final) return false
-  return (mirrorLagMs(state, mirror, nowMs) ?? 0) > 2 * mirror.settings.every_ms + graceMs
+  return hasMissedTwo(mirrorLagMs(state, mirror, nowMs) ?? 0, mirror.settings.every_ms)
 }
 
-/** Whether a scheduled backup has missed two intervals. */
-export function isBackupLate({ schedule, base }: BackupJobRecord, nowMs: number): boolean {
-  return (
-    schedule !== null && base !== null && nowMs - base.started_ms > 2 * schedule.every_ms + graceMs
-  )
+/** Whether the last success of a schedule is so old that it has missed two intervals. */
+export function hasMissedTwo(ageMs: number, everyMs: number): boolean {
+  return ageMs > 2 * everyMs + graceMs
+}
+
+/** Whether a backup job has missed two intervals of its own schedule, or of one of the `named` ones. */
+export function isBackupLate(
+  { schedule, base }: BackupJobRecord,
+  named: readonly { every_ms: number }[],
+  nowMs: number,
+): boolean {
+  const all = schedule ? [schedule, ...named] : named
+  return base !== null && all.some(one => hasMissedTwo(nowMs - base.started_ms, one.every_ms))
 }

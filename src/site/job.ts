@@ -9,6 +9,7 @@ import { canonicalName } from '../data/held-names.ts'
 import type { ClusterState, JobStatus, SnapshotRecord, VolumeRecord } from '../data/state.ts'
 import { native, type StreamOrigin, type Transfer, type TransferExport } from '../native.ts'
 import { describeDelay } from '../volume/snapshots/cut.ts'
+import type { Snapshots } from '../volume/snapshots/snapshots.ts'
 import type { Sessions } from '../volume/transfers/sessions.ts'
 import type { Secrets } from './secrets.ts'
 
@@ -44,6 +45,7 @@ export interface SiteContext {
   history: History
   secrets: Secrets
   sessions: Sessions
+  snapshots: Snapshots
   /** The path of this peer's NBD socket. */
   socketPath: string
   selfId: () => number | null

@@ -1,5 +1,5 @@
 // Assembles the services and the jobs that copy volumes to a second site: mirrors to another cluster,
-// and backups to object storage.
+// and backups to object storage. The named schedules are here too, because they start backups.
 import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
 import type { CallerWatch } from '../common/roles.ts'
@@ -28,6 +28,8 @@ import type { Partner, PartnerAddress } from './mirrors/partner.ts'
 import { Receiver } from './mirrors/receiver.ts'
 import { Remotes } from './mirrors/remotes.ts'
 import { Sender } from './mirrors/sender.ts'
+import { NamedSchedules } from './schedules/named-schedules.ts'
+import { ScheduleRunner } from './schedules/runner.ts'
 
 /** The services of a second site. The constructor performs no I/O. */
 export class SiteServices {
@@ -38,8 +40,10 @@ export class SiteServices {
   readonly targets: Targets
   readonly backups: Backups
   readonly verifier: Verifier
+  readonly schedules: NamedSchedules
   readonly #context: SiteContext
   readonly #runner: JobRunner
+  readonly #scheduleRunner: ScheduleRunner
 
   constructor(context: SiteContext, dial: (address: PartnerAddress) => Partner) {
     this.#context = context
@@ -51,6 +55,8 @@ export class SiteServices {
     const tests = new TestRestores(context, this.targets)
     this.verifier = new Verifier(context, this.targets, tests)
     this.backups = new Backups(context, this.targets, this.verifier, tests)
+    this.schedules = new NamedSchedules(context.cluster)
+    this.#scheduleRunner = new ScheduleRunner(context)
     const planners = [
       new Sender(context, this.remotes),
       new BackupWriter(context, this.targets),
@@ -104,17 +110,20 @@ export class SiteServices {
   /** Lets this peer run jobs. */
   start(log: Log, loops: Loops): void {
     this.#runner.start(log, loops)
+    this.#scheduleRunner.start(loops)
   }
 
   /** Call it after every change of the cluster state. */
   wake(): void {
     this.#runner.wake()
+    this.#scheduleRunner.wake()
     // Without a data process, the streams have lost their exports anyway.
     this.receiver.interruptObsolete().catch(() => undefined)
   }
 
   stop(): void {
     this.#runner.stop()
+    this.#scheduleRunner.stop()
     this.channels.stop()
   }
 }

@@ -47,6 +47,7 @@ const endpoints = [
   'mirror.list',
   'backup_target.list',
   'backup.status',
+  'named_schedule.list',
   'alert.list',
   'alert.list_targets',
   'task.list',

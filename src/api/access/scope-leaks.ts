@@ -1,7 +1,7 @@
 // Closes two ways past the prefix of a scoped token that do not name a volume: the labels by which a host
 // selects volumes, and the relatives of a volume in a reply. `register` applies both to every route.
 import { ShoalError } from '../../common/errors.ts'
-import { engineNameLabel } from '../../common/labels.ts'
+import { backupLabels, engineNameLabel, scheduleLabel } from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
 import { isInScope } from './scope.ts'
 
@@ -18,6 +18,21 @@ export function refuseSelectingLabels({ token, prefix }: Caller, body: unknown):
   throw new ShoalError('denied', `changing ${engineNameLabel} is not allowed with this token`, {
     why: `that label selects the volume of a container on every peer, and token ${token} is limited to a prefix`,
     next: 'use a token without a prefix',
+  })
+}
+
+/**
+ * A snapshot with such a label would be backed up without the checks of a backup, or would displace the
+ * snapshots of other volumes in the retention of a group.
+ * @throws ShoalError `usage` if any caller would set one. Removing it is allowed.
+ */
+export function refuseSchedulingLabels(body: unknown): void {
+  const { labels } = (body ?? {}) as { labels?: Record<string, unknown> }
+  const reserved = [scheduleLabel, ...Object.values(backupLabels)]
+  const found = reserved.find(key => typeof labels?.[key] === 'string')
+  if (found === undefined) return
+  throw new ShoalError('usage', `the label ${found} is reserved for schedules and backups`, {
+    next: 'choose another key',
   })
 }
 

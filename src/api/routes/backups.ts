@@ -1,6 +1,7 @@
 // The API routes for backup targets, backups and restores. The handlers delegate to src/site/backups.
 import { Type } from 'typebox'
 import { requireRole } from '../../common/roles.ts'
+import { groupVolumesMax } from '../../data/named-schedules.ts'
 import { keepReasons } from '../../site/backups/retention.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
@@ -61,6 +62,13 @@ const BackupSchema = Type.Object({
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
   cluster_id: Type.String({ description: "the first 8 digits of that cluster's ID" }),
   own: Type.Boolean({ description: 'whether this cluster has written it' }),
+  group_size: Nullable(
+    Type.Integer({
+      description: 'the volumes that were captured at this instant, under this name',
+    }),
+  ),
+  volume_id: Nullable(Type.Integer({ description: 'in the cluster that has written it' })),
+  snapshot_id: Nullable(Type.Integer()),
   pinned: Type.Boolean(),
   locked_until: Nullable(Type.String({ description: 'in an immutable target' })),
   verified_at: Nullable(
@@ -85,6 +93,7 @@ const JobSchema = Type.Object({
       limit: Nullable(Type.Integer()),
     }),
   ),
+  named_schedules: Type.Array(Type.String()),
   last: Nullable(
     Type.Object(
       { snapshot: Type.String(), started_at: Type.String() },
@@ -264,6 +273,27 @@ export const backupRoutes = {
       return services.sites.backups.create(volume, target, full, limit)
     },
   ),
+  'backup.create_group': define(
+    {
+      endpoint: 'POST /v1/backups/group',
+      role: 'operator',
+      summary: 'Take snapshots of volumes at one instant, and start their backups',
+      body: Type.Object({
+        volumes: Type.Array(Name, { minItems: 1, maxItems: groupVolumesMax }),
+        target: Name,
+        full: Flag('start new chains'),
+        decrypt: Decrypt,
+        limit: OrNull(Rate),
+        freeze: Flag('freeze the file systems meanwhile; they must be mounted on this peer'),
+      }),
+      reply: Type.Object({ snapshot: Type.String({ description: 'the name of each backup' }) }),
+    },
+    async ({ services, body, signal }) => {
+      for (const volume of body.decrypt ? [] : body.volumes)
+        await services.sites.backups.refusePlainTarget(volume, body.target)
+      return services.sites.backups.createGroup(body, signal)
+    },
+  ),
   'backup.schedule': define(
     {
       endpoint: 'POST /v1/backup-schedules',
@@ -400,6 +430,7 @@ export const backupRoutes = {
           Type.Boolean({ description: 'encrypt the new volume; by default, if the original was' }),
         ),
         skip_damaged: Flag('restore what is left of a damaged backup'),
+        dry_run: Type.Optional(Type.Boolean({ description: 'only check that it can be started' })),
         with_settings: Type.Optional(
           Type.Boolean({
             description: 'also restore the settings, labels and schedules; needs the role admin',

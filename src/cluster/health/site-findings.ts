@@ -1,5 +1,6 @@
 // Health findings about mirrors, backups and restores. `clusterStatus` collects them.
 import { formatDuration } from '../../common/duration.ts'
+import { backupSchedulesIn, type NamedSchedule } from '../../data/named-schedules.ts'
 import {
   isBackupLate,
   isMirrorLate,
@@ -22,9 +23,10 @@ const findingsPerCodeMax = 3
 /** Returns the findings at the cluster time `nowMs`. */
 export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
   const { mirrors, backups, restores } = state.sites
+  const namedOf = backupSchedulesIn(state)
   const all = [
     ...mirrors.flatMap(mirror => mirrorFinding(state, mirror, nowMs) ?? []),
-    ...backups.flatMap(job => backupFinding(state, job, nowMs) ?? []),
+    ...backups.flatMap(job => backupFinding(state, job, namedOf(job), nowMs) ?? []),
     ...damageFindings(state),
     ...state.sites.verifications.flatMap(job => verifyFinding(job, nowMs) ?? []),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
@@ -65,6 +67,7 @@ function mirrorFinding(
 function backupFinding(
   state: ClusterState,
   job: BackupJobRecord,
+  named: NamedSchedule[],
   nowMs: number,
 ): Finding | undefined {
   const { name, recycled } = volumeById(state, job.volume)
@@ -79,7 +82,7 @@ function backupFinding(
       next: error.next ?? 'shoal backup status',
     }
   }
-  if (!isBackupLate(job, nowMs)) return undefined
+  if (!isBackupLate(job, named, nowMs)) return undefined
   const message = `the newest backup of ${name} in ${job.target} is ${formatDuration(nowMs - job.base!.started_ms)} old`
   return {
     health: 'warn',

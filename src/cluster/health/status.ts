@@ -66,6 +66,7 @@ import { singleReplicaFindings } from './redundancy-findings.ts'
 import { removedDriveFindings } from './removed-drives.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
+import { scheduleFindings } from './schedule-findings.ts'
 import { serviceFindings } from './service-findings.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
 import { siteFindings } from './site-findings.ts'
@@ -215,6 +216,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...noSpaceFindings(input.movement),
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
+    ...scheduleFindings(state, input.time?.time_ms ?? state.time_ms),
     ...accessFindings(state),
     ...keyFindings(state, input.time?.time_ms ?? state.time_ms),
     ...alertTargetFindings(state),

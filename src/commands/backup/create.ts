@@ -1,4 +1,6 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
+import type { Contract } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followJob } from '../../cli/follow-job.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
@@ -6,18 +8,30 @@ import { limitFlag, parseLimit, targetFlag } from '../../cli/parse/site-flags.ts
 import { ShoalError } from '../../common/errors.ts'
 
 export default class BackupCreate extends ShoalCommand {
-  static override summary = 'Back a volume up now'
+  static override summary = 'Back volumes up now'
   static override description =
     'The cluster takes a snapshot, and uploads what has changed since the previous backup to ' +
     'this target. It keeps that snapshot as the base of the next one. The backup continues in ' +
-    'the background, and resumes after any failure.'
-  static override examples = ['<%= config.bin %> backup create db0 --to offsite --wait']
-  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
+    'the background, and resumes after any failure.\n\n' +
+    'Several volumes form a group: their snapshots are taken at one instant, all or none, and ' +
+    '"shoal backup restore --group" restores them together.'
+  static override examples = [
+    '<%= config.bin %> backup create db0 --to offsite --wait',
+    '<%= config.bin %> backup create data wal --to offsite --freeze',
+  ]
+  static override strict = false
+  static override args = {
+    volume: Args.string({ required: true, description: 'volume name; may be repeated' }),
+  }
   static override flags = {
     decrypt: decryptFlag,
     to: targetFlag,
     full: Flags.boolean({
       description: 'upload all data, as the start of a new chain',
+      default: false,
+    }),
+    freeze: Flags.boolean({
+      description: 'freeze the file systems meanwhile; they must be mounted on this peer',
       default: false,
     }),
     limit: limitFlag,
@@ -29,33 +43,54 @@ export default class BackupCreate extends ShoalCommand {
   }
 
   async run(): Promise<void> {
-    const { args, flags } = await this.parse(BackupCreate)
+    const { args, argv, flags } = await this.parse(BackupCreate)
     const api = this.client(flags)
     const { volume } = args
-    const asked = await api.call('backup.create', {
-      body: {
-        volume,
-        target: flags.to,
-        full: flags.full,
-        decrypt: flags.decrypt,
-        limit: parseLimit(flags.limit),
-      },
-    })
+    const { to: target, full, decrypt, freeze } = flags
+    const options = { target, full, decrypt, limit: parseLimit(flags.limit) }
+    if (argv.length > 1 || freeze)
+      return this.#createGroup(api, { volumes: argv as string[], freeze, ...options }, flags)
+    const asked = await api.call('backup.create', { body: { volume, ...options } })
     if (!flags.wait)
       return this.print(flags.json, asked, () => `backing up ${volume}: shoal backup status`)
-    const read = async () =>
-      (await api.call('backup.status')).backups.find(
-        one => one.volume === volume && one.target === flags.to,
-      )
-    const job = await followJob(
-      flags.json ? null : `backup of ${volume}`,
-      read,
-      one => one?.state !== 'running' && one?.state !== 'failed',
-    )
-    if (!job?.last || job.last.snapshot === asked.last?.snapshot)
-      throw new ShoalError('conflict', `the backup of ${volume} was cancelled`, {
-        next: 'shoal backup status',
-      })
+    const job = await followBackup(api, volume, target, flags.json)
+    if (!job?.last || job.last.snapshot === asked.last?.snapshot) throw cancelledError(volume)
     this.print(flags.json, job, () => `created backup ${flags.to}/${volume}@${job.last!.snapshot}`)
   }
+
+  async #createGroup(
+    api: ApiClient,
+    body: Contract['backup.create_group']['body'],
+    { wait, json }: { wait: boolean; json: boolean },
+  ): Promise<void> {
+    const { volumes, target } = body
+    const { snapshot } = await api.call('backup.create_group', { body })
+    const result = { snapshot, backups: volumes.map(volume => `${target}/${volume}@${snapshot}`) }
+    if (!wait)
+      return this.print(json, result, () => `backing up ${volumes.join(', ')}: shoal backup status`)
+    for (const volume of volumes) {
+      const job = await followBackup(api, volume, target, json)
+      if (job?.last?.snapshot === snapshot) continue
+      // Another backup may have followed it.
+      const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
+      if (!all.some(one => one.snapshot === snapshot)) throw cancelledError(volume)
+    }
+    this.print(json, result, () => result.backups.map(one => `created backup ${one}`).join('\n'))
+  }
+}
+
+/** Waits until the job of a volume and a target has no work, and returns it. */
+function followBackup(api: ApiClient, volume: string, target: string, isQuiet: boolean) {
+  const read = async () =>
+    (await api.call('backup.status')).backups.find(
+      one => one.volume === volume && one.target === target,
+    )
+  const label = isQuiet ? null : `backup of ${volume}`
+  return followJob(label, read, one => one?.state !== 'running' && one?.state !== 'failed')
+}
+
+function cancelledError(volume: string): ShoalError {
+  return new ShoalError('conflict', `the backup of ${volume} was cancelled`, {
+    next: 'shoal backup status',
+  })
 }

@@ -1,11 +1,17 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
+import type { Contract } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { followJob } from '../../cli/follow-job.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { parseBackupName } from '../../cli/parse/site-flags.ts'
-import { followRestores, type RestoreOptions, startRestores } from '../../cli/restore-all.ts'
+import {
+  followRestores,
+  startGroupRestore,
+  startRestores,
+  type VolumeRestore,
+} from '../../cli/restore-all.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { renderTable } from '../../common/text/table.ts'
 
@@ -16,10 +22,13 @@ export default class BackupRestore extends ShoalCommand {
     'background, and resumes after any failure. With --skip-damaged it passes over missing ' +
     'and damaged objects, and reports their ranges, which keep older data or zeros.\n\n' +
     'With --all, the newest backup of every volume in a target is restored under its own name. ' +
-    'Volumes that exist are left alone, so repeating the command continues it.'
+    'Volumes that exist are left alone, so repeating the command continues it. With --group, all ' +
+    'volumes that were backed up at one instant with the named one are restored, by default ' +
+    'from the newest backup that the target has of all of them.'
   static override examples = [
     '<%= config.bin %> backup restore offsite/db0 db0-restored --wait',
     '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
+    '<%= config.bin %> backup restore offsite/data --group --suffix -restored --wait',
     '<%= config.bin %> backup restore offsite --all --with-settings --wait',
   ]
   static override args = {
@@ -32,8 +41,16 @@ export default class BackupRestore extends ShoalCommand {
   }
   static override flags = {
     all: Flags.boolean({ description: 'restore every volume of the target', default: false }),
+    group: Flags.boolean({
+      description: 'restore every volume of the group backup',
+      exclusive: ['all'],
+    }),
+    suffix: Flags.string({
+      description: 'with --all or --group, append this to the name of each volume',
+      helpValue: 'TEXT',
+    }),
     'from-cluster': Flags.string({
-      description: 'with --all, use only the backups of this cluster',
+      description: 'with --all or --group, use only the backups of this cluster',
       helpValue: 'NAME|ID',
     }),
     'with-settings': Flags.boolean({
@@ -70,18 +87,34 @@ export default class BackupRestore extends ShoalCommand {
       skip_damaged: flags['skip-damaged'],
       ...(flags['with-settings'] && { with_settings: true }),
     }
-    if (flags.all && name === undefined && !args.backup.includes('/'))
-      return this.#restoreAll(api, args.backup, options, flags)
-    if (flags.all || flags['from-cluster'] !== undefined || name === undefined) {
+    const cluster = flags['from-cluster'] ?? null
+    const forEach = { ...options, suffix: flags.suffix ?? '' }
+    if (flags.all && name === undefined && !args.backup.includes('/')) {
+      const started = await startRestores(api, args.backup, cluster, forEach)
+      return this.#report(api, args.backup, started, flags)
+    }
+    if (flags.group && name === undefined) {
+      const started = await startGroupRestore(api, parseBackupName(args.backup), cluster, forEach)
+      return this.#report(api, args.backup, started, flags)
+    }
+    if (flags.all || flags.group || (cluster ?? flags.suffix) !== undefined || name === undefined) {
       throw new ShoalError(
         'usage',
-        'name either a backup and a new volume, or a target and --all',
+        'name a backup and a new volume, a backup and --group, or a target and --all',
         {
           next: 'shoal backup restore TARGET/VOLUME NEW, or: shoal backup restore TARGET --all',
         },
       )
     }
-    const body = { ...parseBackupName(args.backup), name, ...options }
+    return this.#restoreOne(api, { ...parseBackupName(args.backup), name, ...options }, flags)
+  }
+
+  async #restoreOne(
+    api: ApiClient,
+    body: Contract['backup.restore']['body'],
+    flags: { wait: boolean; json: boolean },
+  ): Promise<void> {
+    const { name } = body
     const begun = await api.call('backup.restore', { body })
     if (!flags.wait)
       return this.print(
@@ -116,16 +149,14 @@ export default class BackupRestore extends ShoalCommand {
     )
   }
 
-  async #restoreAll(
+  async #report(
     api: ApiClient,
-    target: string,
-    options: RestoreOptions,
-    flags: { wait: boolean; json: boolean; 'from-cluster': string | undefined },
+    source: string,
+    started: VolumeRestore[],
+    { wait, json }: { wait: boolean; json: boolean },
   ): Promise<void> {
-    const { wait, json } = flags
-    const started = await startRestores(api, target, flags['from-cluster'] ?? null, options)
     const all = wait
-      ? await followRestores(api, started, json ? null : `restore of ${target}`)
+      ? await followRestores(api, started, json ? null : `restore of ${source}`)
       : started
     this.print(json, all, () =>
       renderTable(all, [

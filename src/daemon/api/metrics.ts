@@ -11,7 +11,7 @@ import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
 import { clusterLines, gauge } from './cluster-metrics.ts'
 import { serviceLines } from './service-metrics.ts'
-import { siteLines } from './site-metrics.ts'
+import { coverageLines, siteLines } from './site-metrics.ts'
 
 const healthValues = { ok: 0, warn: 1, error: 2 } as const
 const volumeValues = {
@@ -56,6 +56,7 @@ export async function controlMetrics(
     const nowMs = await cluster.nowMs().catch(() => undefined)
     if (state && nowMs) lines.push(...siteLines(state, peer.peerId, nowMs))
     if (state?.is_leader && found && nowMs) lines.push(...clusterLines(state, found, nowMs))
+    if (state && nowMs) lines.push(...coverageLines(state, nowMs))
   }
   const data = await cluster.data.request('metrics.get', {}).catch(() => ({ text: '' }))
   return `${lines.join('\n')}\n${data.text}`

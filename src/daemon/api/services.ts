@@ -144,7 +144,7 @@ export function buildServices(init: ServicesInit): Services {
     snapshots,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
-    ...transferServices(init, volumes, capacity, access.history),
+    ...transferServices(init, { volumes, snapshots, capacity, history: access.history }),
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachmentServices(init, access.forwarder),
@@ -180,9 +180,12 @@ async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
 
 function transferServices(
   init: ServicesInit,
-  volumes: Volumes,
-  capacity: Capacity,
-  history: History,
+  {
+    volumes,
+    snapshots,
+    capacity,
+    history,
+  }: Pick<Services, 'volumes' | 'snapshots' | 'capacity' | 'history'>,
 ) {
   const { cluster, clock, paths, peer } = init
   const local = { clock, socketPath: paths.nbdSocket, selfId: () => peer.peerId }
@@ -194,6 +197,7 @@ function transferServices(
     cluster,
     secrets,
     history,
+    snapshots,
     sessions: transfers.sessions,
     availableBytes,
   }

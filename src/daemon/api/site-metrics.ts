@@ -1,5 +1,7 @@
 // Renders the metrics of mirrors and backups. Each job's series come from the peer that runs it, or
 // would, so that a scrape of all peers has each of them once.
+import { coverageOf, coverageStates } from '../../data/coverage.ts'
+import { backupSchedulesIn } from '../../data/named-schedules.ts'
 import {
   backupJobId,
   isBackupLate,
@@ -30,6 +32,7 @@ export function siteLines(state: ClusterState, self: number, nowMs: number): str
         value(one),
       ],
     )
+  const namedOf = backupSchedulesIn(state)
   const seconds = (ms: number | null) => (ms === null ? null : ms / 1000)
   return [
     gauge(
@@ -60,7 +63,7 @@ export function siteLines(state: ClusterState, self: number, nowMs: number): str
     gauge(
       'shoal_backup_late',
       'Whether the schedule has missed two intervals.',
-      ofBackups(one => isBackupLate(one, nowMs)),
+      ofBackups(one => isBackupLate(one, namedOf(one), nowMs)),
     ),
     gauge(
       'shoal_backup_failing',
@@ -69,6 +72,17 @@ export function siteLines(state: ClusterState, self: number, nowMs: number): str
     ),
     targetLines(state, self, nowMs),
   ].flat()
+}
+
+/** Returns the number of volumes in each state of protection. Only the leader reports them. */
+export function coverageLines(state: ClusterState, nowMs: number): string[] {
+  if (!state.is_leader) return []
+  const byState = Map.groupBy(coverageOf(state, nowMs), one => one.state)
+  return gauge(
+    'shoal_protection_volumes',
+    'Volumes by the worst state of their schedules and mirrors.',
+    coverageStates.map(one => [`state="${one}"`, byState.get(one)?.length ?? 0]),
+  )
 }
 
 function targetLines(state: ClusterState, self: number, nowMs: number): string[] {

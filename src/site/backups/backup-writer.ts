@@ -3,12 +3,15 @@
 // retention. The target itself records how far an interrupted attempt has come.
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
+import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../data/backup-queue.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../data/command.ts'
+import { backupSchedulesIn } from '../../data/named-schedules.ts'
 import { backupJobId, reservedVolumes, snapshotWith, volumeById } from '../../data/sites.ts'
 import {
   type BackupJobRecord,
   type BackupRun,
+  type BackupSchedule,
   type ClusterState,
   isActive,
   isEncrypted,
@@ -27,7 +30,6 @@ import {
   originOf,
   type SiteContext,
   type Span,
-  timeStamp,
   whileOpen,
   withSnapshot,
 } from '../job.ts'
@@ -37,14 +39,17 @@ import { DamageLog, damagedIn } from './damage.ts'
 import { expireBackups, protectBackups } from './expiry.ts'
 import {
   type BackupId,
+  backupName,
   type Changes,
   clusterTag,
   isDamageNote,
+  type Manifest,
   nextChain,
   partKey,
   partPrefix,
 } from './layout.ts'
 import { mergeRanges, type Range } from './ranges.ts'
+import { jobScheduleOf } from './retention.ts'
 import { settingsOf } from './settings.ts'
 import type { Targets } from './targets.ts'
 
@@ -68,11 +73,22 @@ export function backupStep(
 /** Returns the cluster time at which the job has work. A schedule starts at multiples of its interval. */
 export function backupDueMs(state: ClusterState, job: BackupJobRecord): number {
   const { current, request, schedule, base } = job
-  if (current || request) return 0
+  if (current || request || queuedSnapshots(state, job).length > 0) return 0
   if (!schedule) return Infinity
   // A correction of the time at level 1 leaves the base in the future.
   if (!base || base.started_ms > state.time_ms) return 0
   return base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms
+}
+
+/** Returns a function that lists the schedules of a job: its own, and the named ones that select it. */
+export function schedulesIn(state: ClusterState): (job: BackupJobRecord) => BackupSchedule[] {
+  const namedOf = backupSchedulesIn(state)
+  return job => [...(job.schedule ? [job.schedule] : []), ...namedOf(job).map(jobScheduleOf)]
+}
+
+function limitOf(schedules: readonly BackupSchedule[]): number | null {
+  const limits = schedules.flatMap(one => one.limit ?? [])
+  return limits.length > 0 ? Math.min(...limits) : null
 }
 
 /** Plans and runs the backup jobs. */
@@ -90,7 +106,8 @@ export class BackupWriter {
     const reserved = reservedVolumes(state)
     const isUsable = (job: BackupJobRecord) =>
       isActive(volumeById(state, job.volume)) && !reserved.has(job.volume)
-    return state.sites.backups
+    const schedulesOf = schedulesIn(state)
+    return backupJobs(state)
       .filter(job => backupDueMs(state, job) < Infinity && isUsable(job))
       .map(job => ({
         id: backupJobId(job),
@@ -99,37 +116,61 @@ export class BackupWriter {
         dueMs: backupDueMs(state, job),
         version: [
           job.current?.identity,
-          job.schedule?.limit,
+          limitOf(schedulesOf(job)),
           state.sites.targets.find(one => one.name === job.target)?.sealed,
         ].join(),
         status: job.status,
         report: status => backupStep(job, { step: 'report', status }),
-        run: attempt => (job.current ? this.#write(job, job.current, attempt) : this.#start(job)),
+        run: attempt =>
+          job.current ? this.#write(job, job.current, attempt) : this.#start(job, attempt.signal),
       }))
   }
 
   /** A target that cannot be reached must not cause a snapshot that would be held and grow stale. */
-  async #start(job: BackupJobRecord): Promise<void> {
+  async #start(job: BackupJobRecord, signal: AbortSignal): Promise<void> {
     const { cluster } = this.#context
+    const [queued] = queuedSnapshots(await cluster.state(), job)
+    if (queued) return this.#startQueued(job, queued, signal)
     await this.#targets.open(job.target)
     const identity = newIdentity(systemRandom)
-    const name = `backup-${timeStamp(await cluster.nowMs())}-${identity.slice(0, 4)}`
+    const name = backupName(await cluster.nowMs(), identity.slice(0, 4))
     await cluster.propose(backupStep(job, { step: 'start', identity, name }))
+  }
+
+  /** A request of the operator asks for a newer snapshot, and so stays for the backup after this one. */
+  async #startQueued(
+    job: BackupJobRecord,
+    snapshot: SnapshotRecord,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { cluster } = this.#context
+    if (snapshot.state === 'pending') {
+      // The schedule or the command that has begun the snapshot reports its failure.
+      const sealing = awaitSealed(cluster, { type: 'snapshots', group: snapshot.group }, signal)
+      return sealing.catch(() => signal.throwIfAborted())
+    }
+    const { identity, name } = snapshot
+    const { is_full, limit } = queuedBackupOf(snapshot)!
+    await cluster.propose(backupStep(job, { step: 'request', request: { is_full, limit } }))
+    await cluster.propose(backupStep(job, { step: 'start', identity, name }))
+    if (job.request)
+      await cluster.propose(backupStep(job, { step: 'request', request: job.request }))
   }
 
   async #write(job: BackupJobRecord, run: BackupRun, attempt: Attempt): Promise<void> {
     const { cluster } = this.#context
-    await this.#takeSnapshot(job, run, attempt.signal)
+    if (!(await this.#takeSnapshot(job, run, attempt.signal))) return
     const archive = await this.#targets.open(job.target)
     const state = await cluster.state()
     const all = await archive.backups(volumeById(state, job.volume).name)
+    const schedules = schedulesIn(state)(job)
     let id = all.find(one => one.snapshot === run.name)
     if (!id) {
       const planned = await planBackup(cluster, job, archive, all)
-      const { volume, from, to } = planned.span
+      const { volume, to } = planned.span
       const stored_bytes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload(
-          { archive, source, limit: run.request.limit ?? job.schedule?.limit ?? null, ...planned },
+          { archive, source, limit: run.request.limit ?? limitOf(schedules), ...planned },
           attempt,
         ),
       ).catch(async thrown => {
@@ -139,39 +180,33 @@ export class BackupWriter {
       id = planned.id
       await checkStored(archive, id, to)
       attempt.signal.throwIfAborted()
-      await archive.putManifest({
-        format: 1,
-        ...id,
-        identity: to.identity,
-        from: from?.identity ?? null,
-        size: to.size_bytes,
-        block_size: volume.block_size as 512 | 4096,
-        taken_at: new Date(to.created_ms).toISOString(),
-        cluster: state.name,
-        stored_bytes,
-        ...(isEncrypted(volume) && { volume_encrypted: true }),
-        settings: settingsOf(state, volume, job.schedule),
-      })
+      await archive.putManifest(manifestOf(state, job, planned, stored_bytes))
     }
-    await protectBackups(cluster, archive, id, job.schedule)
-    await this.#expire(job, archive, id)
+    await protectBackups(cluster, archive, id, schedules)
+    await this.#expire(schedules, archive, id)
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
   }
 
+  /** Returns false if the run has yielded to a queued snapshot, which is older than its own would be. */
   async #takeSnapshot(
     job: BackupJobRecord,
-    { name, identity }: BackupRun,
+    { name, identity, request }: BackupRun,
     signal: AbortSignal,
-  ): Promise<void> {
+  ): Promise<boolean> {
     const { cluster } = this.#context
     await cluster.catchUp()
     const state = await cluster.state()
     const volume = volumeById(state, job.volume)
-    if (snapshotWith(volume, identity)) return
+    if (snapshotWith(volume, identity)) return true
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     if (pending) {
       await awaitSealed(cluster, { type: 'snapshots', group: pending.group }, signal)
       return this.#takeSnapshot(job, job.current!, signal)
+    }
+    if (queuedSnapshots(state, job).length > 0) {
+      await cluster.propose(backupStep(job, { step: 'cancel' }))
+      await cluster.propose(backupStep(job, { step: 'request', request }))
+      return false
     }
     refuseIfReceiving(state, volume)
     refuseFullIndex(state, volume.policy, await readIndexUsage(cluster))
@@ -183,14 +218,15 @@ export class BackupWriter {
       await cluster.propose({ type: 'begin_snapshots', snapshots, ...times }),
       signal,
     )
+    return true
   }
 
   /** A failure is only reported, because a target that refuses deletions must still get backups. */
-  async #expire({ schedule }: BackupJobRecord, archive: Archive, newest: BackupId): Promise<void> {
-    if (!schedule) return
+  async #expire(schedules: BackupSchedule[], archive: Archive, newest: BackupId): Promise<void> {
+    if (schedules.length === 0) return
     const { cluster } = this.#context
     try {
-      await expireBackups(cluster, archive, newest, schedule)
+      await expireBackups(cluster, archive, newest, schedules)
     } catch (thrown) {
       const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
       await cluster.propose({
@@ -201,6 +237,31 @@ export class BackupWriter {
         message: message.slice(0, 340),
       })
     }
+  }
+}
+
+function manifestOf(
+  state: ClusterState,
+  job: BackupJobRecord,
+  { id, span: { volume, from, to } }: { id: BackupId; span: Span },
+  stored_bytes: number,
+): Manifest {
+  const groupSize = queuedBackupOf(to)?.groupSize ?? 1
+  return {
+    format: 1,
+    ...id,
+    identity: to.identity,
+    from: from?.identity ?? null,
+    size: to.size_bytes,
+    block_size: volume.block_size as 512 | 4096,
+    taken_at: new Date(to.created_ms).toISOString(),
+    cluster: state.name,
+    stored_bytes,
+    ...(isEncrypted(volume) && { volume_encrypted: true }),
+    settings: settingsOf(state, volume, job.schedule),
+    ...(groupSize > 1 && { group_size: groupSize }),
+    volume_id: volume.id,
+    snapshot_id: to.id,
   }
 }
 
@@ -228,7 +289,8 @@ async function planBackup(
       chain.isMarked ||
       damagedIn(state, job.target).some(one => one.chain === last.chain) ||
       [...(await archive.notes(last)).values()].flat().some(isDamageNote)
-    if (!isDamaged && chain.links.at(-1)!.identity === from.identity && mayGrow(chain.links, job))
+    const isLast = chain.links.at(-1)!.identity === from.identity
+    if (!isDamaged && isLast && mayGrow(chain.links, job, schedulesIn(state)(job)))
       return {
         id: { ...last, sequence: last.sequence + 1, snapshot: run.name },
         span: { volume, from, to },
@@ -242,7 +304,11 @@ async function planBackup(
 }
 
 /** Returns whether a complete chain is small and young enough for the job's running backup. */
-function mayGrow(links: readonly Link[], { base, current, schedule }: BackupJobRecord): boolean {
+function mayGrow(
+  links: readonly Link[],
+  { base, current }: BackupJobRecord,
+  schedules: readonly BackupSchedule[],
+): boolean {
   const [full = 0, ...increments] = links.map(link => link.manifest!.stored_bytes)
   const isLarge =
     increments.reduce((sum, bytes) => sum + bytes, 0) > full || links.length >= chainLengthMax
@@ -253,7 +319,7 @@ function mayGrow(links: readonly Link[], { base, current, schedule }: BackupJobR
     (sum, ms) => sum + Math.max(ms, 0),
     0,
   )
-  return !isLarge && ageMs < (schedule?.full_every_ms ?? Infinity)
+  return !isLarge && schedules.every(one => ageMs < one.full_every_ms)
 }
 
 /**

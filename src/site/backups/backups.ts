@@ -1,12 +1,15 @@
 // The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
 // only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
 
-import { formatInterval } from '../../common/duration.ts'
+import { nextPeriodMs } from '../../common/calendar.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import { systemRandom } from '../../common/random.ts'
+import { backupJobs, queuedSnapshots, queueLabels } from '../../data/backup-queue.ts'
 import type { BackupStep } from '../../data/command.ts'
 import { newKey, plaintextError } from '../../data/keys.ts'
 import { findIntactVolume, findVolume, recycledNamed } from '../../data/lookups.ts'
+import { backupSchedulesIn, type NamedSchedule } from '../../data/named-schedules.ts'
 import {
   backupJobId,
   reservedVolumes,
@@ -18,7 +21,6 @@ import {
 import type {
   BackupJobRecord,
   BackupSchedule,
-  BackupTargetRecord,
   ClusterState,
   RestoreJobRecord,
   RestoreSource,
@@ -37,6 +39,7 @@ import { DamageLog, damagedIn } from './damage.ts'
 import { ownBackups } from './expiry.ts'
 import {
   type BackupId,
+  backupName,
   clusterTag,
   fullName,
   hasSeveralWriters,
@@ -47,14 +50,17 @@ import {
 } from './layout.ts'
 import type { Range } from './ranges.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
-import { defaultKeepMin, type KeepReason, keptBackups, type RetentionRules } from './retention.ts'
+import {
+  defaultFullEveryMs,
+  defaultKeepMin,
+  type KeepReason,
+  keptBackups,
+  type RetentionRules,
+} from './retention.ts'
 import { settingCommands, type VolumeSettings } from './settings.ts'
-import { findTarget, requireLevel2, type Targets } from './targets.ts'
+import { findTarget, refuseUnfit, requireLevel2, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
-import { pastError } from './versions.ts'
-
-const fullEveryMsMax = 30 * 86_400_000
 
 /** Selects the backups of a volume in a target, or one of them. */
 export interface BackupSelector {
@@ -80,6 +86,11 @@ export interface BackupView extends BackupId {
   cluster_id: string
   /** Whether that is this cluster. */
   own: boolean
+  /** The number of volumes that were captured with it under the same name; null if it was alone. */
+  group_size: number | null
+  /** The IDs that its volume and its snapshot had in that cluster; null for a backup of release 1.0. */
+  volume_id: number | null
+  snapshot_id: number | null
   pinned: boolean
   locked_until: string | null
   /** Every object that it needs has passed a verification at this time or later. */
@@ -112,6 +123,8 @@ export interface BackupJobView extends JobView {
   target: string
   state: 'idle' | 'running' | 'failed' | 'suspended'
   schedule: ScheduleView | null
+  /** The named schedules that select it. */
+  named_schedules: string[]
   last: { snapshot: string; started_at: string } | null
   next_at: string | null
 }
@@ -132,6 +145,15 @@ export interface VerifyJobView extends JobView, VerifySchedule {
   next_at: string | null
 }
 
+/** The backups of one instant to take. `limit` is in bytes per second, for each volume. */
+export interface NewGroup {
+  volumes: string[]
+  target: string
+  full: boolean
+  limit: number | null
+  freeze: boolean
+}
+
 /** A restore to start. */
 export interface NewRestore extends BackupSelector {
   name: string
@@ -141,6 +163,7 @@ export interface NewRestore extends BackupSelector {
   encrypt?: boolean | undefined
   /** Whether the new volume gets the settings, labels and schedules of the original. */
   with_settings?: boolean
+  dry_run?: boolean
 }
 
 /** The backup service. Its methods throw `not_found` for an unknown volume, target or backup. */
@@ -175,11 +198,31 @@ export class Backups {
     return this.#change(volume, target, { step: 'request', request: { is_full: full, limit } })
   }
 
+  /**
+   * Takes one snapshot of each volume at the same instant, which queues their backups, and returns the name
+   * that they share. It throws like `Snapshots.create`, and `refused` at level 1.
+   */
+  async createGroup(
+    { volumes, target, full, limit, freeze }: NewGroup,
+    signal: AbortSignal,
+  ): Promise<{ snapshot: string }> {
+    const { cluster, snapshots } = this.#context
+    const state = await cluster.state()
+    requireLevel2(state, 'backups of a group or with a freeze')
+    refuseUnfit(findTarget(state, target), null)
+    const snapshot = backupName(await cluster.nowMs(), systemRandom.hex(2))
+    const labels = queueLabels({ target, groupSize: volumes.length, is_full: full, limit })
+    const names = volumes.map(volume => `${volume}@${snapshot}`)
+    await snapshots.create(
+      { snapshots: names, keep_ms: null, lock_ms: null, freeze, labels },
+      signal,
+    )
+    return { snapshot }
+  }
+
   /** Adds or replaces the schedule of a volume and a target. */
   async schedule(volume: string, target: string, wanted: NewSchedule): Promise<BackupJobView> {
-    const spansMs = (wanted.tiers ?? []).map(one => one.period_ms * one.count)
-    const full_every_ms =
-      wanted.full_every_ms ?? Math.min(Math.max(wanted.keep_ms, ...spansMs), fullEveryMsMax)
+    const full_every_ms = wanted.full_every_ms ?? defaultFullEveryMs(rulesOf(wanted))
     const schedule = { ...rulesOf(wanted), full_every_ms, limit: wanted.limit }
     return this.#change(volume, target, { step: 'schedule', schedule })
   }
@@ -193,7 +236,7 @@ export class Backups {
     const archive = await this.#targets.open(target)
     const state = await this.#context.cluster.state()
     const own = await ownBackups(state, archive, checkName('volume', volume))
-    const kept = keptBackups(own, rulesOf(retention))
+    const kept = keptBackups(own, [rulesOf(retention)])
     return own.map(one => ({ name: fullName(target, one), kept_as: kept.get(one) ?? null }))
   }
 
@@ -231,9 +274,8 @@ export class Backups {
   }> {
     const nowMs = await this.#context.cluster.nowMs()
     const state = await this.#context.cluster.state()
-    const reserved = reservedVolumes(state)
     return {
-      backups: state.sites.backups.map(job => backupJobView(state, job, reserved)),
+      backups: backupJobViews(state, backupJobs(state), nowMs),
       restores: state.sites.restores.map(job => restoreView(state, job)),
       verifications: state.sites.verifications.map(job => verifyJobView(state, job, nowMs)),
     }
@@ -249,13 +291,17 @@ export class Backups {
       await cluster.propose(restoreStep(id, { step: 'cancel' }))
       return { cancelled: restore.is_done ? 'notice' : 'restore' }
     }
-    const jobs = state.sites.backups.filter(
-      one => one.volume === id && (one.current || one.request),
-    )
-    if (jobs.length === 0)
+    const own = backupJobs(state).filter(one => one.volume === id)
+    const jobs = own.filter(one => one.current || one.request)
+    const queued = own
+      .flatMap(job => queuedSnapshots(state, job))
+      .filter(one => one.state === 'sealed')
+    if (jobs.length + queued.length === 0)
       throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
         next: 'shoal backup status',
       })
+    const snapshots = queued.map((one): [number, number] => [id, one.id])
+    if (snapshots.length > 0) await cluster.propose({ type: 'delete_snapshots', snapshots })
     for (const job of jobs) await cluster.propose(backupStep(job, { step: 'cancel' }))
     return { cancelled: 'backup' }
   }
@@ -283,6 +329,9 @@ export class Backups {
         cluster: manifest?.cluster ?? null,
         cluster_id: writerOf(id.chain),
         own: id.chain.includes(ownTag),
+        group_size: manifest?.group_size ?? null,
+        volume_id: manifest?.volume_id ?? null,
+        snapshot_id: manifest?.snapshot_id ?? null,
         pinned: isPinned,
         locked_until: isoTime(lockEnds[at]!),
         verified_at: isoTime(verifiedMs),
@@ -346,6 +395,7 @@ export class Backups {
     skip_damaged,
     encrypt,
     with_settings,
+    dry_run,
     ...selector
   }: NewRestore): Promise<RestoreView> {
     const { cluster } = this.#context
@@ -382,8 +432,11 @@ export class Backups {
       ...(await newKey(cluster, encrypt ?? wasEncrypted)),
     }
     const source = { target: selector.target, ...id, skips_damage: skip_damaged }
-    const applied = await cluster.propose({ type: 'start_restore', volume, source })
-    if (applied.type === 'volumes') await this.#applySettings(applied.volumes[0]!, source, settings)
+    const applied = dry_run
+      ? null
+      : await cluster.propose({ type: 'start_restore', volume, source })
+    if (applied?.type === 'volumes')
+      await this.#applySettings(applied.volumes[0]!, source, settings)
     const backup = fullName(selector.target, id)
     return {
       volume: name,
@@ -430,7 +483,10 @@ export class Backups {
     const { cluster } = this.#context
     const before = await cluster.state()
     const { id } = findVolume(before, name)
-    refuseUnfit(findTarget(before, target), step)
+    refuseUnfit(
+      findTarget(before, target),
+      step.step === 'schedule' ? step.schedule!.every_ms : null,
+    )
     if (step.step === 'request' && reservedVolumes(before).has(id)) {
       throw new ShoalError('busy', `${name} is being restored, or is the secondary of a mirror`, {
         next: 'back up the primary, or a clone of one of its snapshots',
@@ -438,11 +494,8 @@ export class Backups {
     }
     await cluster.propose(backupStep({ volume: id, target }, step))
     const state = await cluster.state()
-    return backupJobView(
-      state,
-      state.sites.backups.find(one => one.volume === id && one.target === target)!,
-      reservedVolumes(state),
-    )
+    const job = state.sites.backups.find(one => one.volume === id && one.target === target)!
+    return backupJobViews(state, [job], await cluster.nowMs())[0]!
   }
 }
 
@@ -515,15 +568,6 @@ function scheduleView({ tiers, keep_min, ...rest }: BackupSchedule): ScheduleVie
   }
 }
 
-function refuseUnfit({ name, as_of_ms, lock_ms }: BackupTargetRecord, step: BackupStep): void {
-  if (typeof as_of_ms === 'number') throw pastError(as_of_ms)
-  if (!lock_ms || step.step !== 'schedule' || step.schedule!.every_ms < lock_ms) return
-  throw new ShoalError('refused', `the locks of ${name} would end between two backups`, {
-    why: `they last ${formatInterval(lock_ms)}, and only a backup extends them`,
-    next: 'use a shorter --every, or add the target again with --replace and a longer --immutable-for',
-  })
-}
-
 function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): void {
   const { backups, restores } = state.sites
   const writer = backups.find(
@@ -548,22 +592,33 @@ function rangeView([offset, length]: Range) {
   return { offset, length }
 }
 
+function backupJobViews(
+  state: ClusterState,
+  jobs: BackupJobRecord[],
+  nowMs: number,
+): BackupJobView[] {
+  const [reserved, namedOf] = [reservedVolumes(state), backupSchedulesIn(state)]
+  return jobs.map(job => backupJobView(state, job, { reserved, named: namedOf(job), nowMs }))
+}
+
 function backupJobView(
   state: ClusterState,
   job: BackupJobRecord,
-  reserved: Set<number>,
+  { reserved, named, nowMs }: { reserved: Set<number>; named: NamedSchedule[]; nowMs: number },
 ): BackupJobView {
   const { name, recycled } = volumeById(state, job.volume)
   const { target, schedule, base, status } = job
   const dueMs = backupDueMs(state, job)
+  const nextMs = Math.min(dueMs, ...named.map(one => nextPeriodMs(one, nowMs)))
   const activity = status.error ? 'failed' : dueMs === 0 ? 'running' : 'idle'
   return {
     volume: name,
     target,
     state: recycled || reserved.has(job.volume) ? 'suspended' : activity,
     schedule: schedule && scheduleView(schedule),
+    named_schedules: named.map(one => one.name),
     last: base && { snapshot: base.name, started_at: new Date(base.started_ms).toISOString() },
-    next_at: dueMs > 0 && dueMs < Infinity ? new Date(dueMs).toISOString() : null,
+    next_at: nextMs > 0 && nextMs < Infinity ? isoTime(nextMs) : null,
     ...jobView(state, dueMs < Infinity ? backupJobId(job) : null, status),
   }
 }

@@ -26,7 +26,7 @@ export async function expireBackups(
   cluster: ClusterPort,
   archive: Archive,
   newest: BackupId,
-  rules: RetentionRules,
+  schedules: readonly RetentionRules[],
 ): Promise<void> {
   const { volume } = newest
   const state = await cluster.state()
@@ -36,7 +36,7 @@ export async function expireBackups(
     chain => chain.includes(clusterTag(state.cluster_id)) && chain < newest.chain,
   )
   let count = 0
-  for (const start of expiredPositions(volume, chains, own, rules)) {
+  for (const start of expiredPositions(volume, chains, own, schedules)) {
     const { restores } = (await cluster.state()).sites
     if (restores.some(one => !one.is_done && isFrom(one.source, start))) continue
     if ((await archive.lockedUntil(start, own)) !== null) continue
@@ -55,19 +55,19 @@ export async function expireBackups(
 }
 
 /**
- * In an immutable target, extends the locks of `newest`, of the pinned backups and of those that `rules`
+ * In an immutable target, extends the locks of `newest`, of the pinned backups and of those that `schedules`
  * keep, each with all that it builds on.
  */
 export async function protectBackups(
   cluster: ClusterPort,
   archive: Archive,
   newest: BackupId,
-  rules: RetentionRules | null,
+  schedules: readonly RetentionRules[],
 ): Promise<void> {
   if (!archive.bucket.locks) return
   const own = await ownBackups(await cluster.state(), archive, newest.volume)
-  const kept = rules && keptBackups(own, rules)
-  const needed = own.filter(one => one.isPinned || kept?.has(one) || isFrom(one, newest))
+  const kept = keptBackups(own, schedules)
+  const needed = own.filter(one => kept.has(one) || isFrom(one, newest))
   for (const members of Map.groupBy(needed, one => one.chain).values())
     await archive.extendLocks(members.at(-1)!, own)
 }

@@ -42,6 +42,11 @@ export interface Manifest extends BackupId {
   /** Present if the volume was encrypted. A restore then encrypts the new volume by default. */
   volume_encrypted?: true
   settings?: VolumeSettings | undefined
+  /** Present if this many volumes were captured at one instant. Their backups have the same name. */
+  group_size?: number
+  /** The IDs in its cluster, by which a restore recognizes a renamed volume and its latest name. */
+  volume_id?: number
+  snapshot_id?: number
 }
 
 /** An object with the changes in the bytes `start` to `end` of the volume. */
@@ -137,6 +142,11 @@ export function cover(all: readonly Part[], size: number): { parts: Part[]; gaps
   }
   if (covered < size) gaps.push([covered, size - covered])
   return { parts, gaps }
+}
+
+/** Returns the name of a backup that is taken at `timeMs`. `digits` are 4 random hex digits. */
+export function backupName(timeMs: number, digits: string): string {
+  return `backup-${timeStamp(timeMs)}-${digits}`
 }
 
 /** Returns the time in ms that the name of a chain or of a backup contains, or NaN. */

@@ -1,5 +1,6 @@
 // Decides which backups of one volume a schedule keeps. It never reads the present time: it counts the
 // periods that have a backup, so neither a pause nor a wrong clock makes a backup expire.
+import type { NamedSchedule } from '../../data/named-schedules.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import type { Entry } from './catalog.ts'
 import { type Position, timeIn } from './layout.ts'
@@ -16,16 +17,40 @@ export type RetentionRules = Pick<BackupSchedule, 'every_ms' | 'keep_ms' | 'tier
 /** The number of intact backups that is kept, unless the schedule names another. */
 export const defaultKeepMin = 3
 
-/** Returns the backups that are kept, each with its first reason. `all` are oldest first. */
-export function keptBackups(all: readonly Entry[], rules: RetentionRules): Map<Entry, KeepReason> {
+const fullEveryMsMax = 30 * 86_400_000
+
+/** Returns the default age at which a new chain starts: the longest retention, but at most 30 days. */
+export function defaultFullEveryMs({ keep_ms, tiers }: RetentionRules): number {
+  const spansMs = (tiers ?? []).map(([periodMs, count]) => periodMs * count)
+  return Math.min(Math.max(keep_ms, ...spansMs), fullEveryMsMax)
+}
+
+/** Returns what a named schedule means for the job of each of its volumes. */
+export function jobScheduleOf({ keep, ...named }: NamedSchedule): BackupSchedule {
+  const rules: RetentionRules = {
+    every_ms: named.every_ms,
+    keep_ms: keep[0]!.period_ms * keep[0]!.count,
+    tiers: keep.slice(1).map(one => [one.period_ms, one.count]),
+    keep_min: named.keep_min,
+  }
+  const full_every_ms = named.full_every_ms ?? defaultFullEveryMs(rules)
+  return { ...rules, full_every_ms, limit: named.limit }
+}
+
+/** Returns the backups that any of the schedules keeps, each with its first reason. `all` are oldest first. */
+export function keptBackups(
+  all: readonly Entry[],
+  schedules: readonly RetentionRules[],
+): Map<Entry, KeepReason> {
   const intact = all.filter(one => one.isIntact)
   // A damaged backup never displaces an intact one, but what is left of it is kept for the usual time.
-  const byRule = (select: (entries: readonly Entry[]) => Entry[]) => [all, intact].flatMap(select)
+  const byRule = (select: (entries: readonly Entry[], rules: RetentionRules) => Entry[]) =>
+    schedules.flatMap(rules => [all, intact].flatMap(entries => select(entries, rules)))
   const selected: [KeepReason, Entry[]][] = [
     ['pinned', all.filter(one => one.isPinned)],
-    ['recent', byRule(entries => recent(entries, rules))],
-    ['tier', byRule(entries => firstOfTiers(entries, rules))],
-    ['minimum', intact.slice(-(rules.keep_min ?? defaultKeepMin))],
+    ['recent', byRule(recent)],
+    ['tier', byRule(firstOfTiers)],
+    ['minimum', schedules.flatMap(rules => intact.slice(-(rules.keep_min ?? defaultKeepMin)))],
   ]
   const kept = new Map<Entry, KeepReason>()
   for (const [reason, entries] of selected)
@@ -46,9 +71,9 @@ export function expiredPositions(
   volume: string,
   chains: readonly string[],
   all: readonly Entry[],
-  rules: RetentionRules,
+  schedules: readonly RetentionRules[],
 ): Position[] {
-  const kept = keptBackups(all, rules)
+  const kept = keptBackups(all, schedules)
   return chains.flatMap(chain => {
     const members = all.filter(one => one.chain === chain)
     const sequence = (members.findLast(one => kept.has(one))?.sequence ?? -1) + 1
@@ -64,11 +89,12 @@ function recent(entries: readonly Entry[], { every_ms, keep_ms }: RetentionRules
     .flat()
 }
 
+/** A backup of the volume alone must not displace that of its group, which the other members keep. */
 function firstOfTiers(entries: readonly Entry[], { tiers }: RetentionRules): Entry[] {
   return (tiers ?? []).flatMap(([periodMs, count]) =>
     periodsOf(entries, periodMs)
       .slice(-count)
-      .map(period => period[0]!),
+      .flatMap(period => [period[0]!, period.find(one => one.manifest?.group_size) ?? period[0]!]),
   )
 }
 

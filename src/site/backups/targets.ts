@@ -2,8 +2,11 @@
 
 import { isIP } from 'node:net'
 import { normalize } from 'node:path'
+import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
+import { backupJobs, queuedSnapshots } from '../../data/backup-queue.ts'
+import { namedSchedules } from '../../data/named-schedules.ts'
 import { volumeById } from '../../data/sites.ts'
 import {
   type BackupPlace,
@@ -18,7 +21,7 @@ import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
-import { LockedBucket, PastBucket } from './versions.ts'
+import { LockedBucket, PastBucket, pastError } from './versions.ts'
 
 /** A target without its secrets. */
 export interface TargetView {
@@ -122,7 +125,8 @@ export class Targets {
 
   /** Forgets a target, and leaves its objects. @throws ShoalError `not_found`; `busy`. */
   async remove(name: string): Promise<void> {
-    findTarget(await this.#context.cluster.state(), name)
+    const state = await this.#context.cluster.state()
+    refuseIfNeeded(state, findTarget(state, name))
     await this.#context.cluster.propose({ type: 'remove_backup_target', name })
     this.#buckets.delete(name)
   }
@@ -140,6 +144,37 @@ export class Targets {
     await archive.checkMarker(place.type === 's3')
     return archive
   }
+}
+
+/** The cluster checks the jobs that it has records of, but knows neither named schedules nor queues. */
+function refuseIfNeeded(state: ClusterState, { name }: BackupTargetRecord): void {
+  const schedule = [...namedSchedules.all(state).values()].find(one => one.target === name)
+  if (schedule) {
+    throw new ShoalError('busy', `backup target ${name} is used by schedule ${schedule.name}`, {
+      next: `shoal schedule remove ${schedule.name}`,
+    })
+  }
+  const job = backupJobs(state).find(
+    one => one.target === name && queuedSnapshots(state, one).length > 0,
+  )
+  if (!job) return
+  const volume = volumeById(state, job.volume).name
+  throw new ShoalError('busy', `a backup of ${volume} to ${name} is waiting`, {
+    next: `wait for it, or abandon it: shoal backup cancel ${volume}`,
+  })
+}
+
+/** @throws ShoalError `refused` unless the target takes backups, at the interval `everyMs` if there is one. */
+export function refuseUnfit(
+  { name, as_of_ms, lock_ms }: BackupTargetRecord,
+  everyMs: number | null,
+): void {
+  if (typeof as_of_ms === 'number') throw pastError(as_of_ms)
+  if (!lock_ms || everyMs === null || everyMs < lock_ms) return
+  throw new ShoalError('refused', `the locks of ${name} would end between two backups`, {
+    why: `they last ${formatInterval(lock_ms)}, and only a backup extends them`,
+    next: 'use a shorter --every, or add the target again with --replace and a longer --immutable-for',
+  })
 }
 
 /** The jobs of encrypted volumes were accepted without `--decrypt` because the target has a key. */

@@ -2,6 +2,7 @@
 // and the time. The leader's `SnapshotScheduler` proposes the result. A stale plan is harmless: the
 // cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
 import { formatInterval } from '../../common/duration.ts'
+import { scheduleLabel } from '../../common/labels.ts'
 import { isLocked } from '../../data/locks.ts'
 import { hasKeptSnapshots } from '../../data/lookups.ts'
 import { heldSnapshots, reservedVolumes } from '../../data/sites.ts'
@@ -115,7 +116,7 @@ function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[]
  * an outage does not age the existing ones out. The newest is always kept.
  */
 function surplusOf({ every_ms, keep }: ScheduleRecord, all: SnapshotRecord[]): SnapshotRecord[] {
-  const own = all.filter(one => one.schedule_ms === every_ms)
+  const own = all.filter(one => one.schedule_ms === every_ms && !(scheduleLabel in one.labels))
   const kept = new Set(
     keep.flatMap(([periodMs, count]) => {
       const periods = Map.groupBy(own, one => Math.floor(one.created_ms / periodMs))

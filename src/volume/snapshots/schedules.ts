@@ -78,7 +78,8 @@ export class Schedules {
   }
 }
 
-function checkSchedules(all: ScheduleRecord[]): ScheduleRecord[] {
+/** Returns `all`. @throws ShoalError `bad_request` if a volume cannot have these schedules. */
+export function checkSchedules(all: ScheduleRecord[]): ScheduleRecord[] {
   const invalid = (message: string, next: string) =>
     new ShoalError('bad_request', message, { next })
   if (all.some(one => one.every_ms < 1_000 || one.every_ms % 1_000 !== 0))

@@ -282,6 +282,32 @@ test('--from-cluster restores all volumes although another cluster has newer bac
   await site.assertContent('twice', image)
 })
 
+test('a named schedule backs up a labelled group at one instant, and it is restored together', async () => {
+  await addTarget('shop')
+  const images = { data: Buffer.alloc(MiB), wal: Buffer.alloc(MiB) }
+  const label = (name: string) =>
+    site.api.call('volume.label', { params: { name }, body: { labels: { app: 'shop' } } })
+  const coverage = async (name: string) =>
+    (await site.api.call('named_schedule.coverage')).find(one => one.volume === name)!.state
+  for (const [name, image] of Object.entries(images)) {
+    await createVolume(site.api, name, MiB)
+    await site.write(name, image, 0, noise(name.length, 8 * KiB))
+  }
+  await label('data')
+  await site.run('schedule add shop --label app=shop --group --to shop --every 52w --keep 104w')
+  await until('the first backup', async () => (await coverage('data')) === 'ok')
+  assert.is(await coverage('wal'), 'unprotected')
+  await label('wal')
+  const listed = () => site.api.call('backup.list', { params: { name: 'shop' } })
+  await until('the group', async () => (await listed()).length === 3)
+  const [, data, wal] = (await listed()) as [Backup, Backup, Backup]
+  assert.equal([data.sequence, data.group_size, data.taken_at], [1, 2, wal.taken_at])
+  await failure(site.api.call('backup_target.remove', { params: { name: 'shop' } }), 'busy')
+  await site.api.call('named_schedule.remove', { params: { name: 'shop' } })
+  await site.run('backup restore shop/wal --group --suffix -2 --wait')
+  for (const [name, image] of Object.entries(images)) await site.assertContent(`${name}-2`, image)
+})
+
 test('a target without its marker is still restored from', async () => {
   rmSync(join(directory, 'shoal-target.json'))
   await site.restore('nas', 'db', (await list('db'))[0]!.snapshot, 'unmarked')
@@ -325,9 +351,11 @@ test('after a correction of the time, the last backup is the newest and the sche
   await site.api.call('backup.schedule', { body: { volume: 'clock', target: 'nas', ...rules } })
   for (const days of [-3, 3]) {
     await correctTime(days * dayMs)
-    await until('the schedule', async () => (await jobOf('clock')).state === 'idle')
-    const { time_ms } = await clusterState()
-    assert.ok(Math.abs(Date.parse((await jobOf('clock')).next_at!) - time_ms) <= dayMs)
+    // The correction bypasses the control process, which may still answer from the state before it.
+    await until('a next backup within a day', async () => {
+      const [{ state, next_at }, { time_ms }] = [await jobOf('clock'), await clusterState()]
+      return state === 'idle' && Math.abs(Date.parse(next_at!) - time_ms) <= dayMs
+    })
   }
 })
 

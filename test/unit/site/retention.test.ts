@@ -4,7 +4,11 @@ import * as assert from 'uvu/assert'
 import { parseBackupRetention } from '../../../src/common/retention.ts'
 import type { Entry } from '../../../src/site/backups/catalog.ts'
 import { nextChain } from '../../../src/site/backups/layout.ts'
-import { expiredPositions, type RetentionRules } from '../../../src/site/backups/retention.ts'
+import {
+  expiredPositions,
+  keptBackups,
+  type RetentionRules,
+} from '../../../src/site/backups/retention.ts'
 import { timeStamp } from '../../../src/site/job.ts'
 
 const test = suite('backup retention')
@@ -42,7 +46,7 @@ class History {
       const entry = { volume: 'db', snapshot: name, manifest: null, day, ...position }
       this.entries.push({ ...entry, ...known, ...fields })
       const older = [...new Set(this.entries.map(one => one.chain))].slice(0, -1)
-      for (const start of expiredPositions('db', older, this.entries, this.#rules))
+      for (const start of expiredPositions('db', older, this.entries, [this.#rules]))
         this.entries = this.entries.filter(
           one => one.chain !== start.chain || one.sequence < start.sequence,
         )
@@ -102,9 +106,20 @@ test('a pinned backup stays with its base, and the minimum can be chosen', () =>
 
 test('an abandoned attempt is deleted', () => {
   const rules = { every_ms: dayMs, keep_ms: dayMs }
-  assert.equal(expiredPositions('db', ['c'], [], rules), [
+  assert.equal(expiredPositions('db', ['c'], [], [rules]), [
     { volume: 'db', chain: 'c', sequence: 0 },
   ])
+})
+
+test('a backup stays while any schedule keeps it, and a tier keeps the first of a group too', () => {
+  const grouped = { manifest: { group_size: 2 } as Entry['manifest'] }
+  const { entries } = new History(99, 1).backUp([0]).backUp([1, 2], grouped).backUp([7, 8, 9])
+  const daily = { every_ms: dayMs, keep_ms: dayMs, keep_min: 1 }
+  const weekly: RetentionRules = { ...daily, tiers: [[7 * dayMs, 2]] }
+  const days = (...all: RetentionRules[]) =>
+    entries.filter(one => keptBackups(entries, all).has(one)).map(one => one.day)
+  assert.equal(days(daily), [8, 9])
+  assert.equal(days(daily, weekly), [0, 1, 7, 8, 9])
 })
 
 test.run()

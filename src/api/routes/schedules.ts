@@ -1,0 +1,99 @@
+// The API routes for named schedules. The handlers delegate to src/site/schedules.
+import { Type } from 'typebox'
+import { coverageStates } from '../../data/coverage.ts'
+import { define } from '../route.ts'
+import { Interval, Rate } from './mirrors.ts'
+import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+
+const Count = Type.Integer({ minimum: 1, maximum: 100_000 })
+const Tier = Strict({ period_ms: Interval('the length of a period'), count: Count })
+
+const scheduleFields = {
+  name: Name,
+  labels: Default(
+    Type.Array(Type.String({ maxLength: 320 }), {
+      maxItems: 32,
+      description: 'KEY or KEY=VALUE; all must match. Without labels and a policy, all volumes do.',
+    }),
+    [],
+  ),
+  policy: OrNull(Name),
+  every_ms: Interval('the interval, in whole seconds'),
+  at: OrNull(
+    Type.String({
+      maxLength: 16,
+      description: 'the local time at which an interval begins, such as 02:30 or sun 02:30',
+    }),
+  ),
+  time_zone: Default(Type.String({ maxLength: 64, description: 'such as Europe/Berlin' }), 'UTC'),
+  keep: Type.Array(Tier, {
+    minItems: 1,
+    maxItems: 8,
+    description:
+      'the first tier has the interval and keeps everything; the others keep the first of each period',
+  }),
+  group: Flag('capture all volumes at one instant'),
+  freeze: Flag('freeze the mounted file systems meanwhile, where that is possible'),
+  lock_ms: OrNull(Interval('lock each snapshot for this time')),
+  target: OrNull(Type.String({ maxLength: 255, description: 'take backups, not snapshots' })),
+  keep_min: OrNull(Count),
+  full_every_ms: OrNull(Interval('the age at which a new chain of backups starts')),
+  limit: OrNull(Rate),
+  decrypt: Flag('accept that the backups of encrypted volumes are not encrypted'),
+}
+
+const viewFields = {
+  ...scheduleFields,
+  volumes: Type.Array(Type.String(), { description: 'the volumes that it selects now' }),
+  next_at: Type.String(),
+}
+
+const CoverageSchema = Type.Object({
+  volume: Type.String(),
+  state: Type.Enum([...coverageStates], {
+    description: 'the worst state of its schedules and its mirror; pending before a first success',
+  }),
+  schedules: Type.Array(Type.String()),
+  last_snapshot_at: Nullable(Type.String()),
+  last_backup_at: Nullable(Type.String()),
+  why: Nullable(Type.String()),
+})
+
+/** The `named_schedule.*` routes. */
+export const scheduleRoutes = {
+  'named_schedule.list': define(
+    {
+      endpoint: 'GET /v1/named-schedules',
+      summary: 'List the schedules that select volumes by label or policy',
+      reply: Type.Array(Type.Object(viewFields)),
+    },
+    ({ services }) => services.sites.schedules.list(),
+  ),
+  'named_schedule.set': define(
+    {
+      endpoint: 'POST /v1/named-schedules',
+      summary: 'Add or replace a schedule of snapshots or backups',
+      body: Type.Object({ ...scheduleFields, dry_run: Flag('only check, and list the volumes') }),
+      reply: Type.Object({ ...viewFields, changed: Type.Boolean() }),
+    },
+    ({ services, body: { dry_run, ...schedule } }) =>
+      services.sites.schedules.set(schedule, dry_run),
+  ),
+  'named_schedule.remove': define(
+    {
+      endpoint: 'DELETE /v1/named-schedules/:name',
+      summary: 'Remove a named schedule if it exists, and keep its snapshots and backups',
+      params: Type.Object({ name: Name }),
+      reply: Type.Object({ changed: Type.Boolean() }),
+    },
+    ({ services, params }) => services.sites.schedules.remove(params.name),
+  ),
+  'named_schedule.coverage': define(
+    {
+      endpoint: 'GET /v1/coverage',
+      summary: 'List how each volume is protected by schedules and mirrors, worst first',
+      reply: Type.Array(CoverageSchema),
+    },
+    ({ services }) => services.sites.schedules.coverage(),
+  ),
+}

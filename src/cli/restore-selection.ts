@@ -1,0 +1,105 @@
+// Chooses the backups that `shoal backup restore --all` and `--group` restore, as pure functions of the list
+// of a target, which is ordered by volume and oldest first.
+import type { Reply } from '../api/contract.ts'
+import { ShoalError } from '../common/errors.ts'
+
+/** A row of `shoal backup list`. */
+export type Backup = Reply<'backup.list'>[number]
+
+/** The newest backup under the name of a volume, and why it must not be restored, if so. */
+export interface Choice {
+  backup: Backup
+  skip: { state: 'renamed' | 'failed'; why: string } | null
+}
+
+/**
+ * Returns the newest backup of each name. It skips the former names of a renamed volume, and the members of
+ * a group whose newest backups are not of one instant.
+ */
+export function chooseAll(backups: readonly Backup[]): Choice[] {
+  const groups = new Groups(backups)
+  const newest = [...Map.groupBy(backups, one => one.volume).values()].map(own => own.at(-1)!)
+  const latest = latestByVolumeId(backups)
+  const successorOf = (one: Backup) => latest.get(volumeKey(one))?.volume ?? one.volume
+  const torn = new Set<Backup>()
+  for (const backup of newest) {
+    if (successorOf(backup) !== backup.volume || !backup.group_size || groups.isComplete(backup))
+      continue
+    // A member whose upload had not finished still has its backup of the group before.
+    const before = backups.findLast(one => one.volume === backup.volume && groups.isComplete(one))
+    if (before) for (const one of [backup, ...groups.membersOf(before)]) torn.add(one)
+  }
+  return newest.map(backup => {
+    const { target, volume } = backup
+    if (successorOf(backup) !== volume)
+      return { backup, skip: { state: 'renamed', why: `it became ${successorOf(backup)}` } }
+    if (!torn.has(backup)) return { backup, skip: null }
+    const why = `the newest backup of its group is incomplete; for the one before: shoal backup restore ${target}/${volume} --group`
+    return { backup, skip: { state: 'failed', why } }
+  })
+}
+
+/**
+ * Returns the members of the named group backup of a volume, or else of its newest that is complete and,
+ * unless `acceptsDamage`, intact.
+ * @throws ShoalError `not_found` if there is none; `would_lose_data` if the named one lacks members.
+ */
+export function chooseGroup(
+  backups: readonly Backup[],
+  { target, volume, snapshot }: { target: string; volume: string; snapshot: string | null },
+  acceptsDamage: boolean,
+): Backup[] {
+  const groups = new Groups(backups)
+  const isUsable = (one: Backup) =>
+    groups.isComplete(one) && (acceptsDamage || groups.membersOf(one).every(m => m.state === 'ok'))
+  const own = backups.filter(one => one.volume === volume && groups.membersOf(one).includes(one))
+  const found = own.findLast(one => (snapshot === null ? isUsable(one) : one.snapshot === snapshot))
+  if (found && isUsable(found)) return groups.membersOf(found)
+  const next = `choose one, or restore the volumes one by one: shoal backup list ${target} -o wide`
+  if (!found) {
+    const what =
+      snapshot === null
+        ? `complete group backup of ${volume}`
+        : `group backup ${volume}@${snapshot}`
+    throw new ShoalError('not_found', `${target} has no ${what}`, { next })
+  }
+  const members = groups.membersOf(found).map(one => `${one.volume} (${one.state})`)
+  throw new ShoalError('would_lose_data', `the group of ${found.name} is incomplete or damaged`, {
+    why: `of its ${groups.sizeOf(found)} volumes, the target has ${members.join(', ')}`,
+    next,
+  })
+}
+
+/** The backups that share a name and a cluster. One whose manifest is damaged counts as a member. */
+class Groups {
+  readonly #members: Map<string, Backup[]>
+
+  constructor(backups: readonly Backup[]) {
+    const candidates = backups.filter(one => one.group_size !== null || one.taken_at === null)
+    this.#members = Map.groupBy(candidates, groupKey)
+  }
+
+  membersOf(backup: Backup): Backup[] {
+    const members = this.#members.get(groupKey(backup)) ?? []
+    return members.some(one => one.group_size !== null) ? members : []
+  }
+
+  sizeOf(backup: Backup): number | null {
+    return this.membersOf(backup).find(one => one.group_size !== null)?.group_size ?? null
+  }
+
+  isComplete(backup: Backup): boolean {
+    const members = this.membersOf(backup)
+    return members.includes(backup) && members.length === this.sizeOf(backup)
+  }
+}
+
+const groupKey = ({ cluster_id, snapshot }: Backup) => `${cluster_id}/${snapshot}`
+const volumeKey = ({ cluster_id, volume_id }: Backup) => `${cluster_id}/${volume_id}`
+
+/** The IDs of snapshots ascend within a cluster, whatever its clock does. Release 1.0 recorded none. */
+function latestByVolumeId(backups: readonly Backup[]): Map<string, Backup> {
+  const known = backups.filter(one => one.volume_id !== null && one.snapshot_id !== null)
+  const ordered = known.toSorted((one, other) => one.snapshot_id! - other.snapshot_id!)
+  return new Map(ordered.map(one => [volumeKey(one), one]))
+}

@@ -1,0 +1,24 @@
+// Health findings about schedules that cannot take their snapshots. The failures and delays of the backups
+// themselves are in `site-findings.ts`.
+import { coverageOf } from '../../data/coverage.ts'
+import type { ClusterState } from '../../data/state.ts'
+import type { Finding } from './status.ts'
+
+/** Returns at most one finding for each code, at the cluster time `nowMs`. */
+export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] {
+  const all = coverageOf(state, nowMs).flatMap(({ volume, protections }) =>
+    protections.map(one => ({ ...one, volume: volume.name })),
+  )
+  const describe = ([first, ...others]: typeof all) =>
+    `the schedule "${first!.name}" of ${first!.volume} is ${first!.state}: ${first!.why}` +
+    (others.length > 0 ? `; and ${others.length} more` : '')
+  const failing = all.filter(one => one.state === 'failing' && !one.isJobFailure)
+  const late = all.filter(one => one.state === 'overdue' && one.kind === 'snapshot')
+  const next = 'shoal schedule status --problems'
+  const findings: Finding[] = []
+  if (failing.length > 0)
+    findings.push({ health: 'warn', code: 'schedule_failed', message: describe(failing), next })
+  if (late.length > 0)
+    findings.push({ health: 'warn', code: 'snapshot_late', message: describe(late), next })
+  return findings
+}

@@ -1,0 +1,113 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatAction, formatTiming } from '../../cli/format/schedules.ts'
+import { abbreviate } from '../../cli/format/snapshots.ts'
+import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
+import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
+import { parsePositiveDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { parseRetention } from '../../common/retention.ts'
+
+export default class NamedScheduleAdd extends ShoalCommand {
+  static override summary = 'Take snapshots or backups of all volumes with a label or policy'
+  static override description =
+    'The schedule takes snapshots, or with --to backups. It captures each volume as soon as it ' +
+    'matches, and then at the start of each interval. The first duration of --keep keeps ' +
+    'everything, and each further one keeps one per unit. The command replaces a schedule of ' +
+    'the same name.\n\n' +
+    'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
+    'mounted file systems are flushed first. Where that is not possible, the snapshot is taken ' +
+    'without a freeze, and an event reports it.'
+  static override examples = [
+    '<%= config.bin %> schedule add hourly --label tier=gold --every 1h --keep 24h,7d',
+    '<%= config.bin %> schedule add nightly --all --to offsite --every 1d --at 02:30 --keep 7d,4w,12mo',
+    '<%= config.bin %> schedule add shop --label app=shop --group --freeze --to offsite --every 6h --keep 7d',
+  ]
+  static override args = { name: Args.string({ required: true, description: 'schedule name' }) }
+  static override flags = {
+    label: Flags.string({
+      description: 'select the volumes with this label; if repeated, all must match',
+      helpValue: 'KEY[=VALUE]',
+      multiple: true,
+      multipleNonGreedy: true,
+    }),
+    policy: Flags.string({ description: 'select the volumes of this policy', helpValue: 'NAME' }),
+    all: Flags.boolean({ description: 'select every volume', exclusive: ['label', 'policy'] }),
+    every: Flags.string({ required: true, description: 'interval', helpValue: 'DURATION' }),
+    at: Flags.string({
+      description: 'time of day at which an interval starts, such as 02:30 or "sun 02:30"',
+      helpValue: 'TIME',
+    }),
+    'time-zone': Flags.string({
+      description: 'zone of --at, such as Europe/Berlin (default: that of this machine)',
+      helpValue: 'ZONE',
+      dependsOn: ['at'],
+    }),
+    keep: Flags.string({
+      required: true,
+      description: 'retention times, such as 30d or 24h,7d,4w,12mo',
+      helpValue: 'DURATIONS',
+    }),
+    group: Flags.boolean({ description: 'capture all volumes at one instant', default: false }),
+    freeze: Flags.boolean({ description: 'freeze their file systems meanwhile', default: false }),
+    'lock-for': Flags.string({
+      description: 'lock each snapshot for this time, with no override',
+      helpValue: 'DURATION',
+    }),
+    to: Flags.string({ description: 'take backups to this target', helpValue: 'TARGET' }),
+    'keep-min': Flags.integer({
+      description: 'number of intact backups that is kept at any age (default: 3)',
+      helpValue: 'COUNT',
+      min: 1,
+    }),
+    'full-every': Flags.string({
+      description: 'age at which a new chain starts (default: the longest --keep, at most 30d)',
+      helpValue: 'DURATION',
+    }),
+    limit: limitFlag,
+    decrypt: decryptFlag,
+    'dry-run': Flags.boolean({
+      char: 'n',
+      description: 'check the schedule and list its volumes, without changing anything',
+      default: false,
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(NamedScheduleAdd)
+    if (!flags.all && flags.label === undefined && flags.policy === undefined)
+      throw new ShoalError('usage', 'no volumes are selected', {
+        next: 'add --label, --policy or --all',
+      })
+    const toMs = (text?: string) => (text === undefined ? null : parsePositiveDuration(text))
+    const every_ms = parsePositiveDuration(flags.every)
+    const ownZone = () => new Intl.DateTimeFormat().resolvedOptions().timeZone
+    const body = {
+      name: args.name,
+      labels: flags.label ?? [],
+      policy: flags.policy ?? null,
+      every_ms,
+      at: flags.at?.toLowerCase() ?? null,
+      time_zone: flags['time-zone'] ?? (flags.at === undefined ? 'UTC' : ownZone()),
+      keep: parseRetention(flags.keep, every_ms),
+      group: flags.group,
+      freeze: flags.freeze,
+      lock_ms: toMs(flags['lock-for']),
+      target: flags.to ?? null,
+      keep_min: flags['keep-min'] ?? null,
+      full_every_ms: toMs(flags['full-every']),
+      limit: parseLimit(flags.limit),
+      decrypt: flags.decrypt,
+      dry_run: flags['dry-run'],
+    }
+    const set = await this.client(flags).call('named_schedule.set', { body })
+    const volumes = abbreviate(set.volumes, body.dry_run ? Infinity : 5) || 'no volume yet'
+    const text = `${formatAction(set)} every ${formatTiming(set)}, of ${volumes}`
+    this.print(
+      flags.json,
+      set,
+      () => `schedule ${set.name}${set.changed ? '' : ' is unchanged'}: ${text}`,
+    )
+    if (body.dry_run) this.note('dry run: nothing was changed')
+  }
+}

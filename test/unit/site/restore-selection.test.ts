@@ -1,0 +1,61 @@
+// Tests which backups `shoal backup restore --all` and `--group` choose.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { type Backup, chooseAll, chooseGroup } from '../../../src/cli/restore-selection.ts'
+
+const test = suite('selection of restores')
+
+/** Parses words like `a@1`. The number is the name and the ID of the snapshot, and the letter the volume. */
+function backups(words: string, fields: Partial<Backup> = {}): Backup[] {
+  return words.split(' ').map(name => {
+    const [volume, snapshot] = name.split('@') as [string, string]
+    const ids = { volume_id: volume.charCodeAt(0), snapshot_id: Number(snapshot), cluster_id: 'c' }
+    const rest = { target: 't', state: 'ok', taken_at: '', group_size: null }
+    return { name, volume, snapshot, ...ids, ...rest, ...fields } as Backup
+  })
+}
+
+const chosen = (all: Backup[]) => chooseAll(all).map(one => one.skip?.state ?? one.backup.name)
+const group = (all: Backup[], snapshot: string | null = null, acceptsDamage = false) =>
+  chooseGroup(all, { target: 't', volume: 'a', snapshot }, acceptsDamage).map(one => one.name)
+
+test('a renamed volume is restored once, under its latest name', () => {
+  assert.equal(chosen(backups('a@1 a@4 b@2 c@3', { volume_id: 7 })), ['a@4', 'renamed', 'renamed'])
+  const reused = [
+    ...backups('a@1', { volume_id: 7 }),
+    ...backups('a@3'),
+    ...backups('b@2', { volume_id: 7 }),
+  ]
+  assert.equal(chosen(reused), ['a@3', 'b@2'])
+  const foreign = [
+    ...backups('a@1', { volume_id: 7, cluster_id: 'd' }),
+    ...backups('b@2', { volume_id: 7 }),
+  ]
+  assert.equal(chosen(foreign), ['a@1', 'b@2'])
+  assert.equal(chosen(backups('a@1 b@2', { volume_id: null, snapshot_id: null })), ['a@1', 'b@2'])
+})
+
+test('the volumes of a group are never restored from different instants', () => {
+  const torn = [...backups('a@1 a@2 b@1', { group_size: 2 }), ...backups('c@3')]
+  assert.equal(chosen(torn), ['failed', 'failed', 'c@3'])
+  assert.equal(group(torn), ['a@1', 'b@1'])
+  assert.throws(() => group(torn, '2'), /incomplete or damaged/)
+  assert.equal(chosen(backups('a@1 a@2 b@1 b@2', { group_size: 2 })), ['a@2', 'b@2'])
+  assert.throws(() => group(backups('a@1 b@1')), /no complete group backup/)
+})
+
+test('a group with a damaged member is chosen only if damage is accepted', () => {
+  const all = [
+    ...backups('a@1 a@2 b@1', { group_size: 2 }),
+    ...backups('b@2', { state: 'damaged', taken_at: null }),
+  ]
+  assert.equal(
+    [group(all), group(all, null, true)],
+    [
+      ['a@1', 'b@1'],
+      ['a@2', 'b@2'],
+    ],
+  )
+})
+
+test.run()
