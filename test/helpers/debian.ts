@@ -9,6 +9,7 @@ import {
   renameSync,
   rmSync,
   symlinkSync,
+  writeFileSync,
 } from 'node:fs'
 import { machine } from 'node:os'
 import { join } from 'node:path'
@@ -52,7 +53,35 @@ export function unpackedTree(...packages: string[]): string {
   })
 }
 
-/** Returns the directory `name` of the cache, into which `packages` are unpacked on first use. */
+/**
+ * Returns a root directory with `packages` from another suite of Debian, such as `sid`, and all of their
+ * dependencies. No script of theirs has run. A private configuration leaves this machine's apt alone.
+ */
+export function unpackedSuite(suite: string, ...packages: string[]): string {
+  const apt = join(cache, `apt-${suite}`)
+  const options = Object.entries({
+    'Dir::Etc::SourceList': join(apt, 'sources.list'),
+    'Dir::Etc::SourceParts': '/dev/null',
+    'Dir::State::Lists': join(apt, 'lists'),
+    'Dir::State::Status': '/dev/null',
+    'Dir::Cache': apt,
+    'APT::Sandbox::User': 'root',
+  }).flatMap(([key, value]) => ['-o', `${key}=${value}`])
+  return unpack(`${suite}+${packages.join('+')}`, () => {
+    mkdirSync(join(apt, 'lists/partial'), { recursive: true })
+    const keyring = '[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]'
+    const source = `deb ${keyring} http://deb.debian.org/debian ${suite} main\n`
+    writeFileSync(join(apt, 'sources.list'), source)
+    aptGet([...options, 'update'])
+    const install = ['install', '--simulate', '--no-install-recommends', ...packages]
+    return [...options, ...aptGet([...options, ...install]).match(/(?<=^Inst )\S+/gm)!]
+  })
+}
+
+/**
+ * Returns the directory `name` of the cache, into which packages are unpacked on first use. `packages`
+ * returns the arguments of `apt-get download`.
+ */
 function unpack(name: string, packages: () => string[]): string {
   const tree = join(cache, name)
   if (existsSync(tree)) return tree

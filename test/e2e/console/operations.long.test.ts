@@ -11,15 +11,16 @@ import { before } from '../../helpers/before.ts'
 import { ConsoleTab, launchBrowser, textOf } from '../../helpers/clients/console-tab.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
+import { s3Account } from '../../helpers/object-stores/object-store.ts'
+import { SeaweedServer } from '../../helpers/object-stores/seaweedfs.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
-import { S3Server, s3Account } from '../../helpers/s3-server.ts'
 import { until } from '../../helpers/until.ts'
 
 process.env.SHOAL_API_REMOTE_PROVISIONING = 'true'
 const test = suite('operations in the web console')
 const [near, far] = [new Site(), new Site()]
 const receivers = new AlertReceivers()
-const s3 = new S3Server()
+const s3 = new SeaweedServer()
 const image = Buffer.alloc(16 * 2 ** 20)
 /** Every command that a dialog has shown. */
 const commands: string[] = []
@@ -282,7 +283,8 @@ test('a mirror is created with the token and the certificate of the other consol
 })
 
 test('a volume is backed up to a bucket, and restored from it', async () => {
-  await s3.start(join(near.dir, 's3'), 'backups')
+  await s3.start(join(near.dir, 's3'))
+  await s3.createBucket('backups')
   await tab.go('Backups')
   await act('Add target', {
     Name: 'offsite',

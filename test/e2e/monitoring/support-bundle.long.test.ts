@@ -15,13 +15,14 @@ import { filesWith, formsOfKey, patternOf } from '../../helpers/cluster/plaintex
 import { Site } from '../../helpers/cluster/site.ts'
 import { formsOf, unpackedBundle } from '../../helpers/cluster/support-bundle.ts'
 import { goldenKey } from '../../helpers/fixtures/golden-backups.ts'
-import { S3Server, s3Account } from '../../helpers/s3-server.ts'
+import { s3Account } from '../../helpers/object-stores/object-store.ts'
+import { SeaweedServer } from '../../helpers/object-stores/seaweedfs.ts'
 import { until } from '../../helpers/until.ts'
 
 process.env.SHOAL_LOG_LEVEL = 'debug'
 const test = suite('the secrets of a support bundle')
 const [demo, far] = [new Site(), new Site()]
-const [receivers, s3] = [new AlertReceivers(), new S3Server()]
+const [receivers, s3] = [new AlertReceivers(), new SeaweedServer()]
 const paths = peerPaths(join(demo.dir, 'p1'))
 const file = (name: string) => join(demo.dir, name)
 const secrets = new Map<string, (string | Buffer)[]>()
@@ -106,7 +107,8 @@ before(test, async () => {
   await receivers.listen()
   for (const site of [demo, far])
     await site.up('--peers', '1', '--disk-size', '64MiB', '--no-volume')
-  await s3.start(join(far.dir, 's3'), 'backups')
+  await s3.start(join(far.dir, 's3'))
+  await s3.createBucket('backups')
   await useKeys()
   await useTokens()
   await useCredentials()

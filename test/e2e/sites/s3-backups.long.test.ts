@@ -19,12 +19,14 @@ import { noise, Site } from '../../helpers/cluster/site.ts'
 import { unpackedProgram } from '../../helpers/debian.ts'
 import { CuttingProxy } from '../../helpers/faults/cutting-proxy.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
-import { S3Server, s3Account } from '../../helpers/s3-server.ts'
+import { s3Account } from '../../helpers/object-stores/object-store.ts'
+import { RcloneServer } from '../../helpers/object-stores/rclone.ts'
+import { SeaweedServer } from '../../helpers/object-stores/seaweedfs.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('S3 backups')
 const [old, fresh] = [new Site(), new Site()]
-const s3 = new S3Server()
+const s3 = new SeaweedServer()
 const MiB = 2 ** 20
 const image = Buffer.alloc(16 * MiB)
 const file = (name: string) => join(fresh.dir, name)
@@ -40,7 +42,8 @@ const jobOf = async () => (await old.api.call('backup.status')).backups[0]!
 before(test, async () => {
   await old.up('--disk-size', '256MiB', '--no-volume')
   await fresh.up('--peers', '1', '--no-volume')
-  await s3.start(file('s3'), 'backups')
+  await s3.start(file('s3'))
+  await s3.createBucket('backups')
   proxy = await CuttingProxy.start(s3.port)
   for (const name of ['key', 'other-key'])
     await tool(unpackedProgram('age', 'usr/bin/age-keygen'), '-o', file(name))
@@ -76,6 +79,25 @@ test('wrong credentials, a wrong bucket and a wrong key each have their error', 
 test('a bucket that was created without object lock is not accepted as immutable', async () => {
   const refusal = await old.run(`${addTarget()} --replace --immutable-for 1h`, exitCode.conflict)
   assert.match(refusal, 'does not lock objects')
+})
+
+test('a server that only pretends to lock is not accepted as immutable', async () => {
+  const rclone = new RcloneServer()
+  try {
+    await rclone.start(file('rclone'))
+    await rclone.createBucket('pretended', { hasLock: true })
+    const add = `backup target add weak s3://pretended/a ${rclone.flags} --credentials-file ${file('account')}`
+    assert.match(
+      await fresh.run(`${add} --immutable-for 1h`, exitCode.conflict),
+      'does not lock objects',
+    )
+    assert.equal(await fresh.api.call('backup_target.list'), [])
+    // The refusal was about the lock alone.
+    await fresh.run(add)
+    await fresh.run('backup target remove weak')
+  } finally {
+    await rclone.stop()
+  }
 })
 
 test('a backup resumes on another peer after the loss of its own', async () => {
@@ -131,7 +153,7 @@ test('a fresh cluster restores each kept backup byte for byte', async () => {
 test('the script in the guide gets a raw image with age and zstd, without Shoal', async () => {
   for (const key of (await s3.keys('backups')).filter(one => one.startsWith('site/a/'))) {
     mkdirSync(dirname(file(key)), { recursive: true })
-    await s3.curl(`backups/${key}`, '-o', file(key))
+    await s3.curl(`backups/${key}`, '-f', '-o', file(key))
   }
   const guide = readFileSync(join(packageRoot, 'docs/operating/backup-targets.md'), 'utf8')
   writeFileSync(file('extract.py'), /```python\n(.*?)```/s.exec(guide)![1]!)

@@ -1,0 +1,20 @@
+// Runs `rclone serve s3` from conda-forge. It accepts requests about object lock, and has none.
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { systemRandom } from '../../../src/common/random.ts'
+import { findFreePorts } from '../../../src/demo/free-port.ts'
+import { condaPrograms } from '../platforms/tools.ts'
+import { ObjectStore, s3Account } from './object-store.ts'
+
+/** One server, whose buckets are directories. */
+export class RcloneServer extends ObjectStore {
+  async start(dir: string): Promise<void> {
+    const program = join(condaPrograms('rclone', ['rclone=1.73.3']), 'rclone')
+    mkdirSync(dir)
+    this.port = (await findFreePorts(1, systemRandom))[0]!
+    const account = `--auth-key=${s3Account.access_key_id},${s3Account.secret_access_key}`
+    const options = [`--addr=127.0.0.1:${this.port}`, account, '--config=/dev/null']
+    this.launch(program, ['serve', 's3', dir, ...options])
+    await this.untilServing()
+  }
+}
