@@ -6,6 +6,7 @@ import type { Command, RestoreStep } from '../../data/command.ts'
 import { canonicalName } from '../../data/held-names.ts'
 import { restoreJobId, volumeById } from '../../data/sites.ts'
 import type { ClusterState, RestoreJobRecord } from '../../data/state.ts'
+import type { BackupObject } from '../../native.ts'
 import { Compression } from '../../volume/compression.ts'
 import {
   type Attempt,
@@ -25,6 +26,8 @@ import { digestOf } from './test-restores.ts'
 const checkpointMs = 3_000
 /** A restore waits this often for the compression of what it has written, to limit its uncompressed data. */
 const compressionRounds = 32
+/** Each part takes a thread, and up to 64 MiB of memory. */
+const parallelPartsMax = 3
 
 /** Returns the command that applies a step to the restore of a volume. */
 export function restoreStep(volume: number, change: RestoreStep): Command {
@@ -121,7 +124,11 @@ export class Restorer {
           }),
         )
       const compress = () => new Compression(cluster).catchUp(volume, attempt.signal)
-      const target = { socket: socketPath, name, volume: restored.name, compress }
+      // A compressed volume may have no room for several parts that are not compressed yet.
+      const isCompressed =
+        restored.is_compressed || chain.links.some(one => one.manifest?.settings?.compressed)
+      const parallelParts = isCompressed ? 1 : parallelPartsMax
+      const target = { socket: socketPath, name, volume: restored.name, compress, parallelParts }
       await whileTicking(
         checkpointMs,
         () => advance(false),
@@ -145,6 +152,7 @@ interface Destination {
   name: string
   volume: string
   compress: () => Promise<void>
+  parallelParts: number
 }
 
 /** A part of a backup, or a range for which its part is missing. */
@@ -167,7 +175,7 @@ function stepsOf({ links }: Chain): Step[] {
   })
 }
 
-/** Updates the position and the missing ranges in `job`. It loads each part during the previous one. */
+/** Updates the position and the missing ranges in `job`. */
 async function applyChain(
   { archive, chain, damage }: { archive: Archive; chain: Chain; damage: DamageLog },
   job: RestoreJobRecord,
@@ -190,15 +198,14 @@ async function applyChain(
   const total = bytesOf(all)
   let done = total - bytesOf(rest)
   attempt.progress = () => [done, total]
-  const load = (step: Step | undefined) => (step?.part ? archive.load(step.part) : null)
-  let loaded = await load(rest[0])
   let known: { link: Link; changes: Changes } | undefined
-  for (const [index, { link, part, range }] of rest.entries()) {
-    const unpacking = part && unpackPart(loaded, link, part, target, attempt.signal)
-    // A failed download must not end the attempt while a write of it is still in flight.
-    const loading = load(rest[index + 1])
-    await Promise.allSettled([unpacking, loading])
-    const isApplied = (await unpacking) === true
+  let left = rest.length
+  for await (const [{ link, part, range }, isApplied] of applySteps(
+    archive,
+    rest,
+    target,
+    attempt.signal,
+  )) {
     const position = { ...source, sequence: link.sequence }
     if (part && !isApplied) {
       await damage.add(position)
@@ -211,9 +218,44 @@ async function applyChain(
     }
     job.position = [link.sequence, range[0] + range[1]]
     done += part?.bytes ?? 0
-    loaded = await loading
-    if ((rest.length - 1 - index) % Math.ceil(all.length / compressionRounds) === 0)
-      await compress()
+    if (--left % Math.ceil(all.length / compressionRounds) === 0) await compress()
+  }
+}
+
+/**
+ * Applies the steps, and yields in order whether each was applied. Up to `parallelParts` of one backup are
+ * decompressed and written at once, which is safe because parts that overlap have the same data. A later
+ * backup is only downloaded until the earlier one is complete.
+ */
+async function* applySteps(
+  archive: Archive,
+  steps: readonly Step[],
+  { parallelParts, ...target }: Omit<Destination, 'volume' | 'compress'>,
+  signal: AbortSignal,
+): AsyncGenerator<[Step, boolean]> {
+  const loads = new Map<Step, Promise<BackupObject | null>>()
+  const writes = new Map<Step, Promise<boolean>>()
+  /** A failure is thrown when its step is reached, so that the steps before it still count. */
+  const started = <T>(work: Promise<T>) => {
+    work.catch(() => undefined)
+    return work
+  }
+  const write = async (step: Step) =>
+    step.part !== null && unpackPart(await loads.get(step)!, step.link, step.part, target, signal)
+  try {
+    for (const [index, step] of steps.entries()) {
+      const ahead = steps.slice(index, index + parallelParts + 1)
+      for (const one of ahead)
+        if (one.part && !loads.has(one)) loads.set(one, started(archive.load(one.part)))
+      for (const one of ahead.slice(0, parallelParts))
+        if (one.link === step.link && !writes.has(one)) writes.set(one, started(write(one)))
+      yield [step, await writes.get(step)!]
+      loads.delete(step)
+      writes.delete(step)
+    }
+  } finally {
+    // The attempt must not end while one of its writes is in flight.
+    await Promise.allSettled([...loads.values(), ...writes.values()])
   }
 }
 

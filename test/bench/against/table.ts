@@ -43,6 +43,7 @@ const rows: Record<string, string> = {
   'neighbour-1m.beside_reads': '1 MiB writes at QD 32 beside reads at QD 1: IOPS',
   'rebuild.mib_s': 'rebuild of a wiped disk: MiB/s',
   'scrub.mib_s': 'scrub: MiB/s of each replica',
+  'restore.mib_s': 'restore of data that compresses to half, from a directory: MiB/s',
   'create.first_ms': 'creating a volume in an empty cluster: ms',
   'create.last_ms': 'creating a volume beside many: ms',
   'create.last_cpu_ms': 'creating a volume beside many: ms of CPU',

@@ -1,7 +1,7 @@
 // Runs the workloads of the comparison on a new cluster of each build. It uses only the commands and
 // API routes that every revision since 7fc13e11 has.
 import { execFileSync } from 'node:child_process'
-import { readFileSync, statSync, truncateSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../../../src/common/clock.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
@@ -63,6 +63,7 @@ export const workloads = {
   snapshots: measureSnapshots,
   'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
   'neighbour-1m': (setup: Setup) => measureNeighbour(setup, 2 ** 20, 32),
+  restore: measureRestore,
   rebuild: measureRebuild,
   create: measureCreation,
 }
@@ -192,6 +193,34 @@ async function rateUntil({ volumeBytes }: Sizes, isDone: () => Promise<boolean>)
   if (!(await poll(limitMs, pollMs, async () => (await isDone()) || undefined)))
     throw new Error(`the task did not finish within ${limitMs / 60_000} minutes`)
   return { mib_s: volumeBytes / 2 ** 20 / ((performance.now() - startMs) / 1000) }
+}
+
+/** Restores a full backup of half the size. The baseline must have backups, as release 1.0 does. */
+async function measureRestore({ demo, sizes }: Setup) {
+  const [api, volumeBytes] = [apiOf(demo.peer('p1').server), sizes.volumeBytes / 2]
+  const shoal = (line: string) => demo.json('p1', ...line.split(' '))
+  const directory = join(demo.dir, 'backups')
+  mkdirSync(directory)
+  await shoal(`backup target add bench file://${directory}`)
+  await createVolume(api, 'saved', volumeBytes)
+  const { id, uri } = await exportAt(api, 'saved', { limitMs: hangGuardMs })
+  const job = ['--name=fill', '--rw=write', '--bs=1M', '--iodepth=4', `--size=${volumeBytes}`]
+  const content = ['--refill_buffers', '--buffer_compress_percentage=50']
+  await tool('fio', ...job, ...content, '--ioengine=nbd', `--uri=${uri}`)
+  await api.call('export.delete', { params: { id }, query: { force: true } })
+  await shoal('backup create saved --to bench --wait')
+  await demo.waitForFold()
+  const source = { target: 'bench', volume: 'saved', snapshot: null }
+  const body = { ...source, name: 'restored', policy: null, skip_damaged: false }
+  await api.call('backup.restore', { body })
+  const isDone = async () => (await api.call('backup.status')).restores.length === 0
+  const rate = await rateUntil({ ...sizes, volumeBytes }, isDone)
+  for (const name of ['saved', 'restored']) {
+    const recycled = await api.call('volume.delete', { params: { name } })
+    await api.call('volume.purge', { params: { name: recycled!.name } })
+  }
+  rmSync(directory, { recursive: true })
+  return rate
 }
 
 async function measureScrub({ demo, sizes }: Setup) {
