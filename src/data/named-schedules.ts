@@ -3,7 +3,7 @@
 import type { Timing } from '../common/calendar.ts'
 import { matchesLabels, scheduleLabel } from '../common/labels.ts'
 import { Collection } from './documents.ts'
-import { reservedVolumes, volumeById } from './sites.ts'
+import { hasUnacceptedGaps, reservedVolumes, volumeById } from './sites.ts'
 import {
   type BackupJobRecord,
   type ClusterState,
@@ -103,6 +103,8 @@ export function obstacleOf(
   const record = state.sites.targets.find(one => one.name === target)
   if (!record) return `backup target ${target} does not exist`
   if (typeof record.as_of_ms === 'number') return `backup target ${target} is read-only`
+  const damaged = volumes.find(one => hasUnacceptedGaps(state, one.id))
+  if (damaged) return `${damaged.name} was restored with gaps, which have not been accepted`
   const exposed = record.is_encrypted || decrypt ? undefined : volumes.find(isEncrypted)
   return exposed ? `${exposed.name} is encrypted, but backup target ${target} has no key` : null
 }

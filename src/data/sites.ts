@@ -62,6 +62,14 @@ export function reservedVolumes({ sites }: ClusterState): Set<number> {
 }
 
 /**
+ * Whether a restore has skipped damaged ranges of a volume, and the operator has not dismissed the warning.
+ * No schedule backs it up meanwhile, because that backup would pass for the newest intact one.
+ */
+export function hasUnacceptedGaps({ sites }: ClusterState, volume: number): boolean {
+  return sites.restores.some(one => one.volume === volume && one.is_done)
+}
+
+/**
  * Returns the peer that runs a job: one of the voters that are up, because only they can decrypt
  * credentials. Rendezvous hashing moves only the jobs of a peer that fails or returns.
  */

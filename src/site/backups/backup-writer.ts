@@ -7,7 +7,13 @@ import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../data/backup-q
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../data/command.ts'
 import { backupSchedulesIn } from '../../data/named-schedules.ts'
-import { backupJobId, reservedVolumes, snapshotWith, volumeById } from '../../data/sites.ts'
+import {
+  backupJobId,
+  hasUnacceptedGaps,
+  reservedVolumes,
+  snapshotWith,
+  volumeById,
+} from '../../data/sites.ts'
 import {
   type BackupJobRecord,
   type BackupRun,
@@ -80,6 +86,16 @@ export function backupDueMs(state: ClusterState, job: BackupJobRecord): number {
   return base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms
 }
 
+/** Whether a job waits for a mirror or a restore to release its volume, or has a schedule that must rest. */
+export function isSuspended(
+  state: ClusterState,
+  job: BackupJobRecord,
+  reserved: Set<number>,
+): boolean {
+  if (reserved.has(job.volume)) return true
+  return hasUnacceptedGaps(state, job.volume) && backupDueMs(state, { ...job, schedule: null }) > 0
+}
+
 /** Returns a function that lists the schedules of a job: its own, and the named ones that select it. */
 export function schedulesIn(state: ClusterState): (job: BackupJobRecord) => BackupSchedule[] {
   const namedOf = backupSchedulesIn(state)
@@ -101,11 +117,11 @@ export class BackupWriter {
     this.#targets = targets
   }
 
-  /** The schedule of a volume rests while it is in the recycle bin, or the secondary of a mirror. */
+  /** The jobs of a volume rest while it is in the recycle bin; see also `isSuspended`. */
   jobs(state: ClusterState): Job[] {
     const reserved = reservedVolumes(state)
     const isUsable = (job: BackupJobRecord) =>
-      isActive(volumeById(state, job.volume)) && !reserved.has(job.volume)
+      isActive(volumeById(state, job.volume)) && !isSuspended(state, job, reserved)
     const schedulesOf = schedulesIn(state)
     return backupJobs(state)
       .filter(job => backupDueMs(state, job) < Infinity && isUsable(job))

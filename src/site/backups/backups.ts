@@ -33,8 +33,8 @@ import { volumeNamed } from '../../data/state-delta.ts'
 import { choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../job.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
-import type { Archive } from './archive.ts'
-import { backupDueMs, backupStep } from './backup-writer.ts'
+import type { Archive, Chain } from './archive.ts'
+import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { ownBackups } from './expiry.ts'
 import {
@@ -420,7 +420,7 @@ export class Backups {
         next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
       })
     }
-    const saved = chain.links.at(-1)!.manifest?.settings ?? {}
+    const saved = savedSettings(chain, with_settings === true)
     // Without compression, the volume may not fit where the original did.
     const essential: VolumeSettings = saved.compressed ? { compressed: true } : {}
     const settings = with_settings ? saved : essential
@@ -519,6 +519,16 @@ function isNewestInDoubt(all: BackupId[], clusterId: string): boolean {
   return hasSeveralWriters(all) && !(isOwn(all) && isOwn(byTime))
 }
 
+/** If the manifest of a backup is damaged, the settings are those of the newest readable one in its chain. */
+function savedSettings({ links }: Chain, areRequired: boolean): VolumeSettings {
+  const manifest = links.findLast(link => link.manifest)?.manifest
+  if (manifest || !areRequired) return manifest?.settings ?? {}
+  throw new ShoalError('not_found', 'the settings of this backup are lost', {
+    why: 'no manifest of its chain can be read',
+    next: 'omit --with-settings',
+  })
+}
+
 /** Returns the named backup, or else the newest. */
 function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): BackupId {
   const found = all.findLast(one => snapshot === null || one.snapshot === snapshot)
@@ -614,7 +624,7 @@ function backupJobView(
   return {
     volume: name,
     target,
-    state: recycled || reserved.has(job.volume) ? 'suspended' : activity,
+    state: recycled || isSuspended(state, job, reserved) ? 'suspended' : activity,
     schedule: schedule && scheduleView(schedule),
     named_schedules: named.map(one => one.name),
     last: base && { snapshot: base.name, started_at: new Date(base.started_ms).toISOString() },

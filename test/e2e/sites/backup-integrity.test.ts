@@ -258,6 +258,31 @@ test('all volumes of a target are restored with their settings, although one is 
   assert.equal((await recordOf('copy')).labels, { team: 'a' })
 })
 
+test('a backup whose manifest is damaged is restored with the settings of the one before', async () => {
+  await createVolume(site.api, 'torn', MiB)
+  await site.write('torn', Buffer.alloc(MiB), 0, noise(8, 64 * KiB))
+  await site.api.call('volume.label', { params: { name: 'torn' }, body: { labels: { team: 'b' } } })
+  const rules = { every_ms: 365 * dayMs, keep_ms: 730 * dayMs, full_every_ms: null, limit: null }
+  await site.api.call('backup.schedule', { body: { volume: 'torn', target: 'nas', ...rules } })
+  await until('the first backup', async () => (await jobOf('torn')).last !== null)
+  await site.backUp('torn', 'nas')
+  const [full, last] = (await list('torn')) as [Backup, Backup]
+  writeFileSync(join(directory, manifestKey(last)), '{')
+  await flipBit('torn', full.snapshot)
+  const source = { target: 'nas', volume: 'torn', snapshot: null }
+  const body = { ...source, name: 'mended', policy: null, skip_damaged: true, with_settings: true }
+  await site.api.call('backup.restore', { body })
+  await until('the restore', async () => (await restoreOf('mended'))?.state === 'incomplete')
+  const { labels } = await site.api.call('volume.show', { params: { name: 'mended' } })
+  assert.equal(labels, { team: 'b' })
+  // Its gaps must not become the newest backup before the operator has accepted them.
+  assert.is((await jobOf('mended')).state, 'suspended')
+  await site.api.call('backup.cancel', { body: { volume: 'mended' } })
+  await until('its backup', async () => (await jobOf('mended')).last !== null)
+  writeFileSync(join(directory, manifestKey(full)), '{')
+  await failure(site.api.call('backup.restore', { body: { ...body, name: 'bare' } }), 'not_found')
+})
+
 test('--from-cluster restores all volumes although another cluster has newer backups', async () => {
   await addTarget('joint')
   const image = Buffer.alloc(MiB)
@@ -280,6 +305,26 @@ test('--from-cluster restores all volumes although another cluster has newer bac
   await site.run(`${command} --from-cluster ${own.cluster}`, exitCode.conflict)
   await site.run(`${command} --from-cluster ${own.cluster_id}`)
   await site.assertContent('twice', image)
+})
+
+test('the parts of a restore are applied in the order of their backups', async () => {
+  const image = Buffer.alloc(8 * MiB)
+  await createVolume(site.api, 'parts', image.length)
+  // This limit makes parts of 1 MiB, and costs no time because the data is compressible.
+  const body = { volume: 'parts', target: 'nas', full: false, limit: 512 * KiB }
+  for (const [fill, start] of [
+    [1, 0],
+    [2, 5 * MiB],
+  ] as const) {
+    await site.write('parts', image, start, Buffer.alloc(image.length - start, fill))
+    await site.api.call('backup.create', { body })
+    await until('the backup', async () => (await jobOf('parts')).state === 'idle')
+  }
+  const [full, last] = (await list('parts')) as [Backup, Backup]
+  assert.ok(readdirSync(join(directory, partPrefix(full, full.identity!))).length >= 8)
+  assert.is(last.sequence, 1)
+  await site.restore('nas', 'parts', last.snapshot, 'joined')
+  await site.assertContent('joined', image)
 })
 
 test('a named schedule backs up a labelled group at one instant, and it is restored together', async () => {
