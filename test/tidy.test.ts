@@ -25,14 +25,12 @@ import { invalidCommands } from './tidy/suggested-commands.ts'
 
 const fileLinesMax = 800
 /** This table has one row per cluster command and no logic, so it may be of any length. */
-const commandTable = 'native/crates/meta/src/state/command.rs'
+const commandTable = 'native/crates/state/src/command.rs'
 const functionLinesMax = 70
 /** At most `longFunctionShareMax` of all functions may be longer than this. */
 const functionLinesUsual = 40
 const longFunctionShareMax = 0.05
 const methodsMax = 100
-/** The types that are still to be split. Delete each one when it is, and add none. */
-const oversizedTypes = ['ClusterState']
 const tidy = suite('tidy')
 
 const typescript = sourceFiles(/^(src|scripts|test)\/.*\.tsx?$/)
@@ -95,7 +93,7 @@ tidy('no type has too many methods', () => {
   const counts = [...countRustMethods(rustModules), ...countTypescriptMethods(typescript)]
   none(
     counts
-      .filter(([key, count]) => count > methodsMax && !oversizedTypes.includes(key.split('#')[1]!))
+      .filter(([, count]) => count > methodsMax)
       .map(([key, count]) => `${key} has ${count} methods: split it by responsibility`),
   )
 })

@@ -20,7 +20,7 @@ export function includesFile(tier: Tier, path: string): boolean {
 const slowCrates = ['sim']
 
 /** Crates whose tests take long and read no real clock, so that their speed cannot affect them. */
-const simulatedCrates = ['meta', 'sim', 'store']
+const simulatedCrates = ['meta', 'sim', 'state', 'store']
 
 /** Whether a crate's tests run beside the later stages. Long tests measure latencies, and run alone. */
 export function runsInBackground(tier: Tier, crate: string): boolean {
@@ -34,13 +34,10 @@ export function runsInBackground(tier: Tier, crate: string): boolean {
 const slowRustTests: Record<string, Record<string, Tier>> = {
   meta: {
     'raft::tests::chaos': 'standard',
-    'state::tests::properties': 'standard',
-    'state::tests::random_sequences': 'standard',
     chaos_never_lets_two_heads_serve_reads: 'standard',
     random_restarts_and_lost_logs: 'standard',
     mixed_versions: 'standard',
     'raft::tests::churn': 'long',
-    in_4_mib: 'long',
     with_500_peers: 'long',
   },
   nbd: { a_hundred_thousand_hostile_streams: 'long' },
@@ -54,6 +51,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     each_mutant_is_detected_within_a_thousand_seeds: 'long',
     the_same_seeds_pass_without_mutants: 'long',
   },
+  state: { 'properties::': 'standard', 'random_sequences::': 'standard' },
   store: { random_crashes: 'standard', near_full: 'standard', random_ops: 'standard' },
 }
 

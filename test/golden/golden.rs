@@ -35,3 +35,13 @@ pub fn check(name: &str, content: &(impl AsRef<[u8]> + ?Sized)) {
     let at = golden.iter().zip(found).take_while(|(one, other)| one == other).count();
     assert!(golden == found, "{name} differs from byte {at} on; {advice}");
 }
+
+/// Concatenates `parts`, each prefixed with its length.
+pub fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for part in parts {
+        out.extend((part.len() as u32).to_le_bytes());
+        out.extend_from_slice(&part);
+    }
+    out
+}

@@ -11,8 +11,6 @@ const knownCircles: Record<string, readonly string[]> = {
   'native/crates/engine/src/member/resync': ['shards', 'state'],
   'native/crates/engine/src/member/shards': ['resync', 'state'],
   'native/crates/engine/src/member/state': ['shards'],
-  'native/crates/meta/src/local': ['service'],
-  'native/crates/meta/src/service': ['local'],
   'native/crates/runtime/src/supervisor/disks': ['membership'],
   'native/crates/runtime/src/supervisor/membership': ['disks'],
   'native/crates/store/src/index': ['ondisk', 'state'],

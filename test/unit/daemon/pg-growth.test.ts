@@ -184,7 +184,7 @@ growth('grows less near the limit, to leave room for further policies', () => {
 })
 
 growth('the limit matches that of the Rust state machine', () => {
-  const limits = new URL('../../../native/crates/meta/src/state/limits.rs', import.meta.url)
+  const limits = new URL('../../../native/crates/state/src/limits.rs', import.meta.url)
   const [, shift] = /PGS_TOTAL_MAX: usize = 1 << (\d+);/.exec(readFileSync(limits, 'utf8')) ?? []
   assert.is(pgsTotalMax, 2 ** Number(shift))
 })

@@ -185,7 +185,7 @@ fn typescript_declarations_are_current() {
 fn command_reference_is_current() {
     let mut text = String::from(
         "# Cluster commands\n\n\
-         Generated from the table in `native/crates/meta/src/state/command.rs`. Do not edit: run \
+         Generated from the table in `native/crates/state/src/command.rs`. Do not edit: run \
          `npm run fix`.\n\n\
          Fields are listed in the order of their binary encoding, and `?` marks an optional one. \
          [meta.md](meta.md) describes\nthe encoding, and rule numbers refer to \

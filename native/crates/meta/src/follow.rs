@@ -3,12 +3,12 @@
 //! too far behind. The service transports the requests and replies.
 
 use bytes::Bytes;
+use shoal_state::ClusterState;
+use shoal_state::codec::{DecodeError, codec_enum, codec_struct};
 
-use crate::codec::{DecodeError, codec_enum, codec_struct};
 use crate::log_store::{LogEntry, LogStore};
 use crate::machine::{AppliedEntry, Effect, StateMachine};
 use crate::raft::{Fatal, RaftNode};
-use crate::state::ClusterState;
 
 /// The limit on the entry data in one reply. A follower that is further behind asks again.
 pub const FOLLOW_BYTES_MAX: usize = 1 << 20;
@@ -187,7 +187,7 @@ impl Follower {
 mod tests {
     use super::*;
     use crate::raft::tests::cluster::TestCluster;
-    use crate::state::{Command, Severity};
+    use shoal_state::{Command, Severity};
 
     fn event(cluster: &mut TestCluster) {
         let code = "x".into();
@@ -258,12 +258,12 @@ mod tests {
         let late = follower.receive(old).unwrap();
         assert!(matches!(late, Err(NotFollowed::Behind { .. })));
         assert!(follower.receive(first).unwrap().unwrap().applied.is_empty());
-        let mut genesis = crate::state::fixture::genesis();
-        genesis.cluster_id = crate::hex::Hex([8; 16]);
+        let mut genesis = shoal_state::fixture::genesis();
+        genesis.cluster_id = shoal_state::hex::Hex([8; 16]);
         let state = ClusterState::genesis(genesis).unwrap().encode().into();
         let foreign = follower.receive(FollowReply::Snapshot { state }).unwrap();
         assert_eq!(foreign.unwrap_err(), NotFollowed::OtherCluster);
-        let newer = follower.state().unwrap().clone().at_level(crate::level::TRIAL);
+        let newer = follower.state().unwrap().clone().at_level(shoal_state::level::TRIAL);
         let reply = FollowReply::Snapshot { state: newer.encode().into() };
         assert!(
             matches!(follower.receive(reply), Err(Fatal::Newer(_))),

@@ -1,12 +1,12 @@
 //! A signed run of committed log entries, which the leader publishes by gossip
 //! (`docs/internals/formats/meta.md`, "Log deltas"). The caller supplies the Ed25519 operations.
 
+use shoal_state::codec::{codec_struct, decode, encode_after};
+use shoal_state::hex::{ClusterId, PublicKey};
+use shoal_state::{Branch, ClusterState};
 use shoal_types::PeerId;
 
-use crate::codec::{codec_struct, decode, encode_after};
-use crate::hex::{ClusterId, PublicKey};
 use crate::log_store::LogEntry;
-use crate::state::{Branch, ClusterState};
 
 /// The limit on an encoded delta with its signature. It fits into one gossip message.
 pub const DELTA_BYTES_MAX: usize = 192 << 10;

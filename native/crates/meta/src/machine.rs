@@ -8,10 +8,11 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::codec::DecodeError;
-use crate::hex::ProposalId;
+use shoal_state::codec::DecodeError;
+use shoal_state::hex::ProposalId;
+use shoal_state::{ClusterState, CommandFailure, ConfChange, Outcome, Proposal};
+
 use crate::log_store::{LogEntry, Payload};
-use crate::state::{ClusterState, CommandFailure, ConfChange, Outcome, Proposal};
 
 /// The number of entries after which the checkpoint is renewed, which copies the state.
 const JOURNAL_ENTRIES_MAX: usize = 1_024;

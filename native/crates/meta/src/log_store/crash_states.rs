@@ -2,13 +2,13 @@
 //! at every directory operation, and unsynced data then survives in each of a bounded set of
 //! patterns. Each resulting directory is opened and compared with the model.
 
+use shoal_state::{ClusterState, fixture};
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
 use super::tests::{FIXED_SEED, Run, Step};
 use super::{DirLog, LogStore, MemDir};
 use crate::raft::{bootstrap, bootstrap_recovered};
-use crate::state::{ClusterState, fixture};
 
 /// The unit in which the unsynced part of a file survives or is lost.
 const SECTOR_BYTES: usize = 512;

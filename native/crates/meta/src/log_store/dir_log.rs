@@ -4,12 +4,15 @@
 //! snapshot. Compaction replaces both by renaming. It replaces the snapshot first, so that a crash
 //! in between only leaves a log that is longer than necessary.
 
+use shoal_state::codec::{
+    Codec, DecodeError, Envelope, Reader, codec_enum, decode, encode, open, seal,
+};
+use shoal_state::hex::ClusterId;
+use shoal_state::{ClusterState, Proposal};
+
 use super::dir::Dir;
 use super::entry::{HardState, LogEntry, Payload, Position, Recovered, Snapshot};
 use super::{LogStore, record};
-use crate::codec::{Codec, DecodeError, Envelope, Reader, codec_enum, decode, encode, open, seal};
-use crate::hex::ClusterId;
-use crate::state::{ClusterState, Proposal};
 
 const LOG: &str = "log";
 const STATE: &str = "state";

@@ -1,11 +1,10 @@
 //! The contents of the Raft log: entries, hard state and snapshots.
 
 use bytes::Bytes;
+use shoal_state::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
+use shoal_state::limits::PROPOSAL_BYTES_MAX;
+use shoal_state::{ConfChange, Voters};
 use shoal_types::PeerId;
-
-use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct};
-use crate::state::limits::PROPOSAL_BYTES_MAX;
-use crate::state::{ConfChange, Voters};
 
 /// One entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +67,7 @@ pub struct Snapshot {
     pub at: Position,
     /// A copy of the membership in `state`, so that a snapshot can be checked without decoding it.
     pub voters: Voters,
-    /// The output of [`crate::state::ClusterState::encode`].
+    /// The output of [`shoal_state::ClusterState::encode`].
     pub state: Bytes,
 }
 

@@ -2,15 +2,15 @@
 //! unacknowledged one may be, and nothing else is.
 
 use bytes::Bytes;
+use shoal_state::codec::{decode, encode};
+use shoal_state::hex::Hex;
+use shoal_state::{ClusterState, ConfChange, fixture};
 use shoal_types::rng::SeededRng;
 
 use super::entry::ProposalBytes;
 use super::*;
-use crate::codec::{decode, encode};
-use crate::hex::Hex;
-use crate::state::{ClusterState, ConfChange, fixture};
 
-const CLUSTER: crate::hex::ClusterId = Hex([7; 16]);
+const CLUSTER: shoal_state::hex::ClusterId = Hex([7; 16]);
 /// With this seed, `Step::Append` spans several sectors and a following `Step::Compact` compacts.
 pub const FIXED_SEED: u64 = 24;
 
@@ -362,7 +362,7 @@ fn assert_refused_as_newer(dir: &MemDir, message: &str) {
 
 #[test]
 fn a_log_of_a_newer_version_is_refused_before_it_is_rewritten() {
-    use crate::level::TRIAL;
+    use shoal_state::level::TRIAL;
     let needs_level = format!("needs cluster level {TRIAL}");
     let (hard_state, at) = (HardState { term: 1, vote: 0, commit: 1 }, snapshot(1, 1).at);
     let with = |snapshot: Snapshot, entries: &[LogEntry]| {
@@ -373,8 +373,8 @@ fn a_log_of_a_newer_version_is_refused_before_it_is_rewritten() {
     let state = ClusterState::genesis(fixture::genesis()).unwrap().at_level(TRIAL).encode().into();
     assert_refused_as_newer(&with(Snapshot { state, ..snapshot(1, 1) }, &[]), &needs_level);
 
-    let command = crate::state::Command::SetClusterLevel { level: TRIAL };
-    let raise = crate::state::Proposal { id: Hex([1; 16]), time_ms: 0, command }.encode().unwrap();
+    let command = shoal_state::Command::SetClusterLevel { level: TRIAL };
+    let raise = shoal_state::Proposal { id: Hex([1; 16]), time_ms: 0, command }.encode().unwrap();
     let payload = Payload::Proposal { bytes: ProposalBytes(raise.into()) };
     let uncommitted = LogEntry { index: 2, term: 1, payload };
     assert_refused_as_newer(&with(snapshot(1, 1), &[uncommitted]), &needs_level);

@@ -5,12 +5,12 @@
 //! corresponds to an assertion inside the library.
 
 use raft::RawNode;
+use shoal_state::ClusterState;
+use shoal_state::codec::DecodeError;
 use shoal_types::PeerId;
 
 use super::log_cache::LogCache;
 use super::message::{MessageKind, RaftMessage};
-use crate::codec::DecodeError;
-use crate::state::ClusterState;
 
 /// No cluster reaches a term or index above this.
 const NUMBER_MAX: u64 = 1 << 62;

@@ -10,9 +10,8 @@
 //! network.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
+use shoal_state::ConfChange;
 use shoal_types::PeerId;
-
-use crate::state::ConfChange;
 
 pub fn to_library(change: ConfChange) -> ConfChangeV2 {
     let (kind, _) = kind_of(change);

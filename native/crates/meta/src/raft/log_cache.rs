@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 
 use raft::eraftpb::{self, Entry};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
+use shoal_state::Voters;
 use shoal_types::PeerId;
 
 use super::message::{conf_state, entry_from_library, entry_to_library, snapshot_to_library};
 use crate::log_store::{HardState, LogEntry, Position, Snapshot};
-use crate::state::Voters;
 
 #[derive(Debug)]
 pub struct LogCache {

@@ -1,14 +1,14 @@
 //! The wire format of Raft messages, and their conversion to and from the types of raft-rs
 //! (`docs/internals/formats/meta.md`, section 5).
 
+use bytes::Bytes;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, MessageType};
+use shoal_state::Voters;
+use shoal_state::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct, encode_after};
 use shoal_types::PeerId;
 
 use super::conf_change;
-use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct, encode_after};
 use crate::log_store::{LogEntry, Payload, Position, Snapshot};
-use crate::state::Voters;
-use bytes::Bytes;
 
 /// The maximum size of an encoded message. Only snapshots come close to it.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 30;

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use raft::{RawNode, StateRole};
+use shoal_state::codec::DecodeError;
+use shoal_state::{ClusterState, ConfChange, Proposal};
 use shoal_types::PeerId;
 
 use super::admit::{Refused, admit};
@@ -12,10 +14,8 @@ use super::election::Elector;
 use super::log_cache::LogCache;
 use super::message::RaftMessage;
 use super::pending_reads::PendingReads;
-use crate::codec::DecodeError;
 use crate::log_store::{HardState, LogEntry, LogError, LogStore, Position, Recovered, Snapshot};
 use crate::machine::{AppliedEntry, StateMachine};
-use crate::state::{ClusterState, ConfChange, Proposal};
 
 /// The number of entries by which a learner may lag when it is promoted.
 const PROMOTE_LAG_MAX: u64 = 256;

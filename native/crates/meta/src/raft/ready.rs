@@ -4,6 +4,7 @@
 
 use raft::eraftpb::{Entry, Message};
 use raft::{Ready, StateRole};
+use shoal_state::{ClusterState, ConfChange};
 use shoal_types::PeerId;
 
 use super::conf_change::to_library;
@@ -12,7 +13,6 @@ use super::node::{Effects, Fatal, RaftNode};
 use super::rebuild::is_present;
 use crate::log_store::{LogEntry, LogStore, Position, Snapshot};
 use crate::machine::{Effect, StateMachine};
-use crate::state::{ClusterState, ConfChange};
 
 impl<S: LogStore> RaftNode<S> {
     /// Persists and applies all pending work, and returns the resulting effects. Call it after

@@ -4,13 +4,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raft::eraftpb::{MessageType, SnapshotMetadata};
 use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus};
+use shoal_state::{ClusterState, Voters};
 use slog::{Discard, Logger, o};
 
 use super::config::RaftConfig;
 use super::log_cache::LogCache;
 use super::node::{Fatal, RaftNode};
 use crate::log_store::{LogStore, Recovered};
-use crate::state::{ClusterState, Voters};
 
 /// The limit on the entry data in one message.
 const MESSAGE_ENTRIES_BYTES_MAX: u64 = 1 << 20;

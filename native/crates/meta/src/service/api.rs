@@ -1,10 +1,10 @@
 //! The configuration, inputs and outputs of the service.
 
+use shoal_state::hex::{Hex, ProcessNonce, ProposalId};
+use shoal_state::{ClusterState, CommandFailure, Outcome};
 use shoal_types::{DiskId, MapEpoch, PeerId};
 
-use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::raft::RaftConfig;
-use crate::state::{ClusterState, CommandFailure, Outcome};
 
 /// The settings of one peer's service.
 #[derive(Clone, Copy, Debug)]

@@ -1,14 +1,14 @@
 //! What every part of the service needs: this peer's copy of the state, its way to the leader, and the
 //! queue of its outputs. [`Context`] knows none of those parts.
 
+use shoal_state::hex::{Hex, ProcessNonce, ProposalId};
+use shoal_state::{ClusterState, Command, Proposal};
 use shoal_types::PeerId;
 
 use crate::follow::Follower;
-use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::log_store::LogStore;
 use crate::raft::RaftNode;
 use crate::service::{Now, Output, ServiceConfig, ServiceMessage};
-use crate::state::{ClusterState, Command, Proposal};
 
 /// The two sources of this peer's state.
 pub struct Replica<S> {
@@ -174,7 +174,7 @@ impl<S: LogStore> Context<S> {
     }
 
     pub fn send(&mut self, to: PeerId, message: ServiceMessage) {
-        let level = self.state().map_or(crate::level::FIRST, ClusterState::level);
+        let level = self.state().map_or(shoal_state::level::FIRST, ClusterState::level);
         self.outbox.send(to, &message, level);
     }
 

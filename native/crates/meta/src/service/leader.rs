@@ -4,15 +4,15 @@
 //! cannot be part of the state machine. Among them is the cluster level (`docs/internals/formats/meta.md`,
 //! "Levels"): a committed command halts every peer that does not know it.
 
+use shoal_state::{
+    ClusterState, Command, Fault, FenceReason, Kind, Proposal, Rejection, TakeBasis,
+};
 use shoal_types::{DiskId, PeerId, VolumeId, mutant};
 
 use crate::log_store::LogStore;
 use crate::service::context::{Context, Outbox};
 use crate::service::leases::SessionTable;
 use crate::service::{Now, ServiceConfig, ServiceMessage};
-use crate::state::{
-    ClusterState, Command, Fault, FenceReason, Kind, Proposal, Rejection, TakeBasis,
-};
 
 /// Exists only while this peer leads and has applied everything that earlier leaders committed.
 pub struct Leader<'a> {

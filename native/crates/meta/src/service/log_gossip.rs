@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::encode;
+use shoal_state::codec::encode;
+use shoal_state::hex::PublicKey;
+
 use crate::follow::FollowReply;
-use crate::hex::PublicKey;
 use crate::log_delta::{DELTA_BYTES_MAX, DeltaVerdict, LogDelta, Signature};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;

@@ -2,15 +2,16 @@
 //! peers (`docs/internals/formats/meta.md`, section 5).
 
 use bytes::Bytes;
+use shoal_local::ReportKind;
+use shoal_state::codec::{DecodeError, Reader, codec_enum, encode_lowest};
+use shoal_state::hex::{Hex, ProcessNonce, ProposalId};
+use shoal_state::level;
+use shoal_state::{NewerState, Outcome, Proposal};
 use shoal_types::{DiskId, HeadEpoch, VolumeId};
 
-use crate::codec::{DecodeError, Reader, codec_enum, encode_lowest};
 use crate::follow::{FollowReply, FollowRequest};
-use crate::hex::{Hex, ProcessNonce, ProposalId};
-use crate::level;
 use crate::raft::MESSAGE_BYTES_MAX;
 use crate::service::TimeReport;
-use crate::state::{NewerState, Outcome, Proposal};
 
 /// A message between two services, encoded as a level byte, a tag byte and the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,22 +140,6 @@ pub enum ServiceMessage {
     ControlSilent {},
 }
 
-/// The symptom of a failed disk, as the reporter sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReportKind {
-    /// The reporter has no connection to the store.
-    Unreachable,
-    /// The store rejects requests: it is fenced after an error, or has no room for writes that
-    /// other members accepted.
-    StoreOut,
-    /// The store lost writes, because it was wiped, rolled back or damaged.
-    StoreUnfit,
-    /// The owning peer measures a latency far above the disk's usual one.
-    StoreSlow,
-    /// The connection is up, but requests time out.
-    Silent,
-}
-
 /// The reason why a proposal was not appended to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposeRefused {
@@ -232,9 +217,6 @@ codec_enum!(ServiceMessage: u8 {
     18 => Superseded { incarnation },
     19 => ControlSilent {},
     40 => NewerState { newer },
-});
-codec_enum!(ReportKind: u8 {
-    1 => Unreachable, 2 => StoreOut, 3 => StoreUnfit, 4 => StoreSlow, 5 => Silent,
 });
 codec_enum!(ProposeRefused: u8 {
     1 => NotLeader { leader }, 2 => Busy, 3 => TooLarge, 4 => LeaderOnly, 5 => Rejected { outcome },

@@ -43,7 +43,7 @@ use self::leader::Leader;
 use self::leases::{LeaseClient, SessionTable};
 use self::log_gossip::LogGossip;
 pub use self::log_gossip::LogTraffic;
-pub use self::message::{ProposeRefused, ReportKind, ServiceMessage};
+pub use self::message::{ProposeRefused, ServiceMessage};
 use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
 pub use self::recovery::RivalRecovery;
@@ -51,12 +51,13 @@ use self::recovery::{InventoryWait, Recovery};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 use self::voters::{ControlWatchdog, KeyRequest, LocalLog, VoterTracker, successor};
-use crate::codec::DecodeError;
 use crate::follow::Follower;
-use crate::hex::{Hex, ProposalId};
 use crate::log_store::{LogError, LogStore};
 use crate::raft::{Effects, Fatal, NotProposed, RaftNode, Refused};
-use crate::state::{ClusterState, Command, ConfChange};
+pub use shoal_local::ReportKind;
+use shoal_state::codec::DecodeError;
+use shoal_state::hex::{Hex, ProposalId};
+use shoal_state::{ClusterState, Command, ConfChange};
 
 /// One peer's metadata service, which persists its Raft log in `S`. After every call, act on
 /// [`Self::take_outputs`].
@@ -234,7 +235,7 @@ impl<S: LogStore> MetaService<S> {
     /// Asks the leader for a volume's head (rule 11), under the attachment `generation` and the
     /// current head epoch `expected`.
     ///
-    /// The result arrives as [`Output::Proposed`]. If it is [`crate::state::Rejection::HeadHeld`],
+    /// The result arrives as [`Output::Proposed`]. If it is [`shoal_state::Rejection::HeadHeld`],
     /// the previous owner's lease may still be valid and the caller should retry.
     pub fn take_head(
         &mut self,

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use shoal_state::hex::{ProcessNonce, ProposalId};
+use shoal_state::{Command, Outcome, Proposal, Rejection, TakeBasis};
 use shoal_types::{HeadEpoch, PeerId, VolumeId};
 
-use crate::hex::{ProcessNonce, ProposalId};
 use crate::log_store::LogStore;
 use crate::machine::AppliedEntry;
 use crate::raft::{Fatal, NotProposed};
@@ -13,7 +14,6 @@ use crate::service::context::Context;
 use crate::service::eviction::Decision;
 use crate::service::leader::Leader;
 use crate::service::{MetaService, Output, ProposeRefused, ServiceMessage, Unavailable};
-use crate::state::{Command, Outcome, Proposal, Rejection, TakeBasis};
 
 /// The number of proposals that may wait at one peer.
 const PENDING_MAX: usize = 16_384;

@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_state::{ClusterState, MemberState, Peer};
 use shoal_types::PeerId;
-
-use crate::state::{ClusterState, MemberState, Peer};
 
 /// The largest number of voters that is chosen automatically.
 pub const VOTERS_WANTED_MAX: usize = 5;

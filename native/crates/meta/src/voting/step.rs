@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use shoal_state::{ClusterState, ConfChange, MemberState, Voters};
 use shoal_types::{PeerId, mutant};
 
 use super::Liveness;
-use crate::state::{ClusterState, ConfChange, MemberState, Voters};
 
 /// How far a voter can be relied on for a quorum, from least to most reliable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

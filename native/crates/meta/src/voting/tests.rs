@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_state::fixture::seeds;
+use shoal_state::fixture::{Cluster, new_peer};
+use shoal_state::{Command, ConfChange, Domains, MemberState, NewPeer, Voters};
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
 use super::*;
-use crate::state::fixture::{Cluster, new_peer};
-use crate::state::{Command, ConfChange, Domains, MemberState, NewPeer, Voters};
-use crate::test_seeds::seeds;
 
 /// A cluster with peers in the given zones ("" for none), and their liveness.
 struct Scenario {

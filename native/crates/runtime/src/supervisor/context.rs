@@ -90,7 +90,7 @@ impl Context {
     /// `not_found` if there is no such volume, and `unavailable` if this peer is in no cluster.
     pub fn find_volume(&self, name: &str) -> Result<VolumeId, ControlError> {
         let peer = self.peer_id().unwrap_or_default();
-        let found = self.meta.read(|state| state.volume_at(name, peer).map(|v| v.id));
+        let found = self.meta.read(|state| state.volumes().volume_at(name, peer).map(|v| v.id));
         found
             .ok_or_else(no_cluster)?
             .ok_or_else(|| ControlError::not_found(format!("there is no volume '{name}'")))

@@ -75,5 +75,7 @@ fn available_disks(
 /// Returns whether the disk or its peer is down, or the disk was given up for being down.
 pub fn is_away(state: &ClusterState, disk: &Disk) -> bool {
     let is_peer_down = state.peers()[&disk.peer].state == MemberState::Down;
-    disk.state == MemberState::Down || is_peer_down || state.is_given_up_while_peer_up(disk.id)
+    disk.state == MemberState::Down
+        || is_peer_down
+        || state.maintenance().is_given_up_while_peer_up(disk.id)
 }

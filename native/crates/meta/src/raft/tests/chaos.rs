@@ -2,11 +2,11 @@
 //! isolation and membership changes. Peers must not diverge, applied results must not be lost, and
 //! equal seeds must give equal traces.
 
+use shoal_state::fixture::seeds;
+use shoal_state::{Command, ConfChange, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{Faults, TestCluster};
-use crate::state::{Command, ConfChange, fixture};
-use crate::test_seeds::seeds;
 
 struct RunStats {
     trace: u64,
@@ -50,7 +50,7 @@ fn command(cluster: &mut TestCluster, step: u64) -> Command {
             policy: fixture::new_policy(&format!("p{}", cluster.random.below(50)), 2, 8),
         },
         _ => Command::RecordEvent {
-            severity: crate::state::Severity::Info,
+            severity: shoal_state::Severity::Info,
             code: "chaos".into(),
             message: "x".repeat(cluster.random.below(400) as usize),
             subject: format!("step {step}"),

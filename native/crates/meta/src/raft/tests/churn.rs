@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use shoal_state::fixture::seeds;
+use shoal_state::{Command, ConfChange, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{Faults, TestCluster};
-use crate::state::{Command, ConfChange, fixture};
-use crate::test_seeds::seeds;
 
 const PEERS: u64 = 6;
 

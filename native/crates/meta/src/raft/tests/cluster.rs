@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use shoal_state::hex::{Hex, ProposalId};
+use shoal_state::{ClusterState, Command, ConfChange, Outcome, Proposal, fixture};
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
-use crate::hex::{Hex, ProposalId};
 use crate::log_store::{DirLog, MemDir};
 use crate::raft::*;
-use crate::state::{ClusterState, Command, ConfChange, Outcome, Proposal, fixture};
 
 pub type Node = RaftNode<DirLog<MemDir>>;
 

@@ -1,12 +1,12 @@
 //! Directed tests of elections, membership changes, snapshots and reads.
 
+use shoal_state::hex::Hex;
+use shoal_state::{Applied, Command, ConfChange, Severity, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{Faults, TestCluster};
-use crate::hex::Hex;
 use crate::log_store::{HardState, LogEntry, LogStore, MemDir, Payload, ProposalBytes};
 use crate::raft::*;
-use crate::state::{Applied, Command, ConfChange, Severity, fixture};
 
 fn event() -> Command {
     let (code, message, subject) = ("test".into(), "m".into(), "s".into());
@@ -219,7 +219,7 @@ fn an_unknown_committed_command_stops_the_peer() {
 }
 
 fn fixture_proposal() -> Vec<u8> {
-    let proposal = crate::state::Proposal { id: Hex([1; 16]), time_ms: 0, command: event() };
+    let proposal = shoal_state::Proposal { id: Hex([1; 16]), time_ms: 0, command: event() };
     proposal.encode().unwrap()
 }
 
@@ -228,7 +228,7 @@ fn a_failing_disk_is_fatal() {
     let mut cluster = TestCluster::new(1, 1);
     cluster.dirs[&1].fail_after(1);
     let node = cluster.nodes.get_mut(&1).unwrap();
-    let proposal = crate::state::Proposal::decode(&fixture_proposal()).unwrap();
+    let proposal = shoal_state::Proposal::decode(&fixture_proposal()).unwrap();
     node.propose(&proposal).unwrap().unwrap();
     assert!(matches!(node.ready(), Err(Fatal::Log(_))));
 }

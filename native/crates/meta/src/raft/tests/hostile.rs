@@ -1,13 +1,13 @@
 //! Takes the messages of a running cluster, changes their fields, and delivers them from their real
 //! sender. Validation may admit some of them, but the library must never panic.
 
+use shoal_state::{Command, Severity};
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
 use super::cluster::TestCluster;
 use crate::log_store::{LogEntry, Payload};
 use crate::raft::*;
-use crate::state::{Command, Severity};
 
 fn mutate(random: &mut SeededRng, message: &mut RaftMessage) {
     let number = |random: &mut SeededRng, near: u64| match random.below(6) {

@@ -14,10 +14,10 @@ use shoal_types::{PeerId, mutant};
 
 use self::poll::ClockPoll;
 pub use self::report::{SkewedClock, TimeReport};
-use crate::hex::ProposalId;
 use crate::service::Now;
 use crate::service::leader::Leader;
-use crate::state::{ClusterState, Command, StepKind};
+use shoal_state::hex::ProposalId;
+use shoal_state::{ClusterState, Command, StepKind};
 
 /// Clocks that differ by at most this much agree. A longer time without a leader is an outage.
 pub const TOLERANCE_MS: u64 = 30_000;

@@ -2,10 +2,9 @@
 //! process displays.
 
 use serde::Serialize;
+use shoal_state::codec::codec_struct;
 use shoal_types::PeerId;
 use ts_rs::TS;
-
-use crate::codec::codec_struct;
 
 /// The cluster time, and how the peers' wall clocks compare with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, TS)]

@@ -2,9 +2,10 @@
 //! leader knows of it, so the leader records in the cluster state when the condition begins and
 //! when it ends.
 
+use shoal_state::Command;
+
 use super::reports::FailureReports;
 use crate::service::leader::Leader;
-use crate::state::Command;
 
 /// The interval between checks. It is long enough for a proposed change to be applied.
 const CHECK_INTERVAL_MS: u64 = 1_000;

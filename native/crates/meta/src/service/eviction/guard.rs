@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use shoal_state::{
+    Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
+    PgRefused, PgResult, Rejection, RemovalReason, Target,
+};
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
 use super::store_checks::{Loss, StoreChecks};
 use crate::service::leader::Leader;
-use crate::state::{
-    Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
-    PgRefused, PgResult, Rejection, RemovalReason, Target,
-};
 
 /// Within this time a live peer reports its failed disks, and a dead peer's session expires.
 const REPORT_GRACE_MS: u64 = 5_000;

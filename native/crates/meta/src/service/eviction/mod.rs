@@ -26,11 +26,11 @@ use self::reports::FailureReports;
 use self::session_expiry::{ExpiredPeers, mark_unresponsive_disk};
 use self::slow_disks::SlowDisks;
 use self::store_checks::StoreChecks;
-use crate::hex::ProposalId;
-use crate::local::{Sources, alternative_sources};
 use crate::service::leader::Leader;
 use crate::service::{Output, ReportKind, ServiceMessage};
-use crate::state::{ClusterState, Command, Proposal, RemovalReason, Target};
+use shoal_local::{Sources, alternative_sources};
+use shoal_state::hex::ProposalId;
+use shoal_state::{ClusterState, Command, Proposal, RemovalReason, Target};
 
 /// A proposal that waits for the results of probes.
 #[derive(Debug)]

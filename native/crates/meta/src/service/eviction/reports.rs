@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use shoal_engine::insync::{Probe, Report};
+use shoal_state::hex::ProposalId;
 use shoal_types::{DiskId, PeerId};
 
-use crate::hex::ProposalId;
 use crate::service::ReportKind;
 
 /// The number of reported disks that are tracked.

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use shoal_local::{set_disk_state, set_down, set_peer_state};
+use shoal_state::{Command, MemberState, Peer, Severity};
 use shoal_types::{DiskId, PeerId};
 
-use crate::local::{set_disk_state, set_down, set_peer_state};
 use crate::service::leader::Leader;
-use crate::state::{Command, MemberState, Peer, Severity};
 
 /// When the leader last proposed to mark each peer down.
 #[derive(Debug, Default)]

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use shoal_state::{Command, MemberState, RemovalReason, Target};
 use shoal_types::DiskId;
 
 use super::guard::{losses_with, needed_by_policy};
 use super::store_checks::StoreChecks;
 use crate::service::leader::Leader;
-use crate::state::{Command, MemberState, RemovalReason, Target};
 
 /// The lifetime of a report. Owners repeat theirs four times per second.
 const REPORT_TTL_MS: u64 = 1_500;

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{PgRecord, Probe};
+use shoal_local::Sources;
+use shoal_state::ClusterState;
 use shoal_types::{DiskId, PgEpoch, PgId, mutant};
 
-use crate::local::Sources;
 use crate::service::Output;
 use crate::service::leader::Leader;
-use crate::state::ClusterState;
 
 /// The lifetime of a probe's result. It counts only for decisions that were pending before the
 /// probe was sent.

@@ -15,13 +15,13 @@ use shoal_types::{PeerId, mutant};
 
 pub use self::client::LeaseClient;
 pub use self::table::SessionTable;
-use crate::hex::ProcessNonce;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::leader::Leader;
 use crate::service::reads::Purpose;
 use crate::service::{MetaService, Now, ServiceMessage, SessionState, TimeReport};
-use crate::state::{ClusterState, HeadOwner};
+use shoal_state::hex::ProcessNonce;
+use shoal_state::{ClusterState, HeadOwner};
 
 // The holder's side, which every peer runs.
 impl<S: LogStore> MetaService<S> {
@@ -52,7 +52,7 @@ impl<S: LogStore> MetaService<S> {
         }
         if is_due && let Some(leader) = self.cx.request_target() {
             let sequence = self.lease.begin_renewal(leader, now_ms, self.cx.config.retry_ms);
-            let (process, level) = (self.cx.config.process, crate::level::supported());
+            let (process, level) = (self.cx.config.process, shoal_state::level::supported());
             if leader == self.cx.config.peer {
                 self.on_renew(leader, sequence, process, level)?;
             } else {

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::lease::Granter;
+use shoal_state::hex::{ProcessNonce, ProposalId};
+use shoal_state::limits::LEASE_MS_MAX;
 use shoal_types::{PeerId, mutant};
 
-use crate::hex::{ProcessNonce, ProposalId};
 use crate::service::SessionState;
-use crate::state::limits::LEASE_MS_MAX;
 
 /// The number of renewals that may wait for one round.
 const RENEWALS_MAX: usize = 16_384;

@@ -1,10 +1,10 @@
 //! Decides when the leader of a recovered cluster stops waiting for disks to report their replicas
 //! (rule 32).
 
+use shoal_state::Command;
 use shoal_types::DiskId;
 
 use crate::service::leader::Leader;
-use crate::state::Command;
 
 /// The time, in lease lengths, that peers have to contact the new leader. This includes peers that
 /// did not know of the recovery.

@@ -11,7 +11,7 @@ use crate::log_store::{LogError, LogStore};
 use crate::raft::{Fatal, RaftNode};
 use crate::service::context::Context;
 use crate::service::{MetaService, Now, Output, ServiceMessage};
-use crate::state::{Branch, ClusterState};
+use shoal_state::{Branch, ClusterState};
 
 /// What this peer knows about recoveries of the cluster, beyond its own state.
 #[derive(Debug, Default)]

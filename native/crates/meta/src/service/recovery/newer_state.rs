@@ -4,6 +4,7 @@
 //! Such a peer stays in its old incarnation, where it neither votes nor serves, so its state and its
 //! disks stay as they are. The operator either recovers again from it, or finishes the recovery.
 
+use shoal_state::{ClusterState, Command, NewerState};
 use shoal_types::PeerId;
 
 use crate::follow::FollowReply;
@@ -11,7 +12,6 @@ use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::proposals::Pending;
 use crate::service::{MetaService, Output, ServiceMessage};
-use crate::state::{ClusterState, Command, NewerState};
 
 impl<S: LogStore> MetaService<S> {
     /// Returns the incarnation that this peer does not follow, because its own state is newer than the

@@ -1,16 +1,16 @@
 //! Tests of proposals, reads, lost logs and evictions.
 
 use shoal_engine::insync::Probe;
+use shoal_state::hex::Hex;
+use shoal_state::{
+    Applied, Command, Fault, Kind, MemberState, Rejection, RemovalReason, Target, Via, fixture,
+};
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, HeadEpoch, PeerId, PolicyId};
 
 use super::cluster::{TestCluster, V};
-use crate::hex::Hex;
 use crate::log_store::{DirLog, LogStore, MemDir};
 use crate::service::*;
-use crate::state::{
-    Applied, Command, Fault, Kind, MemberState, Rejection, RemovalReason, Target, Via, fixture,
-};
 
 #[test]
 fn followers_propose_read_and_hold_the_same_state() {
@@ -38,12 +38,12 @@ fn leader_only_commands_are_rejected_from_other_peers() {
         process: Hex([1; 16]),
         generation: 0,
         expected: HeadEpoch(0),
-        basis: crate::state::TakeBasis::LeaseOver,
+        basis: shoal_state::TakeBasis::LeaseOver,
     };
     let id = cluster.propose(2, command.clone());
     assert_eq!(cluster.answer(id), Err(Unavailable::LeaderOnly));
     // The leader rejects the command too, in case a peer skips its local check.
-    let proposal = crate::state::Proposal { id: Hex([9; 16]), time_ms: 0, command };
+    let proposal = shoal_state::Proposal { id: Hex([9; 16]), time_ms: 0, command };
     let now = cluster.now();
     let bytes = ServiceMessage::Propose { proposal }.encode();
     cluster.services.get_mut(&1).unwrap().receive(PeerId(2), &bytes, now).unwrap();
@@ -66,7 +66,7 @@ fn a_removed_peer_cannot_add_itself_again() {
     assert_eq!(cluster.ok(2, command.clone()), Applied::Peer { peer: PeerId(4) });
     cluster.ok(2, Command::RemovePeer { peer: PeerId(4) });
     let index = cluster.services[&1].state().unwrap().index();
-    let proposal = crate::state::Proposal { id: Hex([9; 16]), time_ms: 0, command };
+    let proposal = shoal_state::Proposal { id: Hex([9; 16]), time_ms: 0, command };
     let (bytes, now) = (ServiceMessage::Propose { proposal }.encode(), cluster.now());
     let leader = cluster.services.get_mut(&1).unwrap();
     leader.receive(PeerId(4), &bytes, now).unwrap();

@@ -1,10 +1,10 @@
 //! Tests of the cluster time under wrong wall clocks and outages (`docs/internals/time.md`).
 
+use shoal_state::{Applied, Command, Outcome, Rejection, StepKind, fixture};
 use shoal_types::{PeerId, SnapshotId};
 
 use super::cluster::{TestCluster, V};
 use crate::service::{CLOCK_TOLERANCE_MS, TimeReport};
-use crate::state::{Applied, Command, Outcome, Rejection, StepKind, fixture};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;

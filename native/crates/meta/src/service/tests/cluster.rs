@@ -5,18 +5,18 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::Probe;
-use shoal_types::rng::SeededRng;
-use shoal_types::{DiskId, MapEpoch, PeerId, PolicyId, VolumeId};
-
-use crate::hex::{Hex, ProposalId};
-use crate::level;
-use crate::log_store::{DirLog, MemDir};
-use crate::raft::{Fatal, bootstrap};
-use crate::service::*;
-use crate::state::{
+use shoal_state::hex::{Hex, ProposalId};
+use shoal_state::level;
+use shoal_state::{
     Applied, ClusterState, Command, ConfChange, Genesis, Outcome, PgMembers, ReadMode, TableDelta,
     Via, fixture,
 };
+use shoal_types::rng::SeededRng;
+use shoal_types::{DiskId, MapEpoch, PeerId, PolicyId, VolumeId};
+
+use crate::log_store::{DirLog, MemDir};
+use crate::raft::{Fatal, bootstrap};
+use crate::service::*;
 
 pub type Service = MetaService<DirLog<MemDir>>;
 

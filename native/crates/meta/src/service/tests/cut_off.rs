@@ -1,12 +1,12 @@
 //! Tests of a peer that cannot reach a disk which other peers do reach.
 
 use shoal_engine::insync::Probe;
+use shoal_state::fixture;
 use shoal_types::{DiskId, PeerId};
 
 use super::basics::{SETTLED_MS, in_sync, probed, report};
 use super::cluster::{TestCluster, V};
 use crate::service::ReportKind;
-use crate::state::fixture;
 
 fn report_cut_off(cluster: &mut TestCluster, peer: u64, disk: u64, seconds: u64) {
     for _ in 0..seconds {

@@ -1,11 +1,11 @@
 //! Tests that a cluster survives a committed command whose handler panics.
 
 use shoal_engine::mutants::{self, Mutant};
+use shoal_state::level;
+use shoal_state::{Command, CommandFailure, Fault, Kind, Rejection, fixture};
 
 use super::cluster::{TestCluster, V};
-use crate::level;
 use crate::machine::StateMachine;
-use crate::state::{Command, CommandFailure, Fault, Kind, Rejection, fixture};
 
 /// Returns three voters and the follower 4, which serves the volume. Every rename panics in them.
 fn cluster_with_a_bug(level: u32) -> TestCluster {
@@ -85,7 +85,7 @@ fn the_undo_keeps_the_entries_on_both_sides_of_a_checkpoint() {
 
     let mut expected = fixture::Cluster::new(3);
     let mut machine = StateMachine::new(expected.state.clone());
-    let mut apply = |proposal: &crate::state::Proposal| {
+    let mut apply = |proposal: &shoal_state::Proposal| {
         let bytes = ProposalBytes(proposal.encode().unwrap().into());
         let (index, payload) = (machine.state().index() + 1, Payload::Proposal { bytes });
         machine.apply(LogEntry { index, term: 1, payload }).unwrap();

@@ -1,14 +1,14 @@
 //! Tests that the leader protects the last good replica of a PG during promotions, evictions, table
 //! changes and clean shutdowns.
 
+use shoal_state::{
+    Command, MemberState, Outcome, PgMembers, Proposal, Rejection, RemovalReason, TableDelta,
+    Target, fixture,
+};
 use shoal_types::{DiskId, PeerId, PgId, PolicyId};
 
 use super::cluster::TestCluster;
 use crate::service::*;
-use crate::state::{
-    Command, MemberState, Outcome, PgMembers, Proposal, Rejection, RemovalReason, TableDelta,
-    Target, fixture,
-};
 
 /// After this time, every lease of an earlier leader has expired.
 const SETTLED_MS: u64 = 5_000;
@@ -226,12 +226,13 @@ fn a_clean_shutdown_leaves_no_pg_to_an_expired_peer() {
     cluster.run_ms(SETTLED_MS);
     cluster.stop(3);
     cluster.run_ms(10_000);
-    cluster.ok(2, Command::LeavePeer { peer: PeerId(2), process: crate::hex::Hex([1; 16]) });
+    cluster.ok(2, Command::LeavePeer { peer: PeerId(2), process: shoal_state::hex::Hex([1; 16]) });
     assert!(in_sync(&cluster, 2).contains(&DiskId(2)), "only a dead peer would remain");
 }
 
 fn leave(cluster: &mut TestCluster, peer: u64) {
-    cluster.ok(1, Command::LeavePeer { peer: PeerId(peer), process: crate::hex::Hex([1; 16]) });
+    cluster
+        .ok(1, Command::LeavePeer { peer: PeerId(peer), process: shoal_state::hex::Hex([1; 16]) });
 }
 
 /// The state does not show the peer as down yet, and for a draining peer it never does.
@@ -315,7 +316,10 @@ fn a_clean_shutdown_leaves_no_pg_to_a_leader_that_just_died() {
     cluster.stop(1);
     cluster.run_until("another leader", |c| c.leader().is_some());
     let on = cluster.leader().unwrap();
-    cluster.propose(on, Command::LeavePeer { peer: PeerId(4), process: crate::hex::Hex([1; 16]) });
+    cluster.propose(
+        on,
+        Command::LeavePeer { peer: PeerId(4), process: shoal_state::hex::Hex([1; 16]) },
+    );
     cluster.run_ms(10_000);
     let pg = PgId { policy: PolicyId(2), index: 0 };
     assert!(

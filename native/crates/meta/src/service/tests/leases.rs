@@ -2,14 +2,14 @@
 //! same time.
 
 use shoal_engine::head::ReadMode as Reads;
+use shoal_local::head_reads;
+use shoal_state::fixture::seeds;
+use shoal_state::hex::Hex;
+use shoal_state::{Applied, Command, ReadMode, Rejection, Via};
 use shoal_types::{HeadEpoch, PeerId, PolicyId};
 
 use super::cluster::{Service, TestCluster, V};
-use crate::hex::Hex;
-use crate::local::head_reads;
 use crate::service::{ServiceMessage, SessionState};
-use crate::state::{Applied, Command, ReadMode, Rejection, Via};
-use crate::test_seeds::seeds;
 
 #[test]
 fn a_head_moves_only_after_the_lease_expires() {

@@ -1,12 +1,12 @@
 //! Directed tests of clusters with mixed versions. `mixed_versions.rs` has the randomized one.
 
+use shoal_state::codec::DecodeError;
+use shoal_state::level::{self, NEWEST, TRIAL};
+use shoal_state::{Applied, ClusterState, Command, Drive, Outcome, Rejection};
 use shoal_types::{DiskId, PeerId};
 
 use super::cluster::TestCluster;
-use crate::codec::DecodeError;
-use crate::level::{self, NEWEST, TRIAL};
 use crate::service::ServiceMessage;
-use crate::state::{Applied, ClusterState, Command, Drive, Outcome, Rejection};
 
 /// Returns a command that needs the trial level, unless `firmware` is empty.
 pub fn set_drive(firmware: &str) -> Command {

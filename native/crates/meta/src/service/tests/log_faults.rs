@@ -1,13 +1,13 @@
 //! Tests of Raft log failures, which must cost a peer its vote and nothing else.
 
+use shoal_state::hex::Hex;
+use shoal_state::{Command, ConfChange, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{Service, TestCluster};
-use crate::hex::Hex;
 use crate::log_store::{DirLog, FsDir, LogStore};
 use crate::raft::Fatal;
 use crate::service::*;
-use crate::state::{Command, ConfChange, fixture};
 
 fn three_voters(seed: u64) -> TestCluster {
     let mut cluster = TestCluster::new(seed, 3);

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
+use shoal_state::hex::PublicKey;
+use shoal_state::{Branch, Command, Severity, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{STEP_MS, TestCluster};
-use crate::hex::PublicKey;
 use crate::log_delta::{DeltaVerdict, LogDelta, Signature};
 use crate::log_store::MemDir;
 use crate::service::ServiceMessage;
-use crate::state::{Branch, Command, Severity, fixture};
 
 const VOTERS: u64 = 5;
 /// The target degree of the mesh, as in `src/gossip/network/node-options.ts`.

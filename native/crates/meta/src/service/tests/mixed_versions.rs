@@ -1,6 +1,6 @@
 //! Simulates rolling upgrades. Five peers, of which three vote, are upgraded and downgraded at random
 //! amid crashes, partitions and lost messages, while clients use the new field and the operator tries
-//! to raise the level. Each peer encodes and decodes as the version that it runs ([`crate::level`]).
+//! to raise the level. Each peer encodes and decodes as the version that it runs ([`shoal_state::level`]).
 //!
 //! - U1: the level is raised only while all peers are upgraded, and no peer halts or fails to start.
 //! - U2: peers at the same log index have the same snapshot, whichever versions they run.
@@ -13,14 +13,14 @@ use std::collections::btree_map::Entry;
 use std::panic::catch_unwind;
 
 use shoal_engine::mutants::{Mutant, enable};
+use shoal_state::Command;
+use shoal_state::fixture::seeds;
+use shoal_state::hex::ProposalId;
+use shoal_state::level::{NEWEST, TRIAL};
 
 use super::cluster::{STEP_MS, TestCluster};
 use super::levels::set_drive;
-use crate::hex::ProposalId;
-use crate::level::{NEWEST, TRIAL};
 use crate::log_store::Dir;
-use crate::state::Command;
-use crate::test_seeds::seeds;
 
 const PEERS: u64 = 5;
 const VOTERS: u64 = 3;

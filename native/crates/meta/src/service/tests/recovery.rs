@@ -1,13 +1,13 @@
 //! Tests of cluster recovery from one survivor, and of old voters that return afterwards.
 
+use shoal_state::hex::Hex;
+use shoal_state::{Applied, ClusterState, Command, ConfChange, fixture};
 use shoal_types::{DiskId, PeerId, PolicyId};
 
 use super::cluster::TestCluster;
-use crate::hex::Hex;
 use crate::log_store::DirLog;
 use crate::raft::bootstrap_recovered;
 use crate::service::{Output, ServiceMessage};
-use crate::state::{Applied, ClusterState, Command, ConfChange, fixture};
 
 fn lost_two_of_three(seed: u64) -> TestCluster {
     let mut cluster = TestCluster::new(seed, 4);
@@ -121,7 +121,7 @@ fn a_newer_state_is_reported_and_can_be_adopted() {
     let mut cluster = recovered_from_a_stale_survivor(21);
     recover(&mut cluster, 2);
     cluster.run_until("the first survivor follows", |c| c.state(3).incarnation() == 3);
-    assert!(cluster.state(3).volume_by_name("missed").is_some());
+    assert!(cluster.state(3).volumes().volume_by_name("missed").is_some());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_peer_with_a_newer_state_follows_once_the_recovery_is_finished() {
     let mut cluster = recovered_from_a_stale_survivor(22);
     cluster.ok(3, Command::FinishRecovery { findings: 1 });
     cluster.run_until("it follows", all_recovered);
-    assert!(cluster.state(2).volume_by_name("missed").is_none());
+    assert!(cluster.state(2).volumes().volume_by_name("missed").is_none());
 }
 
 /// Otherwise it would commit different entries at used indexes, and its follower would not notice.
@@ -379,12 +379,12 @@ fn committed_state_takes_precedence_over_a_longer_log() {
     );
     cluster.run_ms(1_000);
     let left = (1..=5).rfind(|peer| *peer != old).unwrap();
-    assert!(cluster.state(left).volume_by_name("decided").is_some());
+    assert!(cluster.state(left).volumes().volume_by_name("decided").is_some());
     (1..=5).filter(|peer| ![old, left].contains(peer)).for_each(|peer| cluster.stop(peer));
     cluster.isolated.clear();
-    cluster.run_until("it follows", |c| c.state(old).volume_by_name("decided").is_some());
+    cluster.run_until("it follows", |c| c.state(old).volumes().volume_by_name("decided").is_some());
     let (base, _) = cluster.services[&old].recovery_base().unwrap();
-    assert!(base.volume_by_name("decided").is_some(), "a committed volume was lost");
+    assert!(base.volumes().volume_by_name("decided").is_some(), "a committed volume was lost");
 }
 
 /// Reports an empty list of replicas for the peer's disk.

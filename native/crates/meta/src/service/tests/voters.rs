@@ -1,13 +1,13 @@
 //! Tests of automatic voter management and of leadership transfers.
 
+use shoal_state::fixture::seeds;
+use shoal_state::{Applied, Command, ConfChange, MemberState, fixture};
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
 use super::cluster::TestCluster;
 use crate::log_store::MemDir;
 use crate::service::{Output, ServiceMessage};
-use crate::state::{Applied, Command, ConfChange, MemberState, fixture};
-use crate::test_seeds::seeds;
 
 fn managed_cluster(seed: u64, peers: u64) -> TestCluster {
     let mut cluster = TestCluster::new(seed, peers);
@@ -89,7 +89,7 @@ fn two_peers_have_one_voter() {
 fn a_gone_voter_is_replaced_and_learns_again_when_it_is_needed() {
     let mut cluster = managed_cluster(1, 4);
     wait_for_voters(&mut cluster, &[1, 2, 3]);
-    let settings = crate::state::Settings { replace_voter_after_ms: 3_000, ..Default::default() };
+    let settings = shoal_state::Settings { replace_voter_after_ms: 3_000, ..Default::default() };
     cluster.ok(1, Command::SetSettings { settings });
     cluster.stop(2);
     wait_for_voters(&mut cluster, &[1, 3, 4]);
@@ -173,7 +173,7 @@ fn a_voter_that_lost_its_log_is_replaced_permanently() {
 fn a_former_voter_that_lost_its_log_does_not_become_a_learner() {
     let mut cluster = managed_cluster(2, 4);
     wait_for_voters(&mut cluster, &[1, 2, 3]);
-    let settings = crate::state::Settings { replace_voter_after_ms: 3_000, ..Default::default() };
+    let settings = shoal_state::Settings { replace_voter_after_ms: 3_000, ..Default::default() };
     cluster.ok(1, Command::SetSettings { settings });
     cluster.stop(2);
     wait_for_voters(&mut cluster, &[1, 3, 4]);
@@ -314,7 +314,7 @@ fn the_authority_key_goes_only_to_voters_that_request_it() {
     // A non-voter requests the key anyway, and also sends an unsolicited key.
     for (to, message) in [
         (1, ServiceMessage::KeyWanted {}),
-        (3, ServiceMessage::Key { seed: crate::hex::Hex([9; 32]) }),
+        (3, ServiceMessage::Key { seed: shoal_state::hex::Hex([9; 32]) }),
     ] {
         let now = cluster.now();
         let service = cluster.services.get_mut(&to).unwrap();
@@ -334,7 +334,7 @@ fn a_batch_of_proposals_shares_its_syncs() {
     let service = cluster.services.get_mut(&leader).unwrap();
     service.begin_batch();
     for n in 0..200u128 {
-        let id = crate::hex::Hex::from_u128(1_000_000 + n);
+        let id = shoal_state::hex::Hex::from_u128(1_000_000 + n);
         let peer = fixture::new_peer(100 + n as u64);
         service.propose(id, Command::AddPeer { peer }, now).unwrap();
     }
@@ -371,7 +371,7 @@ fn random_restarts_and_lost_logs_leave_a_working_cluster() {
         let mut cluster = managed_cluster(seed, 5);
         wait_for_voters(&mut cluster, &[1, 2, 3, 4, 5]);
         let settings =
-            crate::state::Settings { replace_voter_after_ms: 2_000, ..Default::default() };
+            shoal_state::Settings { replace_voter_after_ms: 2_000, ..Default::default() };
         cluster.ok(1, Command::SetSettings { settings });
         for _ in 0..6 {
             let victim = 1 + random.below(5);

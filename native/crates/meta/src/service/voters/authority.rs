@@ -1,9 +1,9 @@
 //! Distributes the cluster authority's secret key among the voters, so that each of them can admit
 //! peers (decision 0004). Only voters exchange it, and the runtime stores it.
 
+use shoal_state::hex::Hex;
 use shoal_types::PeerId;
 
-use crate::hex::Hex;
 use crate::log_store::LogStore;
 use crate::service::context::Context;
 use crate::service::{Output, ServiceMessage};

@@ -118,7 +118,7 @@ mod tests {
     fn a_silent_peer_reports_before_a_leader_would_transfer_to_it() {
         let watchdog = ControlWatchdog { last_request_ms: Some(0), ..ControlWatchdog::default() };
         let first_ms = (0..).find(|now_ms| watchdog.is_silent(*now_ms)).unwrap();
-        let longest_pause_ms = crate::state::limits::LEASE_MS_MAX / 3;
+        let longest_pause_ms = shoal_state::limits::LEASE_MS_MAX / 3;
         assert!(
             longest_pause_ms < REPORT_TTL_MS.min(STEP_DOWN_MS),
             "a new leader receives all reports"

@@ -4,6 +4,7 @@
 //! A peer without a usable log continues without voting. Its disks and heads do not need the log,
 //! and nothing was acknowledged that was not durable.
 
+use shoal_state::{ClusterState, Command, Severity};
 use shoal_types::{PeerId, mutant};
 
 use crate::follow::Follower;
@@ -11,7 +12,6 @@ use crate::log_store::{LogError, LogStore};
 use crate::raft::{Fatal, RaftNode, committed_state};
 use crate::service::context::Context;
 use crate::service::{Output, ServiceMessage};
-use crate::state::{ClusterState, Command, Severity};
 
 /// The interval between attempts to reopen a log that could not be written.
 const REOPEN_MS: u64 = 10_000;

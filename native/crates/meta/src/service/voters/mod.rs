@@ -8,6 +8,7 @@ mod local_log;
 
 use std::collections::BTreeMap;
 
+use shoal_state::ClusterState;
 use shoal_types::PeerId;
 
 use crate::log_store::LogStore;
@@ -15,7 +16,6 @@ use crate::raft::{Fatal, RaftNode};
 use crate::service::clock::ClusterClock;
 use crate::service::context::Context;
 use crate::service::leases::SessionTable;
-use crate::state::ClusterState;
 use crate::voting::{Liveness, Reliability, Step, next_step, wanted_voters};
 
 pub use self::authority::KeyRequest;

@@ -387,7 +387,7 @@ fn is_same_attachment(ours: &DeviceRequest, theirs: &DeviceRequest) -> bool {
 /// Returns the devices that peer `me` should have.
 fn attached_devices(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (DeviceRequest, Via)> {
     let incarnation = u64::from(state.incarnation());
-    let volumes = state.busy_volumes();
+    let volumes = state.volumes().busy();
     volumes.filter_map(|volume| Some((volume.id, device_of(volume, me, incarnation)?))).collect()
 }
 

@@ -498,7 +498,7 @@ impl Stores {
 }
 
 fn resync_limits(state: &ClusterState) -> ThrottleSettings {
-    let rates = state.move_rates();
+    let rates = state.placement().move_rates();
     let width = |policy: &Policy| {
         (
             policy.id,

@@ -36,7 +36,7 @@ impl TlsExports {
         if self.settled == Some(state.index()) {
             return Vec::new();
         }
-        let issued = state.certificate_of(me).map(str::to_owned);
+        let issued = state.access().certificate_of(me).map(str::to_owned);
         let is_renewed = issued.is_some() && issued != self.certificate;
         self.certificate = issued.or(self.certificate.take());
         let exports = own_exports(state, me);

@@ -45,7 +45,7 @@ impl Welcome {
 
 /// Lets non-members connect only while the cluster has an unused, unexpired token.
 pub(super) fn update_join_gate(context: &Context) {
-    let has_token = |time_ms| context.meta.read(|state| state.has_open_token(time_ms));
+    let has_token = |time_ms| context.meta.read(|state| state.access().has_open_token(time_ms));
     let is_open = context.meta.shared().time_ms().and_then(has_token) == Some(true);
     context.trust.keys.set_joins_open(is_open);
 }

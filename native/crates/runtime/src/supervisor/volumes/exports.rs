@@ -143,7 +143,7 @@ pub fn delete(
 pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, Aliases)> {
     let export = |state: &ClusterState| {
         let volume = state.volumes().get(&id)?;
-        let (me, claim) = (context.peer_id()?, state.nbd_claim(id)?);
+        let (me, claim) = (context.peer_id()?, state.volumes().nbd_claim(id)?);
         let own = volume.attachment_of(me);
         let blocks = match volume.block_size {
             512 => shoal_nbd::BlockSizes::BYTES,

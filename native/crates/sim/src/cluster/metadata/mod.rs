@@ -219,7 +219,11 @@ impl Metadata {
                     );
                 }
             }
-            Output::StateChanged { .. } => self.notify(peer, Notification::StateChanged, cx),
+            Output::StateChanged { .. } => {
+                let state = cx.nodes[peer].service.as_ref().and_then(|service| service.state());
+                assert_eq!(state.map_or(Ok(()), |state| state.check()), Ok(()), "on peer {peer}");
+                self.notify(peer, Notification::StateChanged, cx);
+            }
             Output::Probe { disk, .. } => probe(peer, disk, cx),
             Output::Blamed { .. } => cx.counts.blamed += 1,
             Output::SteppedDown => unreachable!("the caller fences the heads"),

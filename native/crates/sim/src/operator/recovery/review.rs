@@ -95,6 +95,7 @@ fn clones_of_vanished(state: &ClusterState) -> Vec<VolumeId> {
         let parent = state.volumes().get(&id);
         parent.is_some_and(|one| !one.is_active() && !state.losses().of(one.lineage).is_empty())
     };
-    let descends = |volume: &&Volume| state.ancestors(volume).any(|one| has_vanished(one.volume));
+    let descends =
+        |volume: &&Volume| state.volumes().ancestors(volume).any(|one| has_vanished(one.volume));
     state.volumes().values().filter(descends).map(|volume| volume.id).collect()
 }

@@ -1,0 +1,252 @@
+//! Derives from the cluster state the layers that each head serves, and what the stores must know
+//! about them. Rule numbers refer to `docs/internals/snapshots.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
+use shoal_engine::member::VolumeChains;
+use shoal_state::{ClusterState, HeldLayers, Parent, Policy, ReversalStep, StateCursor, Volume};
+use shoal_types::{
+    ChainEpoch, HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant,
+};
+
+use super::views_of;
+
+/// Returns the chain that the head of `volume` must serve, or `None` if a record is missing.
+pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
+    let tree = &volume.tree;
+    let mut ancestors: Vec<Ancestor> = state
+        .volumes()
+        .ancestors(volume)
+        .map(|parent| ancestor(state, parent))
+        .collect::<Option<_>>()?;
+    if let Some(conversion) = volume.conversion
+        && let Some((lineage, layer)) = conversion.source()
+    {
+        let placement = placement(state.policies().get(&conversion.policy())?, volume.id, lineage);
+        ancestors.push(Ancestor {
+            volume: volume.id,
+            epoch: tree.epoch,
+            layers: LayerSet::single(layer),
+            lost: state.losses().of(lineage),
+            key: volume.rekey.unwrap_or(volume.encryption).layer_key(),
+            placement,
+        });
+    }
+    let policy = state.policies().get(&volume.policy)?;
+    let own = placement(policy, volume.id, volume.lineage);
+    let mut readable = tree.chain(tree.top);
+    if volume.reversal() == Some(ReversalStep::WritingBack) {
+        // The root is read last, beneath the layer that is being written back into it (rule E19).
+        let root = tree.root()?;
+        readable = LayerSet::select(tree.live().skip(1).map(|layer| (layer, true)));
+        ancestors.push(Ancestor {
+            volume: volume.id,
+            epoch: tree.epoch,
+            layers: LayerSet::single(root),
+            lost: state.losses().of(volume.lineage),
+            key: volume.encryption.layer_key(),
+            placement: own,
+        });
+    }
+    let (source, layers) = match ancestors.first() {
+        Some(snapshot) if volume.reader.is_some() => {
+            (state.volumes().get(&snapshot.volume)?, &snapshot.layers)
+        }
+        _ => (volume, &readable),
+    };
+    let bases = source.tree.sealed().filter(|one| layers.contains(one.layer));
+    let cut = tree.pending().and_then(|snapshot| {
+        let phase = state.snapshot_groups().get(&snapshot.group)?.phase(volume.id)?;
+        Some(CutOrder { group: snapshot.group, layer: snapshot.layer, phase })
+    });
+    Some(Chain {
+        bases: bases.map(|snapshot| (snapshot.id, snapshot.layer)).collect(),
+        epoch: tree.epoch,
+        live: tree.live().collect(),
+        sweep: state.permitted_sweep(volume),
+        is_draining: volume.is_draining(),
+        placement: Some((own, policy.min_in_sync.into())),
+        // Readers serve backups and mirrors, which have their own limits.
+        limits: if volume.reader.is_some() {
+            Default::default()
+        } else {
+            volume.limits.or(policy.limits)
+        },
+        lost: state.losses().of(volume.lineage),
+        key: volume.encryption.layer_key(),
+        readable,
+        ancestors,
+        cut,
+    })
+}
+
+fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {
+    let volume = state.volumes().get(&parent.volume)?;
+    let policy = state.policies().get(&volume.policy)?;
+    Some(Ancestor {
+        volume: volume.id,
+        epoch: volume.tree.epoch,
+        lost: state.losses().of(volume.lineage),
+        key: volume.encryption.layer_key(),
+        layers: volume.tree.chain(volume.tree.snapshot(parent.snapshot)?.layer),
+        placement: placement(policy, volume.id, volume.lineage),
+    })
+}
+
+fn placement(policy: &Policy, volume: VolumeId, lineage: LineageId) -> Placement {
+    Placement {
+        volume,
+        lineage,
+        policy: policy.id,
+        pg_count: policy.pg_count,
+        blocks_per_extent: policy.blocks_per_extent,
+        layout: policy.layout(),
+    }
+}
+
+/// Returns the chain epochs that every store needs before it drops a layer (rule S8).
+pub fn volume_chains(state: &ClusterState) -> VolumeChains {
+    let row = |volume: &Volume| Some((volume.id, chain_row(volume)?));
+    let newest = VolumeId(state.counters().volume);
+    VolumeChains { newest, volumes: state.volumes().values().filter_map(row).collect() }
+}
+
+fn chain_row(volume: &Volume) -> Option<(ChainEpoch, LayerId)> {
+    if volume.is_tombstone() {
+        return None;
+    }
+    Some((volume.tree.epoch, volume.tree.root()?))
+}
+
+/// Keeps the result of [`volume_chains`] up to date, by reading only the volumes that changed.
+#[derive(Debug, Default)]
+pub struct ChainCache {
+    chains: Arc<VolumeChains>,
+    cursor: Option<StateCursor>,
+}
+
+impl ChainCache {
+    /// Returns the chains of `state`.
+    pub fn update(&mut self, state: &ClusterState) -> Arc<VolumeChains> {
+        let cursor = self.cursor.replace(state.cursor());
+        match cursor.and_then(|cursor| state.volumes_changed_since(&cursor)) {
+            None => self.chains = Arc::new(volume_chains(state)),
+            Some(changed) if changed.is_empty() => {}
+            Some(changed) => {
+                let chains = Arc::make_mut(&mut self.chains);
+                chains.newest = VolumeId(state.counters().volume);
+                for id in changed {
+                    chains.volumes.set(id, state.volumes().get(&id).and_then(chain_row));
+                }
+            }
+        }
+        self.chains.clone()
+    }
+}
+
+/// Returns the layers that a store must reset before it serves, because the cluster uses them although
+/// the store has deleted them or holds them for another volume (rule S16).
+///
+/// `state` must include the store's announcement. A replica that has purged a root is either rebuilt, or
+/// its volume is marked as lost (`docs/internals/protocol.md`, rule 39).
+pub fn layers_to_reset(state: &ClusterState, store: &HeldLayers) -> Vec<LayerId> {
+    if state.incarnation() == 1 {
+        return Vec::new();
+    }
+    let trees = state.volumes().values().filter(|volume| !volume.is_tombstone());
+    let owners: BTreeMap<LayerId, &Volume> = trees
+        .flat_map(|volume| volume.layers_in_use().map(move |(layer, _)| (layer, volume)))
+        .collect();
+    let live = store.live.iter().map(|held| (held, false));
+    let held = live.chain(store.deleted.iter().map(|held| (held, true)));
+    held.filter_map(|(&(volume, layer), is_deleted)| {
+        let owner = owners.get(&layer)?;
+        (owner.id != volume || is_deleted).then_some(layer)
+    })
+    .collect()
+}
+
+/// Keeps the chain of one head up to date.
+#[derive(Clone, Debug)]
+pub struct ChainTracker {
+    volume: VolumeId,
+    generation: u64,
+    /// The policies of the volume and of its ancestors.
+    policies: BTreeSet<PolicyId>,
+    sent: Chain,
+}
+
+impl ChainTracker {
+    /// Tracks a head that was created with `chain`, under the attachment `generation`.
+    pub fn new(volume: &Volume, generation: u64, chain: Chain) -> Self {
+        let inherited = chain.ancestors.iter().map(|ancestor| ancestor.placement.policy);
+        let policies = inherited.chain([volume.policy]).collect();
+        Self { volume: volume.id, generation, policies, sent: chain }
+    }
+
+    /// Returns whether the head needs the views of this policy.
+    pub fn uses(&self, policy: PolicyId) -> bool {
+        self.policies.contains(&policy)
+    }
+
+    /// Returns the views of all PGs that the head may use.
+    pub fn views(&self, state: &ClusterState) -> Vec<PgView> {
+        self.policies.iter().flat_map(|policy| views_of(state, *policy)).collect()
+    }
+
+    /// Returns the event that brings the head up to date with `state`, if it needs one. The caller
+    /// must deliver it before any view or grant of this or an earlier state (rule S9).
+    ///
+    /// `granted` is the head's epoch, if it has one. A head that is no longer the current one never
+    /// gets other layers, which might be those of a rollback. It is revoked instead.
+    pub fn update(
+        &mut self,
+        state: &ClusterState,
+        granted: Option<HeadEpoch>,
+    ) -> Option<HeadEvent> {
+        let volume = state.volumes().get(&self.volume);
+        let Some((volume, chain)) = volume.and_then(|one| Some((one, chain_of(state, one)?)))
+        else {
+            // Its snapshot may be deleted too, and a replica that has resynced since then lacks it.
+            mutant!(RemovedReaderContinues => return None);
+            let has_ancestors = !std::mem::take(&mut self.sent.ancestors).is_empty();
+            return has_ancestors.then_some(HeadEvent::Revoked);
+        };
+        if chain == self.sent {
+            return None;
+        }
+        let is_attached = volume.attachments.iter().any(|a| a.generation == self.generation);
+        let is_current = (is_attached || volume.generation == self.generation)
+            && granted.is_none_or(|epoch| epoch == volume.head.epoch);
+        let old = std::mem::replace(&mut self.sent, chain.clone());
+        let pg_count = |chain: &Chain| chain.placement.map(|(placement, _)| placement.pg_count);
+        let has_same_pgs = pg_count(&old) == pg_count(&chain) && old.ancestors == chain.ancestors;
+        if !is_current {
+            let is_same = old.live == chain.live && has_same_pgs && old.lost == chain.lost;
+            return (!is_same).then_some(HeadEvent::Revoked);
+        }
+        if state.review().is_none() && inserts_layer(&old, &chain) {
+            return Some(HeadEvent::Revoked);
+        }
+        self.policies.insert(volume.policy);
+        // While a recovery withholds views, no head has been granted that could use an old one.
+        let needs_views = !has_same_pgs && !state.inventory().is_open;
+        let views = if needs_views { self.views(state) } else { Vec::new() };
+        Some(HeadEvent::Chain { chain: Box::new(chain), views })
+    }
+}
+
+/// Returns whether a late report has added a layer beneath others. A merge that has begun would move
+/// newer blocks below that layer, so a new head has to begin again (rule S22).
+fn inserts_layer(old: &Chain, new: &Chain) -> bool {
+    mutant!(MergeAcrossAdoptedLayer => return false);
+    // A reversal puts the old root beneath a new top, but its head has drained for that (rule E19).
+    let lineage = |chain: &Chain| chain.placement.map(|(placement, _)| placement.lineage);
+    if lineage(old) != lineage(new) {
+        return false;
+    }
+    let Some(highest) = old.live.last() else { return false };
+    new.live.iter().any(|layer| layer < highest && old.live.binary_search(layer).is_err())
+}

@@ -1,0 +1,119 @@
+//! Tests of the order of the sequencer's actions. The simulator covers it under faults.
+
+use shoal_state::TakeBasis;
+use shoal_state::fixture::{Cluster, attach};
+use shoal_state::hex::Hex;
+use shoal_types::PeerId;
+
+use super::*;
+
+const V: VolumeId = VolumeId(1);
+const ME: PeerId = PeerId(1);
+const PROCESS: ProcessNonce = Hex([1; 16]);
+const STOPPED: HeadCommand = HeadCommand::Fenced { installed: HeadEpoch::ZERO };
+
+/// Peer 1 of a cluster, to which the volume is attached.
+struct Peer {
+    cluster: Cluster,
+    sequencer: HeadSequencer,
+}
+
+impl Peer {
+    fn new() -> Self {
+        let mut cluster = Cluster::new(3);
+        cluster.attach(V, 1).unwrap();
+        Self { cluster, sequencer: HeadSequencer::new(PROCESS, SequencerTiming::default()) }
+    }
+
+    fn granted() -> Self {
+        let mut peer = Self::new();
+        peer.handle(Input::Reconcile);
+        let grant = peer.grant();
+        assert_eq!(peer.handle(grant), ["Head", "Changed", "Ready"]);
+        peer
+    }
+
+    /// Commits the first head's request, and returns the answer.
+    fn grant(&mut self) -> Input {
+        let Volume { generation, head, .. } = &self.cluster.state.volumes()[&V];
+        let (generation, expected, basis) = (*generation, head.epoch, TakeBasis::LeaseOver);
+        let take = Command::TakeHead {
+            volume: V,
+            peer: ME,
+            process: PROCESS,
+            generation,
+            expected,
+            basis,
+        };
+        Input::Volume(V, VolumeInput::Answered(Purpose::Take(1), Ok(self.cluster.run(take))))
+    }
+
+    /// Returns the names of the resulting actions, without those that concern exports.
+    fn handle(&mut self, input: Input) -> Vec<String> {
+        let view = PeerView { me: Some(ME), state: Some(&self.cluster.state), now_us: 0 };
+        let name = |(_, action): (VolumeId, Action)| {
+            format!("{action:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>()
+        };
+        let names = self.sequencer.handle(view, input).into_iter().map(name);
+        names.filter(|name| name != "Unexport").collect()
+    }
+
+    fn handle_volume(&mut self, input: VolumeInput) -> Vec<String> {
+        self.handle(Input::Volume(V, input))
+    }
+}
+
+#[test]
+fn a_closed_head_is_released_after_it_has_drained() {
+    let mut peer = Peer::granted();
+    assert_eq!(peer.handle_volume(VolumeInput::Close { drain_us: 0 }), ["Head"]);
+    let drained = VolumeInput::Head(1, HeadCommand::Released);
+    assert_eq!(peer.handle_volume(drained), ["Remove", "Changed", "Propose"]);
+    let failed = VolumeInput::Answered(Purpose::Close(1), Err("timeout".into()));
+    assert_eq!(peer.handle_volume(failed), ["Closed"]);
+}
+
+#[test]
+fn a_new_attachment_gets_a_head_after_the_old_one_has_stopped() {
+    let mut peer = Peer::granted();
+    peer.cluster.ok(attach(V, 2, Some(1)));
+    peer.cluster.ok(attach(V, 1, Some(2)));
+    let fence = ["Head", "Changed", "FenceDevice"];
+    assert_eq!(peer.handle(Input::Reconcile), fence);
+    assert_eq!(peer.handle_volume(VolumeInput::Head(1, STOPPED))[3..], ["Propose"]);
+    let replace = ["Remove", "Changed", "StartHead", "TakeHead"];
+    assert_eq!(peer.handle(Input::Reconcile), [&fence[..], &replace[..]].concat());
+    assert!(peer.handle_volume(VolumeInput::Head(1, STOPPED)).is_empty(), "its key is stale");
+}
+
+#[test]
+fn a_grant_for_a_fenced_head_is_released() {
+    let mut peer = Peer::new();
+    assert_eq!(peer.handle(Input::Reconcile), ["StartHead", "TakeHead"]);
+    let grant = peer.grant();
+    peer.handle(Input::FenceAll);
+    assert_eq!(peer.handle(grant), ["Propose"]);
+    assert!(peer.sequencer.entries()[&V].has_ended());
+}
+
+#[test]
+fn a_refused_request_waits_for_its_retry_unless_the_head_was_released() {
+    let mut peer = Peer::new();
+    peer.handle(Input::Reconcile);
+    peer.handle_volume(VolumeInput::Answered(Purpose::Take(1), Err("held".into())));
+    assert!(peer.handle(Input::Reconcile).is_empty());
+}
+
+#[test]
+fn a_removed_peer_can_close_a_shared_volume() {
+    let mut peer = Peer::new();
+    peer.cluster.ok(Command::SetShared { volume: V, shared: true });
+    peer.handle(Input::Reconcile);
+    assert!(peer.sequencer.entries()[&V].is_shared());
+    peer.handle(Input::FenceAll);
+    let removed = PeerView { me: Some(ME), state: None, now_us: 0 };
+    for input in [VolumeInput::Notice(1, Notice::Stopped), VolumeInput::Close { drain_us: 0 }] {
+        peer.sequencer.handle(removed, Input::Volume(V, input));
+    }
+    assert!(peer.sequencer.entries().is_empty());
+}

@@ -1,0 +1,513 @@
+//! Sequences one peer's attachment of a shared volume: it registers the forwarder, takes, runs and
+//! releases the head, and proposes fences. Rule numbers refer to `docs/internals/shared-volumes.md`.
+//!
+//! The peer's [`HeadSequencer`](super::HeadSequencer) passes every [`SharedInput`] to a
+//! [`SharedAttachment`] together with the current cluster state, and passes its [`Step`]s on.
+
+use std::collections::BTreeSet;
+
+use shoal_engine::head::{ChainReport, CutPhase, HeadConfig, HeadEvent, HeadTiming};
+use shoal_engine::shared::{Barrier, ForwarderId, Notice, Roster, SharedEvent};
+use shoal_state::hex::ProcessNonce;
+use shoal_state::{
+    Applied, ClusterState, Command, FenceReason, HeadOwner, MemberState, Outcome, StoredUnit,
+    UnitAuthor, Volume,
+};
+use shoal_types::{HeadEpoch, PeerId, PolicyId, VolumeId, mutant};
+
+use super::ChainTracker;
+use super::heads::{head_config, head_reads};
+
+/// The least interval between two requests for the same head, or two registrations.
+const RETRY_US: u64 = 50_000;
+/// How long a head that is handed over may finish its requests. The next head gets the rest.
+const HAND_OVER_US: u64 = 500_000;
+
+/// Identifies a request of a shared attachment to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Ticket {
+    /// The registration of the forwarder under this epoch.
+    Start(u64),
+    /// The request for the head.
+    Take,
+    /// The release of the head.
+    Release,
+    /// The fencing of the attachment with this generation.
+    Fence(u64),
+    /// The confirmation of completed fences.
+    Confirm,
+    /// The change of the unit record that has this revision.
+    Commit(u64),
+    /// A proposal whose result does not matter.
+    Other,
+}
+
+/// An input to [`SharedAttachment::handle`].
+#[derive(Clone, Debug)]
+pub enum SharedInput {
+    /// The cluster state may have changed, or time has passed. After a change, this must precede the
+    /// delivery of any view or lease to the head.
+    Reconcile,
+    /// A [`Step::Propose`] or [`Step::TakeHead`] has ended. `None` means an unknown outcome.
+    Proposed(Ticket, Option<Outcome>),
+    /// The peer's `SharedVolume` reported something.
+    Notice(Notice),
+    /// The local head has completed its takeover.
+    HeadActive,
+    /// The local head reported its work on the layers.
+    HeadReport(ChainReport),
+    /// The local head was released or fenced.
+    HeadStopped,
+    /// Ends the forwarder once its requests have completed, and then hands the head over.
+    Close {
+        /// Requests that are still in flight at this time fail with an unknown outcome.
+        deadline_us: u64,
+    },
+    /// Fails all local requests and stops the head at once.
+    Fence,
+}
+
+/// An output of [`SharedAttachment::handle`].
+#[derive(Clone, Debug)]
+pub enum Step {
+    /// Delivers an event to the peer's `SharedVolume`.
+    Volume(SharedEvent),
+    /// Creates a head. The caller fills in the local disks, and may change the timing.
+    StartHead(Box<HeadConfig>),
+    /// Delivers an event to the local head.
+    Head(HeadEvent),
+    /// Discards the local head, which has stopped.
+    DropHead,
+    /// Requests the head from the leader, under [`Ticket::Take`].
+    TakeHead {
+        /// The generation of this attachment.
+        generation: u64,
+        /// The current head epoch.
+        expected: HeadEpoch,
+    },
+    /// Proposes a command once.
+    Propose(Ticket, Command),
+    /// The forwarder and the head have stopped. This is the last step.
+    Ended,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Unregistered {
+        retry_at_us: u64,
+    },
+    Registering,
+    Forwarding {
+        epoch: u64,
+    },
+    /// The forwarder has stopped, and the head may still be running.
+    Stopped,
+    Ended,
+}
+
+#[derive(Clone, Debug)]
+struct LocalHead {
+    epoch: HeadEpoch,
+    chain: ChainTracker,
+    /// The size and the `min_in_sync` that the head knows.
+    settings: (u64, u8),
+    /// Whether it serves the forwarders, as opposed to the clients of a formerly exclusive volume.
+    is_shared: bool,
+    is_active: bool,
+    is_closing: bool,
+    is_revoked: bool,
+    /// The fenced generations whose writes are being drained (rule B7).
+    draining: Option<Vec<u64>>,
+    /// The report that would seal a snapshot, while it waits for confirmations (rule B10).
+    sealing: Option<ChainReport>,
+}
+
+impl LocalHead {
+    fn new(epoch: HeadEpoch, chain: ChainTracker, is_shared: bool) -> Self {
+        Self {
+            epoch,
+            chain,
+            settings: (0, 0),
+            is_shared,
+            is_active: false,
+            is_closing: false,
+            is_revoked: false,
+            draining: None,
+            sealing: None,
+        }
+    }
+}
+
+/// One run of an attachment's forwarder, with the heads that the peer runs meanwhile.
+#[derive(Clone, Debug)]
+pub struct SharedAttachment {
+    me: PeerId,
+    process: ProcessNonce,
+    volume: VolumeId,
+    generation: u64,
+    phase: Phase,
+    is_fenced: bool,
+    head: Option<LocalHead>,
+    roster: Roster,
+    in_flight: BTreeSet<Ticket>,
+    /// The head record at the last request, and the time from which it may be requested again.
+    last_take: Option<((HeadEpoch, Option<HeadOwner>), u64)>,
+    /// Whether the forwarder has reported a stall since the last request.
+    is_stalled: bool,
+    now_us: u64,
+    steps: Vec<Step>,
+}
+
+impl SharedAttachment {
+    /// Begins the attachment `generation` in the process `process` of peer `me`.
+    pub fn new(me: PeerId, process: ProcessNonce, volume: VolumeId, generation: u64) -> Self {
+        Self {
+            me,
+            process,
+            volume,
+            generation,
+            phase: Phase::Unregistered { retry_at_us: 0 },
+            is_fenced: false,
+            head: None,
+            roster: Roster::default(),
+            in_flight: BTreeSet::new(),
+            last_take: None,
+            is_stalled: false,
+            now_us: 0,
+            steps: Vec::new(),
+        }
+    }
+
+    /// Takes charge of the head that served the attachment before the volume became shared. That
+    /// head completes its requests and is released. New requests must already go to the forwarder.
+    pub fn succeed(&mut self, epoch: HeadEpoch, chain: ChainTracker) {
+        self.head = Some(LocalHead::new(epoch, chain, false));
+        self.close_head(u64::MAX);
+    }
+
+    /// Returns whether the local head needs the views of this policy.
+    pub fn uses(&self, policy: PolicyId) -> bool {
+        self.head.as_ref().is_some_and(|head| head.chain.uses(policy))
+    }
+
+    /// Returns whether this attachment runs the head of `epoch`, or may be about to be granted it.
+    pub fn may_hold(&self, epoch: HeadEpoch) -> bool {
+        let is_taking = self.in_flight.contains(&Ticket::Take) && !self.has_ended();
+        is_taking || self.head.as_ref().is_some_and(|head| head.epoch == epoch)
+    }
+
+    /// Returns whether [`Step::Ended`] has been emitted.
+    pub fn has_ended(&self) -> bool {
+        self.phase == Phase::Ended
+    }
+
+    /// Processes one input at time `now_us`, which is on the clock of the head and the forwarder.
+    pub fn handle(&mut self, state: &ClusterState, now_us: u64, input: SharedInput) -> Vec<Step> {
+        if self.has_ended() {
+            return Vec::new();
+        }
+        self.now_us = now_us;
+        self.follow(state);
+        match input {
+            SharedInput::Reconcile => {}
+            SharedInput::Proposed(ticket, outcome) => self.on_proposed(state, ticket, outcome),
+            SharedInput::Notice(notice) => self.on_notice(notice),
+            SharedInput::HeadActive => self.head.iter_mut().for_each(|head| head.is_active = true),
+            SharedInput::HeadReport(report) => self.on_report(state, report),
+            SharedInput::HeadStopped => self.on_head_stopped(),
+            SharedInput::Close { deadline_us } => self.send(SharedEvent::Close { deadline_us }),
+            SharedInput::Fence => self.fence(),
+        }
+        if !self.is_fenced
+            && let Some(volume) = state.volumes().get(&self.volume)
+        {
+            self.register(volume);
+            self.take_head(state, volume);
+            self.drain_fenced(volume);
+        }
+        if self.phase == Phase::Stopped && self.head.is_none() {
+            self.phase = Phase::Ended;
+            self.steps.push(Step::Ended);
+        }
+        std::mem::take(&mut self.steps)
+    }
+
+    fn send(&mut self, event: SharedEvent) {
+        self.steps.push(Step::Volume(event));
+    }
+
+    fn propose(&mut self, ticket: Ticket, command: Command) {
+        if self.in_flight.insert(ticket) || matches!(ticket, Ticket::Other | Ticket::Release) {
+            self.steps.push(Step::Propose(ticket, command));
+        }
+    }
+
+    // Following the cluster state.
+
+    fn follow(&mut self, state: &ClusterState) {
+        let volume = state.volumes().get(&self.volume);
+        let Some(volume) = volume.filter(|volume| self.is_current(volume)) else {
+            return self.fence();
+        };
+        self.update_head(state, volume);
+        let unit = state.unit(volume.id).map(StoredUnit::version).unwrap_or_default();
+        let roster = Roster { unit, ..roster_of(volume) };
+        if roster != self.roster {
+            self.roster = roster.clone();
+            self.send(SharedEvent::Roster(roster));
+        }
+    }
+
+    /// Returns whether the attachment exists, and no other process has replaced its forwarder.
+    fn is_current(&self, volume: &Volume) -> bool {
+        let current = volume.forwarder_epoch(self.generation);
+        volume.attachment_of(self.me).is_some_and(|held| held.generation == self.generation)
+            && !matches!(self.phase, Phase::Forwarding { epoch } if epoch != current)
+    }
+
+    fn update_head(&mut self, state: &ClusterState, volume: &Volume) {
+        let Some(head) = self.head.as_mut().filter(|head| !head.is_revoked) else { return };
+        if volume.head.epoch != head.epoch {
+            return self.revoke_head();
+        }
+        self.steps.extend(head.chain.update(state, Some(head.epoch)).map(Step::Head));
+        let settings = (volume.size_bytes, state.policies()[&volume.policy].min_in_sync);
+        if std::mem::replace(&mut head.settings, settings) != settings {
+            self.steps.push(Step::Head(HeadEvent::Resize { size_bytes: settings.0 }));
+            self.steps.push(Step::Head(HeadEvent::MinInSync { count: settings.1.into() }));
+        }
+        if self.should_yield(state, volume) {
+            self.close_head(self.now_us);
+        }
+    }
+
+    /// Returns whether this peer is cut off from a disk, and another one can run the head (rule B2).
+    fn should_yield(&self, state: &ClusterState, volume: &Volume) -> bool {
+        let faults = state.faults();
+        let can_serve = |(_, peer): &(ForwarderId, PeerId)| {
+            !faults.is_cut_off(*peer) && state.peers()[peer].state == MemberState::In
+        };
+        faults.is_cut_off(self.me) && roster_of(volume).forwarders.iter().any(can_serve)
+    }
+
+    fn fence(&mut self) {
+        if !std::mem::replace(&mut self.is_fenced, true) {
+            self.send(SharedEvent::Fence);
+            self.revoke_head();
+        }
+    }
+
+    // The forwarder.
+
+    fn register(&mut self, volume: &Volume) {
+        if matches!(self.phase, Phase::Unregistered { retry_at_us } if retry_at_us <= self.now_us) {
+            self.phase = Phase::Registering;
+            let expected = volume.forwarder_epoch(self.generation);
+            self.propose(Ticket::Start(expected + 1), self.set_forwarder(expected, true));
+        }
+    }
+
+    fn set_forwarder(&self, expected: u64, is_running: bool) -> Command {
+        let (volume, generation) = (self.volume, self.generation);
+        Command::SetForwarder { volume, generation, expected, is_running }
+    }
+
+    fn on_proposed(&mut self, state: &ClusterState, ticket: Ticket, outcome: Option<Outcome>) {
+        self.in_flight.remove(&ticket);
+        match (ticket, outcome) {
+            (Ticket::Start(_), _) if self.phase != Phase::Registering => {}
+            (Ticket::Start(epoch), Some(Ok(_))) => {
+                self.phase = Phase::Forwarding { epoch };
+                self.send(SharedEvent::Start(ForwarderId { generation: self.generation, epoch }));
+            }
+            (Ticket::Start(_), _) => {
+                self.phase = Phase::Unregistered { retry_at_us: self.now_us + RETRY_US };
+            }
+            (Ticket::Take, Some(Ok(Applied::Head { head_epoch }))) => {
+                let started = self.start_head(state, head_epoch);
+                if started.is_none() {
+                    self.release(head_epoch);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_notice(&mut self, notice: Notice) {
+        match notice {
+            Notice::Joined => {}
+            Notice::Stalled => self.is_stalled = self.head.is_none(),
+            Notice::Blocking { generation, .. } if generation == self.generation => {}
+            Notice::Blocking { head_epoch, generation, is_overdue } => {
+                let reason =
+                    if is_overdue { FenceReason::Unresponsive } else { FenceReason::LeaseOver };
+                let (volume, head_epoch) = (self.volume, Some(head_epoch));
+                let command = Command::FenceAttachment { volume, generation, reason, head_epoch };
+                self.propose(Ticket::Fence(generation), command);
+            }
+            Notice::Passed { head_epoch, barrier } => self.on_passed(head_epoch, barrier),
+            Notice::Commit { head_epoch, expected, author, record } => {
+                let (ForwarderId { generation, epoch }, number) = author;
+                let author = Some(UnitAuthor { head_epoch, generation, epoch, number });
+                let (volume, record) = (self.volume, record.to_vec());
+                let command = Command::CommitUnit { volume, expected, author, record };
+                self.propose(Ticket::Commit(expected), command);
+            }
+            Notice::Stopped => {
+                // The attachment may outlive this process. No later head needs to wait for it.
+                if let (Phase::Forwarding { epoch }, false) = (self.phase, self.is_fenced) {
+                    self.propose(Ticket::Other, self.set_forwarder(epoch, false));
+                }
+                self.phase = Phase::Stopped;
+                self.close_head(self.now_us + HAND_OVER_US);
+            }
+        }
+    }
+
+    // The head.
+
+    /// Requests the head if it is free, or if its owner may have failed. The leader decides whether
+    /// that owner's lease is over (rule B2).
+    fn take_head(&mut self, state: &ClusterState, volume: &Volume) {
+        let is_busy = [Ticket::Take, Ticket::Release].iter().any(|t| self.in_flight.contains(t));
+        if is_busy || self.head.is_some() || !matches!(self.phase, Phase::Forwarding { .. }) {
+            return;
+        }
+        let record = (volume.head.epoch, volume.head.owner);
+        if self.last_take.is_some_and(|(last, at_us)| last == record && self.now_us < at_us) {
+            return;
+        }
+        let is_wanted = match volume.head.owner {
+            Some(owner) if owner.peer == self.me => true,
+            Some(owner) => {
+                let is_up = state.peers().get(&owner.peer).map(|p| p.state != MemberState::Down);
+                let has_work = !volume.fencing.is_empty() || volume.tree.pending().is_some();
+                self.is_stalled || has_work || is_up != Some(true)
+            }
+            None => !self.should_yield(state, volume),
+        };
+        if is_wanted {
+            self.is_stalled = false;
+            self.last_take = Some((record, self.now_us + RETRY_US));
+            self.in_flight.insert(Ticket::Take);
+            self.steps.push(Step::TakeHead { generation: self.generation, expected: record.0 });
+        }
+    }
+
+    /// Starts the granted head from a state that includes the grant (protocol rule 12). Returns
+    /// `None` if the head is no longer wanted or no longer current.
+    fn start_head(&mut self, state: &ClusterState, head_epoch: HeadEpoch) -> Option<()> {
+        let is_wanted = !self.is_fenced && matches!(self.phase, Phase::Forwarding { .. });
+        let volume = state.volumes().get(&self.volume);
+        let volume = volume.filter(|volume| is_wanted && volume.head.epoch == head_epoch)?;
+        let config = head_config(state, volume, Vec::new(), HeadTiming::default())?;
+        let chain = ChainTracker::new(volume, self.generation, config.chain.clone());
+        let (reads, views) = (head_reads(state, self.volume, head_epoch), chain.views(state));
+        let settings = (config.size_bytes, config.min_in_sync as u8);
+        self.head = Some(LocalHead { settings, ..LocalHead::new(head_epoch, chain, true) });
+        self.steps.push(Step::StartHead(Box::new(config)));
+        self.steps.push(Step::Head(HeadEvent::Granted { head_epoch, reads, views }));
+        self.send(SharedEvent::HeadStarted);
+        Some(())
+    }
+
+    fn close_head(&mut self, deadline_us: u64) {
+        let Some(head) = self.head.as_mut().filter(|head| !head.is_revoked) else { return };
+        if !head.is_closing {
+            // The clients of an exclusive head cannot resend, so it has no deadline at first.
+            head.is_closing = deadline_us != u64::MAX;
+            self.steps.push(Step::Head(HeadEvent::Close { deadline_us }));
+        }
+    }
+
+    fn revoke_head(&mut self) {
+        if let Some(head) = self.head.as_mut().filter(|head| !head.is_revoked) {
+            head.is_revoked = true;
+            self.steps.push(Step::Head(HeadEvent::Revoked));
+        }
+    }
+
+    /// The head has stopped serving reads, so it may be released (protocol rule 28).
+    fn on_head_stopped(&mut self) {
+        let Some(head) = self.head.take() else { return };
+        self.send(SharedEvent::HeadStopped);
+        self.steps.push(Step::DropHead);
+        self.release(head.epoch);
+    }
+
+    fn release(&mut self, head_epoch: HeadEpoch) {
+        let (volume, peer, process) = (self.volume, self.me, self.process);
+        self.propose(Ticket::Release, Command::ReleaseHead { volume, peer, process, head_epoch });
+    }
+
+    // Fences and snapshots, which wait for the writes at the head.
+
+    /// Starts to drain the writes of fenced attachments, once no earlier head can write (rule B7).
+    fn drain_fenced(&mut self, volume: &Volume) {
+        let is_due = !volume.fencing.is_empty() && !self.in_flight.contains(&Ticket::Confirm);
+        let Some(head) = self.head.as_mut().filter(|head| is_due && head.is_shared) else { return };
+        if head.is_active && head.draining.is_none() {
+            head.draining = Some(volume.fencing.iter().map(|fence| fence.generation).collect());
+            self.send(SharedEvent::Barrier(Barrier::Departed));
+        }
+    }
+
+    /// A snapshot observes the volume, so it must not be sealed while one of its writes can still be
+    /// resent (rule B10). A head that holds its writes for a group seals with its second report.
+    fn on_report(&mut self, state: &ClusterState, report: ChainReport) {
+        let Some(head) = &mut self.head else { return };
+        let phase = |group| state.snapshot_groups().get(&group)?.phase(self.volume);
+        let seals = match report {
+            ChainReport::Cut(group) => phase(group) != Some(CutPhase::Hold),
+            ChainReport::Held(_) => true,
+            _ => false,
+        };
+        mutant!(SealBeforeConfirm => let seals = false);
+        if !(seals && head.is_shared) {
+            let head_epoch = head.epoch;
+            self.report(head_epoch, report);
+        } else if head.sealing.is_none() {
+            head.sealing = Some(report);
+            self.send(SharedEvent::Barrier(Barrier::Confirmed));
+        }
+    }
+
+    fn on_passed(&mut self, head_epoch: HeadEpoch, barrier: Barrier) {
+        let Some(head) = self.head.as_mut().filter(|head| head.epoch == head_epoch) else { return };
+        if let Some(generations) = head.draining.take_if(|_| barrier == Barrier::Departed) {
+            let command = Command::ConfirmFences { volume: self.volume, head_epoch, generations };
+            self.propose(Ticket::Confirm, command);
+        } else if let Some(report) = head.sealing.take_if(|_| barrier == Barrier::Confirmed) {
+            self.report(head_epoch, report);
+        }
+    }
+
+    fn report(&mut self, head_epoch: HeadEpoch, report: ChainReport) {
+        let (volume, report) = (self.volume, report.into());
+        self.propose(Ticket::Other, Command::ReportLayers { volume, head_epoch, report });
+    }
+}
+
+fn roster_of(volume: &Volume) -> Roster {
+    let running = volume.forwarders.iter().filter(|forwarder| forwarder.is_running);
+    let forwarders = running.filter_map(|forwarder| {
+        let held = volume.attachments.iter().find(|a| a.generation == forwarder.generation)?;
+        Some((ForwarderId { generation: held.generation, epoch: forwarder.epoch }, held.peer))
+    });
+    Roster {
+        size_bytes: volume.size_bytes,
+        head_epoch: volume.head.epoch,
+        owner: volume.head.owner.map(|owner| owner.peer),
+        forwarders: forwarders.collect(),
+        ..Roster::default()
+    }
+}
+
+/// Returns the command with which a head that serves no forwarders confirms the pending fences. It
+/// must be active in all PGs, so that no earlier head can write any more (rule B7).
+pub fn confirm_fences(volume: &Volume, head_epoch: HeadEpoch) -> Option<Command> {
+    let generations: Vec<u64> = volume.fencing.iter().map(|fence| fence.generation).collect();
+    let is_due =
+        !generations.is_empty() && volume.head.epoch == head_epoch && volume.is_head_entitled();
+    is_due.then_some(Command::ConfirmFences { volume: volume.id, head_epoch, generations })
+}

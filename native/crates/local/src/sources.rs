@@ -1,0 +1,70 @@
+//! The members on which a PG would depend if it lost others. Decisions that give up a replica or a shard
+//! first check that enough of them serve.
+
+use std::collections::BTreeSet;
+
+use shoal_engine::insync::PgRecord;
+use shoal_state::ClusterState;
+use shoal_types::DiskId;
+
+/// Some valid in-sync members of one PG, and how many of them must serve.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sources {
+    /// Each disk with its position if it holds shards. Disks with the same position count once.
+    members: Vec<(DiskId, Option<u8>)>,
+    needed: usize,
+}
+
+impl Sources {
+    /// Selects the valid in-sync members that satisfy `stays`. At least `needed` replicas or shards must
+    /// serve, and never fewer than a read needs.
+    pub fn of(record: &PgRecord, stays: impl Fn(DiskId) -> bool, needed: usize) -> Self {
+        let members =
+            record.members.iter().filter(|m| record.is_in_sync(m.disk) && !m.full && stays(m.disk));
+        let members =
+            members.map(|member| (member.disk, record.layout.map(|_| member.position))).collect();
+        Self { members, needed: needed.max(record.needed()) }
+    }
+
+    /// Iterates over the disks, in member order.
+    pub fn disks(&self) -> impl Iterator<Item = DiskId> + '_ {
+        self.members.iter().map(|(disk, _)| *disk)
+    }
+
+    /// Returns whether the disks that satisfy `serves` are enough.
+    pub fn suffice(&self, serves: impl Fn(DiskId) -> bool) -> bool {
+        let mut replicas = 0;
+        let mut positions = 0u32;
+        for (_, position) in self.members.iter().filter(|(disk, _)| serves(*disk)) {
+            match position {
+                Some(position) => positions |= 1 << position,
+                None => replicas += 1,
+            }
+        }
+        replicas + positions.count_ones() as usize >= self.needed
+    }
+
+    /// Returns the shortest prefix of [`Self::disks`] that is enough, or all of them.
+    pub fn fewest(&self) -> Vec<DiskId> {
+        let mut chosen = Vec::new();
+        for disk in self.disks() {
+            if !self.suffice(|one| chosen.contains(&one)) {
+                chosen.push(disk);
+            }
+        }
+        chosen
+    }
+}
+
+/// For each PG that would lose a replica or a shard if `disk` were marked `full`, returns the other
+/// members.
+///
+/// They must be serving before the data on `disk` is discarded; until then outdated data may be the best
+/// that remains. PGs that cannot do without `disk` are omitted, because marking it there keeps its data
+/// and blocks the PG.
+pub fn alternative_sources(state: &ClusterState, disk: DiskId) -> BTreeSet<Sources> {
+    let records = state.tables().values().flat_map(|table| table.records());
+    let loses_copy =
+        |record: &&PgRecord| record.has_valid_data(disk) && !record.is_indispensable(disk);
+    records.filter(loses_copy).map(|record| Sources::of(record, |other| other != disk, 1)).collect()
+}

@@ -1,0 +1,137 @@
+//! Decides whether a volume is in use. A [`Claim`] is anything that holds a volume, an [`Action`] is
+//! what a command does to one, and one table says which claims rule out which action.
+//!
+//! A new kind of export or job adds its claim here, instead of a check to each command that it affects.
+
+use shoal_types::VolumeId;
+
+use crate::apply::handlers::Claims;
+use crate::{Fault, Kind, MirrorRole, Rejection, Volume};
+
+/// Something that holds a volume.
+#[derive(Clone, Copy, Debug)]
+enum Claim {
+    /// A peer serves the volume, through a device or any kind of export.
+    Attachment,
+    /// It is an iSCSI target, which may be disabled.
+    Target,
+    /// Its iSCSI gateways attach it by themselves, so its hosts continue even if it is detached now.
+    EnabledTarget,
+    /// It belongs to a share or an NVMe export, which may be disabled.
+    Service,
+    /// The owner of its share or NVMe export attaches it by itself.
+    EnabledService,
+    /// It belongs to a mirror, in any role.
+    Mirror,
+    /// It belongs to a mirror on a side that is not the primary.
+    Secondary,
+    /// A backup is being restored into it.
+    Restore,
+    /// A cluster recovery has missed changes of it, and keeps it for review.
+    Review,
+    /// The operator has protected it from deletion.
+    Protection,
+}
+
+/// What a command is about to do to a volume.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    /// Attach it for clients, by any means.
+    Serve,
+    /// Attach it for a mirror or a restore, or take its head.
+    RunJob,
+    /// Attach it beside its iSCSI gateways, or make it exclusive.
+    BypassTarget,
+    /// Export it beside its service, share it or rename it.
+    BypassService,
+    CreateTarget,
+    CreateService,
+    /// Enable its iSCSI target, share or NVMe export.
+    EnableExport,
+    DeleteService,
+    /// Change its size or its snapshots on the operator's behalf.
+    Modify,
+    /// Replace its content by that of a snapshot.
+    RollBack,
+    CreateMirror,
+    /// Take it from its clients, so that its mirror can write to it.
+    Demote,
+    /// Seal the point that its mirror has received.
+    CommitPoint,
+    Recycle,
+    Delete,
+}
+
+impl Action {
+    /// Returns the claims that rule the action out at a cluster level. The first one that the volume has
+    /// determines the rejection, so the order is part of the level.
+    fn conflicts(self, level: u32) -> &'static [Claim] {
+        use Claim::*;
+        match (self, level) {
+            (Self::Serve, _) => &[Review, Secondary, Restore],
+            (Self::RunJob, _) => &[Review],
+            (Self::BypassTarget, _) => &[Target],
+            (Self::BypassService, _) => &[Service],
+            (Self::CreateTarget, _) => &[Review, Secondary, Restore, Service],
+            (Self::CreateService, _) => &[Review, Secondary, Restore, Target, Service, Attachment],
+            (Self::EnableExport, 1) => &[],
+            (Self::EnableExport, _) => &[Secondary],
+            (Self::DeleteService | Self::CommitPoint, _) => &[Attachment],
+            (Self::Modify, _) => &[Secondary, Restore],
+            (Self::RollBack, 1) => &[Attachment, EnabledTarget],
+            (Self::Demote, 1) => &[Attachment],
+            (Self::RollBack | Self::Demote, _) => &[Attachment, EnabledTarget, EnabledService],
+            (Self::CreateMirror, _) => &[Mirror, Restore],
+            (Self::Recycle, _) => &[Mirror, Restore, Target, Service, Protection, Attachment],
+            (Self::Delete, _) => &[Mirror, Target, Service, Protection, Attachment],
+        }
+    }
+}
+
+impl Claims<'_> {
+    /// Checks that nothing holds the volume in a way that rules out `action`. A volume that does not
+    /// exist has no claims.
+    pub(crate) fn check_claims(&self, id: VolumeId, action: Action) -> Result<(), Rejection> {
+        let Some(volume) = self.volumes.get(&id) else { return Ok(()) };
+        let mut conflicts = action.conflicts(self.journal.level()).iter();
+        conflicts.find_map(|claim| self.find_claim(volume, *claim)).map_or(Ok(()), Err)
+    }
+
+    /// Returns the rejection that names the claim, if the volume has it.
+    fn find_claim(&self, volume: &Volume, claim: Claim) -> Option<Rejection> {
+        let id = volume.id;
+        let invalid = |fault| Rejection::Invalid { what: Kind::Volume, fault };
+        let reserved = |by, by_name: &String| Rejection::Reserved {
+            what: Kind::Volume,
+            name: volume.name.clone(),
+            by,
+            by_name: by_name.clone(),
+        };
+        match claim {
+            Claim::Attachment => volume.check_detached().err(),
+            Claim::Target => self.iscsi.target(id).map(|_| invalid(Fault::IscsiTarget)),
+            Claim::EnabledTarget => {
+                self.iscsi.target(id)?.is_enabled.then(|| invalid(Fault::IscsiTarget))
+            }
+            Claim::Service => self.services.service_of(id).map(|_| invalid(Fault::Service)),
+            Claim::EnabledService => {
+                self.services.service_of(id)?.settings.is_enabled.then(|| invalid(Fault::Service))
+            }
+            Claim::Mirror => Some(reserved(Kind::Mirror, &self.sites.mirror_of(id)?.name)),
+            Claim::Secondary => {
+                let mirror = self.sites.mirror_of(id)?;
+                let is_primary = mirror.state.role == MirrorRole::Primary;
+                (!is_primary).then(|| reserved(Kind::Mirror, &mirror.name))
+            }
+            Claim::Restore => {
+                let job =
+                    self.sites.restores.iter().find(|job| job.volume == id && !job.is_done)?;
+                Some(reserved(Kind::Restore, &job.source.snapshot))
+            }
+            Claim::Review => {
+                self.history.is_held(self.volumes, volume).then(|| invalid(Fault::Held))
+            }
+            Claim::Protection => volume.protected.then(|| invalid(Fault::Protected)),
+        }
+    }
+}

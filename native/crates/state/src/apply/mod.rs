@@ -1,0 +1,126 @@
+//! The state transition function. Every command is validated before anything changes, so a rejected
+//! one changes nothing except the cached outcome.
+//!
+//! A command that concerns one table is a method of that table, in `tables`. One that keeps several
+//! tables consistent belongs to a handler of this folder, which borrows only those (`handlers`).
+
+mod attachments;
+mod claims;
+mod clock;
+mod gateways;
+mod handlers;
+mod layers;
+mod membership;
+mod pgs;
+mod policies;
+mod recovery;
+mod sites;
+mod tasks;
+mod volumes;
+
+use crate::records::request_history::Eviction;
+use crate::{
+    Applied, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,
+    RequestReport, Touched, level,
+};
+
+impl ClusterState {
+    pub(crate) fn record_requests(&mut self, requests: &[RequestReport]) -> Outcome {
+        requests.iter().try_for_each(RequestReport::check)?;
+        let eviction =
+            if self.journal.level() >= 2 { Eviction::LargestAccount } else { Eviction::Oldest };
+        for request in requests {
+            self.requests.record(request, self.journal.time_ms(), eviction);
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Applies the committed proposal at log index `index`. A proposal whose ID is in the outcome
+    /// cache is not applied again and returns its first outcome.
+    ///
+    /// # Errors
+    /// A [`Rejection`] if the command is not valid in the current state.
+    ///
+    /// # Panics
+    /// If `index` does not directly follow [`Self::index`].
+    pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        let is_creation = matches!(
+            proposal.command,
+            Command::CreateVolume { .. } | Command::RecordRequests { .. }
+        );
+        self.journal.begin_entry(index, proposal.time_ms, is_creation);
+        if let Some(outcome) = self.outcomes.get(proposal.id) {
+            return outcome;
+        }
+        let outcome = self.run(&proposal.command);
+        self.finish_command();
+        self.outcomes.remember(proposal.id, &outcome);
+        outcome
+    }
+
+    /// Rejects the committed proposal at log index `index` without running its handler, which has
+    /// panicked on this same state.
+    pub fn reject_failed(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        self.journal.begin_entry(index, proposal.time_ms, false);
+        // The first level cannot express the true fault.
+        let fault =
+            if self.journal.level() == level::FIRST { Fault::Unsupported } else { Fault::Internal };
+        let outcome = Err(Rejection::Invalid { what: Kind::Cluster, fault });
+        self.outcomes.remember(proposal.id, &outcome);
+        outcome
+    }
+
+    /// Returns the outcome of an applied proposal, unless it has left the bounded cache.
+    pub fn cached_outcome(&self, id: crate::hex::ProposalId) -> Option<Outcome> {
+        self.outcomes.get(id)
+    }
+
+    /// Applies an empty entry, which a new leader appends first.
+    ///
+    /// # Panics
+    /// If `index` does not directly follow [`Self::index`].
+    pub fn apply_empty(&mut self, index: u64) {
+        self.journal.begin_entry(index, 0, false);
+    }
+
+    /// Applies a Raft membership change. Returns `false` if the change is not allowed and was
+    /// ignored; the result is the same on every peer.
+    ///
+    /// # Panics
+    /// If `index` does not directly follow [`Self::index`].
+    pub fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> bool {
+        self.journal.begin_entry(index, 0, false);
+        let adds = !matches!(change, ConfChange::Remove { .. });
+        let allowed = self.peers.voters().allows(change)
+            && (!adds || self.maintenance.may_vote(&self.peers, change.peer()));
+        if allowed {
+            self.peers.change_voters(change);
+            self.maintenance.record_voter_change(&mut self.journal, &self.peers, change);
+        }
+        allowed
+    }
+
+    fn run(&mut self, command: &Command) -> Outcome {
+        self.journal.check_level(command)?;
+        let outcome = command.dispatch(self);
+        assert!(
+            outcome.is_ok() || !self.journal.has_touched(),
+            "a rejected command changed the map: {command:?}"
+        );
+        outcome
+    }
+
+    /// Does what follows from the changes of a command, whichever command has made them.
+    fn finish_command(&mut self) {
+        let touched = self.journal.close_epoch();
+        if touched.iter().any(|part| matches!(part, Touched::Peer(_))) {
+            self.layer_handler().update_jobs();
+        }
+        if !touched.is_empty() {
+            self.integrity.complete_scrubs(&self.placement, &self.volumes);
+        }
+        for removed in self.volumes.commit(self.journal.index()) {
+            self.documents.forget_volume(removed);
+        }
+    }
+}

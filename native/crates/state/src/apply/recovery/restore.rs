@@ -1,0 +1,285 @@
+//! Restores a cluster whose peers all lost their directories, from the copy of the state that each
+//! disk keeps (`cluster recover --from-disks`).
+//!
+//! That copy may be outdated: a member that it lists as in sync may have been evicted since and
+//! lack acknowledged writes. Therefore a disk that has not returned is never evicted automatically,
+//! and heads wait for the whole in-sync set. Each returning store reports its installed epochs. If
+//! one is newer than the restored state, the in-sync members with an older epoch are stale.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_engine::insync::PgRecord;
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+
+use crate::apply::handlers::RecoveryHandler;
+use crate::hex::{Hex, PublicKey, StoreUuid};
+use crate::limits::NAME_BYTES_MAX;
+use crate::{
+    Applied, ClusterState, Fault, HeldLayers, Kind, MemberState, NewPeer, Outcome, Peer, Rejection,
+    RestoreProgress, Severity, check_text,
+};
+
+/// Appended to the name of a lost peer, which frees the name for its replacement.
+const LOST_SUFFIX: &str = ".lost";
+/// The number of events in the copy of the state on a disk.
+const EVENTS_KEPT: usize = 64;
+/// The number of scrubs, scrub results and ranges of lost blocks, each, in the state backup on a disk.
+const INTEGRITY_RECORDS_KEPT: usize = 128;
+
+impl ClusterState {
+    /// Encodes the reduced snapshot that each disk keeps. It has only the latest events. It has no
+    /// history of requests and no incidents, which might not fit on a small disk, and no outcome
+    /// cache, because no proposer survives until the copy is needed.
+    pub fn encode_for_disk(&self) -> Vec<u8> {
+        let mut kept = self.clone();
+        kept.outcomes = Default::default();
+        kept.requests.clear();
+        kept.journal.keep_latest_events(EVENTS_KEPT);
+        kept.faults.forget_incidents();
+        kept.integrity.trim_for_backup(INTEGRITY_RECORDS_KEPT);
+        kept.encode()
+    }
+
+    /// Returns the first state of the next incarnation, and the ID of the new `peer`, which is its
+    /// only voter. All other peers are marked as lost and all disks as missing.
+    ///
+    /// # Errors
+    /// [`Rejection::Invalid`] if `peer` is invalid, or [`Rejection::Exists`] if its name is taken.
+    pub fn restore_from_disks(
+        mut self,
+        peer: NewPeer,
+        authority_key: PublicKey,
+        time_ms: u64,
+    ) -> Result<(Self, PeerId), Rejection> {
+        let id = self.recovery_handler().replace_lost_peers(peer)?;
+        Ok((self.recover_from(id, authority_key, time_ms), id))
+    }
+}
+
+impl RecoveryHandler<'_> {
+    /// Marks all peers as lost and all disks as missing, and adds `peer`. Returns its ID.
+    fn replace_lost_peers(&mut self, peer: NewPeer) -> Result<PeerId, Rejection> {
+        peer.check()?;
+        let records = self.placement.pgs();
+        *self.restored = RestoreProgress {
+            missing: self.disks.keys().copied().collect(),
+            lost_peers: self.peers.keys().copied().collect(),
+            index: self.journal.index(),
+            base_epochs: records.map(|record| (record.pg, record.epoch)).collect(),
+            newer_epochs: BTreeMap::new(),
+        };
+        self.peers.clear_voters();
+        self.end_all_attachments();
+        self.mark_lost_peers();
+        let taken = |other: &&Peer| other.name == peer.name;
+        if let Some(other) = self.peers.values().find(taken) {
+            return Err(Rejection::Exists { what: Kind::Peer, id: other.id.0 });
+        }
+        self.history.inventory.newest_layer = self.history.newest_known_layer(self.journal);
+        // Other peers may have joined after the state was saved, so their IDs must be skipped
+        // first.
+        self.jump_ids();
+        self.history.admit(peer.public_key);
+        Ok(self.peers.insert_peer(self.journal, peer))
+    }
+
+    fn mark_lost_peers(&mut self) {
+        self.member_handler().forget_lost_peers();
+        let names: BTreeSet<String> = self.peers.values().map(|peer| peer.name.clone()).collect();
+        let now_ms = self.journal.time_ms();
+        for id in self.peers.ids() {
+            let peer = self.peers.peer_mut(self.journal, id);
+            self.history.remove(peer.id, peer.public_key);
+            peer.name = lost_name(&peer.name, peer.id, &names);
+            peer.public_key = unusable_key(peer.id);
+            peer.state = MemberState::Down;
+            self.maintenance.peers_down.entry(peer.id).or_insert(now_ms);
+            self.maintenance.left.remove(&peer.id);
+            self.maintenance.never_vote.insert(peer.id);
+        }
+    }
+
+    /// Devices and exports were lost with their peers. Their generations are never reused.
+    fn end_all_attachments(&mut self) {
+        self.exports.hold_export_names(self.journal, self.volumes, |_| true);
+        self.exports.remove_exports(|_| true);
+        for portal in self.iscsi.portals.clone() {
+            self.iscsi.forget_peer(portal.peer);
+        }
+        self.access.revoke_join_tokens();
+        self.volumes.remove_where(|volume| volume.reader.is_some());
+        self.leases.confirmed.clear();
+        for volume in self.volumes.select_mut(|_| true) {
+            volume.attachments.clear();
+            volume.end_handover();
+            volume.forwarders.clear();
+            volume.fenced.clear();
+            volume.head.owner = None;
+        }
+    }
+
+    /// Counts the PGs that may lack acknowledged writes. Either no in-sync member has the newest
+    /// installed epoch, or the PG changed more than once after the state was saved. In the latter
+    /// case a member may have been evicted and been joining again, which its epoch does not reveal.
+    fn pgs_in_doubt(&self) -> usize {
+        let restored = &self.restored;
+        let in_doubt = |pg: &&PgId| {
+            let newest = restored.newest(**pg);
+            let is_current = |disk: &DiskId| restored.newer_epoch(**pg, *disk) == newest;
+            let next = restored.base_epochs.get(*pg).map(|at| at.next());
+            let is_served = |record: &PgRecord| {
+                record.count_in_sync(|disk| is_current(&disk)) >= record.needed()
+            };
+            newest > next || !self.placement.pg(**pg).is_some_and(is_served)
+        };
+        restored.newer_epochs.keys().filter(in_doubt).count()
+    }
+
+    /// Evicts the returned in-sync members whose epoch is older than that of another in-sync
+    /// member, and returns their PGs.
+    fn evict_stale_members(&mut self) -> Vec<PgId> {
+        let restored = &self.restored;
+        let mut stale = Vec::new();
+        for pg in restored.newer_epochs.keys() {
+            let Some(record) = self.placement.pg(*pg) else {
+                continue;
+            };
+            let newest = restored.newest(*pg);
+            let is_current = |disk: &&DiskId| restored.newer_epoch(*pg, **disk) == newest;
+            let has_returned = |disk: &&DiskId| !restored.missing.contains(*disk);
+            if record.count_in_sync(|disk| is_current(&&disk)) < record.needed() {
+                continue;
+            }
+            let old = record.in_sync.iter().filter(has_returned).filter(|disk| !is_current(disk));
+            stale.extend(old.map(|disk| (*pg, *disk)));
+        }
+        for (pg, disk) in &stale {
+            let record = self.placement.pg_mut(*pg).expect("just seen");
+            // The time of the original eviction is unknown, so the replica needs a full rebuild.
+            record.mark_full(*disk).expect("in sync is a member");
+        }
+        if !stale.is_empty() {
+            let message = format!(
+                "{} replicas were already stale when the cluster was lost and will be rebuilt",
+                stale.len()
+            );
+            self.journal.push_event(Severity::Warn, "stale_copies", message, "cluster".into());
+        }
+        stale.into_iter().map(|(pg, _)| pg).collect()
+    }
+
+    pub(crate) fn return_disk(
+        &mut self,
+        (id, store): (DiskId, StoreUuid),
+        peer: PeerId,
+        path: &str,
+        epochs: &[(PgId, PgEpoch)],
+        layers: &HeldLayers,
+    ) -> Outcome {
+        let disk = self.disks.disk(id)?;
+        let is_back = disk.peer == peer && !self.restored.missing.contains(&id);
+        if disk.store != store {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
+        }
+        if is_back {
+            return Ok(Applied::Done);
+        }
+        if !self.restored.missing.contains(&id) || self.restored.lost_peers.contains(&peer) {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
+        }
+        self.peers.peer(peer)?.check_may_have_disks()?;
+        check_text(Kind::Disk, path)?;
+        self.pg_handler().adopt_splits(layers);
+        let epochs = self.placement.for_current_pgs(layers, epochs.iter().copied());
+        let mut changed = self.record_installed_epochs(id, &epochs);
+        self.restored.missing.remove(&id);
+        self.record_held_volumes(id, layers);
+        self.adopt_layers(layers);
+        self.move_disk(id, peer, path);
+        changed.extend(self.evict_stale_members());
+        self.mark_vanished_volumes();
+        self.adopt_conversions(id, layers);
+        self.journal.touch_pgs(changed.into_iter());
+        self.member_handler().forget_lost_peers();
+        if self.restored.missing.is_empty() {
+            self.end_restore();
+        }
+        Ok(Applied::Done)
+    }
+
+    fn end_restore(&mut self) {
+        let in_doubt = self.pgs_in_doubt();
+        *self.restored = Default::default();
+        self.history.inventory.end_adoption();
+        let message = "all disks have returned".to_owned();
+        self.journal.push_event(Severity::Info, "disks_returned", message, "cluster".into());
+        if in_doubt > 0 {
+            let message = format!(
+                "{in_doubt} placement groups changed after the restored state was saved; \
+                 their latest writes may be missing"
+            );
+            self.journal.push_event(Severity::Error, "copies_in_doubt", message, "cluster".into());
+        }
+    }
+
+    fn move_disk(&mut self, id: DiskId, peer: PeerId, path: &str) {
+        let disk = self.disks.disk_mut(self.journal, id);
+        disk.peer = peer;
+        path.clone_into(&mut disk.path);
+        if disk.state == MemberState::Down {
+            disk.state = MemberState::In;
+        }
+        self.maintenance.disks_down.remove(&id);
+        let message = format!("disk {} ({path}) has returned", id.0);
+        self.journal.push_event(Severity::Info, "disk_returned", message, format!("disk {}", id.0));
+    }
+
+    /// Records the disk's epochs that are newer than the restored state, and returns the PGs that
+    /// changed. Where the disk was evicted only after the restore, it is unknown how many writes it
+    /// had already missed, so its replica is marked for a full rebuild.
+    fn record_installed_epochs(
+        &mut self,
+        id: DiskId,
+        epochs: &[(PgId, PgEpoch)],
+    ) -> BTreeSet<PgId> {
+        for (pg, epoch) in epochs {
+            if self.restored.base_epochs.get(pg).is_some_and(|at| epoch > at) {
+                self.restored.newer_epochs.entry(*pg).or_default().insert(id, *epoch);
+            }
+        }
+        let mut changed = BTreeSet::new();
+        for record in self.placement.pgs_mut() {
+            let at = self.restored.base_epochs.get(&record.pg).copied();
+            let is_in_sync = record.is_in_sync(id);
+            // A member that was in sync at the restore is evicted as of the restored epoch (see
+            // `PgRecord::skip_epochs`).
+            let left_since = |out: PgEpoch| at.is_some_and(|at| out >= at);
+            let Some(member) = record.member(id) else { continue };
+            if !is_in_sync && !member.full && left_since(member.out_at) {
+                record.mark_full(id).expect("it is a member");
+                changed.insert(record.pg);
+            }
+        }
+        changed
+    }
+}
+
+fn lost_name(name: &str, id: PeerId, taken: &BTreeSet<String>) -> String {
+    if name.ends_with(LOST_SUFFIX) {
+        return name.to_owned();
+    }
+    let cut = |suffix: &str| {
+        let room = NAME_BYTES_MAX - suffix.len();
+        format!("{}{suffix}", &name[..name.len().min(room)])
+    };
+    let lost = cut(LOST_SUFFIX);
+    if taken.contains(&lost) { cut(&format!(".{}{LOST_SUFFIX}", id.0)) } else { lost }
+}
+
+/// Returns a key for which no private key is known, so that a lost peer cannot reconnect as a
+/// member.
+fn unusable_key(peer: PeerId) -> PublicKey {
+    let mut bytes = [0xff; 32];
+    bytes[..8].copy_from_slice(&peer.0.to_le_bytes());
+    Hex(bytes)
+}

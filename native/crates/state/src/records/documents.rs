@@ -1,0 +1,127 @@
+//! Versioned documents, in which the control processes keep the records that no data process reads
+//! (decision 0066). The state machine compares versions and sizes, and never looks into a body.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use shoal_types::VolumeId;
+use ts_rs::TS;
+
+use crate::codec::codec_struct;
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENTS_BYTES_MAX};
+use crate::{Applied, Fault, Kind, Outcome, Rejection, check_text};
+
+/// One record of the control processes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[ts(rename = "DocumentRecord")]
+pub struct Document {
+    /// `COLLECTION/NAME`.
+    pub key: String,
+    /// The log index of the last write. A document that is deleted and created again has a new one.
+    pub version: u64,
+    /// The volume together with whose record the document is deleted.
+    pub volume: Option<VolumeId>,
+    /// The content, as JSON.
+    pub body: String,
+}
+
+/// A compare-and-set of one document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct DocumentWrite {
+    /// `COLLECTION/NAME`.
+    pub key: String,
+    /// The current version, or 0 if the document must not exist.
+    pub expected: u64,
+    /// The volume together with whose record the document is deleted.
+    pub volume: Option<VolumeId>,
+    /// The new content, of at most 64 KiB; absent to delete the document.
+    pub body: Option<String>,
+}
+
+/// All documents, by ascending key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Documents {
+    all: Vec<Document>,
+}
+
+impl Documents {
+    /// Returns all documents, by ascending key.
+    pub fn all(&self) -> &[Document] {
+        &self.all
+    }
+
+    /// Performs all writes at the log index `index`, or none.
+    ///
+    /// # Errors
+    /// [`Rejection::Stale`] if a version differs, [`Rejection::NotFound`] if `is_volume` denies a
+    /// volume, and [`Rejection::Limit`] if a document or all of them would be too large.
+    pub fn write(
+        &mut self,
+        writes: &[DocumentWrite],
+        index: u64,
+        is_volume: impl Fn(VolumeId) -> bool,
+    ) -> Outcome {
+        let what = Kind::Document;
+        let mut bytes: usize = self.all.iter().map(Document::bytes).sum();
+        let mut keys = BTreeSet::new();
+        for write in writes {
+            check_text(what, &write.key)?;
+            if !keys.insert(&write.key) {
+                return Err(Rejection::Invalid { what, fault: Fault::Count });
+            }
+            let old = self.position(&write.key).ok().map(|at| &self.all[at]);
+            let current = old.map_or(0, |old| old.version);
+            if current != write.expected {
+                return Err(Rejection::Stale { what, expected: write.expected, current });
+            }
+            bytes -= old.map_or(0, Document::bytes);
+            let Some(body) = &write.body else { continue };
+            if body.len() > DOCUMENT_BYTES_MAX {
+                return Err(Rejection::Limit { what, max: DOCUMENT_BYTES_MAX as u64 });
+            }
+            if let Some(volume) = write.volume.filter(|id| !is_volume(*id)) {
+                return Err(Rejection::NotFound { what: Kind::Volume, id: volume.0 });
+            }
+            bytes += write.key.len() + body.len();
+        }
+        if bytes > DOCUMENTS_BYTES_MAX {
+            return Err(Rejection::Limit { what, max: DOCUMENTS_BYTES_MAX as u64 });
+        }
+
+        for DocumentWrite { key, volume, body, .. } in writes.iter().cloned() {
+            let found = self.position(&key).inspect(|&at| drop(self.all.remove(at)));
+            let (Ok(at) | Err(at)) = found;
+            if let Some(body) = body {
+                self.all.insert(at, Document { key, version: index, volume, body });
+            }
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Deletes the documents that belong to a volume.
+    pub fn forget_volume(&mut self, volume: VolumeId) {
+        self.all.retain(|document| document.volume != Some(volume));
+    }
+
+    fn position(&self, key: &str) -> Result<usize, usize> {
+        self.all.binary_search_by(|document| document.key.as_str().cmp(key))
+    }
+}
+
+impl Document {
+    fn bytes(&self) -> usize {
+        self.key.len() + self.body.len()
+    }
+}
+
+impl From<Vec<Document>> for Documents {
+    fn from(mut all: Vec<Document>) -> Self {
+        all.sort_by(|a, b| a.key.cmp(&b.key));
+        Self { all }
+    }
+}
+
+codec_struct!(Documents { all });
+codec_struct!(Document { key, version, volume, body });
+codec_struct!(DocumentWrite { key, expected, volume, body });

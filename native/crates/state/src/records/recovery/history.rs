@@ -1,0 +1,70 @@
+//! The cluster's history of recoveries and removed peers.
+
+use std::collections::BTreeMap;
+
+use shoal_types::PeerId;
+
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_struct};
+use crate::hex::PublicKey;
+use crate::limits::REMOVED_MAX;
+use crate::{RecoveryInventory, RecoveryReview};
+
+/// The state that recoveries and the removal of peers leave behind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryHistory {
+    pub branch: Branch,
+    /// The keys of the most recently removed peers. A peer that was down during its removal still
+    /// considers itself a member, and could serve together with other such peers. Its key
+    /// identifies it, so that it can be notified.
+    pub removed: BTreeMap<PeerId, PublicKey>,
+    pub inventory: RecoveryInventory,
+    pub review: Option<RecoveryReview>,
+    /// The number of later incarnations that a recovery from this state abandons. It is set only in
+    /// the base of that recovery.
+    pub abandons: u32,
+}
+
+impl RecoveryHistory {
+    pub fn remove(&mut self, peer: PeerId, key: PublicKey) {
+        // A peer that was lost in a restore already has its real key recorded here.
+        self.removed.entry(peer).or_insert(key);
+        if self.removed.len() > REMOVED_MAX {
+            self.removed.pop_first();
+        }
+    }
+
+    /// Forgets the removal of `key`, which has joined again.
+    pub fn admit(&mut self, key: PublicKey) {
+        self.removed.retain(|_, other| *other != key);
+    }
+}
+
+impl Codec for Branch {
+    fn put(&self, out: &mut Writer) {
+        self.0.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Codec::get(reader).map(Self)
+    }
+}
+
+/// An upper bound on how far the lost voters may have advanced the log index, IDs and the map
+/// epoch.
+pub(crate) const JUMP: u64 = 1 << 32;
+
+codec_struct!(RecoveryHistory { branch, removed, inventory, review, abandons });
+
+/// Identifies the recovery that the cluster descends from; 0 if it was never recovered.
+///
+/// Two independent recoveries start the same incarnation and assign the same IDs to different
+/// objects. The branch distinguishes them, and the later recovery has the greater value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Branch(pub u64);
+
+impl Branch {
+    /// Combines the time of the recovery, in ms, with the low 16 bits of the survivor's ID.
+    pub fn new(time_ms: u64, survivor: PeerId) -> Self {
+        Self(time_ms << 16 | survivor.0 & 0xffff)
+    }
+}

@@ -1,0 +1,6 @@
+//! The records that a cluster recovery and the removal of peers leave in the state.
+
+pub mod history;
+pub mod inventory;
+pub mod restore;
+pub mod review;

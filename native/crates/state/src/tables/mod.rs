@@ -1,0 +1,41 @@
+//! The tables of the cluster state. Each owns its records, changes them through its own methods, and
+//! has a `check` of its invariants. A method names the other tables that it needs as parameters.
+//!
+//! The fields of a table that is defined here are visible only within this folder, for `snapshot` and
+//! `from_view`. The other tables are plain records that the control process receives as they are.
+
+mod access;
+mod alerts;
+mod disks;
+mod exports;
+mod faults;
+mod from_view;
+mod integrity;
+mod iscsi;
+mod journal;
+mod keys;
+mod leases;
+mod maintenance;
+mod peers;
+mod placement;
+mod recovery;
+mod services;
+mod sites;
+mod snapshot;
+#[cfg(feature = "testing")]
+mod testing;
+mod volumes;
+
+pub use access::Access;
+pub use disks::Disks;
+pub use exports::Exports;
+pub use journal::Journal;
+pub use peers::Peers;
+pub use placement::Placement;
+pub(crate) use placement::refused;
+pub use services::Services;
+pub(crate) use sites::{members, tier_ms};
+#[cfg(feature = "testing")]
+pub use testing::content;
+pub use volumes::Volumes;
+pub(crate) use volumes::placements;

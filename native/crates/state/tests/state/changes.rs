@@ -1,0 +1,110 @@
+//! Tests that everything which is updated incrementally agrees with a scan of the whole state.
+
+use std::collections::BTreeMap;
+
+use shoal_local::{ChainCache, DeletedVolumes, volume_chains};
+use shoal_state::fixture::{Cluster, POLICY};
+use shoal_state::limits::VOLUME_CHANGES_MAX;
+use shoal_state::*;
+use shoal_types::rng::SeededRng;
+use shoal_types::{LayerId, VolumeId};
+
+use super::random::Generator;
+
+fn create(name: String) -> Command {
+    let (size_bytes, block_size, labels) = (4096, 512, [].into());
+    Command::CreateVolume {
+        name,
+        size_bytes,
+        block_size,
+        policy: POLICY,
+        labels,
+        shared: false,
+        key: None,
+    }
+}
+
+/// Applies `changes` as the control process does.
+fn patch(old: &StateView, changes: StateChanges) -> StateView {
+    let mut new = changes.outline.map_or_else(|| old.clone(), |outline| *outline);
+    new.index = changes.index;
+    new.time_ms = changes.time_ms;
+    let all = old.volumes.iter().chain(&old.readers).chain(&changes.volumes);
+    let mut volumes: BTreeMap<_, _> = all.map(|one| (one.volume.id, one.clone())).collect();
+    volumes.retain(|id, _| !changes.removed_volumes.contains(id));
+    (new.volumes, new.readers) = volumes.into_values().partition(|v| v.volume.reader.is_none());
+    for view in &mut new.policies {
+        let known = old.policies.iter().filter(|one| one.policy.id == view.policy.id);
+        let changed = changes.pgs.iter().filter(|one| one.policy == view.policy.id);
+        let pgs = known.flat_map(|one| &one.pgs).chain(changed.flat_map(|one| &one.pgs));
+        let pgs: BTreeMap<_, _> = pgs.map(|pg| (pg.index, pg.clone())).collect();
+        view.pgs = pgs.into_values().collect();
+    }
+    let events = [&old.events[..], &changes.events].concat();
+    new.events = events[events.len() - changes.event_count..].to_vec();
+    new
+}
+
+fn check_indexes(state: &ClusterState) {
+    let all = || state.volumes().values();
+    assert!(state.volumes().busy().eq(all().filter(|volume| !volume.is_idle())));
+    for name in (0..6).map(|n| format!("v{n}")).chain(all().map(|volume| volume.name.clone())) {
+        assert!(state.volumes().named(&name).eq(all().filter(|volume| volume.name == name)));
+    }
+}
+
+fn layers_of(state: &ClusterState) -> Vec<LayerId> {
+    let mut layers: Vec<_> = state.volumes().values().flat_map(Volume::stored_layers).collect();
+    layers.sort();
+    layers
+}
+
+#[test]
+fn deltas_and_indexes_agree_with_the_whole_state() {
+    for seed in 0..12 {
+        let (mut generator, mut random) = (Generator::new(seed), SeededRng::new(seed));
+        let mut cluster = Cluster::new(4);
+        let (mut chains, mut deleted) = (ChainCache::default(), DeletedVolumes::default());
+        deleted.take_deleted(&cluster.state, DeletedVolumes::default(), []);
+        for _ in 0..120 {
+            let (old, cursor) = (cluster.state.view(), cluster.state.cursor());
+            let mut gone = layers_of(&cluster.state);
+            for _ in 0..=random.below(3) {
+                let name = format!("v{}", random.below(6));
+                let command = match random.below(20) {
+                    0 => Command::RenameVolume { volume: VolumeId(1 + random.below(5)), name },
+                    1 => create(name),
+                    _ => generator.command(&cluster.state),
+                };
+                let _ = cluster.run(command);
+            }
+            let state = &cluster.state;
+            let Some(changes) = state.changes_since(&cursor) else { break };
+            assert_eq!(format!("{:?}", patch(&old, changes)), format!("{:?}", state.view()));
+            assert_eq!(*chains.update(state), volume_chains(state));
+            gone.retain(|layer| !layers_of(state).contains(layer));
+            let found = deleted.take_deleted(state, DeletedVolumes::default(), []);
+            assert_eq!(found.into_parts().0, gone);
+            check_indexes(state);
+        }
+    }
+}
+
+#[test]
+fn the_delta_of_a_new_volume_holds_nothing_else() {
+    let mut cluster = Cluster::new(3);
+    let first = cluster.state.cursor();
+    for n in 0..VOLUME_CHANGES_MAX {
+        cluster.run(create(format!("many{n}"))).unwrap();
+    }
+    let cursor = cluster.state.cursor();
+    cluster.run(create("last".into())).unwrap();
+    let changes = cluster.state.changes_since(&cursor).unwrap();
+    assert!(changes.outline.is_none() && changes.pgs.is_empty() && changes.volumes.len() == 1);
+    assert_eq!(cluster.state.volumes().busy().count(), 0);
+
+    assert!(cluster.state.changes_since(&first).is_none(), "the log is bounded");
+    let installed = ClusterState::decode(&cluster.state.encode()).unwrap();
+    assert!(installed.changes_since(&cursor).is_none(), "a snapshot has no history");
+    assert!(!installed.has_only_new_volumes(&cluster.state.cursor()));
+}

@@ -1,0 +1,108 @@
+//! Tests of the names that are held after a forced release.
+
+use shoal_state::fixture::{Cluster, attach, export};
+use shoal_state::limits::{HELD_NAMES_MAX, NAME_HOLD_MS};
+use shoal_state::*;
+use shoal_types::{PeerId, VolumeId};
+
+const VOLUME: VolumeId = VolumeId(1);
+
+fn held(cluster: &Cluster) -> Vec<NameClaim> {
+    cluster.state.held_names().cloned().collect()
+}
+
+fn target(name: &str, owner: u64) -> NameClaim {
+    NameClaim { kind: NameKind::Iscsi, name: name.into(), owner }
+}
+
+/// Returns a cluster whose volume is exported on peer 1, and the claim of that export.
+fn exported() -> (Cluster, NameClaim) {
+    let mut cluster = Cluster::new(3);
+    cluster.ok(export(VOLUME, 1));
+    let claim = cluster.state.volumes().nbd_claim(VOLUME).unwrap();
+    (cluster, claim)
+}
+
+fn forced_releases() -> [Command; 3] {
+    let (volume, reason) = (VOLUME, FenceReason::Ordered);
+    [
+        attach(volume, 2, Some(1)),
+        Command::FenceAttachment { volume, generation: 1, reason, head_epoch: None },
+        Command::RenameVolume { volume, name: "other".into() },
+    ]
+}
+
+#[test]
+fn a_takeover_a_fence_and_a_rename_hold_the_name_of_an_export() {
+    for command in forced_releases() {
+        let (mut cluster, claim) = exported();
+        cluster.ok(command);
+        assert_eq!(held(&cluster), [claim]);
+        let decoded = ClusterState::decode(&cluster.state.encode()).unwrap();
+        assert!(decoded.held_names().eq(cluster.state.held_names()));
+    }
+}
+
+#[test]
+fn nothing_is_held_at_the_first_level_or_without_an_export() {
+    for command in forced_releases() {
+        let (mut cluster, _) = exported();
+        cluster.state = cluster.state.at_level(1);
+        cluster.ok(command.clone());
+        assert_eq!(held(&cluster), []);
+        let mut cluster = Cluster::new(3);
+        cluster.ok(attach(VOLUME, 1, None));
+        cluster.ok(command);
+        assert_eq!(held(&cluster), []);
+    }
+}
+
+#[test]
+fn the_rename_of_a_volume_holds_the_names_of_its_exported_snapshots() {
+    let (mut cluster, _) = exported();
+    let volume = cluster.create_volume("image");
+    let snapshot = cluster.begin_snapshot(&[volume], "base");
+    cluster.ok(Command::OpenSnapshot { volume, snapshot, peer: PeerId(1) });
+    let reader = cluster.state.volumes().volume_at("image@base", PeerId(1)).unwrap().id;
+    cluster.ok(export(reader, 1));
+    cluster.ok(Command::RenameVolume { volume, name: "other".into() });
+    let claim = NameClaim { kind: NameKind::Nbd, name: "image@base".into(), owner: snapshot.0 };
+    assert_eq!(held(&cluster), [claim]);
+}
+
+#[test]
+fn only_elapsed_time_ends_a_hold() {
+    let hold_ms = NAME_HOLD_MS as i64;
+    let steps = [
+        (StepKind::Outage, hold_ms, 1),
+        (StepKind::Correct, 2 * hold_ms, 1),
+        (StepKind::Correct, -2 * hold_ms, 1),
+        (StepKind::Accept, hold_ms / 2, 1),
+        (StepKind::Accept, hold_ms / 2, 0),
+    ];
+    let mut cluster = Cluster::new(3);
+    cluster.ok(Command::HoldName { claim: target("a", 1) });
+    for (expected, (kind, by_ms, count)) in (0..).zip(steps) {
+        cluster.ok(Command::StepTime { kind, by_ms, expected });
+        assert_eq!(held(&cluster).len(), count, "{kind:?} by {by_ms}");
+    }
+}
+
+#[test]
+fn a_reuse_ends_only_the_holds_of_other_owners_of_that_name() {
+    let mut cluster = Cluster::new(3);
+    for claim in [target("a", 1), target("a", 2), target("b", 1), target("a", 2)] {
+        cluster.ok(Command::HoldName { claim });
+    }
+    cluster.ok(Command::ReuseName { claim: target("a", 2) });
+    assert_eq!(held(&cluster), [target("b", 1), target("a", 2)]);
+}
+
+#[test]
+fn the_oldest_hold_makes_room() {
+    let mut cluster = Cluster::new(3);
+    for owner in 0..=HELD_NAMES_MAX as u64 {
+        cluster.ok(Command::HoldName { claim: target("a", owner) });
+    }
+    assert_eq!((held(&cluster).len(), held(&cluster)[0].owner), (HELD_NAMES_MAX, 1));
+}

@@ -1,0 +1,329 @@
+//! Tests of the inventory of replicas after a cluster recovery.
+
+use shoal_local::{layers_to_reset, views_to_publish};
+use shoal_state::fixture;
+use shoal_state::fixture::{Cluster, POLICY};
+use shoal_state::hex::Hex;
+use shoal_state::*;
+use shoal_types::pg::HeldReplica;
+use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
+
+use super::snapshots::{self, record, take_head};
+
+/// The minimum distance by which a reformat advances the log position.
+const REFORMAT_GAP: u64 = 1 << 46;
+
+/// Recovers, from peer 1, a cluster in which each of three disks has a replica of all eight PGs.
+fn recovered() -> Cluster {
+    let mut before = Cluster::new(3);
+    for disk in 1..=3 {
+        let (disk, store) = (DiskId(disk), Hex::from_u128(disk.into()));
+        before.ok(Command::AnnounceStore { disk, store, log_position: 100 });
+    }
+    before.ok(fixture::attach(VolumeId(1), 1, None));
+    let mut after = Cluster::empty();
+    let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
+    // Drop the outcome cache, because the fixture numbers its proposals from 1 again.
+    after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
+    after
+}
+
+fn pg(index: u32) -> PgId {
+    PgId { policy: POLICY, index }
+}
+
+/// Reports a replica of every PG that was in sync and written up to epoch `until`.
+fn report(disk: u64, log_position: u64, until: u32) -> Command {
+    let copy = |index| {
+        let (until, newest) = (PgEpoch(until), PgEpoch(until));
+        HeldReplica { pg: pg(index), until, newest, is_partial: false }
+    };
+    let replicas = if until > 0 { (0..8).map(copy).collect() } else { vec![] };
+    let (disk, store) = (DiskId(disk), Hex::from_u128(disk.into()));
+    Command::ReportReplicas {
+        disk,
+        store,
+        log_position,
+        lost_writes: false,
+        replicas,
+        layers: Default::default(),
+    }
+}
+
+fn in_sync(cluster: &Cluster) -> Vec<u64> {
+    let record = cluster.state.pg(pg(0)).unwrap();
+    let mut disks: Vec<u64> = record.in_sync.iter().map(|disk| disk.0).collect();
+    disks.sort_unstable();
+    disks
+}
+
+#[test]
+fn nothing_is_served_or_moved_while_the_inventory_is_open() {
+    let mut cluster = recovered();
+    let waits = |rejection, disks| assert_eq!(rejection, Rejection::InventoryPending { disks });
+    let (volume, expected) = (VolumeId(1), cluster.state.volumes()[&VolumeId(1)].head.epoch);
+    let generation = cluster.state.volumes()[&volume].generation;
+    let (peer, process, basis) = (PeerId(1), Hex([1; 16]), TakeBasis::Free);
+    let take = Command::TakeHead { volume, peer, process, generation, expected, basis };
+    waits(cluster.refused(take.clone()), 3);
+    waits(cluster.refused(Command::PgJoin { items: vec![] }), 3);
+    let (disk, store) = (DiskId(1), Hex::from_u128(1));
+    waits(cluster.refused(Command::AnnounceStore { disk, store, log_position: 101 }), 1);
+    cluster.ok(report(1, 101, 5));
+    cluster.ok(Command::AnnounceStore { disk, store, log_position: 102 });
+    waits(cluster.refused(take.clone()), 2);
+    cluster.ok(report(2, 101, 4));
+    cluster.ok(report(3, 101, 5));
+    assert_eq!(in_sync(&cluster), [1, 2, 3]);
+    assert_eq!(views_to_publish(&cluster.state, None), None, "views are withheld from stores");
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(views_to_publish(&cluster.state, None).unwrap().len(), 8);
+    assert_eq!(in_sync(&cluster), [1, 3], "2 lacks what was written at epoch 5");
+    cluster.ok(take);
+    assert_eq!(
+        *cluster.state.inventory(),
+        RecoveryInventory::default(),
+        "the inventory is discarded"
+    );
+    cluster.refused(Command::CloseInventory {});
+}
+
+#[test]
+fn reformatted_and_rolled_back_disks_are_not_trusted() {
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101 + REFORMAT_GAP, 0));
+    cluster.ok(report(2, 99, 6));
+    cluster.ok(report(3, 101, 5));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [3]);
+    let record = cluster.state.pg(pg(0)).unwrap();
+    assert!(!record.has_valid_data(DiskId(1)) && !record.has_valid_data(DiskId(2)));
+    // The disk was reformatted and then rebuilt.
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101 + REFORMAT_GAP, 7));
+    cluster.ok(report(2, 101, 0));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [1]);
+}
+
+/// The disk's peer was down. PGs that only this disk holds were not served in the meantime.
+#[test]
+fn a_late_disk_reports_before_it_serves() {
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101 + REFORMAT_GAP, 0));
+    cluster.ok(report(2, 101 + REFORMAT_GAP, 0));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [3]);
+    let event = cluster.state.events().back().unwrap();
+    assert_eq!((event.code.as_str(), event.severity), ("copies_missing", Severity::Error));
+    let again = ClusterState::decode(&cluster.state.encode()).unwrap();
+    assert_eq!(again.encode(), cluster.state.encode());
+    cluster.ok(report(3, 101, 5));
+    assert_eq!(
+        (in_sync(&cluster), cluster.state.inventory()),
+        (vec![3], &RecoveryInventory::default())
+    );
+
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101, 5));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [1]);
+    cluster.ok(report(2, 101, 6));
+    assert_eq!(in_sync(&cluster), [1], "too late: others may have read and written since");
+}
+
+/// The lost voters gave layer 2 to volume 1. Each case uses up that ID without committing.
+#[test]
+fn a_missed_layer_is_adopted_although_an_uncommitted_command_took_its_id() {
+    let tails: [fn(&mut Cluster, VolumeId); 3] = [
+        |_, _| {},
+        |cluster, other| {
+            cluster.ok(fixture::attach(other, 1, None));
+            cluster.begin_snapshot(&[other], "pending");
+        },
+        |cluster, volume| _ = cluster.ok(Command::DeleteVolume { volume }),
+    ];
+    for (case, tail) in tails.into_iter().enumerate() {
+        let mut cluster = Cluster::new(3);
+        let committed = cluster.state.newest_known_layer();
+        let other = cluster.create_volume("other");
+        tail(&mut cluster, other);
+        cluster.state.distrust_layers_after(committed);
+        cluster.state = cluster.state.recover_from(PeerId(1), fixture::key(77), 0);
+
+        let (volume, missed) = (VolumeId(1), LayerId(2));
+        let mut command = report(1, 100, 1);
+        let Command::ReportReplicas { layers, .. } = &mut command else { unreachable!() };
+        layers.live = vec![(volume, LayerId(1)), (volume, missed)];
+        cluster.ok(command);
+        let state = ClusterState::decode(&cluster.state.encode()).expect("the trees are valid");
+        assert_eq!(state.volumes()[&volume].tree.top, missed, "case {case}");
+        assert!(!state.volumes()[&other].tree.stores(missed), "case {case}");
+    }
+}
+
+/// Recovers a cluster whose volume has one snapshot. Returns it with the report of a disk on which
+/// the lost voters had the top layer merged and deleted. The other two disks have reported.
+fn recovered_before_a_merge() -> (Cluster, HeldLayers) {
+    let (mut before, volume) = (Cluster::new(3), VolumeId(1));
+    snapshots::serve(&mut before, volume);
+    let group = before.begin_snapshot(&[volume], "a");
+    snapshots::report(&mut before, volume, LayerReport::Cut { group });
+    let mut after = Cluster::empty();
+    let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
+    after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
+    after.ok(Command::FinishRecovery { findings: 0 });
+    after.ok(report(1, 100, 5));
+    after.ok(report(2, 100, 5));
+    let tree = &record(&after, volume).tree;
+    let (live, deleted) = (vec![(volume, tree.root().unwrap())], vec![(volume, tree.top)]);
+    (after, HeldLayers { live, deleted, splits: vec![] })
+}
+
+fn report_layers(disk: u64, held: &HeldLayers) -> Command {
+    let mut command = report(disk, 100, 5);
+    if let Command::ReportReplicas { layers, .. } = &mut command {
+        layers.clone_from(held);
+    }
+    command
+}
+
+#[test]
+fn a_layer_that_a_disk_has_deleted_leaves_the_tree_before_the_first_head() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, layer) = held.deleted[0];
+    cluster.ok(Command::CloseInventory {});
+    cluster.ok(report_layers(3, &held));
+    assert_eq!(record(&cluster, volume).tree.layer(layer), None);
+    assert_eq!(layers_to_reset(&cluster.state, &held), []);
+}
+
+/// Rule S16.
+#[test]
+fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, layer) = held.deleted[0];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.ok(report_layers(3, &held));
+    assert_eq!(record(&cluster, volume).tree.top, layer);
+    assert_eq!(layers_to_reset(&cluster.state, &held), [layer]);
+
+    let root = held.live[0].1;
+    let misassigned =
+        HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live, splits: vec![] };
+    assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer, root], "and a purged root");
+}
+
+#[test]
+fn a_missed_layer_that_one_late_disk_has_deleted_is_not_adopted_from_another() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, top) = held.deleted[0];
+    let missed = vec![(volume, LayerId(top.0 + 1))];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.inventory_mut().unreported.insert(DiskId(2));
+    cluster.ok(report_layers(3, &HeldLayers { deleted: missed.clone(), ..HeldLayers::default() }));
+    cluster.ok(report_layers(2, &HeldLayers { live: missed.clone(), ..HeldLayers::default() }));
+    let tree = &record(&cluster, volume).tree;
+    assert!(tree.stores(missed[0].1) && tree.layer(missed[0].1).is_none(), "{tree:?}");
+}
+
+#[test]
+fn a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk() {
+    let (mut cluster, held) = recovered_before_a_merge();
+    let (volume, top) = held.deleted[0];
+    let layer = LayerId(top.0 + 1);
+    let missed = vec![(volume, layer)];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.inventory_mut().unreported.insert(DiskId(2));
+    cluster.ok(report_layers(3, &HeldLayers { deleted: missed.clone(), ..HeldLayers::default() }));
+    cluster.ok(Command::LayerPurged { volume, layer, disks: (1..=3).map(DiskId).collect() });
+    assert!(!record(&cluster, volume).tree.stores(layer));
+    cluster.ok(report_layers(2, &HeldLayers { live: missed, ..HeldLayers::default() }));
+    assert!(!record(&cluster, volume).tree.stores(layer), "its members would refuse to open it");
+}
+
+#[test]
+fn the_mutants_of_rule_s16_are_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let tests: [(Mutant, fn()); 2] = [
+        (
+            Mutant::LateDiskDropsLayer,
+            a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery,
+        ),
+        (
+            Mutant::PurgedLayerAdopted,
+            a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk,
+        ),
+    ];
+    for (mutant, test) in tests {
+        enable(Some(mutant));
+        let result = std::panic::catch_unwind(test);
+        enable(None);
+        assert!(result.is_err(), "{mutant:?} is not detected");
+    }
+}
+
+/// Rule 47. Disk 2 was down during the split, and has missed the writes that followed.
+#[test]
+fn a_split_that_the_survivor_has_missed_is_repeated() {
+    let mut cluster = recovered();
+    let mut split = report(1, 101, 5);
+    if let Command::ReportReplicas { replicas, layers, .. } = &mut split {
+        let epoch = PgEpoch(5).split();
+        let half =
+            |index| HeldReplica { pg: pg(index), until: epoch, newest: epoch, is_partial: false };
+        *replicas = (0..16).map(half).collect();
+        layers.splits = (0..16).map(|index| (pg(index), 1)).collect();
+    }
+    let mut whole = report(2, 101, 4);
+    if let Command::ReportReplicas { layers, .. } = &mut whole {
+        layers.splits = (0..8).map(|index| (pg(index), 0)).collect();
+    }
+    for command in [whole, split, report(3, 101, 0), Command::CloseInventory {}] {
+        cluster.ok(command);
+    }
+    assert_eq!(cluster.state.policies()[&POLICY].pg_count, 16);
+    for index in 0..16 {
+        let record = cluster.state.pg(pg(index)).unwrap();
+        assert_eq!((record.epoch.splits(), &record.in_sync[..]), (1, &[DiskId(1)][..]), "{index}");
+    }
+}
+
+#[test]
+fn the_mutant_of_rule_47_is_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    enable(Some(Mutant::SplitNotAdopted));
+    let result = std::panic::catch_unwind(a_split_that_the_survivor_has_missed_is_repeated);
+    enable(None);
+    assert!(result.is_err());
+}
+
+#[test]
+fn a_late_report_does_not_overrule_the_replica_that_the_operator_chose() {
+    let mut cluster = recovered();
+    let (target, reason) = (Target::Disk(DiskId(1)), RemovalReason::Ordered);
+    cluster.ok(Command::PgRemove { target, reason, only: None });
+    cluster.ok(report(1, 100, 1));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [2, 3], "both are awaited");
+    let expected = cluster.state.pg(pg(0)).unwrap().epoch;
+    cluster.ok(Command::PgPromote { pg: pg(0), disk: DiskId(1), expected });
+    assert_eq!(in_sync(&cluster), [1]);
+    cluster.ok(report(2, 100, 5));
+    assert_eq!(in_sync(&cluster), [1]);
+    assert!(cluster.state.pg(pg(0)).unwrap().has_valid_data(DiskId(1)));
+}
+
+#[test]
+fn a_volume_that_has_resumed_adopts_no_deleted_layer() {
+    let (mut cluster, mut held) = recovered_before_a_merge();
+    let (volume, top) = held.deleted[0];
+    held.deleted = vec![(volume, LayerId(top.0 + 1))];
+    cluster.ok(Command::CloseInventory {});
+    take_head(&mut cluster, volume);
+    cluster.ok(report_layers(3, &held));
+    assert_eq!(record(&cluster, volume).tree.top, top);
+}

@@ -1,0 +1,162 @@
+//! Applies random sequences of all commands, with recoveries and changes of the voters in between. No
+//! command may panic, a rejected one must change nothing, and every state must keep its invariants.
+//!
+//! `SHOAL_SEEDS=0..2000` runs one million commands.
+
+use std::collections::BTreeSet;
+
+use shoal_local as local;
+use shoal_state::codec::decode;
+use shoal_state::fixture::seeds;
+use shoal_state::fixture::{self, Cluster, content};
+use shoal_state::hex::Hex;
+use shoal_state::level;
+use shoal_state::*;
+use shoal_types::PeerId;
+use shoal_types::checksum::crc32c;
+
+use super::properties::{check_invariants, check_monotonic};
+use super::random::Generator;
+use crate::golden;
+
+const COMMANDS_PER_SEED: usize = 500;
+
+fn recover(state: ClusterState) -> ClusterState {
+    let survivor = *state.peers().keys().next().expect("a cluster has a peer");
+    state.recover_from(survivor, fixture::key(77), 0)
+}
+
+fn restore(state: ClusterState) -> Option<ClusterState> {
+    let restored = state.restore_from_disks(fixture::new_peer(100), fixture::key(78), 0);
+    restored.ok().map(|(state, _)| state)
+}
+
+/// Sometimes changes the state in one of the ways that are not commands.
+fn disturb(generator: &mut Generator, state: &mut ClusterState) {
+    let peer = PeerId(1 + generator.random.below(5));
+    let next = state.index() + 1;
+    match generator.random.below(1_000) {
+        0 => *state = recover(state.clone()),
+        1 => *state = restore(state.clone()).unwrap_or_else(|| state.clone()),
+        2..=4 => drop(state.apply_conf_change(next, ConfChange::AddLearner { peer })),
+        5..=7 => drop(state.apply_conf_change(next, ConfChange::AddVoter { peer })),
+        8..=10 => drop(state.apply_conf_change(next, ConfChange::Remove { peer })),
+        _ => {}
+    }
+}
+
+/// Runs what every peer derives from a new state, and reads the state back as after a restart.
+fn use_state(state: &ClusterState) {
+    let bytes = state.encode();
+    assert!(ClusterState::decode(&bytes).expect("a snapshot can be read").encode() == bytes);
+    state.view();
+    local::volume_chains(state);
+    local::changed_views(state, None);
+    for &disk in state.disks().keys() {
+        local::pending_scrubs(state, disk);
+        local::lost_blocks_on(state, disk);
+        local::layers_to_purge(state, disk).for_each(drop);
+    }
+}
+
+/// Prints the end of a sequence that fails.
+struct Trace {
+    seed: u64,
+    commands: Vec<Command>,
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let last = &self.commands[self.commands.len().saturating_sub(20)..];
+            last.iter().for_each(|command| eprintln!("{command:?}"));
+            eprintln!("SHOAL_SEEDS={}..{} fails at that command", self.seed, self.seed + 1);
+        }
+    }
+}
+
+/// Runs one sequence, and returns the names of the commands that were accepted.
+fn run(seed: u64) -> BTreeSet<&'static str> {
+    // Every other sequence starts in a cluster of the first release, and may raise its level.
+    level::act_as(if seed.is_multiple_of(2) { level::NEWEST } else { level::FIRST });
+    let (mut generator, mut cluster) = (Generator::new(seed), Cluster::new(4));
+    level::act_as(level::NEWEST);
+    // With the default, no volume would stay in the recycle bin until it expires.
+    let settings = Settings { volume_retention_ms: 100, ..Settings::default() };
+    cluster.ok(Command::SetSettings { settings });
+    let (mut trace, mut accepted) = (Trace { seed, commands: Vec::new() }, BTreeSet::new());
+    while trace.commands.len() < COMMANDS_PER_SEED {
+        disturb(&mut generator, &mut cluster.state);
+        let command = generator.command(&cluster.state);
+        let (before, name) = (cluster.state.clone(), command.name());
+        trace.commands.push(command.clone());
+        if cluster.run(command).is_err() {
+            let is_unchanged = content(before) == content(cluster.state.clone());
+            assert!(is_unchanged, "the rejection left changes");
+            continue;
+        }
+        accepted.insert(name);
+        check_monotonic(&before, &cluster.state);
+        check_invariants(&cluster.state);
+        if seed.is_multiple_of(2) {
+            check_second_level(&cluster.state);
+        }
+        if generator.random.percent(20) {
+            use_state(&cluster.state);
+        }
+    }
+    use_state(&cluster.state);
+    accepted
+}
+
+/// These hold only in a cluster that has never had the first level.
+fn check_second_level(state: &ClusterState) {
+    for export in state.exports().values() {
+        let held = state.volumes()[&export.volume].attachment_of(export.peer);
+        assert!(held.is_some(), "an export holds its volume");
+    }
+    let mut attachments = state.volumes().values().flat_map(|volume| &volume.attachments);
+    assert!(attachments.all(|held| state.peers().contains_key(&held.peer)));
+    let mirrors = state.sites().mirrors.iter().filter(|one| one.state.role != MirrorRole::Primary);
+    for &volume in mirrors.flat_map(|mirror| &mirror.volumes) {
+        assert!(state.iscsi().target(volume).is_none_or(|target| !target.is_enabled));
+        assert!(state.service_of(volume).is_none_or(|service| !service.settings.is_enabled));
+    }
+}
+
+#[test]
+fn no_command_panics_and_a_rejection_changes_nothing() {
+    let seeds = seeds(40);
+    let is_enough = seeds.end - seeds.start >= 40;
+    let accepted: BTreeSet<&str> = seeds.flat_map(run).collect();
+    let samples = crate::formats::every_command();
+    let all = samples.iter().map(Command::name);
+    let missing: Vec<&str> = all.filter(|name| !accepted.contains(name)).collect();
+    assert!(missing.is_empty() || !is_enough, "add these to tests/random: {missing:?}");
+}
+
+/// Release 1.0 recorded these sequences, with the checksum of its state after each step. Peers of both
+/// versions apply the same log during an upgrade, and must reach the same bytes.
+#[test]
+fn the_first_level_behaves_as_in_its_release() {
+    type Step = (u8, (bytes::Bytes, u32));
+    let sequences: Vec<Vec<Step>> = decode(&golden::read_bytes("meta-sequences.bin")).unwrap();
+    for (number, steps) in sequences.into_iter().enumerate() {
+        level::act_as(level::FIRST);
+        let mut state = Cluster::new(4).state;
+        level::act_as(level::NEWEST);
+        for (id, (kind, (bytes, expected))) in (1_001..).zip(steps) {
+            let command: Option<Command> = decode(&bytes).ok();
+            match (kind, command.clone()) {
+                (0, Some(command)) => {
+                    let (id, time_ms) = (Hex::from_u128(id), state.time_ms() + 10);
+                    drop(state.apply(state.index() + 1, &Proposal { id, time_ms, command }));
+                }
+                (1, None) => state = recover(state),
+                (2, None) => state = restore(state).expect("release 1.0 restored it"),
+                _ => panic!("step {id} of sequence {number} is malformed"),
+            }
+            assert_eq!(crc32c(&state.encode()), expected, "sequence {number}, {id}: {command:?}");
+        }
+    }
+}
