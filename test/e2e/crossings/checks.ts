@@ -33,8 +33,9 @@ async function untilExpectedStatus({ model }: World, site: ClockedSite): Promise
     disabled.map(one => (hasService(one) ? 'service_disabled' : 'iscsi_disabled')),
   )
   await site.waitFor(`the warnings [${[...codes]}] at ${site.name}`, ({ health, reasons }) => {
-    const others = reasons.filter(one => !codes.has(one.code))
-    return reasons.length - others.length === codes.size && isHealthy({ health, reasons: others })
+    const warnings = reasons.filter(one => one.severity !== 'ok')
+    const others = warnings.filter(one => !codes.has(one.code))
+    return warnings.length - others.length === codes.size && isHealthy({ health, reasons: others })
   })
 }
 
