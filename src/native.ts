@@ -150,6 +150,12 @@ export interface Transfer {
   /** Reads the header of a stream. `receive` or `forward` continues with its records. */
   readHeader(fd: number | null): Promise<StreamHeader | Failure>
   forward(fd: number | null): Promise<StreamTotals | Failure>
+  /** Reads the start of a raw image. `container` names the format if it looks like something else. */
+  openImage(fd: number): Promise<{ container?: string } | Failure>
+  /** Like `readHeader`, for that image. The stream fails unless the image has `size` bytes. */
+  streamImage(size: number): Promise<StreamHeader | Failure>
+  /** Writes the raw image of an export, or else of the full stream of `readHeader`. */
+  writeImage(source: TransferExport | null, fd: number): Promise<StreamTotals | Failure>
   /** Returns the byte below which `receive` has made an ascending stream durable. */
   position(): number
   receive(target: TransferExport): Promise<StreamTotals | Failure>
@@ -169,7 +175,19 @@ export interface Rescue {
   cancel(): void
 }
 
+/** A disk that is held exclusively for `shoal disk erase`. Sizes are bytes. */
+export interface Eraser {
+  /** `foreign` describes what other software has written; `clusterId` and `disk` identify a store. */
+  content(): { size: number; clusterId?: string; disk?: number; foreign?: string }
+  erase(): Promise<void>
+  progress(): [done: number, total: number]
+}
+
 interface Addon {
+  /** Throws if the disk is in use or cannot be read. */
+  Eraser: new (
+    path: string,
+  ) => Eraser
   Rescue: new () => Rescue
   /** With a limit in bytes per second, or 0 for none, the transfer yields to clients. */
   Transfer: new (

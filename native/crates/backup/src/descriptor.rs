@@ -2,8 +2,9 @@
 //! it non-blocking, and its other end may stall, so every access waits in `poll` first.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Seek, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::fs::FileTypeExt;
 use std::sync::Arc;
 
 use crate::Job;
@@ -27,6 +28,20 @@ impl Descriptor {
     pub fn remaining(&self) -> Option<u64> {
         let length = self.file.metadata().ok().filter(|metadata| metadata.is_file())?.len();
         length.checked_sub((&self.file).stream_position().ok()?)
+    }
+
+    /// Writes `count` zeros. At the end of a regular file they become a hole.
+    pub(crate) fn write_zeros(&mut self, count: u64) -> io::Result<()> {
+        static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+        if count > 0 && self.remaining() == Some(0) {
+            let end = self.file.stream_position()? + count;
+            self.file.set_len(end)?;
+            return self.file.seek(SeekFrom::Start(end)).map(drop);
+        }
+        for done in (0..count).step_by(ZEROS.len()) {
+            self.write_all(&ZEROS[..(count - done).min(ZEROS.len() as u64) as usize])?;
+        }
+        Ok(())
     }
 
     fn when_ready(
@@ -60,8 +75,9 @@ impl Write for Descriptor {
         self.when_ready(libc::POLLOUT, |mut file| file.write(bytes))
     }
 
-    /// Makes a regular file durable, so that a backup that has succeeded survives a power failure.
+    /// Makes a file or a block device durable, so that a backup that has succeeded survives a power failure.
     fn flush(&mut self) -> io::Result<()> {
-        if self.file.metadata()?.is_file() { self.file.sync_all() } else { Ok(()) }
+        let kind = self.file.metadata()?.file_type();
+        if kind.is_file() || kind.is_block_device() { self.file.sync_all() } else { Ok(()) }
     }
 }

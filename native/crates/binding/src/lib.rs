@@ -1,14 +1,16 @@
 //! The Node-API addon through which TypeScript starts and runs the data plane. It exports a few
-//! plain functions and the classes [`Transfer`], [`BackupObject`] and [`Rescue`]. `src/native.ts` is its
-//! only importer.
+//! plain functions and the classes [`Transfer`], [`BackupObject`], [`Rescue`] and [`Eraser`].
+//! `src/native.ts` is its only importer.
 
 #![warn(missing_docs)]
 
 mod backup_object;
+mod eraser;
 mod rescue;
 mod transfer;
 
 pub use backup_object::{BackupObject, HttpConnections};
+pub use eraser::Eraser;
 use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result, spawn_blocking};
 use napi_derive::napi;

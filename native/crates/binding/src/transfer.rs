@@ -13,8 +13,8 @@ use napi::bindgen_prelude::{Either, Result, spawn_blocking};
 use napi_derive::napi;
 use shoal_backup::stream::{Origin, Reader, StreamError};
 use shoal_backup::{
-    Change, Changes, Channel, ClientError, Coverage, Descriptor, Error, Export, Job, Selection,
-    Totals, Window, compressed, decompressed,
+    Change, Changes, Channel, ClientError, Coverage, Descriptor, Error, Export, Job, RawImage,
+    Selection, Totals, Window, compressed, decompressed,
 };
 
 use crate::failure;
@@ -95,6 +95,13 @@ pub struct ContentDigest {
     pub sha256: String,
 }
 
+/// What the start of a supposed raw image reveals.
+#[napi(object)]
+pub struct ImageStart {
+    /// The format of the file, if it looks like an archive or another kind of image.
+    pub container: Option<String>,
+}
+
 /// A changed range.
 #[napi(object)]
 pub struct ChangedRange {
@@ -124,6 +131,7 @@ type Input = (Reader<BufReader<Box<dyn Read + Send>>>, Option<u64>);
 pub struct Transfer {
     job: Arc<Job>,
     input: Arc<Mutex<Option<Input>>>,
+    image: Arc<Mutex<Option<RawImage<Descriptor>>>>,
     adopted: Mutex<Option<TcpStream>>,
     channel: Arc<Mutex<Option<Channel>>>,
 }
@@ -151,6 +159,7 @@ impl Transfer {
     pub fn close(&self) {
         self.job.cancel();
         drop((lock(&self.input).take(), lock(&self.channel).take(), lock(&self.adopted).take()));
+        drop(lock(&self.image).take());
     }
 
     /// Lists at most `limit` changed ranges; see [`Changes::open`].
@@ -297,6 +306,50 @@ impl Transfer {
         .await
     }
 
+    /// Reads the start of the raw image on `fd`, and keeps the rest for `stream_image`.
+    #[napi]
+    pub async fn open_image(&self, fd: i32) -> Result<Either<ImageStart, TransferFailure>> {
+        let (slot, input) = (self.image.clone(), self.descriptor(fd)?);
+        run(&self.job, move |_| {
+            let image = RawImage::open(input)?;
+            let container = image.container().map(str::to_owned);
+            *lock(&slot) = Some(image);
+            Ok(ImageStart { container })
+        })
+        .await
+    }
+
+    /// Like `read_header`, for the image of `open_image`, which must have `size` bytes.
+    #[napi]
+    pub async fn stream_image(&self, size: f64) -> Result<Either<StreamHeader, TransferFailure>> {
+        let image = lock(&self.image).take().ok_or_else(|| failure(&"no image is open"))?;
+        let slot = self.input.clone();
+        run(&self.job, move |_| {
+            let stream: Box<dyn Read + Send> = Box::new(image.into_stream(size as u64));
+            let reader = Reader::new(BufReader::with_capacity(BUFFER_BYTES, stream))?;
+            *lock(&slot) = Some((reader, None));
+            Ok(StreamHeader { from: None, to: None, size, origin: None })
+        })
+        .await
+    }
+
+    /// Writes a raw image to `fd`: that of `export`, or else that of the stream of `read_header`.
+    #[napi]
+    pub async fn write_image(
+        &self,
+        export: Option<TransferExport>,
+        fd: i32,
+    ) -> Result<Either<StreamTotals, TransferFailure>> {
+        let output = self.descriptor(fd)?;
+        if let Some(export) = export {
+            let send = move |job: &Job| shoal_backup::send_image(job, &export.into(), output);
+            return run(&self.job, move |job| Ok(send(job)?.into())).await;
+        }
+        let (reader, _) = self.take_input()?;
+        run(&self.job, move |job| Ok(shoal_backup::forward_image(job, reader, output)?.into()))
+            .await
+    }
+
     /// Applies the stream of `read_header`; see [`shoal_backup::receive`].
     #[napi]
     pub async fn receive(
@@ -319,9 +372,11 @@ impl Transfer {
                 .map(End::Channel)
                 .ok_or_else(|| failure(&"no channel is open"));
         };
-        Descriptor::new(borrow(fd)?, self.job.clone())
-            .map(End::Descriptor)
-            .map_err(|error| failure(&error))
+        self.descriptor(fd).map(End::Descriptor)
+    }
+
+    fn descriptor(&self, fd: i32) -> Result<Descriptor> {
+        Descriptor::new(borrow(fd)?, self.job.clone()).map_err(|error| failure(&error))
     }
 
     fn take_input(&self) -> Result<Input> {

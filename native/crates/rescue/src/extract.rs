@@ -20,7 +20,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 const STEP_BLOCKS: u64 = MESSAGE_BLOCKS_MAX as u64;
 const RANGES_MAX: usize = 1_000_000;
 
-/// What an extraction shares with the thread that watches it.
+/// What an extraction or an erasure shares with the thread that watches it.
 #[derive(Default)]
 pub struct Progress {
     done: AtomicU64,
@@ -32,6 +32,11 @@ impl Progress {
     /// Returns the bytes done and the total, which is 0 until it is known.
     pub fn bytes(&self) -> [u64; 2] {
         [&self.done, &self.total].map(|count| count.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set(&self, done: u64, total: u64) {
+        self.total.store(total, Ordering::Relaxed);
+        self.done.store(done, Ordering::Relaxed);
     }
 
     /// Makes the extraction fail at its next step.

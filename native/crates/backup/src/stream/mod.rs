@@ -40,6 +40,17 @@ pub enum StreamError {
         /// What is wrong with it.
         fault: &'static str,
     },
+    /// A raw image ends before its announced size. Both are in bytes.
+    #[error("the image ends after {found} of {expected} bytes")]
+    ShortImage {
+        /// The length of the input.
+        found: u64,
+        /// The announced size.
+        expected: u64,
+    },
+    /// A raw image continues after its announced size, in bytes.
+    #[error("the image is larger than {0} bytes")]
+    LongImage(u64),
     /// The file or pipe failed.
     #[error("I/O on the stream failed: {0}")]
     Io(io::Error),
@@ -135,11 +146,28 @@ impl<W: Write> Writer<W> {
 
     /// Ends the stream and flushes the output. Without this, every reader rejects the stream.
     pub fn finish(self) -> Result<()> {
+        self.into_output().map(drop)
+    }
+
+    /// Like [`Writer::finish`], but returns the output.
+    pub(crate) fn into_output(self) -> Result<W> {
         let mut output = match self.0.finish()? {
             Output::Plain(output) => output,
             Output::Framed(frames) => frames.finish()?,
         };
-        Ok(output.flush()?)
+        output.flush()?;
+        Ok(output)
+    }
+
+    /// Returns the output of a plain stream, which has received everything so far.
+    ///
+    /// # Panics
+    /// For a Shoal stream, whose frames are buffered.
+    pub(crate) fn output_mut(&mut self) -> &mut W {
+        match &mut self.0.output {
+            Output::Plain(output) => output,
+            Output::Framed(_) => panic!("the stream is not plain"),
+        }
     }
 }
 
@@ -243,7 +271,7 @@ impl<R: Read> Read for Input<R> {
 }
 
 /// Reads until `buffer` is full or the input ends, and returns the number of bytes read.
-fn read_fully(input: &mut impl Read, buffer: &mut [u8]) -> Result<usize> {
+pub(crate) fn read_fully(input: &mut impl Read, buffer: &mut [u8]) -> Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
         match input.read(&mut buffer[filled..])? {

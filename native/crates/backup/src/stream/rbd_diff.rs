@@ -33,7 +33,7 @@ pub struct Record {
 
 /// Encodes a stream. Ceph requires ascending, disjoint records.
 pub struct Writer<W> {
-    output: W,
+    pub(super) output: W,
 }
 
 impl<W: Write> Writer<W> {
