@@ -63,6 +63,7 @@ systemctl --no-reload disable shoal.service >/dev/null 2>&1 || true
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 
 %files
+%dir /etc/shoal
 /usr/bin/shoal
 /usr/sbin/fence_shoal
 /usr/lib/shoal

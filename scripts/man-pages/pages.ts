@@ -86,7 +86,9 @@ function settings(version: string): string {
       ]),
       ...section('DESCRIPTION', [
         ...sentences(
-          'The daemon reads shoal.toml from the peer directory once, at start-up. A key listed ' +
+          'The daemon reads /etc/shoal/shoal.toml once, at start-up, and shoal config show prints ' +
+            'the result. It also reads shoal.toml in the peer directory, which has the lower ' +
+            'precedence, and is the only file of a peer whose directory is not /var/lib/shoal. A key listed ' +
             'here as a.b is written as key b in table [a]. Unknown keys are rejected.',
         ),
         '.Pp',

@@ -10,6 +10,7 @@ import { benchRoutes } from './routes/bench.ts'
 import { capacityRoutes } from './routes/capacity.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { compressionRoutes } from './routes/compression.ts'
+import { configRoutes } from './routes/config.ts'
 import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
 import { doctorRoutes } from './routes/doctor.ts'
@@ -60,6 +61,7 @@ export const routes = {
   ...iscsiRoutes,
   ...shareRoutes,
   ...statusRoutes,
+  ...configRoutes,
   ...statsRoutes,
   ...trendRoutes,
   ...alertRoutes,

@@ -16,6 +16,7 @@ import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskControl } from '../cluster/tasks/task-control.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { Clock } from '../common/clock.ts'
+import type { ConfigReport } from '../common/config-report.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Keys } from '../data/keys.ts'
 import type { DataMethods } from '../data/protocol.ts'
@@ -95,6 +96,7 @@ export interface Services extends FloatingOperations {
   /** Whether a token may do what `requireLocalCaller` guards. */
   allowsRemoteProvisioning: boolean
   clock: Clock
+  settings: ConfigReport
   status: () => Promise<StatusView>
   doctor: () => Promise<Check[]>
   placement: PlacementService

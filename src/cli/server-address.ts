@@ -5,10 +5,10 @@ import { dirname } from 'node:path'
 import type { Server } from '../api/client.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
-import { peerPaths } from '../common/paths.ts'
+import { defaultDir, peerPaths } from '../common/paths.ts'
 
-/** The peer directory of the system daemon. */
-export const defaultDir = '/var/lib/shoal'
+export { defaultDir }
+
 const systemSocket = '/run/shoal/shoal.sock'
 
 /** The parsed flags that describe a server. */

@@ -46,6 +46,8 @@ export interface PeerView {
   is_client: boolean
   is_voter: boolean
   is_leader: boolean
+  /** The version of its data process, which a restart of the daemon updates; null if unknown. */
+  version?: string | null
   public_key: string
   joined_at: string
   /** End of the announced maintenance window, if any. */

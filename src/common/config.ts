@@ -1,12 +1,14 @@
 // Loads and validates the configuration of a peer when the daemon starts. In rising order of
 // precedence, the sources are the defaults, shoal.toml, the environment and command-line flags.
 // Unknown keys are rejected, so that a misspelled setting is never silently ignored.
+
 import { readFileSync } from 'node:fs'
 import { parse, TomlError } from 'smol-toml'
 import { type ConfigKey, type ConfigKeyName, configKeys } from './config-keys.ts'
 import { parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 import { isWildcard, parseHostPort } from './host-port.ts'
+import { defaultDir, peerPaths, systemConfig } from './paths.ts'
 import { nearest } from './text/nearest.ts'
 import { parseSize } from './units.ts'
 
@@ -34,11 +36,24 @@ export type Config = { readonly [K in ConfigKeyName]: Value<K> }
 export type ConfigOverrides = { [K in ConfigKeyName]?: unknown }
 
 const names = Object.keys(configKeys) as ConfigKeyName[]
+const defaultsOrigin = 'the defaults'
+
+/**
+ * Returns the files that the daemon of the peer directory `dir` reads. `given` is the path from
+ * `--config`. Other peers on the machine, such as those of a demo, ignore the system's settings.
+ */
+export function configFiles(dir: string, given: string | null): ConfigSources {
+  if (given !== null) return { file: given, isFileRequired: true }
+  const systemFile = dir === defaultDir ? systemConfig : undefined
+  return { file: peerPaths(dir).config, systemFile }
+}
 
 /** The inputs of `loadConfig`. */
 export interface ConfigSources {
   /** Path of shoal.toml. */
   file?: string
+  /** Path of a second file, which overrides `file` and may be missing. */
+  systemFile?: string | undefined
   /** The operator named the file explicitly, so a missing file is an error. */
   isFileRequired?: boolean
   /** Defaults that depend on the host. They replace those of `configKeys`. */
@@ -54,13 +69,7 @@ export interface ConfigSources {
 export function loadConfig(sources: ConfigSources): Config {
   const values: Record<string, unknown> = {}
   for (const name of names) values[name] = readDefault(name)
-  const layers: [string, Record<string, unknown>][] = [
-    ['the defaults', sources.defaults ?? {}],
-    [sources.file ?? 'shoal.toml', readFileLayer(sources.file, sources.isFileRequired ?? false)],
-    ['the environment', readEnvLayer(sources.env ?? {})],
-    ['the command line', sources.flags ?? {}],
-  ]
-  for (const [origin, layer] of layers) {
+  for (const [origin, layer] of readLayers(sources)) {
     for (const [name, raw] of Object.entries(layer)) {
       if (raw === undefined) continue
       if (!Object.hasOwn(configKeys, name)) throw unknownKey(origin, name)
@@ -70,6 +79,35 @@ export function loadConfig(sources: ConfigSources): Config {
   return Object.freeze(values) as Config
 }
 
+/** A setting in the form that it has in the file. `source` is `default`, a path or a description. */
+export interface Setting {
+  name: string
+  value: string | number | boolean | string[] | null
+  source: string
+}
+
+/** Returns every setting with its source, without validating it. Throws like `loadConfig`. */
+export function readSettings(sources: ConfigSources): Setting[] {
+  const layers = readLayers(sources)
+  return names.map(name => {
+    const [origin = defaultsOrigin, layer] =
+      layers.findLast(one => one[1][name] !== undefined) ?? []
+    const value = (layer?.[name] ?? configKeys[name].default) as Setting['value']
+    return { name, value, source: origin === defaultsOrigin ? 'default' : origin }
+  })
+}
+
+/** Returns the values of each source, in rising order of precedence. */
+function readLayers(sources: ConfigSources): [origin: string, Record<string, unknown>][] {
+  return [
+    [defaultsOrigin, sources.defaults ?? {}],
+    [sources.file ?? 'shoal.toml', readFileLayer(sources.file, sources.isFileRequired ?? false)],
+    [sources.systemFile ?? 'shoal.toml', readFileLayer(sources.systemFile, false)],
+    ['the environment', readEnvLayer(sources.env ?? {})],
+    ['the command line', sources.flags ?? {}],
+  ]
+}
+
 /** Returns the environment variable for a key: `SHOAL_DATA_MEMORY` for `data.memory`. */
 export function envName(name: string): string {
   return `SHOAL_${name.replace(/\./g, '_').toUpperCase()}`
@@ -77,7 +115,7 @@ export function envName(name: string): string {
 
 function readDefault(name: ConfigKeyName): unknown {
   const key: ConfigKey = configKeys[name]
-  return key.default === null ? null : readValue('the defaults', name, key.default)
+  return key.default === null ? null : readValue(defaultsOrigin, name, key.default)
 }
 
 function readEnvLayer(env: NodeJS.ProcessEnv): Record<string, unknown> {

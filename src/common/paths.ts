@@ -2,6 +2,11 @@
 // all derive their paths here.
 import { join } from 'node:path'
 
+/** The peer directory of the system daemon. */
+export const defaultDir = '/var/lib/shoal'
+/** The settings of the system daemon. */
+export const systemConfig = '/etc/shoal/shoal.toml'
+
 /** The longest unix socket path that the kernel accepts, excluding the terminating NUL. */
 export const socketPathBytesMax = 107
 

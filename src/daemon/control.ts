@@ -10,6 +10,7 @@ import { createServer } from '../api/server.ts'
 import type { Services } from '../api/services.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
+import type { ConfigReport } from '../common/config-report.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import type { Loop, Loops } from '../common/loop.ts'
@@ -53,6 +54,7 @@ import { StoppedMounts } from './stopped-mounts.ts'
 /** Configuration and injected dependencies of `Control`. */
 export interface ControlInit {
   config: Config
+  settings: ConfigReport
   paths: PeerPaths
   clock: Clock
   random: Random

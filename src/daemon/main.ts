@@ -1,8 +1,10 @@
 // Entry point of `shoal daemon run`. It loads the configuration, runs `Control` until a signal
 // arrives, and reports readiness and shutdown to systemd.
+
 import { flushCompileCache } from 'node:module'
 import { systemClock } from '../common/clock.ts'
-import { type ConfigOverrides, loadConfig } from '../common/config.ts'
+import { type ConfigOverrides, configFiles, loadConfig } from '../common/config.ts'
+import { ConfigReport } from '../common/config-report.ts'
 import { createLog, type Log } from '../common/log.ts'
 import { Loops } from '../common/loop.ts'
 import { peerPaths } from '../common/paths.ts'
@@ -20,7 +22,7 @@ import { gossipListen, ownHosts } from './self.ts'
 /** `EX_TEMPFAIL` of sysexits(3). The data process continues, as after a crash of this one. */
 const exitOutdated = 75
 
-/** Command-line options of the daemon. A null `configPath` selects the file in `dir`. */
+/** Command-line options of the daemon. A null `configPath` selects the default files. */
 export interface DaemonOptions {
   dir: string
   configPath: string | null
@@ -34,18 +36,19 @@ export interface DaemonOptions {
 export async function runDaemon(options: DaemonOptions): Promise<void> {
   const paths = peerPaths(options.dir)
   const hosts = ownHosts()
-  const loaded = loadConfig({
+  const sources = {
     defaults: hostDefaults(hosts),
-    file: options.configPath ?? paths.config,
-    isFileRequired: options.configPath !== null,
+    ...configFiles(options.dir, options.configPath),
     env: process.env,
     flags: options.overrides,
-  })
-  const config = await resolveListenAddresses(loaded, hosts)
+  }
+  const settings = new ConfigReport(sources)
+  const config = await resolveListenAddresses(loadConfig(sources), hosts)
   const log = createLog(config['log.level'])
   const loops = new Loops(systemClock, log)
   const control = new Control({
     config,
+    settings,
     paths,
     clock: systemClock,
     random: systemRandom,

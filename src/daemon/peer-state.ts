@@ -74,6 +74,11 @@ export class PeerState {
     this.#digests.set(peer, digest)
   }
 
+  /** Returns the version of another peer's data process, or null if it has not reported one. */
+  versionOf(peer: number): string | null {
+    return this.#digests.get(peer)?.data_version || null
+  }
+
   /** Drops the digests of peers that are no longer members. */
   retainDigests(members: ReadonlySet<number>): void {
     for (const peer of this.#digests.keys()) if (!members.has(peer)) this.#digests.delete(peer)

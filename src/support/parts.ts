@@ -55,6 +55,7 @@ const endpoints = [
   'slow.list',
   'stats.show',
   'doctor.show',
+  'config.show',
 ] as const satisfies EndpointName[]
 
 const peerFiles = ['shoal.toml', 'disks.json', 'adding.json', 'scrubs.json', 'docker.json']

@@ -1,5 +1,6 @@
 // Tests how the control process locks its peer directory and which permissions it sets. These tests
 // need the addon for file locks and to start a data process.
+
 import { once } from 'node:events'
 import {
   mkdirSync,
@@ -18,6 +19,7 @@ import * as assert from 'uvu/assert'
 import { ApiClient } from '../../src/api/client.ts'
 import { poll, systemClock } from '../../src/common/clock.ts'
 import { loadConfig } from '../../src/common/config.ts'
+import { ConfigReport } from '../../src/common/config-report.ts'
 import { createLog } from '../../src/common/log.ts'
 import { Loops } from '../../src/common/loop.ts'
 import { peerPaths } from '../../src/common/paths.ts'
@@ -46,6 +48,7 @@ function createDaemon(dir: string, flags: Record<string, string> = {}, hasData =
     config: loadConfig({
       flags: { 'peer.name': 'p1', 'docker.socket': join(dir, 'docker.sock'), ...flags },
     }),
+    settings: new ConfigReport({}),
     paths,
     clock: systemClock,
     random: seededRandom(1),

@@ -102,6 +102,9 @@ const PeerSchema = Type.Object({
   is_client: Type.Boolean(),
   is_voter: Type.Boolean(),
   is_leader: Type.Boolean(),
+  version: Type.Optional(
+    Nullable(Type.String({ description: 'of its data process, as last reported' })),
+  ),
   public_key: Type.String(),
   joined_at: Type.String(),
   maintenance_until: Nullable(Type.String()),

@@ -38,6 +38,7 @@ export type RemovalAssessor = (
 export interface PeersInit {
   assessRemoval: RemovalAssessor
   presenceOf: PresenceOf
+  versionOf: (peer: number) => string | null
   seen: () => Promise<Observations>
 }
 
@@ -63,7 +64,11 @@ export class Peers {
     const state = await this.#cluster.state()
     const held = countReplicas(state)
     const nowMs = await this.#cluster.nowMs()
-    return state.peers.map(one => peerView(state, one, this.#init.presenceOf(one.id), held, nowMs))
+    const { presenceOf, versionOf } = this.#init
+    return state.peers.map(one => ({
+      ...peerView(state, one, presenceOf(one.id), held, nowMs),
+      version: versionOf(one.id),
+    }))
   }
 
   async show(name: string): Promise<PeerView> {
@@ -155,7 +160,8 @@ export class Peers {
 
   async #view(state: ClusterState, peer: PeerRecord): Promise<PeerView> {
     const nowMs = await this.#cluster.nowMs()
-    return peerView(state, peer, this.#init.presenceOf(peer.id), countReplicas(state), nowMs)
+    const view = peerView(state, peer, this.#init.presenceOf(peer.id), countReplicas(state), nowMs)
+    return { ...view, version: this.#init.versionOf(peer.id) }
   }
 }
 

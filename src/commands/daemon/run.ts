@@ -31,7 +31,8 @@ export default class DaemonRun extends PrintingCommand {
       env: 'SHOAL_DIR',
     }),
     config: Flags.string({
-      description: 'configuration file (default: shoal.toml in the peer directory)',
+      description:
+        'configuration file (default: /etc/shoal/shoal.toml; with another --dir, shoal.toml in that)',
       helpValue: 'PATH',
     }),
     name: Flags.string({ description: 'peer name; overrides peer.name', helpValue: 'NAME' }),

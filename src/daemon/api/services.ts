@@ -31,6 +31,7 @@ import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Config } from '../../common/config.ts'
+import type { ConfigReport } from '../../common/config-report.ts'
 import type { Loops } from '../../common/loop.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -93,6 +94,7 @@ import { topologyMap } from './topology-map.ts'
 export interface ServicesInit {
   cluster: ClusterPort
   config: Config
+  settings: ConfigReport
   paths: PeerPaths
   self: Self
   peer: PeerState
@@ -164,6 +166,7 @@ export function buildServices(init: ServicesInit): Services {
     slow: limit => cluster.data.request('slow.list', { limit }),
     metrics: () => controlMetrics(cluster, peer, version, status, diskHealth),
     versions,
+    settings: init.settings,
     cluster,
     requireCluster: () => {
       if (peer.isConnected && peer.peerId === null) throw noCluster()
@@ -507,6 +510,7 @@ function peerService({ cluster, peer }: ServicesInit): Peers {
   return new Peers(cluster, {
     assessRemoval: (state, disks, there) => assessRemoval(state, disks, there, maxReplicasWithout),
     presenceOf: id => peer.presenceOf(id),
+    versionOf: id => (id === peer.peerId ? peer.dataVersion : peer.versionOf(id)),
     seen: () => readObservations(cluster, peer),
   })
 }

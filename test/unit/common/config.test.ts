@@ -4,7 +4,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { type ConfigSources, envName, loadConfig } from '../../../src/common/config.ts'
+import {
+  type ConfigSources,
+  configFiles,
+  envName,
+  loadConfig,
+  readSettings,
+} from '../../../src/common/config.ts'
 import { configKeys } from '../../../src/common/config-keys.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 
@@ -109,6 +115,19 @@ config('rejects invalid values', () => {
 config('the loaded configuration is immutable', () => {
   const loaded = loadConfig({})
   assert.throws(() => Object.assign(loaded, { 'log.level': 'debug' }))
+})
+
+config('only the system daemon reads /etc/shoal, which overrides the peer directory', () => {
+  assert.is(configFiles('/var/lib/shoal', null).systemFile, '/etc/shoal/shoal.toml')
+  assert.is(configFiles('/srv/p2', null).systemFile, undefined)
+  assert.is(configFiles('/var/lib/shoal', '/srv/own.toml').systemFile, undefined)
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-config-'))
+  const [file, systemFile] = [join(dir, 'old.toml'), join(dir, 'new.toml')]
+  writeFileSync(file, '[peer]\nrack = "old"\nzone = "old"')
+  writeFileSync(systemFile, '[peer]\nrack = "new"')
+  const loaded = loadConfig({ file, systemFile })
+  assert.equal([loaded['peer.rack'], loaded['peer.zone']], ['new', 'old'])
+  assert.is(readSettings({ file, systemFile }).find(one => one.value === 'new')?.source, systemFile)
 })
 
 config.run()
