@@ -2,7 +2,7 @@
 // data process creates and serves the devices; this service loads the kernel driver, maintains the
 // links in /dev/shoal and explains refusals.
 
-import { ShoalError } from '../common/errors.ts'
+import { isOutage, ShoalError } from '../common/errors.ts'
 import { type AttachSettings, attachOptions } from '../data/attach-options.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
@@ -154,7 +154,7 @@ export class Devices {
    */
   async detach(name: string, force: boolean): Promise<void> {
     const served = await this.#served(name)
-    if (!served) await this.#refuseUnattached(name)
+    if (!served) await this.#refuseUnattached(name).catch(markAbsent)
     await this.#cluster.data
       .request('volume.detach', { volume: name, force })
       .catch(thrown => rethrowWithHolders(thrown, served?.path))
@@ -313,4 +313,11 @@ function refuseExported(state: ClusterState, volume: VolumeRecord, peer: number)
   throw new ShoalError('conflict', `${volume.name} is exported, not attached`, {
     next: `shoal export delete ${volume.name}`,
   })
+}
+
+/** Tells `detach --if-exists` that there is no device, whichever reason the error gives. */
+function markAbsent(thrown: unknown): never {
+  if (!(thrown instanceof ShoalError) || isOutage(thrown)) throw thrown
+  const { code, message, why, next, data } = thrown
+  throw new ShoalError(code, message, { why, next, data: { ...data, is_absent: true } })
 }

@@ -1,4 +1,4 @@
-// Implements `shoal volume scrub` and `shoal disk check`. The data process performs them; this
+// Implements `shoal volume scrub` and `shoal disk scrub`. The data process performs them; this
 // service starts them and reads the results from the cluster state.
 import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
 import { type LostRanges, lostRangesOf } from '../cluster/health/lost-ranges.ts'
@@ -117,7 +117,7 @@ export class Scrubs {
     if (here) return here
     const holder = peerName(state, disk.peer)
     throw new ShoalError('refused', `disk ${id} is on ${holder}`, {
-      next: `on ${holder}: shoal disk check ${id}`,
+      next: `on ${holder}: shoal disk scrub ${id}`,
     })
   }
 }
@@ -138,7 +138,7 @@ function withoutResult(disk: number, id: number): ShoalError {
     `check ${id} of disk ${disk} is not running and has no result`,
     {
       why: 'it was cancelled, the disk failed or was reopened in the meantime, or the result has expired',
-      next: `start a new check: shoal disk check ${disk} --wait`,
+      next: `start a new check: shoal disk scrub ${disk} --wait`,
     },
   )
 }

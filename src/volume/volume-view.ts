@@ -64,6 +64,7 @@ export interface VolumeView {
   state: PolicyState | 'deleted' | 'deleting' | 'retained'
   /** The limits in force, including those that come from the policy. */
   limits: IoLimits
+  own_limits: IoLimits
   /** The share of a busy disk, relative to other volumes. */
   weight: number
   /** Whether all of its own data is encrypted. */
@@ -212,6 +213,7 @@ function viewOf(
     conversion: conversionView(state, volume),
     state: stateOf(volume),
     limits: limitsInForce(volume.limits, policy?.limits),
+    own_limits: limitsInForce(volume.limits),
     weight: volume.weight ?? defaults.weight,
     encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
     thick: volume.is_thick,

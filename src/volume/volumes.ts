@@ -197,7 +197,9 @@ export class Volumes {
       const policy = wanted.policy ?? defaults.policyName
       if (isClone) throw differentError(name, 'source')
       const encrypted = wanted.encrypt || undefined
-      refuseDifferent(existing, { size: size_bytes, block_size, policy, shared, encrypted }, labels)
+      // A volume may have grown since its creation.
+      const size = Math.max(size_bytes, existing.size)
+      refuseDifferent(existing, { size, block_size, policy, shared, encrypted }, labels)
       // The first attempt may have ended before it had reserved the space.
       if (wanted.thick) return this.setThick(name, true)
     }
@@ -390,7 +392,7 @@ export function choosePolicy(state: ClusterState, wanted: string | null) {
   throw new ShoalError('not_found', `policy ${name} does not exist`, {
     next:
       state.policies.length === 0
-        ? `create one: shoal policy create ${name} --copies ${feasibleCopies(state)}`
+        ? `create one: shoal policy create ${name} --replicas ${feasibleCopies(state)}`
         : `add --policy with one of: ${state.policies.map(one => one.name).join(', ')}`,
   })
 }

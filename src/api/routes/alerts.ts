@@ -22,6 +22,15 @@ const SilencesSchema = Type.Array(
   }),
 )
 
+const NewTargetSchema = Type.Object({
+  name: Name,
+  webhook: OrNull(Type.String({ description: 'an http or https URL' })),
+  smtp: OrNull(Type.String({ description: 'an smtp or smtps URL' })),
+  from: OrNull(Name),
+  to: Default(Type.Array(Name, { maxItems: 32 }), []),
+  severity: Default(Type.Enum(['warn', 'error']), 'warn'),
+})
+
 const ByName = Type.Object({ name: Name })
 
 /** The `alert.*` routes. */
@@ -70,17 +79,20 @@ export const alertRoutes = {
     {
       endpoint: 'POST /v1/alerts/targets',
       summary: 'Add a webhook or a mail server as an alert target',
-      body: Type.Object({
-        name: Name,
-        webhook: OrNull(Type.String({ description: 'an http or https URL' })),
-        smtp: OrNull(Type.String({ description: 'an smtp or smtps URL' })),
-        from: OrNull(Name),
-        to: Default(Type.Array(Name, { maxItems: 32 }), []),
-        severity: Default(Type.Enum(['warn', 'error']), 'warn'),
-      }),
+      body: NewTargetSchema,
       reply: TargetSchema,
     },
     ({ services, body }) => services.alerts.addTarget(body),
+  ),
+  'alert.compare_target': define(
+    {
+      endpoint: 'POST /v1/alerts/target-comparisons',
+      summary: 'Validate an alert target, and check whether an equal one exists',
+      isReadOnly: true,
+      body: NewTargetSchema,
+      reply: Type.Object({ equal: Type.Boolean() }),
+    },
+    async ({ services, body }) => ({ equal: await services.alerts.hasEqualTarget(body) }),
   ),
   'alert.remove_target': define(
     {

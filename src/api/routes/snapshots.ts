@@ -224,11 +224,14 @@ export const snapshotRoutes = {
           { minItems: 1, maxItems: 8 },
         ),
         lock_ms: Type.Optional(Nullable(Milliseconds('lock each snapshot for this time'))),
+        replace: Type.Optional(
+          Type.Boolean({ description: 'replace the schedule of this interval' }),
+        ),
       }),
       reply: ScheduleSchema,
     },
-    ({ services, params, body }) =>
-      services.schedules.add(params.name, { ...body, lock_ms: body.lock_ms ?? null }),
+    ({ services, params, body: { replace, ...body } }) =>
+      services.schedules.add(params.name, { ...body, lock_ms: body.lock_ms ?? null }, replace),
   ),
   'schedule.remove': define(
     {

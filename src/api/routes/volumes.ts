@@ -96,6 +96,7 @@ export const VolumeSchema = Type.Object({
       'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots',
   }),
   limits: LimitsSchema,
+  own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
   weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
   encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
   thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),

@@ -1,5 +1,6 @@
 // Implements the `shoal alert` operations: targets, tests and silences. The API routes call this
 // service; `AlertDispatcher` sends the alerts themselves.
+import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../../common/errors.ts'
 import { checkHealthCode } from '../../common/health-codes.ts'
 import { checkName } from '../../common/names.ts'
@@ -64,6 +65,17 @@ export class Alerts {
     const target = { name, channel, severity: wanted.severity, failure: null }
     await this.#cluster.propose({ type: 'add_alert_target', target })
     return targetView(alerts, target)
+  }
+
+  /** Compares the URL too, which no reply shows. @throws ShoalError `bad_request` as `addTarget`. */
+  async hasEqualTarget(wanted: NewAlertTarget): Promise<boolean> {
+    const channel = channelOf(wanted)
+    checkChannel(channel)
+    const { alerts } = await this.#cluster.state()
+    const found = alerts.targets.find(one => one.name === checkName('alert target', wanted.name))
+    const sorted = (one: AlertChannel) => ('to' in one ? { ...one, to: one.to.toSorted() } : one)
+    const isSameChannel = found && isDeepStrictEqual(sorted(found.channel), sorted(channel))
+    return isSameChannel === true && found?.severity === wanted.severity
   }
 
   async removeTarget(name: string): Promise<void> {

@@ -1,9 +1,10 @@
 // Implements the `shoal host` operations. A host is a machine that may be given access to iSCSI
 // targets (docs/internals/iscsi.md, rules G15 and G16), and to NBD exports with TLS.
+
 import { randomBytes } from 'node:crypto'
-import { isIP } from 'node:net'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { canonicalInitiator, withPrefixLength } from '../../common/initiators.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { volumeWithId } from '../../data/lookups.ts'
@@ -137,9 +138,7 @@ function identitiesOf({ initiators, certificates }: HostSettings, old: string[])
 
 /** iSCSI names are compared in lower case (RFC 3722), but NVMe qualified names are not. */
 function checkInitiators(state: ClusterState, host: string, given: string[]): string[] {
-  const initiators = [
-    ...new Set(given.map(one => (one.startsWith('nqn.') ? one : one.toLowerCase()))),
-  ]
+  const initiators = [...new Set(given.map(canonicalInitiator))]
   for (const other of state.iscsi.hosts.filter(one => one.name !== host)) {
     const taken = other.initiators.find(one => initiators.includes(one))
     if (taken === undefined) continue
@@ -148,11 +147,6 @@ function checkInitiators(state: ClusterState, host: string, given: string[]): st
     })
   }
   return initiators
-}
-
-function withPrefixLength(network: string): string {
-  const version = isIP(network)
-  return version === 0 ? network : `${network}/${version === 4 ? 32 : 128}`
 }
 
 /** Windows accepts secrets of 12 to 16 characters. These have 96 random bits. */

@@ -30,24 +30,31 @@ export class Schedules {
 
   /**
    * Adds a schedule. Idempotent.
-   * @throws ShoalError `exists` if the interval has a schedule with another retention or lock;
-   *   `bad_request` for an invalid schedule; `refused` if the lock is too long.
+   * @throws ShoalError `exists` if the interval has a schedule with another retention or lock, unless
+   *   `mayReplace`; `bad_request` for an invalid schedule; `refused` if the lock is too long.
    */
-  async add(name: string, wanted: Omit<ScheduleView, 'volume'>): Promise<ScheduleView> {
+  async add(
+    name: string,
+    wanted: Omit<ScheduleView, 'volume'>,
+    mayReplace = false,
+  ): Promise<ScheduleView> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     const { every_ms, keep: tiers, lock_ms } = wanted
     const keep = tiers.map((one): [number, number] => [one.period_ms, one.count])
     const added: ScheduleRecord = { every_ms, keep, lock_ms }
     const existing = volume.schedules.find(one => one.every_ms === every_ms)
-    if (!existing) refuseLongLock(state, lock_ms)
-    else if (existing.keep.join() !== keep.join() || existing.lock_ms !== lock_ms) {
+    const isEqual = existing?.keep.join() === keep.join() && existing.lock_ms === lock_ms
+    if (isEqual) return { volume: name, ...wanted }
+    if (existing && !mayReplace) {
       const every = formatInterval(every_ms)
       throw new ShoalError('exists', `${name} already has a schedule for every ${every}`, {
-        next: `remove it first, which keeps its snapshots: shoal snapshot schedule remove ${name} --every ${every}`,
+        next: 'to change its retention or its lock, repeat the command with --replace',
       })
     }
-    if (!existing) await this.#set(volume, checkSchedules([...volume.schedules, added]))
+    refuseLongLock(state, lock_ms)
+    const others = volume.schedules.filter(one => one !== existing)
+    await this.#set(volume, checkSchedules([...others, added]))
     return { volume: name, ...wanted }
   }
 
