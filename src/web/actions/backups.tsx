@@ -75,22 +75,22 @@ export function removeTarget({ name, encrypted }: Target): Action {
   }
 }
 
-function jobFields(targets: string[]): Field[] {
+function jobFields(targets: string[], volume?: string): Field[] {
   return [
-    { name: 'volume', label: 'Volume', placeholder: 'db0' },
+    { name: 'volume', label: 'Volume', placeholder: 'db0', initial: volume },
     { name: 'target', label: 'Target', options: targets },
   ]
 }
 
 /** `shoal backup create`. `targets` must not be empty. */
-export function createBackup(targets: string[]): Action {
+export function createBackup(targets: string[], volume?: string): Action {
   return {
     label: 'Back up',
     title: 'Back a volume up now',
     role: 'operator',
     description: 'Only what has changed since the previous backup is uploaded.',
     fields: [
-      ...jobFields(targets),
+      ...jobFields(targets, volume),
       limitField,
       { name: 'full', label: 'Upload all data, as the start of a new chain', type: 'checkbox' },
     ],
@@ -109,14 +109,14 @@ export function createBackup(targets: string[]): Action {
 }
 
 /** `shoal backup schedule add`. `targets` must not be empty. */
-export function scheduleBackups(targets: string[]): Action {
+export function scheduleBackups(targets: string[], volume?: string): Action {
   return {
     label: 'Add schedule',
     title: 'Back a volume up periodically',
     role: 'admin',
     description: "The first backup starts now. This replaces the volume's schedule for the target.",
     fields: [
-      ...jobFields(targets),
+      ...jobFields(targets, volume),
       { name: 'every_ms', label: 'Every', initial: '1d' },
       { name: 'keep_ms', label: 'Keep for at least', initial: '4w' },
       limitField,

@@ -144,17 +144,17 @@ export function removeDisk(disk: Disk): Action {
   }
 }
 
-/** `shoal disk check` */
+/** `shoal disk scrub` */
 export function checkDisk({ id, peer }: Disk): Action {
   return {
-    label: 'Check',
-    title: `Check disk ${id}`,
+    label: 'Scrub',
+    title: `Scrub disk ${id}`,
     role: 'operator',
     description: 'All data and metadata on the disk are verified in the background.',
-    command: () => `shoal disk check ${id} --peer ${peer}`,
+    command: () => `shoal disk scrub ${id} --peer ${peer}`,
     run: async client => {
       await client.call('disk.check', { peer, params: { id } })
-      return `Checking disk ${id}`
+      return `Scrubbing disk ${id}`
     },
   }
 }

@@ -61,7 +61,7 @@ export function createPolicy(): Action {
     },
     command: form => {
       const flags = {
-        [isCoded(form) ? 'ec' : 'copies']: 'copies',
+        [isCoded(form) ? 'ec' : 'replicas']: 'copies',
         domain: 'failure_domain',
         class: 'class',
       }
@@ -111,7 +111,7 @@ export function editPolicy(policy: Policy): Action {
     preview: async (client, form) => previewPlan(client, changeOf(form)),
     confirm: form => (isWeaker(form) ? name : null),
     command: form => {
-      const count = form.text('copies') === String(copies) ? '' : form.flags({ copies: 'copies' })
+      const count = form.text('copies') === String(copies) ? '' : form.flags({ replicas: 'copies' })
       const others = form.flags({ 'min-in-sync': 'min_in_sync', domain: 'failure_domain' })
       return `shoal policy set ${name}${count}${others} --class ${form.text('class') || 'any'}`
     },

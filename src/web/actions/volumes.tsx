@@ -175,8 +175,8 @@ export function changePolicy(volume: Volume, status: Status): Action | null {
 export function toggleSharing(volume: Volume): Action {
   const { name, shared } = volume
   return {
-    label: shared ? 'Stop sharing' : 'Share',
-    title: shared ? `Stop sharing ${name}` : `Share ${name} between peers`,
+    label: shared ? 'Make exclusive' : 'Make shared',
+    title: shared ? `Allow only one peer to use ${name}` : `Allow several peers to use ${name}`,
     role: 'operator',
     description: shared
       ? 'Only one peer at a time can then use the volume.'

@@ -22,6 +22,8 @@ const paths = {
   warn: 'M12 4l9 16H3zM12 10v4.5M12 17.2h.01',
   error: `${circle}M9 9l6 6M15 9l-6 6`,
   plus: 'M12 5v14M5 12h14',
+  more: 'M4 7h16M4 12h16M4 17h16',
+  close: 'M6 6l12 12M18 6L6 18',
   search: 'M10.5 4a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13zM15.5 15.5L20 20',
   theme: 'M20 14.5A8.5 8.5 0 0 1 9.5 4 8.5 8.5 0 1 0 20 14.5z',
   signOut: 'M10 4H5v16h5M15 8l4 4-4 4M19 12H9',

@@ -1,7 +1,7 @@
 // The frame around every page: navigation, the cluster's health and the account. It keeps the status
 // current, and makes it obvious when the peer stops responding and the page is out of date.
 import type { ComponentChildren } from 'preact'
-import { useEffect, useRef } from 'preact/hooks'
+import { useEffect, useRef, useState } from 'preact/hooks'
 import { ActionDialog } from '../actions/dialog.tsx'
 import { StatusContext, useQuery, useSession } from '../data/hooks.ts'
 import { toggleTheme } from '../data/theme.ts'
@@ -104,18 +104,38 @@ function useKeyboardNavigation(path: string) {
 
 function Navigation(props: Pick<ShellProps, 'pages' | 'current'> & { tasks?: number }) {
   const { pages, current, tasks = 0 } = props
+  // On a phone, the bar has five tabs, and opens into a menu of all pages.
+  const [isOpen, setOpen] = useState(false)
   return (
-    <nav>
+    <nav
+      class={isOpen ? 'open' : undefined}
+      onKeyDown={event => event.key === 'Escape' && setOpen(false)}
+    >
       {pages.map((page, index) => (
         <>
           {page.group !== pages[index - 1]?.group && <span class="group">{page.group}</span>}
-          <a href={`#/${page.path}`} aria-current={page === current ? 'page' : undefined}>
+          <a
+            href={`#/${page.path}`}
+            class={page.isTab ? 'tab' : undefined}
+            onClick={() => setOpen(false)}
+            aria-current={page === current ? 'page' : undefined}
+          >
             <Icon name={page.icon} />
             {page.label}
             {page.path === 'tasks' && tasks > 0 && <span class="count">{tasks}</span>}
           </a>
         </>
       ))}
+      <button
+        type="button"
+        class={current?.isTab || isOpen ? 'more' : 'more current'}
+        aria-expanded={isOpen}
+        onClick={() => setOpen(!isOpen)}
+      >
+        <Icon name={isOpen ? 'close' : 'more'} />
+        {isOpen ? 'Close' : 'More'}
+        {tasks > 0 && !isOpen && <span class="count">{tasks}</span>}
+      </button>
     </nav>
   )
 }

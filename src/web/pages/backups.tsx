@@ -172,3 +172,59 @@ export function BackupTargetPage({ name }: { name: string }) {
     </>
   )
 }
+
+const ownJobColumns = jobColumns
+  .slice(1)
+  .map(column => (column.header === 'Latest' ? { ...column, class: 'short' } : column))
+const ownBackupColumns: Column<Backup>[] = [
+  { header: 'Taken', cell: row => orDash(row.taken_at, showTime) },
+  ...backupColumns.filter(column => !['Backup', 'Taken'].includes(column.header)),
+]
+const newestShown = 5
+
+/** The card of a volume's page that shows its backup jobs, and its newest backups in each target. */
+export function VolumeBackups({ volume }: { volume: string }) {
+  const query = useQuery('backup.status', { query: { match: volume } })
+  const targets = useQuery('backup_target.list', {}, slowRefreshMs).data?.map(one => one.name) ?? []
+  // The search also matches longer names.
+  const jobs = query.data?.backups.filter(one => one.volume === volume)
+  const starts =
+    targets.length > 0
+      ? [actions.createBackup(targets, volume), actions.scheduleBackups(targets, volume)]
+      : []
+  const hint = targets.length > 0 ? undefined : 'Add a target on the page Backups first.'
+  return (
+    <Card title="Backups" aside={<ActionButtons subject={volume} actions={starts} />}>
+      <Table
+        query={query}
+        columns={ownJobColumns}
+        rows={jobs}
+        keyOf={row => row.target}
+        empty={{ icon: 'backups', title: 'The volume is not backed up', hint }}
+      />
+      {jobs?.map(
+        ({ target, last }) =>
+          last && <NewestBackups key={`${target} ${last.snapshot}`} {...{ volume, target }} />,
+      )}
+    </Card>
+  )
+}
+
+function NewestBackups({ volume, target }: { volume: string; target: string }) {
+  const input = { params: { name: target }, query: { volume, limit: newestShown } }
+  const query = useQuery('backup.list', input, bucketRefreshMs)
+  return (
+    <>
+      <h3 class="subheading">
+        Newest in {target} <a href={`#/backups/${target}?match=${volume}`}>Show all</a>
+      </h3>
+      <Table
+        query={query}
+        columns={ownBackupColumns}
+        rows={query.data}
+        keyOf={row => row.name}
+        empty={{ icon: 'backups', title: 'The target has no backups of the volume' }}
+      />
+    </>
+  )
+}

@@ -22,6 +22,8 @@ export interface Page {
   label: string
   icon: IconName
   group?: string
+  /** The page has a tab in the bar of a phone. The others are in its menu. */
+  isTab?: boolean
   /** The least role that sees the page. Default: `viewer`. */
   role?: Role
   List: ComponentType
@@ -34,9 +36,16 @@ function group(name: string, members: Page[]): Page[] {
 
 /** All pages. */
 export const pages: readonly Page[] = [
-  { path: '', label: 'Overview', icon: 'overview', List: OverviewPage },
+  { path: '', label: 'Overview', icon: 'overview', isTab: true, List: OverviewPage },
   ...group('Data', [
-    { path: 'volumes', label: 'Volumes', icon: 'volumes', List: VolumesPage, Detail: VolumePage },
+    {
+      path: 'volumes',
+      label: 'Volumes',
+      icon: 'volumes',
+      isTab: true,
+      List: VolumesPage,
+      Detail: VolumePage,
+    },
     { path: 'exports', label: 'Exports', icon: 'exports', List: ExportsPage },
     { path: 'mirrors', label: 'Mirrors', icon: 'mirrors', List: MirrorsPage, Detail: MirrorPage },
     {
@@ -49,14 +58,28 @@ export const pages: readonly Page[] = [
     { path: 'bin', label: 'Recycle bin', icon: 'bin', List: RecycleBinPage },
   ]),
   ...group('Cluster', [
-    { path: 'peers', label: 'Peers', icon: 'topology', List: PeersPage, Detail: PeerPage },
-    { path: 'disks', label: 'Disks', icon: 'disks', List: DisksPage, Detail: DiskPage },
+    {
+      path: 'peers',
+      label: 'Peers',
+      icon: 'topology',
+      isTab: true,
+      List: PeersPage,
+      Detail: PeerPage,
+    },
+    {
+      path: 'disks',
+      label: 'Disks',
+      icon: 'disks',
+      isTab: true,
+      List: DisksPage,
+      Detail: DiskPage,
+    },
     { path: 'policies', label: 'Policies', icon: 'policies', List: PoliciesPage },
     { path: 'tokens', label: 'Tokens', icon: 'tokens', role: 'admin', List: TokensPage },
   ]),
   ...group('Activity', [
     { path: 'tasks', label: 'Tasks', icon: 'tasks', List: TasksPage },
-    { path: 'alerts', label: 'Alerts', icon: 'alerts', List: AlertsPage },
+    { path: 'alerts', label: 'Alerts', icon: 'alerts', isTab: true, List: AlertsPage },
     { path: 'events', label: 'Events', icon: 'events', List: EventsPage },
     { path: 'history', label: 'History', icon: 'history', List: HistoryPage },
   ]),

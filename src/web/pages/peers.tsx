@@ -69,7 +69,9 @@ function PeerCard({ peer, disks }: { peer: Peer; disks: FilledDisk[] }) {
           <a class="name" href={`#/peers/${peer.name}`}>
             {peer.name}
           </a>
-          <div class="muted">{[peer.addresses[0], roleOf(peer)].filter(Boolean).join(' · ')}</div>
+          <div class="muted">
+            {[peer.addresses[0], roleOf(peer), peer.version].filter(Boolean).join(' · ')}
+          </div>
         </div>
         {peer.maintenance_until && <StateBadge state="maintenance" />}
         <StateBadge state={peer.state} />
@@ -135,6 +137,7 @@ function Properties({ peer }: { peer: Peer }) {
   const io = useSession().io.latest?.peers.find(one => one.name === peer.name)
   const facts = {
     Role: roleOf(peer),
+    Version: orDash(peer.version),
     Addresses: peer.addresses.map(address => <div>{address}</div>),
     Zone: orDash(peer.zone),
     Rack: orDash(peer.rack),

@@ -1,4 +1,4 @@
-// The page of one volume: its redundancy, properties, use, I/O, snapshots and schedules.
+// The page of one volume: its redundancy, properties, use, I/O, snapshots, schedules and backups.
 
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
@@ -23,6 +23,7 @@ import {
 } from '../components/ui.tsx'
 import { foundData, slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
 import { counted, orDash, show, showTiers, showTime } from '../data/text.ts'
+import { VolumeBackups } from './backups.tsx'
 
 type Volume = Reply<'volume.show'>
 type Snapshot = Reply<'volume.snapshots'>['snapshots'][number]
@@ -55,6 +56,7 @@ export function VolumePage({ name }: { name: string }) {
           <IoCharts volume={name} />
           <Snapshots volume={name} />
           <Schedules volume={volume} />
+          <VolumeBackups volume={name} />
         </>
       ) : (
         <Pending query={query} />

@@ -1,5 +1,7 @@
 // Drives the web console of a real cluster with Debian's Chromium: signing in, one change, and a live
 // update. The long tests in this folder visit every page and dialog.
+import { mkdtempSync } from 'node:fs'
+import { join } from 'node:path'
 import type { Browser } from 'playwright-core'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -39,6 +41,35 @@ test('an operator creates a volume', async () => {
   await tab.link('db0').waitFor()
   const shown = await apiOf(demo.peer('p1').server).call('volume.show', { params: { name: 'db0' } })
   assert.is(shown.size, 64 * 2 ** 20)
+})
+
+test('on a phone, every page is in the bar or in its menu', async () => {
+  await tab.page.setViewportSize({ width: 360, height: 740 })
+  await tab.go('Alerts')
+  await tab.button(/^More/).click()
+  await tab.go('History')
+  const tabs = await tab.page.getByRole('navigation').getByRole('link').allTextContents()
+  assert.equal(tabs, ['Overview', 'Volumes', 'Peers', 'Disks', 'Alerts'])
+  await tab.page.setViewportSize({ width: 1280, height: 800 })
+})
+
+test("a volume's page makes a backup and lists it", async () => {
+  await demo.json(
+    'p1',
+    'backup',
+    'target',
+    'add',
+    'nas',
+    `file://${mkdtempSync(join(demo.dir, 'nas'))}`,
+  )
+  await tab.go('Volumes')
+  await tab.link('db0').click()
+  await tab.region('Backups').getByText('The volume is not backed up').waitFor()
+  assert.is(await tab.act('Back up db0'), 'shoal backup create db0 --to nas')
+  await tab
+    .region('Backups')
+    .getByRole('button', { name: /^Restore/ })
+    .waitFor()
 })
 
 test('a killed peer appears without a reload, and explains a degraded volume', async () => {

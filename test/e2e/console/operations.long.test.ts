@@ -154,7 +154,7 @@ test('a volume is renamed, shared, exported on another peer and moved to a new p
   await act('Create volume', { Name: 'tmp', Size: '8MiB' })
   await tab.link('tmp').click()
   await act('Rename tmp', { 'New name': 'cache' })
-  await act('Share cache')
+  await act('Make shared cache')
   await act('Export cache', { Peer: 'p2' })
   const { shared, exports } = await volume('cache')
   assert.equal([shared, exports.map(one => one.peer)], [true, ['p2']])
