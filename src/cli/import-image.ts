@@ -1,29 +1,23 @@
 // Runs `shoal volume import`. The daemon creates the volume as for a full stream, and deletes it unless
-// the transfer completes. qemu-img writes the image's data to its temporary export.
+// the transfer completes. qemu-img writes the data of a file to its temporary export, and the addon
+// that of a pipe.
+
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { open } from 'node:fs/promises'
 import { resolve } from 'node:path'
+import { isatty } from 'node:tty'
 import { promisify } from 'node:util'
 import type { ApiClient } from '../api/client.ts'
 import type { Contract } from '../api/contract.ts'
 import { ShoalError } from '../common/errors.ts'
 import { Progress } from '../common/text/progress.ts'
-import { writeToExport } from './transfer.ts'
+import { parseSize } from '../common/units.ts'
+import { hasCode } from './repeatable.ts'
+import { containerOf, receiveImage, writeToExport } from './transfer.ts'
 
 /** The formats that can be imported. */
-export const imageFormats = ['raw', 'qcow2', 'vmdk'] as const
-
-/** The signatures of compressed files and archives, which qemu-img takes for raw images. */
-const containers = [
-  { name: 'gzip', offset: 0, hex: '1f8b08' },
-  { name: 'xz', offset: 0, hex: 'fd377a585a00' },
-  { name: 'zstd', offset: 0, hex: '28b52ffd' },
-  { name: 'bzip2', offset: 4, hex: '314159265359' },
-  { name: 'zip', offset: 0, hex: '504b0304' },
-  { name: '7z', offset: 0, hex: '377abcaf271c' },
-  { name: 'tar or OVA', offset: 257, hex: '7573746172' },
-]
+export const imageFormats = ['raw', 'qcow2', 'vmdk', 'vhdx'] as const
 
 /** The exit status of `qemu-img check` for an image that only wastes space. */
 const leaksOnlyStatus = 3
@@ -53,6 +47,11 @@ export async function inspectImage(
   format: string | undefined,
   isTrusted: boolean,
 ): Promise<Image> {
+  if (/^[a-z]+:\/\//.test(file)) {
+    throw new ShoalError('usage', 'an image cannot be imported from a URL', {
+      next: 'download it first; or pipe a raw image into: shoal volume import NAME - --size SIZE',
+    })
+  }
   // An absolute path cannot be mistaken for an option or a protocol.
   const path = resolve(file)
   const args = ['info', '--output=json', ...(format ? ['-f', format] : []), path]
@@ -72,7 +71,7 @@ export async function inspectImage(
       'bad_request',
       `${file} is ${info['virtual-size'] === 0 ? 'empty' : `a ${info.format} image`}`,
       {
-        next: 'import a raw, qcow2 or VMDK image; "qemu-img convert" creates one',
+        next: 'import a raw, qcow2, VMDK or VHDX image; "qemu-img convert" creates one',
       },
     )
   }
@@ -101,14 +100,58 @@ async function refuseDamaged(path: string, format: string): Promise<void> {
   })
 }
 
+/** qemu-img takes a compressed file or an archive for a raw image. */
 async function refusePacked(path: string): Promise<void> {
-  const start = Buffer.alloc(512)
   const file = await open(path)
-  await file.read(start, 0, start.length, 0).finally(() => file.close())
-  const found = containers.find(({ offset, hex }) => start.toString('hex', offset).startsWith(hex))
-  if (!found) return
-  throw new ShoalError('bad_request', `${path} is a ${found.name} file, not a disk image`, {
+  const container = await containerOf(file.fd).finally(() => file.close())
+  if (container === undefined) return
+  throw new ShoalError('bad_request', `${path} is a ${container} file, not a disk image`, {
     next: 'unpack it and import the image inside; to import these bytes as they are, add --format raw',
+  })
+}
+
+/**
+ * Describes the image on standard input. A pipe that breaks looks like one that has ended, so the size
+ * is required.
+ * @throws ShoalError `usage`.
+ */
+export function pipedImage(format: string | undefined, size: string | undefined): Image {
+  if (format !== undefined && format !== 'raw') {
+    throw new ShoalError('usage', `a ${format} image cannot be read from a pipe`, {
+      next: 'save it in a file, and import that',
+    })
+  }
+  if (size === undefined || isatty(0)) {
+    throw new ShoalError(
+      'usage',
+      'an import from - needs a pipe, and the exact --size of the image',
+      {
+        why: 'nothing else tells a complete image from one whose pipe has broken',
+        next: 'get the size from "blockdev --getsize64 DEVICE", "stat -c %s FILE" or "xz --robot --list FILE"',
+      },
+    )
+  }
+  return { path: '-', format: 'raw', size: parseSize(size) }
+}
+
+/** Like `importImage`, for a `pipedImage`. `isRaw` accepts input that looks like another format. */
+export async function importPipe(
+  api: ApiClient,
+  isRaw: boolean,
+  target: Contract['transfer.receive']['body'],
+  showsProgress: boolean,
+): Promise<void> {
+  const refuseContainer = (container: string | undefined) => {
+    if (container === undefined || isRaw) return
+    throw new ShoalError('bad_request', `the input is a ${container} file, not a raw image`, {
+      next: 'unpack it in the pipe, or import an image from a file; to import these bytes as they are, add --format raw',
+    })
+  }
+  await receiveImage(api, target, refuseContainer, showsProgress).catch(thrown => {
+    if (!hasCode(thrown, 'bad_request') || !thrown.message.startsWith('the image ')) throw thrown
+    throw new ShoalError('bad_request', thrown.message, {
+      next: 'check --size and the command that writes to the pipe, and import the image again',
+    })
   })
 }
 

@@ -25,8 +25,8 @@ const redrawMs = 250
 const stdin = 0
 const stdout = 1
 
-/** The formats of a stream: Shoal's own, and Ceph's `rbd diff v1`. */
-export const streamFormats = ['shoal', 'rbd'] as const
+/** The formats of a stream: Shoal's own, Ceph's `rbd diff v1`, and a raw disk image. */
+export const streamFormats = ['shoal', 'rbd', 'raw'] as const
 type StreamFormat = (typeof streamFormats)[number]
 
 /** The result of a send or receive. Sizes are bytes. */
@@ -61,17 +61,21 @@ export async function sendStream(
 ): Promise<TransferResult & { format: StreamFormat }> {
   const { volume, from, to } = body
   const transfer = new (native().Transfer)()
+  const isRaw = format === 'raw'
+  // A channel carries only the data of a raw image, and with checksums.
+  const framing = format === 'raw' ? 'shoal' : format
   const session = await api.call('transfer.send', {
-    body: { ...body, ...(usesChannel(api) && { channel: format }) },
+    body: { ...body, ...(usesChannel(api) && { channel: framing }) },
   })
   const source = { socket: session.socket, name: session.export }
   const label = showsProgress ? `send of ${volume}@${to}` : null
   const totals = await runSession(api, session, transfer, label, async () => {
+    if (!session.channel && isRaw) return unwrap(await transfer.writeImage(source, stdout))
     if (!session.channel)
-      return unwrap(await transfer.send(source, selectionOf(body, session, format), stdout))
+      return unwrap(await transfer.send(source, selectionOf(body, session, framing), stdout))
     return throughChannel(api, transfer, session.channel, async () => {
       unwrap(await transfer.readHeader(null))
-      return unwrap(await transfer.forward(stdout))
+      return unwrap(await (isRaw ? transfer.writeImage(null, stdout) : transfer.forward(stdout)))
     })
   })
   return { volume, from, to, format, data_bytes: totals.data, zero_bytes: totals.zeros }
@@ -85,6 +89,38 @@ export async function receiveStream(
 ): Promise<TransferResult & { format: StreamFormat; size: number }> {
   const transfer = new (native().Transfer)()
   const body = targetOf(unwrap(await transfer.readHeader(stdin)))
+  return receiveInto(api, transfer, body, showsProgress)
+}
+
+/**
+ * Creates a volume from the raw image on standard input, which must have `target.size` bytes.
+ * `checkStart` receives the format of the input if it does not look like a raw image, and may throw.
+ */
+export async function receiveImage(
+  api: ApiClient,
+  target: Contract['transfer.receive']['body'],
+  checkStart: (container: string | undefined) => void,
+  showsProgress: boolean,
+): Promise<void> {
+  const transfer = new (native().Transfer)()
+  checkStart(unwrap(await transfer.openImage(stdin)).container)
+  unwrap(await transfer.streamImage(target.size))
+  await receiveInto(api, transfer, target, showsProgress)
+}
+
+/** Names the format of an open file if it looks like an archive or an image that is not raw. */
+export async function containerOf(fd: number): Promise<string | undefined> {
+  const transfer = new (native().Transfer)()
+  return unwrap(await transfer.openImage(fd).finally(() => transfer.close())).container
+}
+
+/** Applies the stream whose header `transfer` has read. */
+async function receiveInto(
+  api: ApiClient,
+  transfer: Transfer,
+  body: Contract['transfer.receive']['body'],
+  showsProgress: boolean,
+): Promise<TransferResult & { format: StreamFormat; size: number }> {
   const { volume, to, size } = body
   const format = body.identities ? 'shoal' : 'rbd'
   const session = await api.call('transfer.receive', {

@@ -13,11 +13,13 @@ export default class SnapshotSend extends ShoalCommand {
     'A full stream holds all data of the snapshot, including what a clone inherits. An ' +
     'incremental stream holds only the blocks that changed since an earlier snapshot. A stream ' +
     'carries checksums and the identities of its snapshots, so it cannot be applied to the ' +
-    'wrong base. With --format rbd it has neither, and Ceph can import it. With an https ' +
+    'wrong base. With --format rbd it has neither, and Ceph can import it. With ' +
+    '--format raw the output is a disk image, which is sparse in a file. With an https ' +
     'server, the command runs on any machine. Its summary goes to standard error, also with --json.'
   static override examples = [
     '<%= config.bin %> snapshot send db0@monday > db0-monday.diff',
     '<%= config.bin %> snapshot send db0@tuesday --from monday > db0-tuesday.diff',
+    '<%= config.bin %> snapshot send db0@monday --format raw > db0.img',
     '<%= config.bin %> snapshot send db0@monday --format rbd | rbd import-diff - rbd/db0',
   ]
   static override args = {
@@ -30,7 +32,7 @@ export default class SnapshotSend extends ShoalCommand {
       helpValue: 'NAME',
     }),
     format: Flags.option({
-      description: 'format of the stream; rbd is that of "rbd export-diff"',
+      description: 'format of the stream; rbd is that of "rbd export-diff", and raw a disk image',
       options: streamFormats,
       default: 'shoal',
     })(),
@@ -40,6 +42,8 @@ export default class SnapshotSend extends ShoalCommand {
     const { args, flags } = await this.parse(SnapshotSend)
     const { volume, snapshot: to } = parseSnapshotName(args.snapshot)
     const from = flags.from === undefined ? null : parseBase(volume, flags.from)
+    if (from !== null && flags.format === 'raw')
+      throw new ShoalError('usage', 'a raw image cannot be incremental', { next: 'omit --from' })
     if (isatty(1)) {
       throw new ShoalError('usage', 'a stream is binary, and is not written to a terminal', {
         next: 'redirect standard output to a file or a pipe',

@@ -1,5 +1,5 @@
 // Adds, grows, drains and removes disks, and rebuilds a lost one. The data of a volume must follow.
-import { statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -40,13 +40,17 @@ test('a new disk grows, and receives its share of the replicas', async () => {
   await verify()
 })
 
-test('a drained disk is removed without --force', async () => {
+test('a drained disk is removed without --force, and can then be erased', async () => {
   const old = (await api().call('disk.list')).find(one => one.peer === 'p1' && one.id !== added.id)!
   await demo.json('p1', 'disk', 'drain', `${old.id}`)
   await until('the drain', async () => (await show(old.id)).groups === 0)
   await demo.json('p1', 'disk', 'remove', `${old.id}`, '--yes', '--confirm', `${old.id}`)
   const isGone = async () => (await api().call('disk.list')).every(one => one.id !== old.id)
   await until('the removal', isGone)
+  const erase = () => demo.shoal('p1', 'disk', 'erase', old.path, '--confirm', old.path)
+  // The store is closed a moment after the disk has left the list.
+  await until('the erasure', async () => (await erase()).code === 0)
+  assert.ok(readFileSync(old.path).equals(Buffer.alloc(statSync(old.path).size)))
   await verify()
 })
 

@@ -21,12 +21,13 @@ const inspect = (file: string, format?: string) =>
 test.after(() => rmSync(dir, { recursive: true }))
 
 test('a truncated image is refused', async () => {
-  for (const format of ['qcow2', 'vmdk']) {
+  for (const format of ['qcow2', 'vmdk', 'vhdx']) {
     const file = join(dir, `image.${format}`)
     await tool('qemu-img', 'convert', '-O', format, raw, file)
     assert.is(await inspect(file), format)
-    truncateSync(file, 700_000)
-    assert.match(await inspect(file), 'is truncated or damaged')
+    // The data of a VHDX file begins at 8 MiB.
+    truncateSync(file, 700_000 + (format === 'vhdx' ? 8 * 2 ** 20 : 0))
+    assert.match(await inspect(file), /is truncated or damaged|cannot read the image/)
   }
 })
 

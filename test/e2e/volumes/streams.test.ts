@@ -1,7 +1,7 @@
 // Tests in a real cluster that a stream applies only to its own base, that damage to it is detected,
 // and that digests tell equal content from different content.
 import { createHash } from 'node:crypto'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -101,6 +101,30 @@ test("Ceph's format is sent on request, and its progress in a pipe has no total"
   assert.is(readFileSync(join(demo.dir, 'plain')).subarray(0, 12).toString(), 'rbd diff v1\n')
   assert.is(await digestOf('imported@mon'), await digestOf('a@mon'))
   assert.is.not((await show('imported@mon')).identity, (await show('a@mon')).identity)
+})
+
+test('a raw image leaves and returns through pipes, and only with its exact size', async () => {
+  const image = Buffer.alloc(4 * MiB).fill(1, 0, MiB)
+  assert.match(await snapshot('send a@mon --format raw >image'), 'exit 0')
+  assert.ok(readFileSync(join(demo.dir, 'image')).equals(image))
+  assert.ok(statSync(join(demo.dir, 'image')).blocks * 512 < 2 * MiB)
+  const pipe = (filter: string, flags: string) =>
+    snapshot(
+      `send a@mon --format raw 2>/dev/null | ${filter} | "$0" volume import piped - ${flags}`,
+    )
+  assert.match(
+    await pipe('head -c 3000000', '--size 4MiB'),
+    /ends after 3000000 of 4194304 bytes.*exit 2/s,
+  )
+  assert.match(await pipe('cat', '--size 2MiB'), /larger than 2097152 bytes.*exit 2/s)
+  assert.match(await pipe('gzip', '--size 4MiB'), /is a gzip file.*exit 2/s)
+  assert.match(await pipe('cat', '--size 4MiB --snapshot base'), 'exit 0')
+  assert.is(await digestOf('piped@base'), await digestOf('a@mon'))
+  const { ranges } = await api().call('snapshot.diff', {
+    params: { name: 'piped' },
+    query: { to: 'base' },
+  })
+  assert.equal(ranges, [{ offset: 0, length: MiB, zero: false }])
 })
 
 test.run()

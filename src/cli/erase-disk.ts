@@ -1,0 +1,77 @@
+// The checks and the work of `shoal disk erase`. The addon holds the disk exclusively and overwrites it.
+// A daemon is not needed, but one that runs is asked whether its cluster still has the disk.
+import { existsSync } from 'node:fs'
+import type { ApiClient } from '../api/client.ts'
+import { ShoalError, toShoalError } from '../common/errors.ts'
+import { type Eraser, native } from '../native.ts'
+import { hasCode } from './repeatable.ts'
+import { withProgress } from './transfer.ts'
+
+/** A disk that may be erased. `size` is in bytes, and `contents` describes what would be lost. */
+export interface Erasable {
+  size: number
+  contents: string
+  erase: (showsProgress: boolean) => Promise<void>
+}
+
+/**
+ * Opens a disk of this machine for its erasure.
+ * @throws ShoalError `not_found`; `busy` if it is in use; `refused` if other software has written it,
+ *   or the cluster of this peer still has it.
+ */
+export async function openForErasure(api: ApiClient, path: string): Promise<Erasable> {
+  const eraser = open(path)
+  const { size, foreign, clusterId, disk } = eraser.content()
+  if (foreign !== undefined) {
+    throw new ShoalError('refused', `${path} is not a disk of Shoal`, {
+      why: `it holds ${foreign}`,
+      next: 'check the path; to erase it anyway, use shred or blkdiscard',
+    })
+  }
+  const contents =
+    clusterId === undefined ? 'no readable store' : await describe(api, clusterId, disk!)
+  const erase = (showsProgress: boolean) =>
+    withProgress(eraser.erase(), eraser, showsProgress ? `erasure of ${path}` : null).catch(
+      ({ message }: Error) => {
+        throw new ShoalError('io', `${path} was not erased completely: ${message}`, {
+          next: "use the drive's own secure erase, or destroy the drive",
+        })
+      },
+    )
+  return { size, contents, erase }
+}
+
+function open(path: string): Eraser {
+  const { Eraser } = native()
+  if (!existsSync(path))
+    throw new ShoalError('not_found', `${path} does not exist`, { next: 'shoal disk scan' })
+  try {
+    return new Eraser(path)
+  } catch (thrown) {
+    const why = (thrown as Error).message
+    if (!/busy/.test(why))
+      throw new ShoalError('io', `cannot open ${path}`, {
+        why,
+        next: 'check the path, and run this as root',
+      })
+    throw new ShoalError('busy', `${path} is in use`, {
+      next: 'drain and remove the disk first; to give up the whole cluster, stop the daemon',
+    })
+  }
+}
+
+async function describe(api: ApiClient, clusterId: string, disk: number): Promise<string> {
+  const cluster = await api.call('cluster.show').catch(thrown => {
+    if (hasCode(thrown, 'unreachable', 'no_cluster')) return undefined
+    throw toShoalError(thrown)
+  })
+  if (cluster?.id.replaceAll('-', '') !== clusterId)
+    return `disk ${disk} of cluster ${clusterId.slice(0, 8)}, which may still need it`
+  const found = (await api.call('disk.list')).find(one => one.id === disk)
+  if (!found || (found.state === 'out' && found.groups === 0))
+    return `the former disk ${disk} of cluster ${cluster.name}`
+  throw new ShoalError('refused', `this is disk ${disk} of cluster ${cluster.name}`, {
+    why: `it is ${found.state}, and ${found.groups} placement groups have a replica on it`,
+    next: `remove it from the cluster, and wait until it is no longer listed: shoal disk remove ${disk}`,
+  })
+}
