@@ -14,12 +14,14 @@ const timeoutMs = 2_000
 const names = (list: { name: string }[]) => list.map(one => one.name)
 const peers: Lister = api => api.call('peer.list').then(names)
 const policies: Lister = api => api.call('policy.list').then(names)
+const snapshots: Lister = api => api.call('snapshot.list', { query: { usage: false } }).then(names)
 
 /** What an argument names follows from its description. */
 const argumentListers: [RegExp, Lister][] = [
   [/^(current )?volume name/, api => api.call('volume.list').then(names)],
   [/^(comma-separated )?peer name/, peers],
   [/^policy name/, policies],
+  [/^VOLUME@NAME|snapshot.*, as VOLUME@NAME/, snapshots],
   [/^disk ID/, async api => (await api.call('disk.list')).map(disk => String(disk.id))],
   [/^token name/, api => api.call('token.list').then(names)],
 ]
@@ -65,7 +67,8 @@ async function operands(
   if (current.startsWith('-')) return flags.map(flag => [`--${flag.name}`, flag.description])
   const given = typed.filter((word, at) => !word.startsWith('-') && !optionOf(typed[at - 1]))
   const argument = Object.values(command.args)[given.length]
-  const isNewName = command.id.endsWith(':create') && argument?.name === 'name'
+  const isNewName =
+    command.id.endsWith(':create') && ['name', 'snapshot'].includes(argument?.name ?? '')
   if (!argument || isNewName) return []
   const lister = argumentListers.find(([pattern]) => pattern.test(argument.description ?? ''))?.[1]
   return (argument.options ?? (await list(lister))).map(word => [word])

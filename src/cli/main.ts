@@ -12,6 +12,7 @@ import { suggestForUnknownCommand } from './errors/unknown-command.ts'
 export type Layout = 'source' | 'compiled' | 'bundle'
 
 const bundleDir = 'dist/bundle'
+const helpFlags = ['--help', '-h']
 
 /** Runs the command in `process.argv` and sets `process.exitCode`. `root` is the package directory. */
 export async function main(root: string, layout: Layout): Promise<void> {
@@ -21,11 +22,17 @@ export async function main(root: string, layout: Layout): Promise<void> {
     const named = layout === 'bundle' ? await loadNamedCommand(root, argv) : undefined
     const config = named ?? (await loadCommands(root, layout))
     if (argv[0] === '__complete') return await printCompletions(config, argv.slice(1))
+    if (argv.every(word => helpFlags.includes(word))) return await printRootHelp(config)
     rejectUnknownCommand(config, argv)
     await run(argv, config)
   } catch (thrown) {
     process.exitCode = reportError(thrown, wantsJson(argv), argv.slice(0, 2).join(' '))
   }
+}
+
+async function printRootHelp(config: Config): Promise<void> {
+  const { renderRootHelp } = await import('./root-help.ts')
+  process.stdout.write(`${renderRootHelp(config)}\n`)
 }
 
 /** Prints one candidate per line, with its description after a tab. */
@@ -60,7 +67,7 @@ export async function loadCommands(root: string, layout: Layout): Promise<Config
  * Returns undefined if `argv` names none, or asks for help, which lists related commands.
  */
 async function loadNamedCommand(root: string, argv: string[]): Promise<Config | undefined> {
-  if (argv.includes('--help') || argv.includes('-h')) return undefined
+  if (argv.some(word => helpFlags.includes(word))) return undefined
   const dir = join(root, bundleDir)
   let path = './commands'
   for (const word of argv) {
@@ -106,7 +113,7 @@ function rejectUnknownCommand(config: Config, argv: string[]): void {
   })
 }
 
-const standaloneFlags = ['--help', '-h', '--version', '-v']
+const standaloneFlags = [...helpFlags, '--version', '-v']
 
 function rejectLeadingFlag([flag]: string[]): void {
   if (flag === undefined || standaloneFlags.includes(flag)) return

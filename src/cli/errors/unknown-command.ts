@@ -1,10 +1,12 @@
-// Suggests a correction for an unknown command. It never suggests a destructive one, because an
-// operator who follows the suggestion did not ask for it.
+// Suggests a correction for an unknown command. For a typo it never suggests a destructive one,
+// because an operator who follows the suggestion did not ask for it.
+
 import { nearest } from '../../common/text/nearest.ts'
+import { translateCommand } from './foreign-words.ts'
 
 /** The last words of commands that destroy data or interrupt I/O. */
 const destructiveVerbs = [
-  ...['delete', 'remove', 'leave', 'recover', 'rollback', 'restore'],
+  ...['delete', 'remove', 'leave', 'recover', 'rollback', 'restore', 'erase'],
   ...['detach', 'unmount', 'drain', 'down', 'kill', 'stop'],
 ]
 
@@ -13,6 +15,8 @@ const destructiveVerbs = [
  * commands, such as `disk add`.
  */
 export function suggestForUnknownCommand(words: string[], commands: string[]): string {
+  const translated = translateCommand(words, commands)
+  if (translated) return `did you mean: ${translated}`
   const [first = '', second] = words
   const topic = nearest(first, [...new Set(commands.map(one => one.split(' ')[0]!))])
   if (topic === undefined || destructiveVerbs.includes(topic))
