@@ -139,4 +139,4 @@ groups:
           severity: warning
         annotations:
           summary: Disk {{ $labels.disk }} returned read errors or corrupt data.
-          description: Run "shoal disk check {{ $labels.disk }}". Replace the disk if this recurs.
+          description: Run "shoal disk scrub {{ $labels.disk }}". Replace the disk if this recurs.

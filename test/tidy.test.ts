@@ -339,11 +339,29 @@ tidy('the committed man pages match the commands', async () => {
 
 tidy('every command that a message suggests is valid', async () => {
   const { commands } = await loadCommands(root, 'source')
-  const sources = product.filter(file => !/generated|tests/.test(file.path))
+  // The hints for the words of other systems name commands without their arguments.
+  const sources = product.filter(file => !/generated|tests|foreign-words/.test(file.path))
   none(sources.flatMap(file => invalidCommands(file, commands)))
   const wrong = ['disk grow 1', 'disk drain', 'disk list --all', 'volume create db']
   const text = wrong.map(command => `'try: shoal ${command}'`).join('\n')
   assert.is(invalidCommands({ path: 'x.ts', text, lines: [] }, commands).length, wrong.length)
+})
+
+tidy('every command that creates or deletes an object can be repeated', async () => {
+  const { commands } = await loadCommands(root, 'source')
+  // A repetition of these changes nothing anyway, or is meant to create another object.
+  const exempt = /^(export:create|backup:create|.*schedule:add)$/
+  const flagFor = (id: string) => {
+    if (/:(create|add|clone|init|join)$|^volume:import$/.test(id)) return 'if-absent'
+    return /:(delete|remove|revoke|purge|leave)$/.test(id) ? 'if-exists' : undefined
+  }
+  none(
+    commands.flatMap(({ id, flags }) => {
+      const flag = flagFor(id)
+      const isMissing = flag !== undefined && !(flag in flags) && !exempt.test(id)
+      return isMissing ? [`${id} lacks --${flag}: see src/cli/repeatable.ts`] : []
+    }),
+  )
 })
 
 tidy('the nightly workflow runs every stage and every folder of the long tier', () => {

@@ -1,11 +1,13 @@
 // The base classes and shared flags of the commands in src/commands. They provide the API client,
 // output helpers and the confirmation prompt.
-import { Command, Flags } from '@oclif/core'
+
+import { Command, Flags, type Interfaces } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
+import { meansAbsent, Observation } from './repeatable.ts'
 import { resolveServer, type ServerValues } from './server-address.ts'
 
 /** The `--json` flag, which every command accepts. */
@@ -63,11 +65,12 @@ export const ifIdFlag = {
   }),
 }
 
-/** The flags of destructive commands. Only `--confirm` confirms; `--yes` alone does not. */
+/** The flags of destructive commands. Only `--confirm` confirms. */
 export const confirmFlags = {
-  yes: Flags.boolean({
-    char: 'y',
-    description: 'never prompt: fail if confirmation is needed and --confirm is missing',
+  'no-prompt': Flags.boolean({
+    aliases: ['yes'],
+    charAliases: ['y'],
+    description: 'fail instead of asking, if confirmation is needed and --confirm is missing',
   }),
   confirm: Flags.string({
     description: 'confirm by naming the affected object, instead of typing it at the prompt',
@@ -78,7 +81,7 @@ export const confirmFlags = {
 /** A command that prints results to stdout and notes for the operator to stderr. */
 export abstract class PrintingCommand extends Command {
   /** Passes errors on to `main`, which prints them and sets the exit code. */
-  protected override catch(error: Error): Promise<never> {
+  protected override catch(error: Error): Promise<void> {
     return Promise.reject(error)
   }
 
@@ -94,9 +97,76 @@ export abstract class PrintingCommand extends Command {
   }
 }
 
-/** A command that calls the API of a daemon. */
+/** The parsed flags on which the report of a change depends. */
+interface RepeatValues extends ClientValues {
+  json?: boolean
+  'dry-run'?: boolean
+  'if-exists'?: boolean
+}
+
+type Values = Record<string, unknown>
+
+const unchangedNote = 'nothing was changed'
+
+/**
+ * A command that calls the API of a daemon. One that can change something reports whether it has: it
+ * prints a result with the field `changed`, or it calls `observe` first.
+ */
 export abstract class ShoalCommand extends PrintingCommand {
   static override baseFlags = { json: jsonFlag, ...serverFlags }
+
+  #flags: RepeatValues = {}
+  #observation: Observation | undefined
+  /** The JSON result of an observed command, which is printed when the command has ended. */
+  #result: object | undefined
+
+  protected override async parse<F extends Values, B extends Values, A extends Values>(
+    options?: Interfaces.Input<F, B, A>,
+  ): Promise<Interfaces.ParserOutput<F, B, A>> {
+    const parsed = await super.parse(options)
+    this.#flags = parsed.flags as RepeatValues
+    return parsed
+  }
+
+  /**
+   * Adds `changed` to the result, by comparing what `read` returns now and after the command. It may
+   * throw `not_found` for an object that does not exist.
+   */
+  protected async observe(read: () => Promise<unknown>): Promise<void> {
+    if (!this.#flags['dry-run']) this.#observation = await Observation.begin(read)
+  }
+
+  protected override print(isJson: boolean, value: unknown, text: () => string): void {
+    if (this.#observation && isJson) this.#result = value as object
+    else super.print(isJson, value, text)
+    if ((value as { changed?: unknown } | null)?.changed === false) this.note(unchangedNote)
+  }
+
+  protected override async finally(error: Error | undefined): Promise<void> {
+    if (!this.#observation || (error && !this.#result)) return
+    const changed = await this.#observation.hasChanged()
+    const mark = (one: object) => ({ ...one, changed })
+    const result = this.#result
+    if (result) super.print(true, Array.isArray(result) ? result.map(mark) : mark(result), () => '')
+    if (!changed) this.note(unchangedNote)
+  }
+
+  /** Implements `--if-exists`. */
+  protected override async catch(error: Error): Promise<void> {
+    const flags = this.#flags
+    if (!flags['if-exists'] || !meansAbsent(error)) throw error
+    // The answer may have come from an outdated state, or may have concerned --peer. This call fails
+    // in the latter case, and otherwise brings the state up to date.
+    const query = { current: true, usage: false, limit: 1 }
+    await this.client(flags).call('volume.list', { query })
+    try {
+      await this.run()
+    } catch (thrown) {
+      if (!meansAbsent(thrown)) throw thrown
+      this.#observation = undefined
+      this.print(flags.json === true, { changed: false }, () => thrown.message)
+    }
+  }
 
   protected client(flags: ClientValues): ApiClient {
     const api = new ApiClient(resolveServer(flags, process.env.SHOAL_TOKEN))

@@ -6,7 +6,7 @@ import { shellQuote } from '../common/text/shell-quote.ts'
 
 /** The parsed values of `confirmFlags`. */
 export interface ConfirmValues {
-  yes: boolean
+  'no-prompt': boolean
   confirm?: string | undefined
 }
 
@@ -14,23 +14,23 @@ export interface ConfirmValues {
  * Resolves once the operator has confirmed. `action` completes the sentence "This will ...", and
  * `name` is the expected answer.
  * @throws ShoalError `confirmation_required` if the answer differs, or if --confirm is missing and
- *   there can be no prompt, because of --yes or for lack of a terminal.
+ *   there can be no prompt, because of --no-prompt or for lack of a terminal.
  */
 export async function confirm(
   action: string,
   name: string,
-  { yes, confirm: given }: ConfirmValues,
+  { 'no-prompt': isPromptOff, confirm: given }: ConfirmValues,
 ): Promise<void> {
   if (given === name) return
   if (given !== undefined) {
     throw new ShoalError('confirmation_required', `--confirm ${given} does not match ${name}`, {
       why: `this would ${action}`,
-      next: `run the command again with --yes --confirm ${shellQuote(name)}`,
+      next: `run the command again with --confirm ${shellQuote(name)}`,
     })
   }
-  if (yes || !process.stdin.isTTY || !process.stderr.isTTY) {
+  if (isPromptOff || !process.stdin.isTTY || !process.stderr.isTTY) {
     throw new ShoalError('confirmation_required', `this would ${action}`, {
-      next: `run the command again with --yes --confirm ${shellQuote(name)}`,
+      next: `run the command again with --confirm ${shellQuote(name)}`,
     })
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr })

@@ -39,7 +39,14 @@ export default class Attach extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(Attach)
-    const device = await this.client(flags).call('device.attach', {
+    const api = this.client(flags)
+    await this.observe(async () => {
+      const devices = await api.call('device.list')
+      return devices
+        .filter(one => one.volume === args.volume)
+        .map(one => [one.path, one.generation])
+    })
+    const device = await api.call('device.attach', {
       body: {
         volume: args.volume,
         via: flags.via as 'auto' | 'ublk' | 'nbd',

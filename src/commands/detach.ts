@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { ifExistsFlag } from '../cli/repeatable.ts'
 import { findRunDir } from '../cli/server-address.ts'
 import { ShoalError } from '../common/errors.ts'
 
@@ -19,6 +20,7 @@ export default class Detach extends ShoalCommand {
     }),
   }
   static override flags = {
+    ...ifExistsFlag,
     force: Flags.boolean({
       description: 'detach even if the device is in use or no daemon is running',
     }),
@@ -40,7 +42,11 @@ export default class Detach extends ShoalCommand {
       const { detachWithoutDaemon } = await import('../ublk/force-detach.ts')
       await detachWithoutDaemon(findRunDir(api.socketPath, flags.dir), args.volume)
     }
-    this.print(flags.json, { detached: args.volume }, () => `detached ${args.volume}`)
+    this.print(
+      flags.json,
+      { detached: args.volume, changed: true },
+      () => `detached ${args.volume}`,
+    )
   }
 }
 

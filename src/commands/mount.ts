@@ -36,6 +36,10 @@ export default class Mount extends ShoalCommand {
     const mounter = new Mounter(this.localClient(flags), message =>
       this.note(`warning: ${message}`),
     )
+    await this.observe(async () => {
+      const dir = await canonicalDir(args.dir)
+      return [await mounter.volumeAt(dir), await fstab.volumeAt(dir)]
+    })
     // systemd orders the unmount by the options of the mount itself, not by those in /etc/fstab.
     const options = flags.persist ? [...request.options, networkOption] : request.options
     const mounted = await mounter.mount({ ...request, options })

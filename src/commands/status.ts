@@ -3,7 +3,14 @@ import type { ApiClient } from '../api/client.ts'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { formatStatus } from '../cli/format/status.ts'
 import { glanceMs, liveFlags, showLive } from '../cli/live-view.ts'
+import { hasCode } from '../cli/repeatable.ts'
+import { poll } from '../common/clock.ts'
+import { parseDuration } from '../common/duration.ts'
+import { isOutage } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
+
+const defaultTimeout = '10m'
+const pollMs = 500
 
 export default class Status extends ShoalCommand {
   static override summary = 'Show cluster health, capacity, I/O and running tasks'
@@ -13,6 +20,7 @@ export default class Status extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> status',
     '<%= config.bin %> status --exit-code',
+    '<%= config.bin %> status --wait --timeout 30m',
     '<%= config.bin %> status --watch --interval 5s',
   ]
   static override flags = {
@@ -20,6 +28,15 @@ export default class Status extends ShoalCommand {
       char: 'x',
       description: 'exit with status 10 unless the cluster is healthy',
       exclusive: ['watch', 'count'],
+    }),
+    wait: Flags.boolean({
+      description: 'wait until the cluster is healthy; exit with status 10 after --timeout',
+      exclusive: ['watch', 'count'],
+    }),
+    timeout: Flags.string({
+      description: `how long to wait (default: ${defaultTimeout})`,
+      helpValue: 'DURATION',
+      dependsOn: ['wait'],
     }),
     watch: Flags.boolean({ char: 'w', description: 'refresh the status until interrupted' }),
     ...liveFlags,
@@ -36,10 +53,29 @@ export default class Status extends ShoalCommand {
       }
       return showLive({ fetch, render: report => formatStatus(report, report.io) }, flags)
     }
-    const [status, io] = await Promise.all([api.call('status.show'), measureIo(api, glanceMs)])
+    const timeoutMs = parseDuration(flags.timeout ?? defaultTimeout)
+    const healthy = flags.wait ? await untilHealthy(api, timeoutMs) : undefined
+    const [status, io] = await Promise.all([
+      healthy ?? api.call('status.show'),
+      measureIo(api, glanceMs),
+    ])
     this.print(flags.json, { ...status, io }, () => formatStatus(status, io))
-    if (flags['exit-code'] && status.health !== 'ok') process.exitCode = exitCode.degraded
+    const checksHealth = flags['exit-code'] || flags.wait
+    if (checksHealth && status.health !== 'ok') process.exitCode = exitCode.degraded
   }
+}
+
+/** Returns the first healthy status, or undefined. It outlasts a daemon that is starting or joining. */
+function untilHealthy(api: ApiClient, timeoutMs: number) {
+  return poll(timeoutMs, pollMs, () =>
+    api.call('status.show').then(
+      status => (status.health === 'ok' ? status : undefined),
+      thrown => {
+        if (isOutage(thrown) || hasCode(thrown, 'no_cluster')) return undefined
+        throw thrown
+      },
+    ),
+  )
 }
 
 /** Returns null on any error, because the health must be shown even without the figures. */

@@ -1,5 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { ifExistsFlag } from '../cli/repeatable.ts'
 import { ShoalError } from '../common/errors.ts'
 import { Fstab } from '../mount/fstab.ts'
 import { canonicalDir, Mounter } from '../mount/mounter.ts'
@@ -13,6 +14,7 @@ export default class Umount extends ShoalCommand {
     'command names it and fails; repeat the command when that container has stopped.'
   static override examples = ['<%= config.bin %> umount /srv/db0']
   static override args = { dir: Args.string({ required: true, description: 'mount point' }) }
+  static override flags = ifExistsFlag
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(Umount)
@@ -31,6 +33,6 @@ export default class Umount extends ShoalCommand {
     await mounter.unmount(volume, dir, () => fstab.remove(dir))
     if (persisted !== null)
       this.note(`removed ${dir} from /etc/fstab; shoal mount --persist adds it again`)
-    this.print(flags.json, { volume, dir }, () => `unmounted ${volume} from ${dir}`)
+    this.print(flags.json, { volume, dir, changed: true }, () => `unmounted ${volume} from ${dir}`)
   }
 }

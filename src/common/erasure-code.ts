@@ -32,7 +32,7 @@ export function parseErasureCode(text: string): ErasureCode {
     return { data, parity }
   throw new ShoalError('bad_request', `erasure code ${text} is not supported`, {
     why: `a code has ${limits}`,
-    next: data === 1 ? 'one data shard is replication: use --copies' : 'for example, use 4+2',
+    next: data === 1 ? 'one data shard is replication: use --replicas' : 'for example, use 4+2',
   })
 }
 

@@ -80,7 +80,7 @@ function checkRedundancy(policy: PolicyRecord): Check {
   if ('erasure' in policy.redundancy) return checkShards(policy, policy.redundancy.erasure)
   const name = `copies of ${policy.name}`
   const copies = width(policy)
-  const addReplicas = `with disks in three failure domains: shoal policy set ${policy.name} --copies 3`
+  const addReplicas = `with disks in three failure domains: shoal policy set ${policy.name} --replicas 3`
   if (copies === 1) {
     const message = 'only one replica: a disk failure loses data'
     return finding('warn', name, message, addReplicas)

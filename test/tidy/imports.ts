@@ -44,6 +44,7 @@ const allowedImports: Record<string, readonly string[]> = {
   docker: ['api/client', 'data', 'mount'],
   csi: ['api/client', 'api/contract', 'mount'],
   hypervisors: ['api/client', 'api/contract', 'mount'],
+  apply: ['api/client', 'api/contract'],
   support: ['api/client', 'api/endpoints', 'doctor'],
   demo: ['api/client', 'api/contract', 'mount'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
@@ -71,9 +72,12 @@ const allowedImports: Record<string, readonly string[]> = {
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
   'src/cli/host-certificates.ts': ['remote/x509'],
+  'src/cli/erase-disk.ts': ['native'],
   'src/cli/format/rescue.ts': ['data/generated'],
   'src/cli/rescue.ts': ['native', 'data/generated'],
   'src/cli/transfer.ts': ['native'],
+  'src/commands/apply.ts': ['apply'],
+  'src/commands/cluster/dump.ts': ['apply'],
   'src/commands/csi.ts': ['csi'],
   'src/commands/libvirt-hook.ts': ['hypervisors'],
   'src/commands/opennebula-driver.ts': ['hypervisors'],

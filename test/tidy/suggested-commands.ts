@@ -34,7 +34,8 @@ function findFault(words: string[], isComplete: boolean, commands: Command.Loada
   const flags = rest.flatMap(one => /^--([a-z-]+)/.exec(one)?.[1] ?? [])
   const isKnown = (flag: string) => {
     const negated = command.flags[flag.replace(/^no-/, '')]
-    return flag in command.flags || (negated?.type === 'boolean' && negated.allowNo)
+    const isAlias = Object.values(command.flags).some(one => one.aliases?.includes(flag))
+    return flag in command.flags || isAlias || (negated?.type === 'boolean' && negated.allowNo)
   }
   const unknown = flags.find(flag => flag !== 'help' && !isKnown(flag))
   if (unknown) return `unknown flag --${unknown}`

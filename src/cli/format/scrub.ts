@@ -1,4 +1,4 @@
-// Formats the progress and results of `volume scrub` and `disk check`, and the lost ranges that
+// Formats the progress and results of `volume scrub` and `disk scrub`, and the lost ranges that
 // `volume show --damage` lists.
 import type { Reply } from '../../api/contract.ts'
 import { formatSize } from '../../common/units.ts'

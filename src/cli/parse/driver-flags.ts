@@ -3,11 +3,6 @@ import { Flags } from '@oclif/core'
 import { ShoalError } from '../../common/errors.ts'
 import { type LabelChanges, parseLabels } from '../../common/labels.ts'
 
-/** The flag that makes a creation repeatable. */
-export const ifAbsentFlag = {
-  'if-absent': Flags.boolean({ description: 'succeed if an equal one of this name exists' }),
-}
-
 /** The flags that `attach` and `export create` share. */
 export const attachmentFlags = {
   'handover-from': Flags.string({

@@ -11,8 +11,10 @@ export function idArg(kind: string, listCommand: string) {
     required: true,
     description: `${kind} ID`,
     parse: async text => {
-      const value = Number(text)
-      if (/^\d+$/.test(text) && Number.isSafeInteger(value)) return value
+      // Logs and tables abbreviate disk 3 as d3.
+      const digits = kind === 'disk' ? text.replace(/^d/, '') : text
+      const value = Number(digits)
+      if (/^\d+$/.test(digits) && Number.isSafeInteger(value)) return value
       throw new ShoalError('usage', `invalid ${kind} ID "${text}": expected a number`, {
         next: `${listCommand} shows the IDs`,
       })

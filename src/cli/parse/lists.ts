@@ -1,5 +1,17 @@
 // Parses comma-separated flag values, such as `a,b` and `rack=r1,zone=z1`.
+import { Flags } from '@oclif/core'
 import { ShoalError } from '../../common/errors.ts'
+
+/** Returns the flag `--label` for the labels of disks. Each value may hold several. */
+export function diskLabelFlag(description: string) {
+  return Flags.string({
+    aliases: ['labels'],
+    description: `${description}; may be repeated`,
+    helpValue: 'LABEL',
+    multiple: true,
+    multipleNonGreedy: true,
+  })
+}
 
 /** Splits at commas, trims each name and drops empty ones. */
 export function parseNames(text: string): string[] {

@@ -17,11 +17,11 @@ export function singleReplicaFindings(state: ClusterState): Finding[] {
 
 function adviceFor(state: ClusterState, { id, name }: PolicyRecord): string {
   const disks = state.disks.filter(disk => disk.state !== 'out')
-  const raise = `shoal policy set ${name} --copies 2`
+  const raise = `shoal policy set ${name} --replicas 2`
   if (new Set(disks.map(disk => disk.peer)).size > 1) return `to keep two: ${raise}`
   if (disks.length > 1) return `to keep two, on different disks: ${raise} --domain disk`
   const addDisk = 'add a second disk, or a peer with disks'
   return id === state.automatic_policy
     ? addDisk
-    : `${addDisk}, and then raise --copies of the policy`
+    : `${addDisk}, and then raise --replicas of the policy`
 }

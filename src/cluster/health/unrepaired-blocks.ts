@@ -19,7 +19,7 @@ function ofDisks(state: ClusterState) {
     .filter(({ id }) => newest.get(id))
     .map(({ id, path, peer }) => ({
       message: `disk ${id} (${path}) has ${describe(newest.get(id)!)}`,
-      next: ` on ${peerName(state, peer)}: shoal disk check ${id} --wait`,
+      next: ` on ${peerName(state, peer)}: shoal disk scrub ${id} --wait`,
     }))
 }
 

@@ -30,7 +30,7 @@ export function refuseShortPolicy(
   if (short === undefined) return
   const ec = erasureCodeOf(policy)
   const need = ec && `; erasure code ${ec} needs ${width(policy)} ${policy.failure_domain}s`
-  const narrower = ec === null ? 'lower --copies' : 'use a policy with fewer shards'
+  const narrower = ec === null ? 'lower --replicas' : 'use a policy with fewer shards'
   const byDisk = policy.failure_domain === 'peer' ? 'separate by disk with --domain disk, ' : ''
   throw new ShoalError('bad_request', `policy ${policy.name}: ${short.message}${need ?? ''}`, {
     why: `rejected by placement: ${short.code}`,

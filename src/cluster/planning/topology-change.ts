@@ -190,7 +190,7 @@ function refuseSchemeChange(policy: PolicyRecord, { copies, ec }: PolicyChange):
   const current = erasureCodeOf(policy)
   const wanted = ec == null ? current : formatErasureCode(parseErasureCode(ec))
   if (wanted === current && (current === null || copies === null)) return
-  const flag = wanted === current ? `--copies ${copies}` : `--ec ${wanted}`
+  const flag = wanted === current ? `--replicas ${copies}` : `--ec ${wanted}`
   const message = `the scheme of policy ${policy.name} (${redundancyText(policy)}) cannot be changed`
   throw new ShoalError('refused', message, {
     why: 'it determines how every block of its volumes is stored',

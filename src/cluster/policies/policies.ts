@@ -241,7 +241,7 @@ function redundancyOf({ copies, ec }: NewPolicy): Redundancy {
   if (ec == null) return { replicas: { copies: copies ?? defaults.copies } }
   if (copies === null) return { erasure: parseErasureCode(ec) }
   throw new ShoalError('bad_request', 'a policy has either replicas or an erasure code', {
-    next: 'give only one of --copies and --ec',
+    next: 'give only one of --replicas and --ec',
   })
 }
 

@@ -2,6 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { parseBackupName } from '../../cli/parse/site-flags.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 
 export default class BackupDelete extends ShoalCommand {
   static override summary = 'Delete backups from a target'
@@ -19,6 +20,7 @@ export default class BackupDelete extends ShoalCommand {
     }),
   }
   static override flags = {
+    ...ifExistsFlag,
     ...confirmFlags,
     'dry-run': Flags.boolean({
       char: 'n',
@@ -42,6 +44,8 @@ export default class BackupDelete extends ShoalCommand {
       flags,
     )
     const result = await api.call('backup.delete', { body: { ...selector, dry_run: false } })
-    this.print(flags.json, result, () => result.deleted.map(name => `deleted ${name}`).join('\n'))
+    this.print(flags.json, { ...result, changed: true }, () =>
+      result.deleted.map(name => `deleted ${name}`).join('\n'),
+    )
   }
 }

@@ -1,11 +1,14 @@
 import { Flags } from '@oclif/core'
+import { stepAfterDisk } from '../../cli/add-disks.ts'
+import { ShoalCommand } from '../../cli/base-command.ts'
 import {
   addFirstDisks,
   checkFirstDisks,
-  firstDiskFlags,
-  stepAfterDisk,
-} from '../../cli/add-disks.ts'
-import { ShoalCommand } from '../../cli/base-command.ts'
+  describeMembership,
+  findMembership,
+  membershipFlags,
+  otherClusterError,
+} from '../../cli/first-membership.ts'
 import { defaults } from '../../common/defaults.ts'
 
 export default class ClusterInit extends ShoalCommand {
@@ -17,7 +20,7 @@ export default class ClusterInit extends ShoalCommand {
     'peer with disks, up to three, until you choose a redundancy with `shoal policy set`.'
   static override examples = ['<%= config.bin %> cluster init --name prod --disk /dev/nvme1n1']
   static override flags = {
-    ...firstDiskFlags,
+    ...membershipFlags,
     name: Flags.string({
       description: 'cluster name',
       default: defaults.clusterName,
@@ -28,12 +31,19 @@ export default class ClusterInit extends ShoalCommand {
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterInit)
     const api = this.client(flags)
-    const wanted = await checkFirstDisks(api, flags)
-    const created = await api.call('cluster.init', { body: { name: flags.name } })
-    if (!flags.json) this.log(`created cluster ${flags.name} with peer ${created.peer}`)
+    const member = await findMembership(api, flags)
+    if (member && member.name !== flags.name) throw otherClusterError(member, 'check --name')
+    const wanted = await checkFirstDisks(api, flags, member !== undefined)
+    const created = member
+      ? await describeMembership(api, member)
+      : await api.call('cluster.init', { body: { name: flags.name } })
+    const verb = member ? 'found' : 'created'
+    if (!flags.json) this.log(`${verb} cluster ${flags.name} with peer ${created.peer}`)
     if (created.warning) this.note(`warning: ${created.warning}`)
     const disks = await addFirstDisks(api, wanted, text => this.note(text))
-    this.print(flags.json, { ...created, disks }, () => '')
+    const changed = !member || disks.length > 0
+    this.print(flags.json, { ...created, disks, changed }, () => '')
+    if (member) return
     this.note((await api.call('cluster.show')).safety)
     const first = disks.length > 0 ? await stepAfterDisk(api) : 'add a disk: shoal disk add DEV'
     this.note(`next: ${first}; to invite other peers: shoal cluster token`)

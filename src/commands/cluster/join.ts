@@ -1,11 +1,14 @@
 import { Args, Flags } from '@oclif/core'
+import { stepAfterDisk } from '../../cli/add-disks.ts'
+import { ShoalCommand } from '../../cli/base-command.ts'
 import {
   addFirstDisks,
   checkFirstDisks,
-  firstDiskFlags,
-  stepAfterDisk,
-} from '../../cli/add-disks.ts'
-import { ShoalCommand } from '../../cli/base-command.ts'
+  describeMembership,
+  findMembership,
+  membershipFlags,
+  otherClusterError,
+} from '../../cli/first-membership.ts'
 import { readSecret } from '../../cli/secret.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -24,7 +27,7 @@ export default class ClusterJoin extends ShoalCommand {
     'ssh p1 shoal cluster token | <%= config.bin %> cluster join --client',
   ]
   static override flags = {
-    ...firstDiskFlags,
+    ...membershipFlags,
     witness: Flags.boolean({
       description: 'join as a witness, which votes but stores no data',
       exclusive: ['disk'],
@@ -46,13 +49,22 @@ export default class ClusterJoin extends ShoalCommand {
     const { args, flags } = await this.parse(ClusterJoin)
     const { witness, client } = flags
     const api = this.client(flags)
-    const wanted = await checkFirstDisks(api, flags)
-    const token = await readToken(args.token)
-    const joined = await api.call('cluster.join', { body: { token, witness, client } })
-    if (!flags.json) this.log(`${joined.peer} joined cluster ${joined.cluster_id}`)
+    const member = await findMembership(api, flags)
+    const wanted = await checkFirstDisks(api, flags, member !== undefined)
+    const token = await readToken(args.token, member !== undefined)
+    if (member && token !== '' && clusterIdOf(token) !== member.id.replaceAll('-', ''))
+      throw otherClusterError(member, 'the token is not one of that cluster')
+    const joined = member
+      ? await describeMembership(api, member)
+      : await api.call('cluster.join', { body: { token, witness, client } })
+    const cluster = member ?? (await api.call('cluster.show'))
+    const verb = member ? 'is a member of' : 'joined'
+    if (!flags.json) this.log(`${joined.peer} ${verb} cluster ${cluster.name}`)
     if (joined.warning) this.note(`warning: ${joined.warning}`)
     const disks = await addFirstDisks(api, wanted, text => this.note(text))
-    this.print(flags.json, { ...joined, disks }, () => '')
+    const changed = !member || disks.length > 0
+    this.print(flags.json, { ...joined, disks, changed }, () => '')
+    if (member) return
     this.note((await api.call('cluster.show')).safety)
     if (disks.length > 0) this.note(`next: ${await stepAfterDisk(api)}`)
     else if (client) this.note('next: attach a volume: shoal attach VOLUME')
@@ -60,9 +72,16 @@ export default class ClusterJoin extends ShoalCommand {
   }
 }
 
-async function readToken(argument = '-'): Promise<string> {
-  const token = argument === '-' ? await readSecret('token: ') : argument
-  if (token !== '') return token
+/** Reads the cluster's ID from a join token (docs/internals/formats/wire.md). */
+function clusterIdOf(token: string): string {
+  return Buffer.from(token.trim().slice('shoal1-'.length), 'base64url').toString('hex', 3, 19)
+}
+
+/** A member needs no token, and is not prompted for one. */
+async function readToken(argument: string | undefined, isMember: boolean): Promise<string> {
+  if (isMember && argument === undefined && process.stdin.isTTY) return ''
+  const token = argument === undefined || argument === '-' ? await readSecret('token: ') : argument
+  if (token !== '' || isMember) return token
   throw new ShoalError('usage', 'no token was given', {
     next: 'create one on a member of the cluster: shoal cluster token',
   })

@@ -1,5 +1,7 @@
+import { Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { hasCode } from '../../cli/repeatable.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 
 export default class ClusterLeave extends ShoalCommand {
@@ -11,19 +13,31 @@ export default class ClusterLeave extends ShoalCommand {
     'with shoal disk add --wipe.'
   static override examples = [
     '<%= config.bin %> cluster leave',
-    '<%= config.bin %> cluster leave --yes --confirm prod',
+    '<%= config.bin %> cluster leave --confirm prod',
   ]
-  static override flags = confirmFlags
+  static override flags = {
+    ...confirmFlags,
+    'if-exists': Flags.boolean({ description: 'succeed if this peer belongs to no cluster' }),
+  }
 
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterLeave)
     const api = this.client(flags)
     // Run the checks first, so that the operator never confirms a request that is then refused.
-    const leaving = await api.call('cluster.check_leave')
+    const leaving = await api.call('cluster.check_leave').catch(thrown => {
+      if (flags['if-exists'] && hasCode(thrown, 'no_cluster')) return undefined
+      throw thrown
+    })
+    if (!leaving)
+      return this.print(flags.json, { changed: false }, () => 'this peer belongs to no cluster')
     const action = `discard the state of cluster ${leaving.cluster} on this peer; ${describeDisks(leaving)}`
     await this.confirmDestructive(action, leaving.cluster, flags)
     const left = await api.call('cluster.leave')
-    this.print(flags.json, left, () => `this peer has left cluster ${left.cluster}`)
+    this.print(
+      flags.json,
+      { ...left, changed: true },
+      () => `this peer has left cluster ${left.cluster}`,
+    )
     this.note('next: join with a new token: shoal cluster join')
     for (const path of left.disks.map(shellQuote))
       this.note(`to reuse a disk after joining: shoal disk add ${path} --wipe --confirm ${path}`)

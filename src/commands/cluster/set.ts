@@ -40,6 +40,11 @@ export default class ClusterSet extends ShoalCommand {
     }
     if (Object.values(settings).every(value => value === null))
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
+    await this.observe(async () => {
+      const { leader, voters, voters_down, may_fail, map_epoch, safety, ...settings } =
+        await this.client(flags).call('cluster.show')
+      return settings
+    })
     const set = await this.client(flags).call('cluster.set', { body: settings })
     this.print(flags.json, set, () =>
       renderFields([

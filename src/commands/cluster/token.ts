@@ -1,6 +1,7 @@
 import { Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -27,6 +28,7 @@ export default class ClusterToken extends ShoalCommand {
     '<%= config.bin %> cluster token --revoke 3fa85f645717',
   ]
   static override flags = {
+    ...ifExistsFlag,
     ttl: Flags.string({
       description: 'lifetime of the token',
       default: defaults.tokenLifetime,
@@ -45,7 +47,11 @@ export default class ClusterToken extends ShoalCommand {
     const id = flags.revoke
     if (id !== undefined) {
       await this.client(flags).call('cluster.revoke_token', { params: { id } })
-      return this.print(flags.json, { revoked: id }, () => `revoked join token ${id}`)
+      return this.print(
+        flags.json,
+        { revoked: id, changed: true },
+        () => `revoked join token ${id}`,
+      )
     }
     const ttl_ms = parseDuration(flags.ttl)
     if (ttl_ms < ttlMsMin || ttl_ms > ttlMsMax) {
@@ -54,7 +60,7 @@ export default class ClusterToken extends ShoalCommand {
       })
     }
     const created = await this.client(flags).call('cluster.token', { body: { ttl_ms } })
-    this.print(flags.json, created, () => created.token)
+    this.print(flags.json, { ...created, changed: true }, () => created.token)
     if (created.warning) this.note(`warning: ${created.warning}`)
     if (flags.json) return
     this.note(`the ID of this token is ${created.id}`)

@@ -2,11 +2,13 @@ import { Args, Flags } from '@oclif/core'
 import {
   addDisk,
   ensureDefaultPolicy,
+  findOwnDisk,
   formatAddedDisk,
   stepAfterDisk,
 } from '../../cli/add-disks.ts'
 import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { differentError, ifAbsentFlag } from '../../cli/repeatable.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 import { parseSize } from '../../common/units.ts'
@@ -23,13 +25,14 @@ export default class DiskAdd extends ChangeCommand {
     '<%= config.bin %> disk add /dev/sdb --log /dev/nvme0n1p3',
     '<%= config.bin %> disk add /dev/sdb --encrypt',
     '<%= config.bin %> disk add /srv/shoal/disk1 --size 10GiB',
-    '<%= config.bin %> disk add /dev/sdb --wipe --yes --confirm /dev/sdb',
+    '<%= config.bin %> disk add /dev/sdb --wipe --confirm /dev/sdb',
     '<%= config.bin %> disk add /dev/sdb --existing',
   ]
   static override args = {
     path: Args.string({ required: true, description: 'absolute path on the peer' }),
   }
   static override flags = {
+    ...ifAbsentFlag,
     ...changeFlags,
     ...confirmFlags,
     size: Flags.string({ description: 'create a file of this size', helpValue: 'SIZE' }),
@@ -57,6 +60,12 @@ export default class DiskAdd extends ChangeCommand {
     if (!flags.wipe && flags.confirm !== undefined)
       throw new ShoalError('usage', '--confirm requires --wipe')
     const api = this.client(flags)
+    const own = flags['if-absent'] ? await findOwnDisk(api, args.path) : undefined
+    if (own) {
+      if (flags.encrypt && !own.encrypted) throw differentError(`disk ${own.id}`, 'encryption')
+      const text = `${args.path} is disk ${own.id}`
+      return this.print(flags.json, { ...own, changed: false }, () => text)
+    }
     const where = api.isLocal ? '' : ` on ${flags.peer ?? flags.server}`
     const log = flags.log === undefined ? '' : ` and ${flags.log}`
     const action = `destroy the contents of ${args.path}${log}${where}`
@@ -72,7 +81,7 @@ export default class DiskAdd extends ChangeCommand {
     }).catch(thrown => {
       throw api.isLocal ? thrown : withTargetFlags(toShoalError(thrown), flags)
     })
-    this.print(flags.json, disk, () => formatAddedDisk(disk))
+    this.print(flags.json, { ...disk, changed: true }, () => formatAddedDisk(disk))
     await ensureDefaultPolicy(api, text => this.note(text))
     if (!flags.json) this.note(`next: ${await stepAfterDisk(api)}`)
   }

@@ -1,4 +1,5 @@
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskDrain extends ChangeCommand {
@@ -16,6 +17,7 @@ export default class DiskDrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskDrain)
+    await this.observe(() => diskSettings(this.client(flags), args.id))
     const change = { type: 'disk_state' as const, disk: args.id, state: 'draining' as const }
     await this.change(change, flags, `disk ${args.id} is draining`)
   }

@@ -2,7 +2,10 @@ import { Flags } from '@oclif/core'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
 import { describeReplicas } from '../../cli/format/resources.ts'
+import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
+import { shellQuote } from '../../common/text/shell-quote.ts'
 
 export default class DiskRemove extends ChangeCommand {
   static override summary = 'Permanently remove a disk from the cluster'
@@ -13,10 +16,11 @@ export default class DiskRemove extends ChangeCommand {
     'never removed.'
   static override examples = [
     '<%= config.bin %> disk remove 3 --dry-run --force',
-    '<%= config.bin %> disk remove 3 --yes --confirm 3',
+    '<%= config.bin %> disk remove 3 --confirm 3',
   ]
   static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
+    ...ifExistsFlag,
     ...changeFlags,
     ...confirmFlags,
     force: Flags.boolean({ description: 'remove the disk even if it holds data' }),
@@ -28,6 +32,7 @@ export default class DiskRemove extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskRemove)
     const api = this.client(flags)
+    await this.observe(() => diskSettings(api, args.id))
     const params = { id: args.id }
     const found = await api.call('disk.show', { params })
     if (flags['dry-run']) {
@@ -46,5 +51,8 @@ export default class DiskRemove extends ChangeCommand {
       disk,
       () => `disk ${disk.id} is out; it will be removed once it is empty`,
     )
+    if (flags.json) return
+    const path = shellQuote(found.path)
+    this.note(`its data remains on it; to erase that, on ${found.peer}: shoal disk erase ${path}`)
   }
 }

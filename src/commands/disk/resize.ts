@@ -1,6 +1,7 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { withFileProgress } from '../../cli/file-progress.ts'
+import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 import { formatSize, parseNewSize } from '../../common/units.ts'
 
@@ -25,6 +26,7 @@ export default class DiskResize extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskResize)
     const api = this.client(flags)
+    await this.observe(() => diskSettings(api, args.id))
     const params = { id: args.id }
     const { path, size } = await api.call('disk.show', { params })
     const body = {

@@ -1,4 +1,5 @@
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskUndrain extends ChangeCommand {
@@ -9,6 +10,7 @@ export default class DiskUndrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskUndrain)
+    await this.observe(() => diskSettings(this.client(flags), args.id))
     const change = { type: 'disk_state' as const, disk: args.id, state: 'in' as const }
     await this.change(change, flags, `disk ${args.id} is in`)
   }

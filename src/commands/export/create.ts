@@ -3,6 +3,7 @@ import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatNvmeConnect } from '../../cli/format/shares.ts'
 import { createNvmeExport, nvmeFlags } from '../../cli/nvme-exports.ts'
+import { exportSettings } from '../../cli/observed.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -74,6 +75,7 @@ export default class ExportCreate extends ShoalCommand {
     const { args, flags } = await this.parse(ExportCreate)
     const { peer: peers = [], host: hosts = [], 'read-only-host': readers = [], ...server } = flags
     const reuse_name = flags['reuse-name']
+    await this.observe(() => exportSettings(this.client(server), args.volume))
     if (flags.nvme) {
       const body = { volume: args.volume, hosts, peers }
       const created = await createNvmeExport(this.client(server), body, flags)

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportDelete extends ShoalCommand {
@@ -18,6 +19,7 @@ export default class ExportDelete extends ShoalCommand {
     }),
   }
   static override flags = {
+    ...ifExistsFlag,
     force: Flags.boolean({ description: 'delete the export even if clients are connected' }),
     by: Flags.string({
       description: 'how to read a number that is both a volume name and an export ID',
@@ -36,7 +38,7 @@ export default class ExportDelete extends ShoalCommand {
       const params = { name: args.volume }
       deleted = (await api.call('export.delete_of_volume', { params, query })).id
     }
-    this.print(flags.json, { deleted }, () => `deleted export ${deleted}`)
+    this.print(flags.json, { deleted, changed: true }, () => `deleted export ${deleted}`)
   }
 }
 

@@ -3,6 +3,8 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatHost } from '../../cli/format/iscsi.ts'
 import { certificateFlags, withCertificates } from '../../cli/host-certificates.ts'
 import { hostFlags, hostSettings } from '../../cli/parse/iscsi-flags.ts'
+import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { canonicalInitiator, withPrefixLength } from '../../common/initiators.ts'
 
 export default class HostCreate extends ShoalCommand {
   static override summary = 'Add a host that may use exports over the network'
@@ -18,18 +20,28 @@ export default class HostCreate extends ShoalCommand {
     '<%= config.bin %> host create kvm1 --tls-dir kvm1-tls',
   ]
   static override args = { name: Args.string({ required: true, description: 'host name' }) }
-  static override flags = { ...hostFlags, ...certificateFlags }
+  static override flags = { ...ifAbsentFlag, ...hostFlags, ...certificateFlags }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(HostCreate)
     const initiators = flags.initiator ?? null
     const body = { name: args.name, initiators, ...(await hostSettings(flags)) }
     const api = this.client(flags)
-    const host = await withCertificates(api, args.name, flags, fields =>
-      api.call('host.create', { body: { ...body, ...fields } }),
-    )
-    this.print(flags.json, host, () => formatHost(host, host.credentials))
-    if (flags.json) return
+    const host = await createOnce(flags, {
+      what: `host ${args.name}`,
+      find: () => named(api.call('host.list'), args.name),
+      wanted: {
+        initiators: initiators?.map(canonicalInitiator) ?? [],
+        networks: body.networks?.map(withPrefixLength) ?? [],
+        chap: body.chap ?? undefined,
+      },
+      create: () =>
+        withCertificates(api, args.name, flags, fields =>
+          api.call('host.create', { body: { ...body, ...fields } }),
+        ),
+    })
+    this.print(flags.json, host, () => formatHost(host, host.changed ? host.credentials : null))
+    if (flags.json || !host.changed) return
     if (host.credentials) this.note('the secrets are not shown again')
     const kind = initiators ? '--iscsi' : '--nbd --listen ADDRESS'
     this.note(`next: shoal export create VOLUME ${kind} --host ${host.name}`)

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util'
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatHost } from '../../cli/format/iscsi.ts'
@@ -26,10 +27,13 @@ export default class HostSet extends ShoalCommand {
     if (Object.values(body).every(value => value === null) && !hasCertificates)
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal host set --help' })
     const api = this.client(flags)
+    const before = await api.call('host.show', { params: args })
     const host = await withCertificates(api, args.name, flags, fields =>
       api.call('host.set', { params: args, body: { ...body, ...fields } }),
     )
-    this.print(flags.json, host, () => formatHost(host, host.credentials))
+    const { credentials, ...after } = host
+    const changed = credentials !== null || !isDeepStrictEqual(before, after)
+    this.print(flags.json, { ...host, changed }, () => formatHost(host, host.credentials))
     if (host.credentials && !flags.json) this.note('the secrets are not shown again')
   }
 }

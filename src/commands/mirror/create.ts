@@ -3,6 +3,7 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { followMirror } from '../../cli/follow-job.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
+import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 
 export default class MirrorCreate extends ShoalCommand {
@@ -21,6 +22,7 @@ export default class MirrorCreate extends ShoalCommand {
     volume: Args.string({ required: true, description: 'one or more volumes' }),
   }
   static override flags = {
+    ...ifAbsentFlag,
     decrypt: decryptFlag,
     to: Flags.string({ required: true, description: 'name of the remote', helpValue: 'REMOTE' }),
     every: Flags.string({
@@ -53,12 +55,22 @@ export default class MirrorCreate extends ShoalCommand {
       limit: parseLimit(flags.limit),
       policy: flags['remote-policy'] ?? null,
     }
-    const created = await api.call('mirror.create', { body })
+    const { volumes, remote, every_ms, limit } = body
+    const { changed, ...created } = await createOnce(flags, {
+      what: `mirror ${name}`,
+      find: () => named(api.call('mirror.list'), name),
+      wanted: { volumes, remote, every_ms, limit },
+      create: () => api.call('mirror.create', { body }),
+    })
     const mirror = flags.wait
       ? await followMirror(api, name, flags.json, one => one.last_point !== null)
       : created
-    this.print(flags.json, mirror, () => `created mirror ${name}`)
-    if (!flags.wait && !flags.json)
+    this.print(
+      flags.json,
+      { ...mirror, changed },
+      () => `${changed ? 'created' : 'found'} mirror ${name}`,
+    )
+    if (changed && !flags.wait && !flags.json)
       this.note(`the first copy has started: shoal mirror show ${name}`)
   }
 }

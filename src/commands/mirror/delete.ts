@@ -1,6 +1,7 @@
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 
 export default class MirrorDelete extends ShoalCommand {
   static override summary = 'Remove this side of a mirror'
@@ -10,7 +11,7 @@ export default class MirrorDelete extends ShoalCommand {
     'they are deleted.'
   static override examples = ['<%= config.bin %> mirror delete shop --confirm shop']
   static override args = mirrorArgs
-  static override flags = confirmFlags
+  static override flags = { ...confirmFlags, ...ifExistsFlag }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(MirrorDelete)
@@ -23,6 +24,6 @@ export default class MirrorDelete extends ShoalCommand {
         : ''
     await this.confirmDestructive(`end mirror ${name}${also}`, name, flags)
     await api.call('mirror.delete', { params: args })
-    this.print(flags.json, { deleted: name }, () => `deleted mirror ${name}`)
+    this.print(flags.json, { deleted: name, changed: true }, () => `deleted mirror ${name}`)
   }
 }

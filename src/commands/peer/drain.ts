@@ -1,5 +1,6 @@
 import { Args } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { peerSettings } from '../../cli/observed.ts'
 
 export default class PeerDrain extends ChangeCommand {
   static override summary = 'Move all data off the disks of a peer'
@@ -15,6 +16,7 @@ export default class PeerDrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerDrain)
+    await this.observe(() => peerSettings(this.client(flags), [args.peer]))
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'draining' as const }
     await this.change(change, flags, `peer ${args.peer} is draining`)
   }

@@ -3,6 +3,8 @@ import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
 import { describeReplicas } from '../../cli/format/resources.ts'
+import { peerSettings } from '../../cli/observed.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -22,10 +24,11 @@ export default class PeerRemove extends ChangeCommand {
     'again, run shoal cluster leave on it, then shoal cluster join with a new token.'
   static override examples = [
     '<%= config.bin %> peer remove p3 --dry-run',
-    '<%= config.bin %> peer remove p3 --yes --confirm p3',
+    '<%= config.bin %> peer remove p3 --confirm p3',
   ]
   static override args = { peer: Args.string({ required: true, description: 'peer name' }) }
   static override flags = {
+    ...ifExistsFlag,
     ...changeFlags,
     ...confirmFlags,
     force: Flags.boolean({ description: 'remove the peer even if its disks hold data' }),
@@ -37,6 +40,7 @@ export default class PeerRemove extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerRemove)
     const api = this.client(flags)
+    await this.observe(() => peerSettings(api, [args.peer]))
     const params = { name: args.peer }
     const found = await api.call('peer.show', { params })
     if (flags['dry-run']) {

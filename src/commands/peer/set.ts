@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ChangeCommand, type ChangeValues, changeFlags } from '../../cli/change-command.ts'
+import { peerSettings } from '../../cli/observed.ts'
 import { parseNames, parsePairs } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -47,6 +48,7 @@ export default class PeerSet extends ChangeCommand {
       rack: domains.get('rack') ?? null,
       zone: domains.get('zone') ?? null,
     }
+    await this.observe(() => peerSettings(this.client(flags), change.peers))
     await this.change(change, flags, `updated ${args.peers}`)
   }
 
@@ -54,6 +56,8 @@ export default class PeerSet extends ChangeCommand {
     if (name === undefined || others.length > 0 || flags['dry-run'])
       throw new ShoalError('usage', '--iscsi-portal takes exactly one peer, and has no dry run')
     const [api, params] = [this.client(flags), { name }]
+    const portals = () => api.call('portal.list')
+    await this.observe(async () => (await portals()).find(one => one.peer === name)?.address)
     if (address === 'none') {
       await api.call('portal.remove', { params })
       return this.print(flags.json, { removed: name }, () => `${name} has no iSCSI portal`)

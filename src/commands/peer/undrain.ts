@@ -1,5 +1,6 @@
 import { Args } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { peerSettings } from '../../cli/observed.ts'
 
 export default class PeerUndrain extends ChangeCommand {
   static override summary = 'Cancel the drain of a peer and let it receive data again'
@@ -9,6 +10,7 @@ export default class PeerUndrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerUndrain)
+    await this.observe(() => peerSettings(this.client(flags), [args.peer]))
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'in' as const }
     await this.change(change, flags, `peer ${args.peer} is in`)
   }

@@ -2,7 +2,8 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatPolicy } from '../../cli/format/resources.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
-import { parseNames } from '../../cli/parse/lists.ts'
+import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
+import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
 
@@ -16,14 +17,16 @@ export default class PolicyCreate extends ShoalCommand {
     'Small writes are slower than with replicas. The code of a policy cannot be changed, but ' +
     'shoal volume set moves a volume to another policy.'
   static override examples = [
-    '<%= config.bin %> policy create default --copies 3',
+    '<%= config.bin %> policy create default --replicas 3',
     '<%= config.bin %> policy create ec --ec 4+2',
-    '<%= config.bin %> policy create fast --copies 2 --class nvme --domain rack',
-    '<%= config.bin %> policy create wide --copies 3 --max-per rack=2 --labels new --localize zone:west',
+    '<%= config.bin %> policy create fast --replicas 2 --class nvme --domain rack',
+    '<%= config.bin %> policy create wide --replicas 3 --max-per rack=2 --label new --localize zone:west',
   ]
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
   static override flags = {
-    copies: Flags.integer({
+    ...ifAbsentFlag,
+    replicas: Flags.integer({
+      aliases: ['copies'],
       description: `number of replicas of each block (default: ${defaults.copies})`,
       exclusive: ['ec'],
       min: 1,
@@ -35,7 +38,7 @@ export default class PolicyCreate extends ShoalCommand {
     }),
     'min-in-sync': Flags.integer({
       description:
-        'minimum in-sync replicas or shards for writes to proceed (default: copies - 1, at ' +
+        'minimum in-sync replicas or shards for writes to proceed (default: replicas - 1, at ' +
         'least 1; with --ec K+1, or K if M is 1)',
       min: 1,
       max: widthMax,
@@ -53,10 +56,7 @@ export default class PolicyCreate extends ShoalCommand {
       description: 'additional replica limits per domain, such as rack=2,zone=2',
       helpValue: 'LIMITS',
     }),
-    labels: Flags.string({
-      description: 'use only disks that have all of these labels',
-      helpValue: 'LABELS',
-    }),
+    label: diskLabelFlag('use only disks that have all of these labels'),
     localize: Flags.string({
       description: 'keep one replica in peer:NAME or zone:NAME',
       helpValue: 'DOMAIN',
@@ -78,25 +78,39 @@ export default class PolicyCreate extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicyCreate)
-    const policy = await this.client(flags).call('policy.create', {
-      body: {
-        name: args.name,
-        copies: flags.copies ?? null,
-        ec: flags.ec ?? null,
-        min_in_sync: flags['min-in-sync'] ?? null,
-        failure_domain: flags.domain as 'disk' | 'peer' | 'rack' | 'zone',
-        class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
-        pg_count: flags.groups ?? null,
-        max_per: parseDomainLimits(flags['max-per'] ?? 'none'),
-        labels: parseNames(flags.labels ?? ''),
-        localize: flags.localize ?? null,
-        allow_short: flags['allow-short'],
-        dry_run: flags['dry-run'],
+    const api = this.client(flags)
+    const body = {
+      name: args.name,
+      copies: flags.replicas ?? null,
+      ec: flags.ec ?? null,
+      min_in_sync: flags['min-in-sync'] ?? null,
+      failure_domain: flags.domain as 'disk' | 'peer' | 'rack' | 'zone',
+      class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
+      pg_count: flags.groups ?? null,
+      max_per: parseDomainLimits(flags['max-per'] ?? 'none'),
+      labels: parseNames(flags.label?.join() ?? ''),
+      localize: flags.localize ?? null,
+      allow_short: flags['allow-short'],
+      dry_run: flags['dry-run'],
+    }
+    if (flags['dry-run']) {
+      const planned = await api.call('policy.create', { body })
+      this.print(flags.json, planned, () => formatPolicy(planned))
+      return this.note('dry run: nothing was changed')
+    }
+    const { ec, failure_domain, max_per, labels, localize } = body
+    const policy = await createOnce(flags, {
+      what: `policy ${args.name}`,
+      find: () => named(api.call('policy.list'), args.name),
+      wanted: {
+        ...{ ec, failure_domain, max_per, labels, localize, class: body.class },
+        copies: ec === null ? (body.copies ?? defaults.copies) : null,
+        min_in_sync: flags['min-in-sync'],
       },
+      create: () => api.call('policy.create', { body }),
     })
     this.print(flags.json, policy, () => formatPolicy(policy))
-    if (flags['dry-run']) this.note('dry run: nothing was changed')
-    else if (policy.state === 'empty')
+    if (policy.state === 'empty')
       this.note(`next: add disks on at least ${policy.width} peers (shoal disk add DEV)`)
   }
 }

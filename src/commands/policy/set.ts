@@ -2,9 +2,10 @@ import { Args, Flags } from '@oclif/core'
 import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
+import { policySettings } from '../../cli/observed.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { limitFlags } from '../../cli/parse/limit-flags.ts'
-import { parseNames } from '../../cli/parse/lists.ts'
+import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatLimits, parseLimits } from '../../common/io-limits.ts'
@@ -15,9 +16,9 @@ export default class PolicySet extends ChangeCommand {
     'Data moves as the new rules require. Reducing the number of replicas requires ' +
     'confirmation. A change of --reads applies to each volume from its next attachment; all ' +
     'other changes apply immediately.\n\n' +
-    'Increasing --copies also raises --min-in-sync to one less than the new number. If that ' +
+    'Increasing --replicas also raises --min-in-sync to one less than the new number. If that ' +
     'would block writes until the new replicas are built, the cluster raises it as soon as ' +
-    'enough replicas are in sync. Decreasing --copies lowers a default --min-in-sync likewise.\n\n' +
+    'enough replicas are in sync. Decreasing --replicas lowers a default --min-in-sync likewise.\n\n' +
     'The erasure code of a policy cannot be changed, and neither can a policy change between ' +
     'replicas and an erasure code. Use shoal volume set to move its volumes to another policy.\n\n' +
     'Increasing --groups splits each placement group on its disks, while all volumes stay ' +
@@ -26,12 +27,12 @@ export default class PolicySet extends ChangeCommand {
     'count doubles whenever there are enough disks for twice as many.'
   static override examples = [
     '<%= config.bin %> policy set default --domain rack --dry-run',
-    '<%= config.bin %> policy set default --copies 3 --max-per rack=2',
-    '<%= config.bin %> policy set fast --class nvme --labels new',
+    '<%= config.bin %> policy set default --replicas 3 --max-per rack=2',
+    '<%= config.bin %> policy set fast --class nvme --label new',
     '<%= config.bin %> policy set default --groups 256',
     '<%= config.bin %> policy set default --groups auto',
     '<%= config.bin %> policy set bulk --iops-max 2000',
-    '<%= config.bin %> policy set default --copies 2 --yes --confirm default',
+    '<%= config.bin %> policy set default --replicas 2 --confirm default',
   ]
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
   static override flags = {
@@ -43,9 +44,14 @@ export default class PolicySet extends ChangeCommand {
       allowNo: true,
     }),
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
-    copies: Flags.integer({ description: 'number of replicas of each block', min: 1, max: 7 }),
+    replicas: Flags.integer({
+      aliases: ['copies'],
+      description: 'number of replicas of each block',
+      min: 1,
+      max: 7,
+    }),
     // Accepted only so that the error can explain the alternative.
-    ec: Flags.string({ hidden: true, exclusive: ['copies'] }),
+    ec: Flags.string({ hidden: true, exclusive: ['replicas'] }),
     'min-in-sync': Flags.integer({
       description: 'minimum in-sync replicas or shards for writes to proceed',
       min: 1,
@@ -67,10 +73,7 @@ export default class PolicySet extends ChangeCommand {
       description: 'replica limits per domain, such as peer=1,rack=2; none clears them',
       helpValue: 'LIMITS',
     }),
-    labels: Flags.string({
-      description: 'use only disks that have all of these labels; empty allows any',
-      helpValue: 'LABELS',
-    }),
+    label: diskLabelFlag('use only disks that have all of these labels; empty allows any'),
     localize: Flags.string({
       description: 'keep one replica in peer:NAME or zone:NAME; none clears it',
       helpValue: 'DOMAIN',
@@ -87,16 +90,17 @@ export default class PolicySet extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicySet)
+    await this.observe(() => policySettings(this.client(flags), args.name))
     const change: PolicyChange = {
       name: flags.rename ?? null,
-      copies: flags.copies ?? null,
+      copies: flags.replicas ?? null,
       ec: flags.ec ?? null,
       min_in_sync: flags['min-in-sync'] ?? null,
       failure_domain: (flags.domain ?? null) as PolicyChange['failure_domain'],
       class: (flags.class ?? null) as PolicyChange['class'],
       reads: (flags.reads ?? null) as PolicyChange['reads'],
       max_per: flags['max-per'] === undefined ? null : parseDomainLimits(flags['max-per']),
-      labels: flags.labels === undefined ? null : parseNames(flags.labels),
+      labels: flags.label === undefined ? null : parseNames(flags.label.join()),
       localize: flags.localize ?? null,
       ...parsePgCount(flags.groups),
     }
@@ -151,15 +155,15 @@ export default class PolicySet extends ChangeCommand {
     name: string,
     flags: ConfirmValues &
       ClientValues & {
-        copies?: number | undefined
+        replicas?: number | undefined
       },
   ): Promise<void> {
-    if (flags.copies === undefined) return
+    if (flags.replicas === undefined) return
     const policy = await this.client(flags).call('policy.show', { params: { name } })
-    if (policy.copies === null || flags.copies >= policy.copies) return
+    if (policy.copies === null || flags.replicas >= policy.copies) return
     const action =
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
-      `from ${policy.copies} to ${flags.copies} replicas`
+      `from ${policy.copies} to ${flags.replicas} replicas`
     await this.confirmDestructive(action, name, flags)
   }
 }

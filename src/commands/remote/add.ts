@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { readFlagFile, serverUrl } from '../../cli/server-address.ts'
 
 export default class RemoteAdd extends ShoalCommand {
@@ -16,6 +17,7 @@ export default class RemoteAdd extends ShoalCommand {
     name: Args.string({ required: true, description: 'name of the remote' }),
   }
   static override flags = {
+    ...ifAbsentFlag,
     url: Flags.string({
       required: true,
       multiple: true,
@@ -32,7 +34,11 @@ export default class RemoteAdd extends ShoalCommand {
       description: 'CA certificate of the other cluster (default: the public authorities)',
       helpValue: 'PATH',
     }),
-    replace: Flags.boolean({ description: 'replace the remote of this name', default: false }),
+    replace: Flags.boolean({
+      description: 'replace the remote of this name',
+      default: false,
+      exclusive: ['if-absent'],
+    }),
   }
 
   async run(): Promise<void> {
@@ -45,7 +51,13 @@ export default class RemoteAdd extends ShoalCommand {
       ca: caFile === undefined ? null : readFlagFile('--remote-ca-file', caFile),
       replace: flags.replace,
     }
-    const added = await this.client(flags).call('remote.add', { body })
-    this.print(flags.json, added, () => `added remote ${added.name}`)
+    const api = this.client(flags)
+    const added = await createOnce(flags, {
+      what: `remote ${args.name}`,
+      find: () => named(api.call('remote.list'), args.name),
+      wanted: { urls: body.urls },
+      create: () => api.call('remote.add', { body }),
+    })
+    this.print(flags.json, added, () => `${added.changed ? 'added' : 'found'} remote ${added.name}`)
   }
 }

@@ -1,5 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 
 export default class RemoteRemove extends ShoalCommand {
   static override summary = 'Remove a remote'
@@ -10,10 +11,15 @@ export default class RemoteRemove extends ShoalCommand {
   static override args = {
     name: Args.string({ required: true, description: 'name of the remote' }),
   }
+  static override flags = ifExistsFlag
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(RemoteRemove)
     await this.client(flags).call('remote.remove', { params: { name: args.name } })
-    this.print(flags.json, { removed: args.name }, () => `removed remote ${args.name}`)
+    this.print(
+      flags.json,
+      { removed: args.name, changed: true },
+      () => `removed remote ${args.name}`,
+    )
   }
 }

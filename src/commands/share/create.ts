@@ -1,8 +1,11 @@
 import { Args, Flags } from '@oclif/core'
+import type { Contract } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatShare } from '../../cli/format/shares.ts'
 import { listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { shareAccessFlags } from '../../cli/parse/share-flags.ts'
+import { createOnce, ifAbsentFlag } from '../../cli/repeatable.ts'
+import { withPrefixLength } from '../../common/initiators.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class ShareCreate extends ShoalCommand {
@@ -20,6 +23,7 @@ export default class ShareCreate extends ShoalCommand {
   ]
   static override args = { name: Args.string({ required: true, description: 'share name' }) }
   static override flags = {
+    ...ifAbsentFlag,
     nfs: Flags.boolean({ description: 'serve NFS version 4', exactlyOne: ['nfs', 'smb'] }),
     smb: Flags.boolean({ description: 'serve SMB versions 2 and 3', exactlyOne: ['nfs', 'smb'] }),
     address: Flags.string({
@@ -57,21 +61,31 @@ export default class ShareCreate extends ShoalCommand {
     const { args, flags } = await this.parse(ShareCreate)
     const { name } = args
     const { peer: peers = [], ...server } = flags
-    const share = await this.client(server).call('share.create', {
-      body: {
-        name,
-        protocol: flags.nfs ? 'nfs' : 'smb',
-        address: flags.address,
-        size: flags.size === undefined ? null : parseSize(flags.size),
-        policy: flags.policy ?? null,
-        encrypt: flags.encrypt,
-        file_system: flags.mkfs === 'xfs' ? 'xfs' : 'ext4',
-        networks: flags.allow ?? [],
-        read_only_networks: flags['allow-read-only'] ?? [],
-        root_squash: flags['root-squash'] ?? true,
-        peers,
-        reuse_name: flags['reuse-name'],
+    const api = this.client(server)
+    const body: Contract['share.create']['body'] = {
+      name,
+      protocol: flags.nfs ? 'nfs' : 'smb',
+      address: flags.address,
+      size: flags.size === undefined ? null : parseSize(flags.size),
+      policy: flags.policy ?? null,
+      encrypt: flags.encrypt,
+      file_system: flags.mkfs === 'xfs' ? 'xfs' : 'ext4',
+      networks: flags.allow ?? [],
+      read_only_networks: flags['allow-read-only'] ?? [],
+      root_squash: flags['root-squash'] ?? true,
+      peers,
+      reuse_name: flags['reuse-name'],
+    }
+    const { protocol, address, root_squash } = body
+    const share = await createOnce(flags, {
+      what: `share ${name}`,
+      find: async () => (await api.call('share.list')).find(one => one.volume === name),
+      wanted: {
+        ...{ protocol, address, root_squash },
+        networks: body.networks.map(withPrefixLength),
+        read_only_networks: body.read_only_networks.map(withPrefixLength),
       },
+      create: () => api.call('share.create', { body }),
     })
     this.print(flags.json, share, () => formatShare(share))
     if (share.peers.length === 1) this.note('the share has one peer, and fails with it')

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 
 export default class ShareDelete extends ShoalCommand {
   static override summary = 'Stop serving a share, and keep its volume'
@@ -9,6 +10,7 @@ export default class ShareDelete extends ShoalCommand {
   static override examples = ['<%= config.bin %> share delete docs']
   static override args = { name: Args.string({ required: true, description: 'share name' }) }
   static override flags = {
+    ...ifExistsFlag,
     force: Flags.boolean({ description: 'delete the share even if clients are connected' }),
   }
 
@@ -16,7 +18,11 @@ export default class ShareDelete extends ShoalCommand {
     const { args, flags } = await this.parse(ShareDelete)
     const query = flags.force ? { force: true } : {}
     await this.client(flags).call('share.delete', { params: args, query })
-    this.print(flags.json, { deleted: args.name }, () => `deleted share ${args.name}`)
+    this.print(
+      flags.json,
+      { deleted: args.name, changed: true },
+      () => `deleted share ${args.name}`,
+    )
     if (!flags.json) this.note(`to delete its files too: shoal volume delete ${args.name}`)
   }
 }

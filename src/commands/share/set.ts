@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatShare } from '../../cli/format/shares.ts'
+import { shareSettings } from '../../cli/observed.ts'
 import { listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { shareAccessFlags } from '../../cli/parse/share-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -32,6 +33,7 @@ export default class ShareSet extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ShareSet)
+    await this.observe(() => shareSettings(this.client(flags), args.name))
     const change = {
       networks: flags.allow ?? [],
       read_only_networks: flags['allow-read-only'] ?? [],

@@ -1,6 +1,8 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
+import { ifExistsFlag, unlessAbsent } from '../../cli/repeatable.ts'
 import { parseSnapshotName } from '../../common/names.ts'
 
 export default class SnapshotDelete extends ShoalCommand {
@@ -11,14 +13,15 @@ export default class SnapshotDelete extends ShoalCommand {
     'affected: the data that they need stays until they are flattened or deleted.\n\n' +
     'To confirm, give the name of the first snapshot, with or without its volume.'
   static override examples = [
-    '<%= config.bin %> snapshot delete db0@monday --yes --confirm db0@monday',
-    '<%= config.bin %> snapshot delete data@nightly wal@nightly --yes --confirm nightly',
+    '<%= config.bin %> snapshot delete db0@monday --confirm db0@monday',
+    '<%= config.bin %> snapshot delete data@nightly wal@nightly --confirm nightly',
   ]
   static override strict = false
   static override args = {
     snapshot: Args.string({ required: true, description: 'VOLUME@NAME; may be repeated' }),
   }
   static override flags = {
+    ...ifExistsFlag,
     ...confirmFlags,
     force: Flags.boolean({
       description: 'end attachments of the snapshots on peers that are down',
@@ -29,7 +32,9 @@ export default class SnapshotDelete extends ShoalCommand {
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(SnapshotDelete)
     const api = this.client(flags)
-    const snapshots = argv as string[]
+    const snapshots = flags['if-exists']
+      ? await existing(api, argv as string[])
+      : (argv as string[])
     const remove = (dry_run: boolean) =>
       api.call('snapshot.delete', { body: { snapshots, force: flags.force, dry_run } })
     await remove(true)
@@ -39,8 +44,18 @@ export default class SnapshotDelete extends ShoalCommand {
     await this.confirmDestructive(`destroy ${noun} ${abbreviate(snapshots)}`, answer, flags)
     for (const { name, clones } of (await remove(false)).filter(one => one.clones.length > 0))
       this.note(`the data of ${name} stays until its clones are flattened: ${abbreviate(clones)}`)
-    this.print(flags.json, { deleted: snapshots }, () =>
+    this.print(flags.json, { deleted: snapshots, changed: true }, () =>
       snapshots.map(name => `deleted ${name}`).join('\n'),
     )
   }
+}
+
+/** Omits the snapshots that do not exist, unless that leaves none. */
+async function existing(api: ApiClient, names: string[]): Promise<string[]> {
+  const query = { usage: false, current: true }
+  const found = await Promise.all(
+    names.map(name => unlessAbsent(api.call('snapshot.show', { params: { name }, query }))),
+  )
+  const present = names.filter((_, index) => found[index] && !found[index].deleted)
+  return present.length > 0 ? present : names
 }

@@ -1,6 +1,7 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatSnapshot } from '../../cli/format/snapshots.ts'
+import { snapshotSettings } from '../../cli/observed.ts'
 import { parseLabelChanges, removeLabelFlag } from '../../cli/parse/driver-flags.ts'
 
 export default class SnapshotLabel extends ShoalCommand {
@@ -20,6 +21,7 @@ export default class SnapshotLabel extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(SnapshotLabel)
+    await this.observe(() => snapshotSettings(this.client(flags), [args.snapshot]))
     const snapshot = await this.client(flags).call('snapshot.label', {
       params: { name: args.snapshot },
       body: { labels: parseLabelChanges(argv.slice(1) as string[], flags.remove) },

@@ -8,7 +8,7 @@ export default class SnapshotRollback extends ShoalCommand {
     'The volume must be detached. The data that no snapshot holds is lost; to keep it, take a ' +
     'snapshot first. All snapshots stay, including the later ones, and the volume keeps its size.'
   static override examples = [
-    '<%= config.bin %> snapshot rollback db0@before-upgrade --yes --confirm db0',
+    '<%= config.bin %> snapshot rollback db0@before-upgrade --confirm db0',
   ]
   static override args = { snapshot: Args.string({ required: true, description: 'VOLUME@NAME' }) }
   static override flags = confirmFlags

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -31,6 +32,7 @@ export default class TokenCreate extends ShoalCommand {
     }),
   }
   static override flags = {
+    ...ifAbsentFlag,
     role: Flags.option({ description: 'what the token permits', options: roles, required: true })(),
     prefix: Flags.string({
       description: 'limit the token to the volumes whose names begin with this text',
@@ -60,9 +62,18 @@ export default class TokenCreate extends ShoalCommand {
     }
     const quota = flags.quota === undefined ? null : parseSize(flags.quota)
     const body = { name: args.name, role: flags.role, ttl_ms, prefix: flags.prefix ?? null, quota }
-    const created = await this.client(flags).call('token.create', { body })
-    this.print(flags.json, created, () => created.token)
-    if (flags.json) return
+    const api = this.client(flags)
+    const created = await createOnce(flags, {
+      what: `token ${args.name}`,
+      find: async () => {
+        const found = await named(api.call('token.list'), args.name)
+        return found?.state === 'active' ? found : undefined
+      },
+      wanted: { role: body.role, prefix: body.prefix, quota },
+      create: () => api.call('token.create', { body }),
+    })
+    this.print(flags.json, created, () => (created.changed ? created.token : ''))
+    if (flags.json || !created.changed) return
     this.note(`this token is not shown again; it expires at ${created.expires_at}`)
     if (created.parent) this.note(`it ends when token ${created.parent} expires or is revoked`)
     this.note('next: give the client the token and the output of: shoal cluster ca')

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
+import { volumeIds } from '../../cli/observed.ts'
+import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { parseSize } from '../../common/units.ts'
@@ -47,6 +48,7 @@ export default class VolumeClone extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(VolumeClone)
+    await this.observe(() => volumeIds(this.client(flags), argv.slice(1) as string[]))
     const operation = isSnapshotName(args.snapshot) ? 'volume.clone' : 'volume.clone_current'
     const clones = await this.client(flags).call(operation, {
       params: { name: args.snapshot },

@@ -1,8 +1,9 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { ifAbsentFlag } from '../../cli/parse/driver-flags.ts'
+import { volumeSettings } from '../../cli/observed.ts'
 import { limitFlags, weightFlag } from '../../cli/parse/limit-flags.ts'
+import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseLimits } from '../../common/io-limits.ts'
@@ -66,6 +67,7 @@ export default class VolumeCreate extends ShoalCommand {
     const limits = parseLimits(flags)
     checkCompressible(flags)
     const api = this.client(flags)
+    await this.observe(() => volumeSettings(api, args.name))
     const created = await api.call('volume.create', {
       body: {
         name: args.name,

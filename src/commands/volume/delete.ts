@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { formatInterval } from '../../common/duration.ts'
 
 export default class VolumeDelete extends ShoalCommand {
@@ -13,11 +14,12 @@ export default class VolumeDelete extends ShoalCommand {
     'locked, attached or exported. Clones are not affected: a purged volume is listed as retained ' +
     'until they are flattened or purged.'
   static override examples = [
-    '<%= config.bin %> volume delete db0 --yes --confirm db0',
+    '<%= config.bin %> volume delete db0 --confirm db0',
     '<%= config.bin %> volume delete scratch --purge',
   ]
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
+    ...ifExistsFlag,
     ...confirmFlags,
     ...ifIdFlag,
     'keep-snapshots': Flags.boolean({
@@ -43,7 +45,11 @@ export default class VolumeDelete extends ShoalCommand {
     const query = { purge: flags.purge, keep_snapshots }
     // The name may have passed to another volume while the prompt was waiting.
     const recycled = await api.call('volume.delete', { params, query, ifId: flags['if-id'] ?? id })
-    this.print(flags.json, { deleted: name, recycled }, () => `deleted volume ${name}`)
+    this.print(
+      flags.json,
+      { deleted: name, recycled, changed: true },
+      () => `deleted volume ${name}`,
+    )
     if (recycled && !flags.json) {
       this.note(
         `it keeps its space until ${recycled.expires_at}; to get it back: shoal volume restore ${recycled.name}`,

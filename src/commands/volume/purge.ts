@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
+import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class VolumePurge extends ShoalCommand {
@@ -9,11 +10,12 @@ export default class VolumePurge extends ShoalCommand {
     'This frees their space, and cannot be undone. With --all, confirm with the word "all". ' +
     'Volumes that are deleted after the command has started are not affected.'
   static override examples = [
-    '<%= config.bin %> volume purge db0 --yes --confirm db0',
+    '<%= config.bin %> volume purge db0 --confirm db0',
     '<%= config.bin %> volume purge --all --dry-run',
   ]
   static override args = { name: Args.string({ description: 'former volume name, or NAME~ID' }) }
   static override flags = {
+    ...ifExistsFlag,
     ...confirmFlags,
     all: Flags.boolean({ description: 'empty the recycle bin' }),
     'dry-run': Flags.boolean({ char: 'n', description: 'only show what would be purged' }),
@@ -34,7 +36,11 @@ export default class VolumePurge extends ShoalCommand {
         : [await api.call('volume.show_deleted', { params: { name } })]
     const names = volumes.map(one => one.name)
     if (names.length === 0)
-      return this.print(flags.json, { purged: names }, () => 'the recycle bin is empty')
+      return this.print(
+        flags.json,
+        { purged: names, changed: false },
+        () => 'the recycle bin is empty',
+      )
     if (flags['dry-run']) {
       const lines = names.map(one => `would purge volume ${one}`)
       this.print(flags.json, { would_purge: names }, () => lines.join('\n'))
@@ -54,6 +60,6 @@ export default class VolumePurge extends ShoalCommand {
       purged.push(one)
       if (!flags.json) this.print(false, null, () => `purged volume ${one}`)
     }
-    this.print(flags.json, { purged }, () => '')
+    this.print(flags.json, { purged, changed: purged.length > 0 }, () => '')
   }
 }

@@ -4,6 +4,7 @@ import type { Reply } from '../../api/contract.ts'
 import { ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 import { awaitDeviceGrowth } from '../../cli/device-growth.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
+import { volumeSettings } from '../../cli/observed.ts'
 import type { ShoalError } from '../../common/errors.ts'
 import { parseNewSize } from '../../common/units.ts'
 import { growableMount, growMounted } from '../../mount/grower.ts'
@@ -27,6 +28,7 @@ export default class VolumeResize extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeResize)
     const api = this.client(flags)
+    await this.observe(() => volumeSettings(api, args.name))
     const params = { name: args.name }
     const size = await parseNewSize(
       args.size,

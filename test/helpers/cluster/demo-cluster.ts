@@ -212,9 +212,10 @@ export class DemoCluster {
   }
 
   /** Starts an additional peer that does not belong to any cluster yet. */
-  async startNonMember(name: string, folder = name): Promise<DemoPeer> {
-    const [data_port, gossip_port] = (await findFreePorts(2, systemRandom)) as [number, number]
-    const peer = { name, id: null, dir: join(this.dir, folder), data_port, gossip_port }
+  async startNonMember(name: string, folder = name, servesApi = false): Promise<DemoPeer> {
+    const [data_port = 0, gossip_port = 0, api_port] = await findFreePorts(3, systemRandom)
+    const ports = { data_port, gossip_port, ...(servesApi && { api_port }) }
+    const peer = { name, id: null, dir: join(this.dir, folder), ...ports }
     this.nonMembers.push(peer)
     await startPeer(peer, hangGuardMs)
     return peer

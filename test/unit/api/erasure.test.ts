@@ -67,7 +67,7 @@ test('an impossible policy is refused with its limit, and nothing is proposed', 
   )
   assert.match(await refusal({ ec: '2+1', min_in_sync: 1 }), 'between 2 and 3')
   assert.match(await refusal({ ec: '2+1', min_in_sync: 4 }), 'between 2 and 3')
-  assert.match(await refusal({ ec: '2+1', copies: 3 }), 'only one of --copies and --ec')
+  assert.match(await refusal({ ec: '2+1', copies: 3 }), 'only one of --replicas and --ec')
   assert.equal(fixture.data.proposals, [])
 })
 
@@ -80,7 +80,7 @@ test('the minimum of a policy can change, but its scheme cannot', async ({ fixtu
   await set('ec', { min_in_sync: 3 })
   assert.is(fixture.data.state!.policies[1]!.min_in_sync, 3)
   await failure(set('ec', { min_in_sync: 1 }), 'bad_request')
-  assert.match((await failure(set('ec', { copies: 3 }), 'refused')).next!, 'NEW --copies 3')
+  assert.match((await failure(set('ec', { copies: 3 }), 'refused')).next!, 'NEW --replicas 3')
   assert.match((await failure(set('ec', { ec: '2+2' }), 'refused')).next!, 'NEW --ec 2+2')
   await failure(set('default', { ec: '2+1' }), 'refused')
 })

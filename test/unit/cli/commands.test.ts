@@ -209,7 +209,7 @@ cli('a destructive command requires confirmation with the exact name', async ({ 
   await shoal(fixture, 'volume', 'create', 'gone', '--size', '1GiB')
   const result = await shoal(fixture, 'volume', 'delete', 'gone', '--yes')
   assert.is(result.code, 2)
-  assert.match(result.stderr, '--yes --confirm gone')
+  assert.match(result.stderr, 'with --confirm gone')
   assert.is((await shoal(fixture, 'volume', 'delete', 'gone', '--confirm', 'db')).code, 2)
   const done = await shoal(fixture, 'volume', 'delete', 'gone', '--yes', '--confirm', 'gone')
   assert.is(done.code, 0, done.stderr)
@@ -219,7 +219,7 @@ cli('--yes fails instead of prompting on a terminal', async ({ fixture }) => {
   const command = `${shoalPath} volume delete db --yes --server unix:${fixture.api.socketPath}`
   const onTerminal = `echo db | script -qc "$0" /dev/null`
   const { stdout } = await promisify(execFile)('sh', ['-c', onTerminal, command])
-  assert.match(stdout, 'run the command again with --yes --confirm db')
+  assert.match(stdout, 'run the command again with --confirm db')
 })
 
 cli('a number that is both a volume name and an export ID is refused', async ({ fixture }) => {

@@ -34,7 +34,7 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
     [
       ['disk', 'remove', '3', '--allow-degraded'],
       2,
-      /of 4 placement groups, all of which have enough others in sync[\s\S]*--yes --confirm 3/,
+      /of 4 placement groups, all of which have enough others in sync[\s\S]*--confirm 3/,
     ],
     [['disk', 'drain', '9'], 3, /disk 9 does not exist/],
     [['disk', 'set', '1'], 2, /--weight/],
@@ -69,7 +69,7 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
       2,
       /^error: invalid change.labels.0.*\nnext: {2}add --help/,
     ],
-    [['policy', 'create', 'p', '--copies', '0'], 2, /error: --copies: Expected an integer/],
+    [['policy', 'create', 'p', '--copies', '0'], 2, /error: --replicas: Expected an integer/],
     [['cluster', 'token', '--ttl', '100d'], 2, /choose a duration from 1s to 24h/],
     [['disk', 'add', '/tmp'], 2, /tmp is a directory/],
     [['disk', 'add', '/dev/null'], 2, /null is neither a block device nor a file/],

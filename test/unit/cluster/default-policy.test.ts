@@ -87,7 +87,7 @@ test('a tiny second disk, or a cluster of level 1, keeps one replica and gets a 
     const notice = statusOf(shown => Object.assign(shown, state)).reasons.find(
       one => one.code === 'single_replica',
     )
-    assert.match(notice!.next, 'shoal policy set default --copies 2 --domain disk')
+    assert.match(notice!.next, 'shoal policy set default --replicas 2 --domain disk')
   }
 })
 

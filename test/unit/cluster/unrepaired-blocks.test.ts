@@ -30,7 +30,7 @@ test('a disk is reported until its next check', () => {
       state.disk_checks = checks
     })
   const { reasons } = afterChecks(found(0, 2, 1), found(0, 1, 0))
-  assert.match(reasons[0]!.next, 'on p2: shoal disk check 2 --wait')
+  assert.match(reasons[0]!.next, 'on p2: shoal disk scrub 2 --wait')
   assert.is(afterChecks(found(0, 2, 1), found(2 ** 48, 2, 0)).health, 'ok')
 })
 

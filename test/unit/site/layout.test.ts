@@ -1,7 +1,7 @@
 // Tests the pure decisions about the objects of a backup target, and the parsing of its secrets.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parseCredentials } from '../../../src/cli/parse/site-flags.ts'
+import { parseCredentials } from '../../../src/common/s3-credentials.ts'
 import { parseAgeKey } from '../../../src/site/backups/age-key.ts'
 import { cover, partKey, partsIn } from '../../../src/site/backups/layout.ts'
 import { clip, mergeRanges, type Range, subtract } from '../../../src/site/backups/ranges.ts'

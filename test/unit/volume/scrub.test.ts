@@ -230,7 +230,7 @@ scrub('a check without a result is reported as pending only while the disk lists
   const scrub = { order: 0, done: 1, total: 2, bad_blocks: 0, eta_s: null }
   data.localDisk = { checks: [], scrub }
   const { next } = await failure(checked(), 'not_found')
-  assert.is(next, `start a new check: shoal disk check ${disk} --wait`)
+  assert.is(next, `start a new check: shoal disk scrub ${disk} --wait`)
   recordResult(it, id, disk, { blocks: 7 })
   assert.is((await checked()).result?.blocks, 7)
 })

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
+import { createOnce, differentError, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
 import { readSecret } from '../../../cli/secret.ts'
 
 export default class AlertTargetAdd extends ShoalCommand {
@@ -14,6 +15,7 @@ export default class AlertTargetAdd extends ShoalCommand {
   ]
   static override args = { name: Args.string({ required: true, description: 'target name' }) }
   static override flags = {
+    ...ifAbsentFlag,
     webhook: Flags.string({
       description: 'http or https URL that receives each message as JSON',
       helpValue: 'URL',
@@ -43,9 +45,19 @@ export default class AlertTargetAdd extends ShoalCommand {
       to: flags.to?.split(',').map(address => address.trim()) ?? [],
       severity: flags.severity,
     }
-    const added = await this.client(flags).call('alert.add_target', { body })
-    this.print(flags.json, added, () => `added alert target ${added.name}: ${added.destination}`)
-    if (!flags.json) this.note(`next: shoal alert test ${added.name}`)
+    const api = this.client(flags)
+    const what = `alert target ${args.name}`
+    const added = await createOnce(flags, {
+      what,
+      find: () => named(api.call('alert.list_targets'), args.name),
+      wanted: { severity: body.severity },
+      create: () => api.call('alert.add_target', { body }),
+    })
+    if (!added.changed && !(await api.call('alert.compare_target', { body })).equal)
+      throw differentError(what, 'address')
+    const verb = added.changed ? 'added' : 'found'
+    this.print(flags.json, added, () => `${verb} ${what}: ${added.destination}`)
+    if (added.changed && !flags.json) this.note(`next: shoal alert test ${added.name}`)
   }
 }
 

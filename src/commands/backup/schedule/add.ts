@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
+import { backupSchedules } from '../../../cli/observed.ts'
 import { decryptFlag } from '../../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit, targetFlag } from '../../../cli/parse/site-flags.ts'
 import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
@@ -52,6 +53,7 @@ export default class BackupScheduleAdd extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupScheduleAdd)
     const api = this.client(flags)
+    await this.observe(() => backupSchedules(api, args.volume))
     const every_ms = parsePositiveDuration(flags.every)
     const retention = {
       volume: args.volume,

@@ -1,13 +1,14 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { targetFlag } from '../../../cli/parse/site-flags.ts'
+import { ifExistsFlag } from '../../../cli/repeatable.ts'
 
 export default class BackupScheduleRemove extends ShoalCommand {
   static override summary = 'Remove a backup schedule'
   static override description = 'Its backups are kept, and no longer expire.'
   static override examples = ['<%= config.bin %> backup schedule remove db0 --to offsite']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
-  static override flags = { to: targetFlag }
+  static override flags = { ...ifExistsFlag, to: targetFlag }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupScheduleRemove)
@@ -15,7 +16,7 @@ export default class BackupScheduleRemove extends ShoalCommand {
     await this.client(flags).call('backup.unschedule', { params })
     this.print(
       flags.json,
-      { removed: params },
+      { removed: params, changed: true },
       () => `removed the schedule of ${args.volume} to ${flags.to}`,
     )
   }

@@ -1,9 +1,10 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { formatTargetMode } from '../../../cli/format/sites.ts'
-import { parseCredentials } from '../../../cli/parse/site-flags.ts'
+import { createOnce, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
 import { readFlagFile } from '../../../cli/server-address.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
+import { parseCredentials } from '../../../common/s3-credentials.ts'
 
 export default class BackupTargetAdd extends ShoalCommand {
   static override summary = 'Add a bucket or a directory that stores backups'
@@ -28,6 +29,7 @@ export default class BackupTargetAdd extends ShoalCommand {
     url: Args.string({ required: true, description: 's3://BUCKET/PREFIX or file:///DIRECTORY' }),
   }
   static override flags = {
+    ...ifAbsentFlag,
     endpoint: Flags.string({
       description: 'address of the S3 service (default: Amazon S3)',
       helpValue: 'URL',
@@ -69,7 +71,11 @@ export default class BackupTargetAdd extends ShoalCommand {
       helpValue: 'TIME',
       exclusive: ['immutable-for'],
     }),
-    replace: Flags.boolean({ description: 'replace the target of this name', default: false }),
+    replace: Flags.boolean({
+      description: 'replace the target of this name',
+      default: false,
+      exclusive: ['if-absent'],
+    }),
   }
 
   async run(): Promise<void> {
@@ -93,10 +99,23 @@ export default class BackupTargetAdd extends ShoalCommand {
       ...(lock !== undefined && { lock_ms: parsePositiveDuration(lock) }),
       ...(flags['as-of'] !== undefined && { as_of: flags['as-of'] }),
     }
-    const added = await this.client(flags).call('backup_target.add', { body })
+    const api = this.client(flags)
+    const added = await createOnce(flags, {
+      what: `backup target ${args.name}`,
+      find: () => named(api.call('backup_target.list'), args.name),
+      wanted: {
+        url: args.url.replace(/\/+$/, ''),
+        endpoint: flags.endpoint?.replace(/\/+$/, ''),
+        region: flags.region,
+        encrypted: body.key !== null,
+        lock_ms: body.lock_ms ?? null,
+      },
+      create: () => api.call('backup_target.add', { body }),
+    })
     const kind = [added.encrypted ? 'encrypted' : 'not encrypted', formatTargetMode(added)]
       .filter(Boolean)
       .join(', ')
-    this.print(flags.json, added, () => `added backup target ${added.name} (${kind})`)
+    const verb = added.changed ? 'added' : 'found'
+    this.print(flags.json, added, () => `${verb} backup target ${added.name} (${kind})`)
   }
 }

@@ -1,5 +1,6 @@
 import { Args } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../../cli/base-command.ts'
+import { ifExistsFlag } from '../../../cli/repeatable.ts'
 
 export default class BackupTargetRemove extends ShoalCommand {
   static override summary = 'Forget a backup target, and leave its backups'
@@ -10,7 +11,7 @@ export default class BackupTargetRemove extends ShoalCommand {
   static override args = {
     name: Args.string({ required: true, description: 'name of the target' }),
   }
-  static override flags = confirmFlags
+  static override flags = { ...confirmFlags, ...ifExistsFlag }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupTargetRemove)
@@ -22,6 +23,6 @@ export default class BackupTargetRemove extends ShoalCommand {
       await this.confirmDestructive(action, name, flags)
     }
     await api.call('backup_target.remove', { params: { name } })
-    this.print(flags.json, { removed: name }, () => `removed backup target ${name}`)
+    this.print(flags.json, { removed: name, changed: true }, () => `removed backup target ${name}`)
   }
 }

@@ -1,5 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
+import { ifExistsFlag } from '../../../cli/repeatable.ts'
 
 export default class ShareUserRemove extends ShoalCommand {
   static override summary = 'Remove a user from an SMB share'
@@ -10,10 +11,11 @@ export default class ShareUserRemove extends ShoalCommand {
     name: Args.string({ required: true, description: 'share name' }),
     user: Args.string({ required: true, description: 'user name' }),
   }
+  static override flags = ifExistsFlag
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ShareUserRemove)
     await this.client(flags).call('share.remove_user', { params: args })
-    this.print(flags.json, { removed: args.user }, () => `removed user ${args.user}`)
+    this.print(flags.json, { removed: args.user, changed: true }, () => `removed user ${args.user}`)
   }
 }

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { renderFields } from '../../../cli/format/output.ts'
+import { createOnce, ifAbsentFlag } from '../../../cli/repeatable.ts'
 import { readSecret } from '../../../cli/secret.ts'
 import { ShoalError } from '../../../common/errors.ts'
 
@@ -18,6 +19,7 @@ export default class ShareUserSet extends ShoalCommand {
     user: Args.string({ required: true, description: 'user name' }),
   }
   static override flags = {
+    ...ifAbsentFlag,
     'read-only': Flags.boolean({ description: 'the user may not change anything' }),
     'password-stdin': Flags.boolean({
       description: 'read the password from standard input instead of generating it',
@@ -30,12 +32,21 @@ export default class ShareUserSet extends ShoalCommand {
     if (password !== null && (password.length < 8 || password.length > 127))
       throw new ShoalError('usage', 'invalid password', { next: 'use 8 to 127 characters' })
     const body = { password, read_only: flags['read-only'] === true }
-    const user = await this.client(flags).call('share.set_user', { params: args, body })
+    const api = this.client(flags)
+    const user = await createOnce(flags, {
+      what: `user ${args.user}`,
+      find: async () => {
+        const { users } = await api.call('share.show', { params: { name: args.name } })
+        return users.find(one => one.name === args.user)
+      },
+      wanted: { read_only: body.read_only },
+      create: () => api.call('share.set_user', { params: args, body }),
+    })
     this.print(flags.json, user, () =>
       renderFields([
         ['user', user.name],
         ['access', user.read_only ? 'read-only' : 'read and write'],
-        ['password', user.password ?? 'as entered'],
+        ['password', user.changed ? (user.password ?? 'as entered') : 'unchanged'],
       ]),
     )
   }

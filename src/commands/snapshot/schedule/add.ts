@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { formatSchedule } from '../../../cli/format/snapshots.ts'
+import { volumeSettings } from '../../../cli/observed.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
 import { parseRetention } from '../../../common/retention.ts'
 
@@ -32,16 +33,26 @@ export default class ScheduleAdd extends ShoalCommand {
       description: 'lock each snapshot for this time, with no override',
       helpValue: 'DURATION',
     }),
+    replace: Flags.boolean({
+      description:
+        'replace the schedule of this interval; the new retention applies to its snapshots',
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ScheduleAdd)
+    await this.observe(() => volumeSettings(this.client(flags), args.volume))
     const every_ms = parsePositiveDuration(flags.every)
     const lockFor = flags['lock-for']
     const lock_ms = lockFor === undefined ? null : parsePositiveDuration(lockFor)
     const added = await this.client(flags).call('schedule.add', {
       params: { name: args.volume },
-      body: { every_ms, keep: parseRetention(flags.keep, every_ms), lock_ms },
+      body: {
+        every_ms,
+        keep: parseRetention(flags.keep, every_ms),
+        lock_ms,
+        replace: flags.replace,
+      },
     })
     this.print(flags.json, added, () => `snapshots of ${added.volume}: ${formatSchedule(added)}`)
   }

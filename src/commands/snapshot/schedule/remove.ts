@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { formatSchedule } from '../../../cli/format/snapshots.ts'
+import { ifExistsFlag } from '../../../cli/repeatable.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
 
 export default class ScheduleRemove extends ShoalCommand {
@@ -11,6 +12,7 @@ export default class ScheduleRemove extends ShoalCommand {
   static override examples = ['<%= config.bin %> snapshot schedule remove db0 --every 1h']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
+    ...ifExistsFlag,
     every: Flags.string({
       description: 'interval of the schedule to remove (default: all schedules of the volume)',
       helpValue: 'DURATION',
@@ -22,7 +24,8 @@ export default class ScheduleRemove extends ShoalCommand {
     const query = flags.every === undefined ? {} : { every_ms: parsePositiveDuration(flags.every) }
     const params = { name: args.volume }
     const removed = await this.client(flags).call('schedule.remove', { params, query })
-    this.print(flags.json, removed, () =>
+    const changed = removed.map(one => ({ ...one, changed: true }))
+    this.print(flags.json, changed, () =>
       removed.map(one => `removed from ${one.volume}: ${formatSchedule(one)}`).join('\n'),
     )
   }

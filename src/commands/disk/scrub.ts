@@ -8,20 +8,21 @@ import { Progress } from '../../common/text/progress.ts'
 
 const pollMs = 300
 
-export default class DiskCheck extends ShoalCommand {
+export default class DiskScrub extends ShoalCommand {
   static override summary = 'Verify and repair all data on a disk of this peer'
   static override description =
     'Reads all data and metadata on the disk and verifies their checksums. Corrupt metadata ' +
-    'is rewritten from memory, and corrupt data from another replica. The check continues in ' +
+    'is rewritten from memory, and corrupt data from another replica. The scrub continues in ' +
     'the background after the command exits.'
-  static override examples = ['<%= config.bin %> disk check 1 --wait']
+  static override examples = ['<%= config.bin %> disk scrub 1 --wait']
+  static override hiddenAliases = ['disk:check']
   static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
-    wait: Flags.boolean({ char: 'w', description: 'wait for the check to finish', default: false }),
+    wait: Flags.boolean({ char: 'w', description: 'wait for the scrub to finish', default: false }),
   }
 
   async run(): Promise<void> {
-    const { args, flags } = await this.parse(DiskCheck)
+    const { args, flags } = await this.parse(DiskScrub)
     const api = this.client(flags)
     const params = { id: args.id }
     let check: Reply<'disk.check'> = await api.call('disk.check', { params })

@@ -1,0 +1,136 @@
+// The steps that `cluster init` and `cluster join` share: recognizing a peer that is a member already,
+// and giving a new member its disks.
+import { Flags } from '@oclif/core'
+import type { ApiClient } from '../api/client.ts'
+import type { Reply } from '../api/contract.ts'
+import { ShoalError, toShoalError } from '../common/errors.ts'
+import { parseSize } from '../common/units.ts'
+import {
+  addDisk,
+  type Disk,
+  ensureDefaultPolicy,
+  findOwnDisk,
+  formatAddedDisk,
+  type NewDisk,
+} from './add-disks.ts'
+import { confirmFlags } from './base-command.ts'
+import { type ConfirmValues, confirm } from './confirm.ts'
+import { hasCode } from './repeatable.ts'
+
+/** The flags of both commands. */
+export const membershipFlags = {
+  ...confirmFlags,
+  disk: Flags.string({
+    description: 'add this empty block device or file as a disk; may be repeated',
+    helpValue: 'PATH',
+    multiple: true,
+    multipleNonGreedy: true,
+  }),
+  'disk-size': Flags.string({
+    description: 'create each --disk as a file of this size',
+    helpValue: 'SIZE',
+    dependsOn: ['disk'],
+  }),
+  wipe: Flags.boolean({
+    description: 'destroy the contents of each --disk; confirm with their paths, joined by commas',
+    dependsOn: ['disk'],
+  }),
+  'if-absent': Flags.boolean({
+    description: 'succeed if this peer is a member already, and add only the disks that it lacks',
+  }),
+}
+
+/** The parsed values of `membershipFlags`. */
+export interface MembershipValues extends ConfirmValues {
+  disk?: string[] | undefined
+  'disk-size'?: string | undefined
+  wipe?: boolean | undefined
+  'if-absent'?: boolean | undefined
+}
+
+/**
+ * Returns the cluster of which this peer is a member, or undefined if there is none.
+ * @throws ShoalError `exists` if there is one, and `--if-absent` is missing.
+ */
+export async function findMembership(api: ApiClient, flags: MembershipValues) {
+  const cluster = await api.call('cluster.show').catch(thrown => {
+    if (hasCode(thrown, 'no_cluster')) return undefined
+    throw thrown
+  })
+  if (!cluster || flags['if-absent']) return cluster
+  throw otherClusterError(cluster, 'to accept that, add --if-absent')
+}
+
+/** Returns the error for a peer that belongs to `cluster`. */
+export function otherClusterError(cluster: { name: string }, advice: string): ShoalError {
+  return new ShoalError('exists', `this peer already belongs to a cluster, ${cluster.name}`, {
+    next: `${advice}; a peer that was removed must first run: shoal cluster leave`,
+  })
+}
+
+/** Describes an existing membership like a new one. */
+export async function describeMembership(
+  api: ApiClient,
+  { id, peer }: Reply<'cluster.show'>,
+): Promise<Reply<'cluster.join'>> {
+  const { id: peer_id } = await api.call('peer.show', { params: { name: peer } })
+  return { cluster_id: id, peer_id, peer }
+}
+
+/**
+ * Returns the disks that the flags name and this peer lacks, after checking that each can be added.
+ * Call it before the peer becomes a member, so that a mistyped path changes nothing and wastes no token.
+ * @throws ShoalError as `disk add` would.
+ */
+export async function checkFirstDisks(
+  api: ApiClient,
+  flags: MembershipValues,
+  isMember: boolean,
+): Promise<NewDisk[]> {
+  const size = flags['disk-size'] === undefined ? null : parseSize(flags['disk-size'])
+  const named = [...new Set(flags.disk)]
+  const wanted: NewDisk[] = []
+  for (const path of named) {
+    if (isMember && (await findOwnDisk(api, path))) continue
+    const disk = { path, size, class: null, wipe: false }
+    await api.call('disk.check_add', { body: { path, size } }).catch(thrown => {
+      const error = toShoalError(thrown)
+      const { code, message, why, data } = error
+      if (!flags.wipe || !data?.found)
+        throw new ShoalError(code, message, { why, next: firstDiskAdvice(error), data })
+      disk.wipe = true
+    })
+    wanted.push(disk)
+  }
+  const wiped = wanted.filter(one => one.wipe).map(one => one.path)
+  if (wiped.length > 0)
+    await confirm(`destroy the contents of ${wiped.join(' and ')}`, named.join(), flags)
+  return wanted
+}
+
+/** Returns the advice for a disk that was named with `--disk` instead of `shoal disk add`. */
+function firstDiskAdvice({ next, data }: ShoalError): string | null {
+  if (data?.found) return "nothing was changed; to destroy the disk's contents, add --wipe"
+  if (data?.no_such_disk)
+    return 'list the available devices: shoal disk scan; to create a file, give its size: --disk-size 10GiB'
+  return next
+}
+
+/** Adds the disks of a new member, and the default policy. `note` receives a line per disk. */
+export async function addFirstDisks(
+  api: ApiClient,
+  wanted: readonly NewDisk[],
+  note: (text: string) => void,
+): Promise<Disk[]> {
+  const added: Disk[] = []
+  for (const disk of wanted) {
+    const one = await addDisk(api, disk).catch(thrown => {
+      note('this peer is now a member; add its remaining disks with: shoal disk add DEV')
+      throw thrown
+    })
+    note(formatAddedDisk(one))
+    added.push(one)
+  }
+  if (added.length > 0) await ensureDefaultPolicy(api, note)
+  return added
+}

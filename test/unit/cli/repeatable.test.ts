@@ -1,0 +1,83 @@
+// Runs commands twice with the real CLI, and checks what they report.
+// test/e2e/cluster/automation.long.test.ts does that for many more, in a real cluster.
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { createOnce } from '../../../src/cli/repeatable.ts'
+import { ShoalError } from '../../../src/common/errors.ts'
+import { before } from '../../helpers/before.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+
+const test = suite('repeatable commands')
+let fixture: ApiFixture
+
+before(test, async () => {
+  const prepare = (data: ApiFixture['data']) =>
+    Object.assign(data, { state: threePeers(), selfId: 1 })
+  fixture = await startApi(prepare, { flags: { 'peer.rack': 'r1' } })
+})
+test.after(() => fixture.close())
+
+const shoal = (line: string) => runShoal([...line.split(' '), '--server', fixture.api.socketPath])
+
+/** Returns `changed`, or the code of the error. */
+async function outcome(line: string): Promise<boolean | string> {
+  const result = JSON.parse((await shoal(`${line} --json`)).stdout)
+  return result.error?.code ?? result.changed
+}
+
+test('a creation, a change and a deletion each say whether they changed anything', async () => {
+  const create = 'volume create db --size 1GiB --if-absent'
+  const remove = 'volume delete db --confirm db --if-exists'
+  const seen = []
+  for (const line of [create, 'volume resize db 2GiB', create, remove, remove])
+    seen.push(await outcome(line))
+  assert.equal(seen, [true, true, false, true, false])
+})
+
+test('an unknown peer is not taken for an absent object', async () => {
+  assert.is(await outcome('host delete esx --if-exists --peer p9'), 'not_found')
+})
+
+test('a creation that loses a race returns the winner, unless that differs', async () => {
+  const race = (size: number) => {
+    const found = [undefined, { size: 1 }]
+    return createOnce(
+      { 'if-absent': true },
+      {
+        what: 'it',
+        find: async () => found.shift(),
+        wanted: { size },
+        create: () => Promise.reject(new ShoalError('exists', 'taken')),
+      },
+    )
+  }
+  assert.equal(await race(1), { size: 1, changed: false })
+  assert.match((await failure(race(2), 'exists')).why!, 'size')
+})
+
+test('status --wait fails after its timeout', async () => {
+  await fixture.mutate(state => Object.assign(state.peers[2]!, { state: 'down' }))
+  assert.is((await shoal('status --wait --timeout 1ms')).code, 10)
+})
+
+test('the settings in force are shown with the changes that await a restart', async () => {
+  const path = join(fixture.dir, 'shoal.toml')
+  writeFileSync(path, '[log]\nkeep = 9\n[gossip]\nenabled = false')
+  const { settings } = await fixture.api.call('config.show')
+  assert.equal(
+    settings.filter(one => one.source !== 'default' || 'next_start' in one),
+    [
+      { name: 'peer.rack', value: 'r1', source: 'the command line' },
+      { name: 'gossip.enabled', value: true, source: 'default', next_start: false },
+      { name: 'log.keep', value: 4, source: 'default', next_start: 9 },
+    ],
+  )
+  writeFileSync(path, '[log]\nkep = 9')
+  assert.match((await shoal('config show log')).stderr, /would not start again.*log\.kep/)
+})
+
+test.run()
