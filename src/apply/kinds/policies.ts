@@ -1,0 +1,116 @@
+// The section `[[policy]]` of a cluster file.
+import type { ApiClient } from '../../api/client.ts'
+import { defaults } from '../../common/defaults.ts'
+import { widthMax } from '../../common/erasure-code.ts'
+import * as is from '../fields.ts'
+import { defineKind, type Values } from '../kind.ts'
+
+/** The keys of the I/O limits, which volumes have too. */
+export const limitFields = { iops_max: is.orNone(is.count()), bandwidth_max: is.orNone(is.size) }
+
+const fields = {
+  name: is.name('policy'),
+  replicas: is.count(7),
+  ec: is.text,
+  min_in_sync: is.count(widthMax),
+  domain: is.choice('disk', 'peer', 'rack', 'zone'),
+  class: is.choice('nvme', 'ssd', 'hdd', 'any'),
+  max_per: is.table(is.count(16)),
+  labels: is.set(is.text),
+  localize: is.text,
+  groups: is.orNone(is.count(262_144), 'auto'),
+  reads: is.choice('lease', 'confirmed'),
+  compress: is.flag,
+  ...limitFields,
+  allow_short: is.writeOnly(is.flag),
+}
+
+type Policy = Values<typeof fields>
+
+/** Returns the number of replicas or shards of a block that may be lost. */
+export function toleranceOf({ ec, replicas = defaults.copies }: Policy): number {
+  return ec === undefined ? replicas - 1 : Number(ec.split('+')[1])
+}
+
+/** The kind. */
+export const policies = defineKind({
+  section: 'policy',
+  fields,
+  id: ['name'],
+  fixed: { ec: 'add another policy, and name that one in the entries of the volumes' },
+  read: async api =>
+    (await api.call('policy.list')).map(one => ({
+      name: one.name,
+      ...(one.ec === null ? { replicas: one.width } : { ec: one.ec }),
+      min_in_sync: one.deferred_min_in_sync ?? one.min_in_sync,
+      domain: one.failure_domain as Policy['domain'],
+      class: (one.class ?? 'any') as Policy['class'],
+      max_per: one.max_per,
+      labels: one.labels.toSorted(),
+      localize: one.localize ?? 'none',
+      groups: one.follows_disks ? null : one.pg_count,
+      reads: one.reads as Policy['reads'],
+      compress: one.compresses,
+      ...one.limits,
+    })),
+  create: (wanted, { api }) => ({
+    run: async () => {
+      const { name, reads, compress, iops_max, bandwidth_max } = wanted
+      const body = {
+        name,
+        copies: wanted.replicas ?? null,
+        ec: wanted.ec ?? null,
+        min_in_sync: wanted.min_in_sync ?? null,
+        failure_domain: wanted.domain ?? defaults.failureDomain,
+        class: wanted.class === 'any' ? null : (wanted.class ?? null),
+        pg_count: wanted.groups ?? null,
+        max_per: wanted.max_per,
+        labels: wanted.labels,
+        localize: wanted.localize === 'none' ? null : wanted.localize,
+        allow_short: wanted.allow_short,
+        dry_run: false,
+      }
+      const created = await api.call('policy.create', { body })
+      const rest = { compress, iops_max, bandwidth_max, allow_short: wanted.allow_short }
+      await update(api, name, reads === created.reads ? rest : { ...rest, reads })
+    },
+  }),
+  change: (current, changes, { api }, wanted) => {
+    const { name, replicas = 0 } = current
+    const isWeaker = changes.replicas !== undefined && changes.replicas < replicas
+    const risk = `reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`
+    // Otherwise the cluster would adjust it to the new number of replicas.
+    const min_in_sync = changes.replicas === undefined ? changes.min_in_sync : wanted.min_in_sync
+    return {
+      risk: isWeaker ? risk : undefined,
+      run: () => update(api, name, { ...changes, min_in_sync }),
+    }
+  },
+  remove: ({ name }, { api }) => ({ run: () => api.call('policy.delete', { params: { name } }) }),
+})
+
+async function update(api: ApiClient, name: string, changes: Policy): Promise<void> {
+  const { groups, compress, iops_max, bandwidth_max, allow_short } = changes
+  const change = {
+    name: null,
+    copies: changes.replicas ?? null,
+    min_in_sync: changes.min_in_sync ?? null,
+    failure_domain: changes.domain ?? null,
+    class: changes.class ?? null,
+    reads: changes.reads ?? null,
+    max_per: changes.max_per ?? null,
+    labels: changes.labels ?? null,
+    localize: changes.localize ?? null,
+    pg_count: groups ?? null,
+    follows_disks: groups === undefined ? null : groups === null,
+  }
+  const params = { name }
+  if (Object.values(change).some(value => value !== null)) {
+    const body = { change: { type: 'policy_set', policy: name, change } as const, allow_short }
+    await api.call('placement.change', { body })
+  }
+  if (compress !== undefined)
+    await api.call('policy.set_compression', { params, body: { compresses: compress } })
+  if (iops_max !== undefined || bandwidth_max !== undefined)
+    await api.call('policy.limit', { params, body: { iops_max, bandwidth_max } })
+}

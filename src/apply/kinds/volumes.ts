@@ -1,0 +1,148 @@
+// The section `[[volume]]` of a cluster file.
+import type { ApiClient } from '../../api/client.ts'
+import { checkCompressible } from '../../common/compressible.ts'
+import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { checkLabels, type Labels } from '../../common/labels.ts'
+import * as is from '../fields.ts'
+import { type Context, defineKind, required, type Values } from '../kind.ts'
+import { limitFields, toleranceOf } from './policies.ts'
+
+const labelTable = is.table(is.text)
+
+const fields = {
+  name: is.name('volume'),
+  size: is.size,
+  policy: is.text,
+  block_size: is.choice(512, 4096),
+  shared: is.flag,
+  encrypt: is.flag,
+  thick: is.flag,
+  compress: is.flag,
+  protect: is.flag,
+  ...limitFields,
+  weight: is.count(1000),
+  labels: { ...labelTable, parse: (raw: unknown) => checkLabels(labelTable.parse(raw, {})) },
+}
+
+type Volume = Values<typeof fields>
+
+/** The IDs of the volumes that were read, so that a step never acts on a successor of the same name. */
+const ids = new WeakMap<Volume, number>()
+const goneStates = ['deleted', 'deleting', 'retained']
+
+/** The kind. */
+export const volumes = defineKind({
+  section: 'volume',
+  fields,
+  id: ['name'],
+  fixed: { block_size: 'correct the file, or copy the data to a new volume' },
+  read: async api => {
+    const all = await api.call('volume.list', { query: { usage: false } })
+    return all
+      .filter(one => !goneStates.includes(one.state))
+      .map(one => {
+        const { name, size, shared, thick, weight, labels, conversion } = one
+        const volume = {
+          ...{ name, size, shared, thick, weight, labels },
+          policy: conversion?.to ?? one.policy,
+          block_size: one.block_size as 512 | 4096,
+          // A conversion within one policy is an encryption.
+          encrypt: one.encrypted || (conversion !== null && conversion.from === conversion.to),
+          compress: one.compressed,
+          protect: one.protected,
+          ...(one.own_limits ?? one.limits),
+        }
+        ids.set(volume, one.id)
+        return volume
+      })
+  },
+  // The first volume creates the default policy.
+  references: ({ policy }) => (policy === defaults.policyName ? [] : [['policy', policy]]),
+  adjust: ({ size, labels }, current) => ({
+    size: size && Math.max(size, current.size!),
+    labels: labels && { ...driverLabels(current.labels!), ...labels },
+  }),
+  create: (wanted, { api }) => {
+    checkCompressible(wanted)
+    const {
+      name,
+      size,
+      policy = null,
+      block_size,
+      shared,
+      encrypt,
+      thick,
+      labels,
+      ...rest
+    } = wanted
+    const body = {
+      ...{ name, policy, shared, encrypt, thick, labels },
+      size: required(size, 'size'),
+      block_size: block_size ?? defaults.blockSize,
+    }
+    return { run: async () => update(api, await api.call('volume.create', { body }), rest) }
+  },
+  change: (current, changes, context) => {
+    if (changes.compress) checkCompressible({ ...current, ...changes })
+    if (changes.encrypt === false) {
+      throw new ShoalError('refused', 'a volume cannot be decrypted', {
+        next: 'correct the file, or copy the data to a new volume',
+      })
+    }
+    const volume = { name: current.name, id: ids.get(current)!, labels: current.labels! }
+    const { policy } = changes
+    const isWeaker =
+      policy !== undefined && tolerance(policy, context) < tolerance(current.policy!, context)
+    return {
+      risk: isWeaker
+        ? `move ${volume.name} to policy ${policy}, which survives fewer failures`
+        : undefined,
+      run: () => update(context.api, volume, changes),
+    }
+  },
+  remove: (current, { api }) => ({
+    risk: `delete volume ${current.name} with its snapshots`,
+    run: () =>
+      api.call('volume.delete', { params: { name: current.name }, ifId: ids.get(current) }),
+  }),
+})
+
+function tolerance(policy: string, context: Context): number {
+  return toleranceOf(context.require('policy', policy))
+}
+
+/** Drivers find their volumes by labels such as `docker.name`, so those are never removed. */
+function driverLabels(labels: Labels): Labels {
+  return Object.fromEntries(Object.entries(labels).filter(([key]) => key.includes('.')))
+}
+
+async function update(
+  api: ApiClient,
+  volume: { name: string; id: number; labels: Labels },
+  changes: Volume,
+): Promise<void> {
+  const { size, policy, shared, thick, compress, protect, weight, iops_max, bandwidth_max } =
+    changes
+  const byName = { params: { name: volume.name } }
+  // A token with a prefix may not use the other routes, and so they do not take an ID.
+  const byId = { ...byName, ifId: volume.id }
+  if (changes.labels) {
+    const removed = Object.fromEntries(Object.keys(volume.labels).map(key => [key, null]))
+    await api.call('volume.label', { ...byId, body: { labels: { ...removed, ...changes.labels } } })
+  }
+  if (protect !== undefined)
+    await api.call('volume.protect', { ...byId, body: { protected: protect } })
+  if (shared !== undefined) await api.call('volume.set', { ...byId, body: { shared } })
+  if (thick !== undefined) await api.call('volume.set_thick', { ...byId, body: { thick } })
+  if (size !== undefined) await api.call('volume.resize', { ...byId, body: { size } })
+  if (compress !== undefined)
+    await api.call('volume.set_compression', { ...byName, body: { compressed: compress } })
+  if (iops_max !== undefined || bandwidth_max !== undefined)
+    await api.call('volume.limit', { ...byName, body: { iops_max, bandwidth_max } })
+  if (weight !== undefined) await api.call('volume.set_weight', { ...byName, body: { weight } })
+  if (policy !== undefined)
+    await api.call('volume.set_policy', { ...byId, body: { policy, dry_run: false } })
+  if (changes.encrypt)
+    await api.call('volume.encrypt', { ...byId, body: { rekey: false, dry_run: false } })
+}

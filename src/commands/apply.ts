@@ -1,0 +1,92 @@
+import { readFileSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
+import { text as readText } from 'node:stream/consumers'
+import { Args, Flags } from '@oclif/core'
+import { located, parseFile } from '../apply/file.ts'
+import { kinds } from '../apply/kinds/index.ts'
+import { type Change, formatChange, Planner, readInventory } from '../apply/plan.ts'
+import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
+import { ShoalError } from '../common/errors.ts'
+
+export default class Apply extends ShoalCommand {
+  static override summary = 'Make policies, volumes, exports, schedules and targets match a file'
+  static override description =
+    'The file is TOML or JSON, as shoal cluster dump prints it. Objects and keys that it omits ' +
+    'stay as they are, and a volume that is larger than its size stays so. The command checks ' +
+    'the whole file first, and stops at the first change that the cluster refuses. It can be ' +
+    'repeated.\n\n' +
+    'Nothing is deleted without --prune. A change that loses data or redundancy, such as a ' +
+    'shorter retention or the deletion of a volume, must be confirmed with the name of the cluster.'
+  static override examples = [
+    '<%= config.bin %> apply cluster.toml --dry-run',
+    '<%= config.bin %> apply cluster.toml --prune iscsi_export,host',
+    '<%= config.bin %> apply cluster.toml --prune volume --confirm prod',
+  ]
+  static override args = {
+    file: Args.string({
+      required: true,
+      description: 'the file, or - for standard input',
+      ignoreStdin: true,
+    }),
+  }
+  static override flags = {
+    ...confirmFlags,
+    'dry-run': Flags.boolean({ char: 'n', description: 'list the changes without making them' }),
+    prune: Flags.string({
+      description: 'delete the objects of this section that the file omits; may be repeated',
+      helpValue: 'SECTION',
+      options: kinds.map(kind => kind.section),
+      multiple: true,
+      multipleNonGreedy: true,
+      delimiter: ',',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(Apply)
+    const api = this.client(flags)
+    const wanted = parseFile(args.file === '-' ? await readText(process.stdin) : read(args.file))
+    const readFile = (path: string) => read(resolve(dirname(args.file), path))
+    const inventories = { wanted, current: await readInventory(api) }
+    const changes = await new Planner(inventories, flags.prune ?? [], { api, readFile }).plan()
+    const risks = changes.flatMap(one => one.risk ?? [])
+    const dry_run = flags['dry-run'] === true
+    const result = {
+      changed: changes.length > 0,
+      dry_run,
+      changes: changes.map(({ run: _, risk = null, ...one }) => ({ ...one, risk })),
+    }
+    if (dry_run) {
+      this.print(flags.json, result, () => changes.map(formatChange).join('\n'))
+      for (const risk of risks) this.note(`needs a confirmation: this would ${risk}`)
+      return result.changed ? this.note('dry run: nothing was changed') : undefined
+    }
+    if (risks.length > 0)
+      await this.confirmDestructive(risks.join('; '), (await api.call('cluster.show')).name, flags)
+    await this.#make(changes, flags.json)
+    this.print(flags.json, result, () => '')
+  }
+
+  async #make(changes: Change[], isJson: boolean): Promise<void> {
+    for (const [index, change] of changes.entries()) {
+      await change.run().catch(thrown => {
+        this.note(
+          `${index} of ${changes.length} changes were made; apply the file again to continue`,
+        )
+        throw located(`${change.kind} ${change.name}`, thrown)
+      })
+      if (!isJson) this.log(formatChange(change))
+    }
+  }
+}
+
+function read(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (thrown) {
+    throw new ShoalError('usage', `cannot read ${path}`, {
+      why: (thrown as Error).message,
+      next: 'check the path',
+    })
+  }
+}

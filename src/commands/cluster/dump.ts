@@ -1,0 +1,18 @@
+import { formatToml, toDocument } from '../../apply/file.ts'
+import { readInventory } from '../../apply/plan.ts'
+import { ShoalCommand } from '../../cli/base-command.ts'
+
+export default class ClusterDump extends ShoalCommand {
+  static override summary = 'Print the policies, volumes, exports, schedules and targets as a file'
+  static override description =
+    'The output is a file for shoal apply, which finds nothing to change in it. It has no ' +
+    'secrets, so add those before you apply it to another cluster. It is no backup: it holds ' +
+    'neither data nor peers and disks.'
+  static override examples = ['<%= config.bin %> cluster dump > cluster.toml']
+
+  async run(): Promise<void> {
+    const { flags } = await this.parse(ClusterDump)
+    const document = toDocument(await readInventory(this.client(flags)))
+    this.print(flags.json, document, () => formatToml(document))
+  }
+}

@@ -1,0 +1,204 @@
+// Builds a cluster with the playbook of the operator's guide, and then repeats commands, applies files and
+// takes the cluster apart as the guide describes.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { apiOf, killPeer } from '../../../src/demo/peer-process.ts'
+import { type DemoPeer, serverOf } from '../../../src/demo/plan.ts'
+import { before } from '../../helpers/before.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { installedProgram } from '../../helpers/debian.ts'
+import { codeBlocks } from '../../helpers/guide.ts'
+import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
+
+const test = suite('automation')
+const demo = new DemoCluster()
+const peers: DemoPeer[] = []
+const inDir = (name: string) => join(demo.dir, name)
+const diskOf = (peer: DemoPeer) => join(peer.dir, 'disk')
+
+before(test, async () => {
+  for (const name of ['p1', 'p2', 'p3']) peers.push(await demo.startNonMember(name, name, true))
+})
+test.after(() => demo.down())
+
+function shoal(line: string, input = '', peer = peers[0]!) {
+  return runShoal([...line.split(' '), '--server', serverOf(peer)], { input })
+}
+
+/** Returns `changed`, or the error. */
+async function outcome(line: string, input = '', peer = peers[0]!): Promise<boolean | string> {
+  const result = JSON.parse((await shoal(`${line} --json`, input, peer)).stdout)
+  if (Array.isArray(result)) return result.some(one => one.changed)
+  return result.error ? `${result.error.code}: ${result.error.message}` : result.changed
+}
+
+/** A host is this machine, with an interpreter that selects the daemon of one peer. */
+function inventoryLine(peer: DemoPeer): string {
+  const python = join(peer.dir, 'python')
+  const env = `SHOAL_SERVER=${serverOf(peer)} PATH=${dirname(shoalPath)}:$PATH`
+  writeFileSync(python, `#!/bin/sh\n${env} exec /usr/bin/python3 "$@"\n`, { mode: 0o755 })
+  writeFileSync(diskOf(peer), '')
+  truncateSync(diskOf(peer), 256 * 2 ** 20)
+  return `${peer.name} ansible_connection=local ansible_python_interpreter=${python} shoal_disks="['${diskOf(peer)}']"`
+}
+
+/** Runs the playbook, and returns the number of changed tasks of each host. */
+async function play(): Promise<number[]> {
+  const program = installedProgram('ansible-core', '/usr/bin/ansible-playbook')
+  const env = { ...process.env, LC_ALL: 'C.UTF-8', ANSIBLE_PIPELINING: 'true' }
+  const child = spawn(program, ['-i', 'inventory', 'shoal.yaml'], { cwd: demo.dir, env })
+  child.stdin.end()
+  const [out, errors, [code]] = await Promise.all([
+    text(child.stdout),
+    text(child.stderr),
+    once(child, 'close'),
+  ])
+  assert.is(code, 0, out + errors)
+  return out.match(/(?<= changed=)\d+/g)!.map(Number)
+}
+
+test("the guide's playbook builds a cluster, and changes nothing in a second run", async () => {
+  writeFileSync(inDir('inventory'), ['[shoal]', ...peers.map(inventoryLine)].join('\n'))
+  writeFileSync(inDir('shoal.yaml'), codeBlocks('automation.md', 'Ansible')[0]!)
+  const [file] = codeBlocks('automation.md', 'Describe the cluster in a file')
+  writeFileSync(inDir('cluster.toml'), file!.replaceAll('GiB', 'MiB'))
+  assert.equal(await play(), [3, 3, 3])
+  assert.equal(await play(), [0, 0, 0])
+  const [exported] = await apiOf(peers[2]!).call('export.list')
+  assert.equal([exported!.volume, exported!.peer], ['build', 'p2'])
+})
+
+test('a member stays in its cluster, and keeps its disk', async () => {
+  const disk = `--disk ${diskOf(peers[0]!)}`
+  assert.match(
+    String(await outcome(`cluster init --name prod ${disk}`)),
+    /^exists: .*already belongs/,
+  )
+  assert.is(await outcome(`cluster init --name prod ${disk} --wipe --if-absent`), false)
+  assert.match(String(await outcome('cluster init --name other --if-absent')), /^exists/)
+  const token = (await shoal('cluster token')).stdout
+  assert.is(await outcome('cluster join --if-absent', token, peers[1]), false)
+  const foreign = `${token.slice(0, 15)}${token[15] === 'A' ? 'B' : 'A'}${token.slice(16)}`
+  assert.match(String(await outcome('cluster join --if-absent', foreign, peers[1])), /^exists/)
+})
+
+test('each command changes something once', async () => {
+  mkdirSync(inDir('nas'))
+  const lines = [
+    'policy create p --copies 2 --if-absent',
+    'policy set p --iops-max 100',
+    'volume create v --size 8MiB --if-absent',
+    'volume set v --weight 200',
+    'volume label v a=b',
+    'snapshot create v@s --if-absent',
+    'volume clone v@s c --if-absent',
+    'snapshot schedule add c --every 1d --keep 7d',
+    'snapshot schedule add c --every 1d --keep 9d --replace',
+    'snapshot schedule remove c --if-exists',
+    'peer set p1 --iscsi-portal 127.0.0.1:13260',
+    'host create h --initiator IQN.2004-10.com.example:H --network 10.0.0.1 --chap --if-absent',
+    'host set h --network any',
+    'export create v --iscsi',
+    'export set v --host h',
+    'export delete v --if-exists',
+    'host delete h --if-exists',
+    'alert target add a --webhook http://127.0.0.1:9/x --if-absent',
+    'alert target remove a --if-exists',
+    'token create t --role viewer --if-absent',
+    'token revoke t --if-exists',
+    `backup target add nas file://${inDir('nas')}/ --if-absent`,
+    'backup target remove nas --if-exists',
+    `key create --recovery-file ${inDir('key')} --if-absent`,
+    'cluster set --rebuild-after 1h',
+    'disk set d1 --labels fast',
+    'snapshot delete v@s v@none --confirm s --if-exists',
+    'volume delete c --confirm c --if-exists',
+    'volume purge c --confirm c --if-exists',
+    'policy delete p --if-exists',
+  ]
+  for (const line of lines)
+    assert.equal([line, await outcome(line), await outcome(line)], [line, true, false])
+  assert.is(await outcome('detach v --if-exists'), false)
+  assert.match(
+    String(await outcome('policy create scratch --replicas 3 --if-absent')),
+    /^exists: .*differs/,
+  )
+})
+
+test('a file with exports and backups is applied, dumped, changed and pruned', async () => {
+  writeFileSync(inDir('secret'), 'a-secret-of-a-host\n')
+  const certified = await outcome(`host create kvm --tls-dir ${inDir('tls')}`)
+  const file = (access: string) => `
+    [[host]]\nname = "a"\ninitiators = ["iqn.2004-10.com.example:a"]\nchap = "one_way"\nsecret_file = "secret"
+    [[host]]\nname = "b"\ninitiators = ["iqn.2004-10.com.example:b"]
+    [[volume]]\nname = "tls"\nsize = "8MiB"\nencrypt = true
+    [[iscsi_export]]\nvolume = "v"\npeers = ["p1"]\n${access}
+    [[nbd_export]]\nvolume = "tls"\npeer = "p3"\nlisten = "127.0.0.1:13809"\nhosts = ["kvm"]
+    [[backup_target]]\nname = "nas"\nurl = "file://${inDir('nas')}"
+    [[schedule]]\nname = "nightly"\nlabels = ["team"]\ntarget = "nas"\nevery = "1w"\nat = "Sun 02:30"\nkeep = "4w"
+    [[backup_schedule]]\nvolume = "build"\ntarget = "nas"\nevery = "1d"\nkeep = "7d,4w"`
+  const apply = (flags = '') => outcome(`apply ${inDir('more.toml')}${flags}`)
+  writeFileSync(inDir('more.toml'), file('hosts = ["a", "b"]'))
+  const seen = [certified, await apply(' --dry-run'), await apply(), await apply()]
+  assert.equal(seen, [true, true, true, false])
+  assert.is(await outcome('apply -', (await shoal('cluster dump')).stdout, peers[2]), false)
+  writeFileSync(inDir('more.toml'), file('hosts = []\nread_only_hosts = ["a"]'))
+  assert.equal([await apply(), await apply()], [true, false])
+  const { hosts } = await apiOf(peers[0]!).call('iscsi.show', { params: { name: 'v' } })
+  assert.equal(hosts, [{ name: 'a', read_only: true }])
+
+  const prune = `apply ${inDir('cluster.toml')} --prune volume,host,iscsi_export,nbd_export,backup_schedule,schedule`
+  assert.match(String(await outcome(prune)), /^confirmation_required: .*delete volume tls/)
+  assert.is((await apiOf(peers[0]!).call('export.list')).length, 3)
+  assert.equal([await outcome(`${prune} --confirm prod`), await outcome(prune)], [true, false])
+})
+
+test('raw images of any length pass through the remote API', async () => {
+  const image = Buffer.concat([Buffer.alloc(2 ** 21), Buffer.alloc(5001, 7)])
+  writeFileSync(inDir('image'), image)
+  writeFileSync(inDir('token'), (await shoal('token create far --role admin')).stdout)
+  writeFileSync(inDir('ca.pem'), (await shoal('cluster ca')).stdout)
+  const { urls } = await apiOf(peers[0]!).call('remote.show')
+  const server = `--server ${urls[0]} --token-file token --ca-file ca.pem`
+  const run = (line: string) =>
+    tool('sh', '-c', `cd "$1"; "$0" ${line} ${server} 2>&1; echo "exit $?"`, shoalPath, demo.dir)
+  const load = (size: number) =>
+    run(`<image volume import far - --size ${size} --snapshot a --if-absent`)
+  assert.match(await load(image.length + 1), /image ends after.*exit 2/s)
+  assert.match(await load(image.length), 'exit 0')
+  assert.match(await load(image.length), 'nothing was changed')
+  await tool(
+    'sh',
+    '-c',
+    `cd "$1"; "$0" snapshot send far@a --format raw ${server} | cat >copy`,
+    shoalPath,
+    demo.dir,
+  )
+  assert.ok(readFileSync(inDir('copy')).equals(Buffer.concat([image], 2 ** 21 + 8192)))
+})
+
+test('the disks of an abandoned cluster are erased or reused', async () => {
+  const [first, second] = peers.map(diskOf) as [string, string]
+  const erase = (path: string) => outcome(`disk erase ${path} --confirm ${path}`)
+  assert.match(String(await erase(first)), /^busy/)
+  await killPeer(peers[1]!)
+  assert.match(String(await erase(second)), /^refused: this is disk \d of cluster prod/)
+  await tool('mkfs.ext4', '-q', inDir('ext4'), '16M')
+  assert.match(String(await erase(inDir('ext4'))), /^refused: .* is not a disk of Shoal/)
+  for (const peer of [peers[0]!, peers[2]!]) await killPeer(peer)
+  assert.is(await erase(first), true)
+  assert.ok(readFileSync(first).equals(Buffer.alloc(256 * 2 ** 20)))
+
+  const next = await demo.startNonMember('p4')
+  const init = (flags: string) => outcome(`cluster init --disk ${second}${flags}`, '', next)
+  assert.match(String(await init('')), /^refused/)
+  assert.match(String(await init(' --wipe')), /^confirmation_required/)
+  assert.is(await init(` --wipe --confirm ${second}`), true)
+})
+
+test.run()

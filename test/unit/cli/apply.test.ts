@@ -1,0 +1,158 @@
+// Tests the parser, the planner and the dump of cluster files against the API and the real state machine.
+// test/e2e/cluster/automation.long.test.ts covers the exports, the backups and the command itself.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { keepsLess, retention } from '../../../src/apply/fields.ts'
+import { formatToml, parseFile, toDocument } from '../../../src/apply/file.ts'
+import { kinds } from '../../../src/apply/kinds/index.ts'
+import { formatChange, Planner, readInventory } from '../../../src/apply/plan.ts'
+import { before } from '../../helpers/before.ts'
+import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('cluster files')
+let fixture: ApiFixture
+
+before(test, async () => {
+  fixture = await startApi(data => {
+    data.state = threePeers()
+    data.selfId = 1
+  })
+})
+test.after(() => fixture.close())
+
+async function plan(text: string, ...pruned: string[]) {
+  const { api } = fixture
+  const inventories = { wanted: parseFile(text), current: await readInventory(api) }
+  return new Planner(inventories, pruned, { api, readFile: () => 'a-secret-of-a-host\n' }).plan()
+}
+
+/** Applies a file, checks that nothing remains to be done, and describes the changes. */
+async function apply(text: string, ...pruned: string[]): Promise<string[]> {
+  const changes = await plan(text, ...pruned)
+  for (const change of changes) await change.run()
+  assert.equal((await plan(text, ...pruned)).map(formatChange), [])
+  return changes.map(formatChange)
+}
+
+const refusal = (text: string, ...pruned: string[]) =>
+  plan(text, ...pruned).then(
+    () => 'accepted',
+    ({ message, next }) => `${message}; ${next}`,
+  )
+const risks = async (text: string, ...pruned: string[]) =>
+  (await plan(text, ...pruned)).flatMap(one => one.risk ?? [])
+const show = (name: string) => fixture.api.call('volume.show', { params: { name } })
+
+const file = `
+[[snapshot_schedule]]
+volume = "db"
+every = "1h"
+keep = "24h,7d,12mo"
+[[volume]]
+name = "db"
+size = "1G"
+policy = "two"
+weight = 200
+labels = { team = "shop", "docker.name" = "Db" }
+[[policy]]
+name = "two"
+replicas = 2
+iops_max = 1000
+[[host]]
+name = "esx"
+initiators = ["IQN.1998-01.com.vmware:B", "iqn.1998-01.com.vmware:a"]
+networks = ["10.0.0.1"]
+[[alert_target]]
+name = "chat"
+url = "https://chat.example.com/SECRET"
+`
+
+test('a file creates its objects in a possible order, and prints no secret', async () => {
+  const changes = await apply(file)
+  const order = changes.map(line => line.split(' ')[1])
+  assert.equal(order, ['alert_target', 'policy', 'host', 'volume', 'snapshot_schedule'])
+  assert.not.match(changes.join(), 'SECRET')
+  const { size, policy, weight, limits } = await show('db')
+  assert.equal([size, policy, weight, limits.iops_max], [2 ** 30, 'two', 200, 1000])
+})
+
+test('a dump matches its cluster in both formats, and restores a changed setting', async () => {
+  const document = toDocument(await readInventory(fixture.api))
+  const [dump, all] = [formatToml(document), kinds.map(kind => kind.section)]
+  assert.equal(await plan(dump, ...all), [])
+  assert.equal(await plan(JSON.stringify({ schema_version: 1, ...document }), ...all), [])
+  assert.match(dump, 'keep = "24h,7d,12mo"')
+  await fixture.api.call('volume.limit', { params: { name: 'db' }, body: { iops_max: 5 } })
+  assert.equal(await apply(dump), ['change volume db: iops_max 5 -> "none"'])
+})
+
+test("omitted keys, a grown size and a driver's labels stay", async () => {
+  await fixture.api.call('volume.resize', { params: { name: 'db' }, body: { size: 2 ** 31 } })
+  await apply('[[volume]]\nname = "db"\nsize = "1GiB"\nlabels = { tier = "1" }')
+  const { size, weight, labels } = await show('db')
+  assert.equal([size, weight, labels], [2 ** 31, 200, { tier: '1', 'docker.name': 'Db' }])
+})
+
+test('a change of the secret part of a URL is found', async () => {
+  const target = '[[alert_target]]\nname = "chat"\nurl = "https://chat.example.com/OTHER"'
+  assert.equal(await apply(target), ['change alert_target chat'])
+  assert.match(await refusal(target.replace('https', 'ftp')), 'alert_target chat: ')
+})
+
+test('whatever loses data or redundancy is a risk, and nothing else', async () => {
+  const schedule = (keep: string) =>
+    `[[snapshot_schedule]]\nvolume="db"\nevery="1h"\nkeep="${keep}"`
+  assert.equal(await risks(schedule('24h,7d')), ['keep fewer snapshots of db'])
+  assert.equal(await risks(schedule('48h,7d,12mo')), [])
+  assert.is((await apply(schedule('48h,7d,12mo'))).length, 1)
+  assert.match((await risks('[[policy]]\nname="two"\nreplicas=1'))[0]!, 'from 2 to 1 replicas')
+  const move = '[[policy]]\nname="new"\nreplicas=1\n[[volume]]\nname="db"\npolicy="new"'
+  assert.match((await risks(move))[0]!, 'survives fewer failures')
+  assert.equal(await risks(move.replace('replicas=1', 'replicas=3')), [])
+  assert.equal(await risks('', 'volume'), ['delete volume db with its snapshots'])
+})
+
+test('a mistake is reported with its place, before anything changes', async () => {
+  const cases = {
+    'volume = ': 'syntax error in line 1',
+    '[[volumes]]': 'did you mean "volume"?',
+    '[volume]\nname="a"': 'begin each entry with a line [[volume]]',
+    '[[volume]]\nname="a"\nsze="1G"': 'volume a: unknown key "sze"; did you mean "size"?',
+    '[[volume]]\nname="a"\nsize=1': 'volume a: size: expected a quoted string',
+    '[[volume]]\nname="a"': 'volume a: the key "size" is missing',
+    '[[volume]]\nname="db"\n[[volume]]\nname="db"': 'listed twice',
+    '[[volume]]\nname="a"\nsize="1G"\npolicy="fats"': 'volume a: policy fats does not exist',
+    '[[volume]]\nname="db"\nblock_size=512\n[[policy]]\nname="two"\nec="2+1"': 'ec cannot change',
+    '[[host]]\nname="h"\nchap="one_way"': 'the key "secret_file" is missing',
+  }
+  for (const [text, expected] of Object.entries(cases)) assert.match(await refusal(text), expected)
+  assert.match(await refusal('[[volume]]\nname="db"\npolicy="two"', 'policy'), 'would be pruned')
+})
+
+test('only the named sections are pruned, and never the successor of a volume', async () => {
+  assert.equal(await plan(''), [])
+  assert.equal(await apply('', 'host', 'alert_target'), [
+    'delete host esx',
+    'delete alert_target chat',
+  ])
+  const [deletion] = await plan('', 'volume')
+  await fixture.api.call('volume.rename', { params: { name: 'db' }, body: { name: 'old' } })
+  await apply('[[volume]]\nname = "db"\nsize = "1GiB"')
+  assert.is(await deletion!.run().catch(thrown => thrown.code), 'not_found')
+  assert.equal(await apply('[[volume]]\nname = "old"', 'volume'), ['delete volume db'])
+  assert.is((await fixture.api.call('volume.list_deleted')).length, 1)
+})
+
+test('every retention has a form that parses to the same tiers', () => {
+  const entry = { every: 7_200_000 }
+  const odd = [
+    { period_ms: 7_200_000, count: 3 },
+    { period_ms: 3 * 86_400_000, count: 2 },
+  ]
+  for (const tiers of [odd, retention.parse('6h,7d,4w', entry)])
+    assert.equal(retention.parse(retention.format(tiers, entry), entry), tiers)
+  assert.not(keepsLess(retention.parse('1d,2w', entry), retention.parse('1d,14d', entry)))
+})
+
+test.run()
