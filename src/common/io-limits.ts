@@ -49,6 +49,14 @@ export function limitsInForce(own?: IoLimits, defaults?: IoLimits): IoLimits {
   }
 }
 
+/** Returns whether `changes` would raise or remove one of the limits `current`. */
+export function raisesLimits(current: IoLimits, changes: LimitChanges): boolean {
+  return (['iops_max', 'bandwidth_max'] as const).some(key => {
+    const [limit, wanted] = [current[key], changes[key]]
+    return limit !== null && wanted !== undefined && (wanted === null || wanted > limit)
+  })
+}
+
 /** Returns text such as `5000 IOPS, 200MiB/s`, which is empty if there is no limit. */
 export function formatLimits({ iops_max, bandwidth_max }: IoLimits): string {
   const parts = [iops_max && `${iops_max} IOPS`, bandwidth_max && `${formatSize(bandwidth_max)}/s`]

@@ -6,6 +6,7 @@ import { isName } from '../common/names.ts'
 import { type FileSystemType, isFileSystemType, sizeBytesMinOf } from '../mount/file-systems.ts'
 import { CsiError, required } from './errors.ts'
 import { accessModes, type Capability, type CapacityRange } from './messages.ts'
+import { optionParameters, parseOptions, type VolumeOptions } from './volume-options.ts'
 
 /** The label with the name under which Kubernetes requested a volume or a snapshot. */
 export const nameLabel = 'csi.name'
@@ -31,6 +32,7 @@ export interface VolumeParameters {
   policy: string | null
   blockSize: 512 | 4096 | null
   via: 'auto' | 'ublk' | 'nbd'
+  options: VolumeOptions
 }
 
 /** How a volume is used. `fileSystem` is null for a raw block device. */
@@ -70,12 +72,17 @@ export function refuseUnknown(parameters: Record<string, string>, known: string[
   throw new CsiError('INVALID_ARGUMENT', `unknown parameter ${unknown}; ${hint}`)
 }
 
-/** Parses the parameters of a storage class. @throws CsiError `INVALID_ARGUMENT`. */
+/** Parses the parameters of a storage class. @throws CsiError `INVALID_ARGUMENT`; as `parseOptions`. */
 export function parseParameters(parameters: Record<string, string>): VolumeParameters {
-  refuseUnknown(parameters, ['policy', 'blockSize', 'via'])
+  refuseUnknown(parameters, ['policy', 'blockSize', 'via', ...optionParameters])
   const { policy = null, blockSize, via } = parameters
   const bytes = blockSize === undefined ? null : oneOf('blockSize', blockSize, ['512', '4096'])
-  return { policy, blockSize: bytes && (Number(bytes) as 512 | 4096), via: parseVia(via) }
+  return {
+    policy,
+    blockSize: bytes && (Number(bytes) as 512 | 4096),
+    via: parseVia(via),
+    options: parseOptions(parameters),
+  }
 }
 
 /** Parses the choice of the kernel driver. @throws CsiError `INVALID_ARGUMENT`. */

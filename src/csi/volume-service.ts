@@ -2,7 +2,9 @@
 // call can be repeated. It never attaches a volume; the node service does that on the node's own peer.
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
+import { checkCompressible } from '../common/compressible.ts'
 import { defaults } from '../common/defaults.ts'
+import { formatLimits, raisesLimits } from '../common/io-limits.ts'
 import { isName } from '../common/names.ts'
 import { CsiError, orAbsent, required, toCsiError } from './errors.ts'
 import type { CapacityRange, ContentSource, volumeMethods } from './messages.ts'
@@ -23,6 +25,7 @@ import {
   sizeNeededFor,
   type VolumeParameters,
 } from './requests.ts'
+import { applyOptions } from './volume-options.ts'
 import type { Handlers } from './wire.ts'
 
 type Methods = Handlers<typeof volumeMethods>
@@ -80,6 +83,7 @@ export class VolumeService implements Methods {
     const existing = await orAbsent(this.#show(name))
     if (existing) refuseDifferent(existing, wanted)
     const volume = existing ?? (await this.#create(wanted))
+    await applyOptions(this.#api, volume, wanted.options)
     const volume_context: Record<string, string> = wanted.via === 'auto' ? {} : { via: wanted.via }
     return {
       volume: {
@@ -92,12 +96,14 @@ export class VolumeService implements Methods {
 
   async #create(wanted: Wanted): Promise<Volume> {
     const { name, policy, shared, labels, source, range, leastBytes, blockSize } = wanted
-    if (policy !== null && policy !== defaults.policyName) await this.#requirePolicy(policy)
-    const common = { policy, shared, labels, if_absent: true }
+    const { encrypt, thick, compress } = wanted.options
+    const common = { policy, shared, labels, encrypt, if_absent: true }
     if (source === '') {
+      await this.#checkPolicy(policy ?? defaults.policyName, wanted)
       const fields = {
         size: chooseSize(range, leastBytes),
         block_size: blockSize ?? defaults.blockSize,
+        thick,
       }
       return this.#api.call('volume.create', { body: { name, ...fields, ...common } })
     }
@@ -107,6 +113,10 @@ export class VolumeService implements Methods {
       params,
       query: current,
     })
+    // The volume of a snapshot may have been deleted, and its name reused.
+    const origin = 'volume_id' in found ? await this.#volumeWithId(found.volume_id) : found
+    checkCompressible({ compress, encrypt: origin?.encrypted })
+    await this.#checkPolicy(policy ?? origin?.policy ?? defaults.policyName, wanted)
     const body = { names: [name], size: chooseSize(range, found.size), ...common }
     const [clone] = await this.#api.call(isSnapshot ? 'volume.clone' : 'volume.clone_current', {
       params,
@@ -115,10 +125,24 @@ export class VolumeService implements Methods {
     return clone!
   }
 
-  async #requirePolicy(name: string): Promise<void> {
-    if (isName(name) && (await orAbsent(this.#api.call('policy.show', { params: { name } }))))
-      return
-    throw new CsiError('INVALID_ARGUMENT', `policy ${name} does not exist; next: shoal policy list`)
+  async #volumeWithId(id: number): Promise<Volume | undefined> {
+    const query = { ...current, after: id - 1, limit: 1 }
+    return (await this.#api.call('volume.list', { query })).find(one => one.id === id)
+  }
+
+  /** It runs before the volume is created, so that a wrong storage class leaves nothing behind. */
+  async #checkPolicy(name: string, { options }: Wanted): Promise<void> {
+    const show = () => orAbsent(this.#api.call('policy.show', { params: { name } }))
+    const policy = isName(name) ? await show() : null
+    // The default policy is created with its first volume.
+    if (!policy && name !== defaults.policyName)
+      throw new CsiError(
+        'INVALID_ARGUMENT',
+        `policy ${name} does not exist; next: shoal policy list`,
+      )
+    if (!policy || !raisesLimits(policy.limits, options.limits)) return
+    const message = `the storage class exceeds the limits of policy ${name}, ${formatLimits(policy.limits)}`
+    throw new CsiError('INVALID_ARGUMENT', message)
   }
 
   async DeleteVolume({ volume_id: name }: Request<'DeleteVolume'>) {
@@ -242,6 +266,7 @@ function refuseDifferent(volume: Volume, wanted: Wanted): void {
     'block size':
       wanted.source !== '' || volume.block_size === (wanted.blockSize ?? defaults.blockSize),
     'access mode': volume.shared === wanted.shared,
+    encryption: volume.encrypted || !wanted.options.encrypt,
   }
   const [different] = Object.entries(isEqual).find(([, holds]) => !holds) ?? []
   if (different)

@@ -52,3 +52,8 @@ storageClasses:
     parameters:
       policy: default
       csi.storage.k8s.io/fstype: ext4
+      # encrypt: true
+      # thick: true
+      # compress: true
+      # iopsMax: 5000
+      # bandwidthMax: 200MiB

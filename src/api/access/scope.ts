@@ -39,6 +39,8 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.set': inPath,
   'volume.set_policy': inPath,
   'volume.set_thick': inPath,
+  'volume.set_compression': inPath,
+  'volume.limit': inPath,
   'volume.encrypt': inPath,
   'volume.label': inPath,
   'volume.resize': inPath,

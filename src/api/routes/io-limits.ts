@@ -1,6 +1,8 @@
-// The API routes that limit the I/O of volumes. A token that is confined to some volumes cannot use
-// them, because it could lift the limits that its policy gives it.
+// The API routes that limit the I/O of volumes. A token that is confined to some volumes can only
+// lower their limits, because it could otherwise lift those that an administrator has set.
 import { Type } from 'typebox'
+import { ShoalError } from '../../common/errors.ts'
+import { formatLimits, raisesLimits } from '../../common/io-limits.ts'
 import { define } from '../route.ts'
 import { LimitsSchema, Name } from './schemas.ts'
 import { VolumeSchema } from './volumes.ts'
@@ -22,7 +24,20 @@ export const ioLimitRoutes = {
       body: LimitChangesSchema,
       reply: VolumeSchema,
     },
-    ({ services, params, body }) => services.volumes.setLimits(params.name, body),
+    async ({ services, caller, params, body }) => {
+      const { limits } = await services.volumes.show(params.name, false)
+      if (caller.prefix !== null && raisesLimits(limits, body)) {
+        throw new ShoalError(
+          'denied',
+          `token ${caller.token} can only lower the limits of a volume`,
+          {
+            why: `${params.name} is limited to ${formatLimits(limits)}`,
+            next: 'use a token without a prefix',
+          },
+        )
+      }
+      return services.volumes.setLimits(params.name, body)
+    },
   ),
   'volume.set_weight': define(
     {

@@ -33,6 +33,18 @@ test('unknown parameters and a file system for several nodes are refused', () =>
   assert.throws(() => parseAccess({ block: null, mount, access_mode }), /one node only/)
 })
 
+test('the options of a class are strict, and must go together', () => {
+  const { options } = parseParameters({ thick: 'true', iopsMax: 'none', bandwidthMax: '1MiB' })
+  const limits = { bandwidth_max: 2 ** 20 }
+  assert.equal(options, { encrypt: false, thick: true, compress: null, limits })
+  assert.throws(() => parseParameters({ encrypt: 'yes' }), /encrypt must be "true" or "false"/)
+  assert.throws(() => parseParameters({ iopsMax: '0' }), /invalid iops-max/)
+  assert.throws(
+    () => parseParameters({ encrypt: 'true', compress: 'true' }),
+    /cannot be compressed/,
+  )
+})
+
 test('an unreachable cluster does not pass for a deleted or detached volume', async () => {
   const service = new VolumeService(new ApiClient('/nonexistent/shoal.sock'), 'k8s-')
   const request = { volume_id: 'k8s-a', node_id: 'p1' }

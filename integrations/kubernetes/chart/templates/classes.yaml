@@ -21,7 +21,8 @@ reclaimPolicy: {{ .reclaimPolicy | default "Delete" }}
 mountOptions: {{ .mountOptions | default list | toJson }}
 parameters:
   {{- range $key, $value := .parameters }}
-  {{ $key }}: {{ $value | quote }}
+  {{- /* Helm reads numbers as floats, and would print a million as 1e+06. */}}
+  {{ $key }}: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
   {{- end }}
 {{- end }}
 {{- if .Values.snapshots.enabled }}
