@@ -69,7 +69,8 @@ export class NodeService implements Methods {
     } else {
       const options = [...mountFlags, ...(isReadOnly ? ['ro'] : [])]
       const mkfs = options.includes('ro') ? null : fileSystem
-      await this.#mounter.mount({ volume, dir, mkfs, options, takeover: false, attach })
+      const mayRecover = !options.some(one => ['norecovery', 'noload'].includes(one))
+      await this.#mounter.mount({ volume, dir, mkfs, options, mayRecover, takeover: false, attach })
     }
     return {}
   }

@@ -33,6 +33,11 @@ export interface MountRequest {
   mkfs: fileSystems.FileSystemType | null
   /** Options for mount(8). With `ro`, the device is attached read-only as well. */
   options: readonly string[]
+  /**
+   * Attach the device writable despite `ro`, so that the kernel can replay the journal. A copy of a
+   * mounted file system cannot be mounted otherwise.
+   */
+  mayRecover?: boolean
   /** Fence the attachment of any other peer that holds the volume. */
   takeover: boolean
   /** Further settings of the attachment. */
@@ -192,11 +197,12 @@ export class Mounter {
   async #attachAndMount(request: MountRequest, volume: Volume): Promise<MountView> {
     const { options, takeover } = request
     const read_only = options.includes('ro')
+    const access = { read_only: read_only && !request.mayRecover }
     const { device, path, generation } = await this.#api.call('device.attach', {
-      body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover, ...request.attach },
+      body: { volume: volume.name, via: 'auto', queues: 0, takeover, ...access, ...request.attach },
       ifId: volume.id,
     })
-    if (!read_only) await this.#refuseExported(volume.name)
+    if (!access.read_only) await this.#refuseExported(volume.name)
     // Both the end of the previous attachment and the start of this one have raised the generation.
     const previous = generation - 2
     const lastUsers = request.ownsAttachment
