@@ -139,7 +139,8 @@ async function installChart(): Promise<void> {
     `--from-literal=token=${token}`,
     `--from-file=ca.pem=${caFile}`,
   )
-  const xfs = { name: 'xfs', parameters: { 'csi.storage.k8s.io/fstype': 'xfs' } }
+  const parameters = { 'csi.storage.k8s.io/fstype': 'xfs', compress: true, iopsMax: 1_000_000 }
+  const xfs = { name: 'xfs', parameters }
   const values = {
     controller: {
       servers: ['https://127.0.0.1:1', url],
@@ -148,7 +149,12 @@ async function installChart(): Promise<void> {
       nodeSelector: { 'kubernetes.io/hostname': 'n1' },
     },
     snapshots: { enabled: true, groups: true },
-    storageClasses: [{ name: 'shoal' }, xfs, { name: 'wrong', parameters: { polcy: 'x' } }],
+    storageClasses: [
+      { name: 'shoal' },
+      xfs,
+      { name: 'ro', mountOptions: ['ro'] },
+      { name: 'wrong', parameters: { polcy: 'x' } },
+    ],
   }
   await k8s.helm('install', 'shoal', chart, '--set-json', JSON.stringify(values))
   await waitFor('jsonpath={.status.numberReady}=2', 'daemonset/shoal-node')
@@ -192,9 +198,11 @@ test('a pod without root writes to ext4 and XFS', async () => {
   await ready('writer')
   for (const name of ['a', 'x']) sums[name] = await fill('writer', `/${name}/file`)
   assert.match(await inPod('writer', 'grep " /x " /proc/mounts'), 'xfs')
+  const [x] = await api().call('volume.list', { query: { label: ['k8s.claim=x'], current: true } })
+  assert.equal([x!.compressed, x!.limits.iops_max], [true, 1_000_000])
 })
 
-// Only XFS is grown, because growing a mounted ext4 needs CAP_SYS_RESOURCE, which a container may lack.
+// Growing a mounted ext4 needs CAP_SYS_RESOURCE, which a container may lack. vm/csi.long.test.ts does that.
 test('a restore and a larger clone have the data of their instant', async () => {
   const source = { persistentVolumeClaimName: 'a' }
   await k8s.apply({
@@ -208,13 +216,14 @@ test('a restore and a larger clone have the data of their instant', async () => 
   sums.a = await fill('writer', '/a/file')
   await k8s.apply(
     claim('restored', '64Mi', {
+      storageClassName: 'ro',
       dataSource: { apiGroup: snapshotGroup, kind: 'VolumeSnapshot', name: 's' },
     }),
     claim('clone', '500Mi', {
       storageClassName: 'xfs',
       dataSource: { kind: 'PersistentVolumeClaim', name: 'x' },
     }),
-    pod('reader', 'n2', ['restored', 'clone']),
+    pod('reader', 'n2', ['restored', 'clone'], true),
   )
   await ready('reader')
   assert.equal(
@@ -242,8 +251,7 @@ test('a group snapshot takes two volumes at one instant', async () => {
   assert.equal([members.length, new Set(members.map(one => one.group)).size], [2, 1])
 })
 
-// csi-sanity checks the statistics. A kubelet without cgroup controllers publishes none.
-test('a volume grows while it is mounted', async () => {
+test('a volume grows while it is mounted, and the kubelet reports its usage', async () => {
   await k8s.kubectl(
     'patch',
     'pvc/x',
@@ -252,6 +260,7 @@ test('a volume grows while it is mounted', async () => {
   )
   await waitFor('jsonpath={.status.capacity.storage}=600Mi', 'pvc/x')
   assert.ok((await mibOf('writer', '/x')) > 500)
+  await until('the statistics', async () => (await k8s.volumeMetric('n2', 'a', 'used_bytes')) > 0)
 })
 
 test('I/O continues while the driver is replaced', async () => {

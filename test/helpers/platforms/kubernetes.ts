@@ -128,6 +128,20 @@ export class Kubernetes {
     this.run(name, join(scripts, 'node'), this.#dir, name, address, daemonDir, this.#cgroup(name))
   }
 
+  /** Starts a process in the namespaces of a node that is ready. It ends with the node. */
+  runOnNode(node: string, name: string, ...command: string[]): void {
+    const namespaces = `/proc/${this.#processes.get(node)!.pid}/ns`
+    const enter = [`--mount=${namespaces}/mnt`, `--pid=${namespaces}/pid_for_children`]
+    this.run(name, 'nsenter', ...enter, ...command)
+  }
+
+  /** Returns the kubelet's metric `kubelet_volume_stats_NAME` of a claim, or NaN if it has none. */
+  async volumeMetric(node: string, claim: string, name: string): Promise<number> {
+    const all = await this.kubectl('get', '--raw', `/api/v1/nodes/${node}/proxy/metrics`)
+    const line = new RegExp(`^kubelet_volume_stats_${name}\\{.*claim="${claim}"\\} (.*)`, 'm')
+    return Number(line.exec(all)?.[1])
+  }
+
   /** Kills all processes of a node at once, as a power failure would. */
   async killNode(name: string): Promise<void> {
     await this.#kill(name)
