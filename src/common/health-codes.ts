@@ -84,6 +84,7 @@ export const healthCodes: readonly string[] = [
   'service_disabled',
   'service_down',
   'shards_recovering',
+  'share_damaged',
   'single_replica',
   'single_voter',
   'snapshot_late',

@@ -4,7 +4,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { poll } from '../common/clock.ts'
 import type { Loop, Loops } from '../common/loop.ts'
-import type { ClusterPort } from '../data/cluster-port.ts'
 import { volumeWithId } from '../data/lookups.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import { reportOf } from '../data/services.ts'
@@ -22,7 +21,6 @@ import type { Server } from './servers/server.ts'
 
 /** Dependencies of `ServiceAgent`. */
 export interface AgentInit extends LocalServicesInit {
-  cluster: ClusterPort
   loops: Loops
   selfId: () => number | null
 }
@@ -180,12 +178,14 @@ export class ServiceAgent {
     }
     const { service, hashes } = facts.context
     const locked = usersOf(service).find(user => !hashes.has(user.name))
+    const lack = locked && `it lacks the password of ${locked.name}; set it again`
+    const limitation = phase === 'starting' ? null : entry.server.whyLimited?.()
     entry.report = {
       peer: reading.self!,
       epoch: service.epoch,
       revision: service.revision,
       phase,
-      error: error ?? (locked ? `it lacks the password of ${locked.name}; set it again` : null),
+      error: error ?? lack ?? limitation ?? null,
       size_bytes: sizeBytes,
       sealing_key: this.#hashes.sealingKey,
     }

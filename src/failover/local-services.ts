@@ -8,6 +8,7 @@ import type { Clock } from '../common/clock.ts'
 import type { Log } from '../common/log.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import type { PeerPaths } from '../common/paths.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
 import { serviceName } from '../data/services.ts'
 import type { ClusterState, FloatingService, NvmeTransport } from '../data/state.ts'
 import type { Mounter } from '../mount/mounter.ts'
@@ -50,6 +51,7 @@ export function localService(
 /** Dependencies of `LocalServices`. */
 export interface LocalServicesInit {
   paths: PeerPaths
+  cluster: ClusterPort
   devices: Devices
   mounter: Mounter
   holdMs: number
@@ -84,21 +86,21 @@ export class LocalServices {
 
   /** Records a service, and returns its server. Without root, nothing can be left to record. */
   open(service: LocalService): Server {
-    const { paths, devices, mounter, holdMs, clock, log } = this.#init
+    const { paths, cluster, devices, mounter, holdMs, clock, log } = this.#init
     const dir = this.#dir('services', service)
     if (process.getuid?.() === 0) {
       makeDir(dir)
       writeFileSync(join(dir, `${recordFile}.new`), JSON.stringify(service))
       renameSync(join(dir, `${recordFile}.new`), join(dir, recordFile))
     }
-    if (service.kind !== 'nvme') {
-      const dirs = { runDir: dir, mountParent: this.#dir('shares', service), logDir: paths.logDir }
-      return new ShareServer({ ...service, ...dirs, mounter, holdMs, clock, log })
-    }
     const options = { via: 'ublk', read_only: false, queues: 0, takeover: false } as const
     // This peer must not activate the hosts' LVM volumes.
     const request = { volume: service.name, ...options, no_probe: true }
     const attach = async () => (await devices.attach(request)).path
+    if (service.kind !== 'nvme') {
+      const dirs = { runDir: dir, mountParent: this.#dir('shares', service), logDir: paths.logDir }
+      return new ShareServer({ ...service, ...dirs, attach, cluster, mounter, holdMs, clock, log })
+    }
     const logPath = join(paths.logDir, `export-${service.name}.log`)
     return new NvmeServer({ ...service, attach, runDir: dir, logPath, holdMs, clock })
   }

@@ -103,9 +103,13 @@ export class ServiceRunner {
     if (facts.isStopping) return status('unfit', 'its daemon was stopped')
     if (this.#unfit.error !== null) return status('unfit', this.#unfit.error)
     if (this.#failure) return status('failed', this.#failure.error)
-    if (!this.#isReady) return status('starting', this.#delay?.error ?? null)
+    if (!this.#isReady) return status('starting', this.#delay?.error ?? this.#offlineWork(facts))
     if (this.#stage !== 'prepared') return status('standby', null)
     return status('serving', this.#impairment.error)
+  }
+
+  #offlineWork({ context, isOwner }: RunnerFacts): string | null {
+    return (isOwner && context && this.#init.server.offlineWork?.(context)) || null
   }
 
   async #act(facts: RunnerFacts): Promise<void> {
@@ -173,6 +177,8 @@ export class ServiceRunner {
 
   async #serve(facts: RunnerFacts, context: ServiceContext): Promise<void> {
     const { server } = this.#init
+    const isCurrent = facts.readAtMs > this.#workEndedMs && !this.#isWorking
+    if (this.#stage === 'prepared' && isCurrent && this.#offlineWork(facts)) this.#stage = 'used'
     if (this.#stage === 'prepared') {
       const wasReady = this.#isReady
       this.#isReady = await server.expose(context, facts.device?.size_bytes ?? 0)

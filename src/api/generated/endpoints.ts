@@ -165,6 +165,8 @@ export const endpoints = {
   'share.create': 'POST /v1/shares',
   'share.set': 'POST /v1/shares/:name/settings',
   'share.delete': 'DELETE /v1/shares/:name',
+  'share.check': 'POST /v1/shares/:name/check',
+  'share.trim': 'POST /v1/shares/:name/trim',
   'share.set_user': 'POST /v1/shares/:name/users/:user',
   'share.remove_user': 'DELETE /v1/shares/:name/users/:user',
   'nvme.create': 'POST /v1/nvme/exports',

@@ -4,12 +4,15 @@ import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { candidateStates } from '../../data/services.ts'
+import { taskResults } from '../../data/share-records.ts'
 import type { AskSessions } from '../../failover/operations/lifecycle.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
 import { Default, Encrypt, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
 
 const sessionsTimeoutMs = 15_000
+/** The lifetime of the snapshot that precedes a repair. */
+const repairSnapshotMs = 7 * 86_400_000
 
 const ByName = Type.Object({ name: Name })
 const ByUser = Type.Object({ name: Name, user: Name })
@@ -38,6 +41,17 @@ const commonFields = {
   ),
 }
 
+const taskFields = { id: Type.String(), kind: Type.Enum(['check', 'repair', 'trim']) }
+const RequestedTaskSchema = Type.Object({ volume: Type.String(), ...taskFields })
+
+const OutcomeSchema = Type.Object({
+  id: Type.String({ description: 'that of the task' }),
+  result: Type.Enum([...taskResults]),
+  message: Type.String(),
+  peer: Type.String(),
+  ended_at: Type.String(),
+})
+
 const ShareSchema = Type.Object({
   ...commonFields,
   protocol: Protocol,
@@ -46,6 +60,12 @@ const ShareSchema = Type.Object({
   read_only_networks: Strings,
   root_squash: Type.Boolean(),
   users: Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
+  privileged_ports: Type.Boolean({ description: 'NFS clients need a source port below 1024' }),
+  task: Nullable(
+    Type.Object(taskFields, { description: 'the maintenance that has not ended yet' }),
+  ),
+  last_check: Nullable(OutcomeSchema),
+  last_trim: Nullable(OutcomeSchema),
 })
 
 const NvmeSchema = Type.Object({
@@ -60,6 +80,11 @@ const NvmeSchema = Type.Object({
 const networkFields = {
   networks: Names('the IPv4 networks whose clients may read and write'),
   read_only_networks: Names('for NFS, those whose clients may only read'),
+  privileged_ports: Type.Optional(
+    Type.Boolean({
+      description: 'for NFS, refuse source ports above 1023, as new shares do by default',
+    }),
+  ),
 }
 
 const changeFields = {
@@ -164,6 +189,37 @@ export const shareRoutes = {
       await services.shares.delete(params.name, query.force === true, askSessions(input))
       return null
     },
+  ),
+  'share.check': define(
+    {
+      endpoint: 'POST /v1/shares/:name/check',
+      role: 'operator',
+      summary: "Start a check or a repair of a share's file system, which interrupts the clients",
+      params: ByName,
+      body: Type.Object({
+        repair: Flag('take a snapshot, and correct the errors'),
+        discard_journal: Flag('repair even if the journal cannot be replayed'),
+        force: Flag('start although clients are connected'),
+      }),
+      reply: RequestedTaskSchema,
+    },
+    input => {
+      const { services, params, body, signal } = input
+      const settings = { keep_ms: repairSnapshotMs, lock_ms: null, freeze: false }
+      const takeSnapshot = (name: string) =>
+        services.snapshots.create({ snapshots: [name], ...settings }, signal)
+      return services.shares.check(params.name, body, askSessions(input), takeSnapshot)
+    },
+  ),
+  'share.trim': define(
+    {
+      endpoint: 'POST /v1/shares/:name/trim',
+      role: 'operator',
+      summary: "Start to return the free space of a share's file system to the pool",
+      params: ByName,
+      reply: RequestedTaskSchema,
+    },
+    ({ services, params }) => services.shares.trim(params.name),
   ),
   'share.set_user': define(
     {

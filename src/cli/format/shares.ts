@@ -36,6 +36,11 @@ function statusFields({ state, serving_peer, sessions, size }: Share | NvmeExpor
   ] as const
 }
 
+function outcomeField(label: string, outcome: Share['last_check']) {
+  if (!outcome) return []
+  return [[label, `${outcome.ended_at} on ${outcome.peer}: ${outcome.message}`] as const]
+}
+
 /** Formats a share with its peers. */
 export function formatShare(share: Share): string {
   const networks = [...share.networks, ...share.read_only_networks.map(one => `${one} (read-only)`)]
@@ -45,9 +50,15 @@ export function formatShare(share: Share): string {
     ['uri', share.uri],
     ...statusFields(share),
     ['networks', networks.join(', ') || 'none'],
-    share.protocol === 'smb'
-      ? ['users', users.join(', ') || 'none']
-      : ['root squash', share.root_squash ? 'yes' : 'no'],
+    ...(share.protocol === 'smb'
+      ? ([['users', users.join(', ') || 'none']] as const)
+      : ([
+          ['root squash', share.root_squash ? 'yes' : 'no'],
+          ['source ports', share.privileged_ports ? 'privileged' : 'any'],
+        ] as const)),
+    ...(share.task ? ([['running', share.task.kind]] as const) : []),
+    ...outcomeField('last check', share.last_check),
+    ...outcomeField('last trim', share.last_trim),
   ])
   return `${fields}\n\n${renderTable(share.peers, [name, ...progress])}`
 }
@@ -63,13 +74,4 @@ export function formatNvmeExport(shown: NvmeExport): string {
     ['hosts', shown.hosts.join(', ') || 'none'],
   ])
   return `${fields}\n\n${renderTable(shown.peers, [name, portal, ...progress])}`
-}
-
-/** Returns the commands with which a Linux host connects to all paths of an export. */
-export function formatNvmeConnect({ peers, transports, nqn }: NvmeExport): string {
-  const connect = (transport: string, { portal }: Peer) => {
-    const { host, port } = parseHostPort(portal!)!
-    return `nvme connect -t ${transport} -a ${host} -s ${port} -n ${nqn} --ctrl-loss-tmo=-1`
-  }
-  return transports.flatMap(transport => peers.map(peer => connect(transport, peer))).join('\n')
 }

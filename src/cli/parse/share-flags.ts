@@ -10,4 +10,8 @@ export const shareAccessFlags = {
     description: 'for NFS, treat the root user of a client as nobody (the default)',
     allowNo: true,
   }),
+  'privileged-ports': Flags.boolean({
+    description: 'for NFS, refuse source ports that need no root on the client (the default)',
+    allowNo: true,
+  }),
 }

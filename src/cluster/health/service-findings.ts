@@ -4,8 +4,10 @@ import {
   isServed,
   reportOf,
   serviceCommand,
+  serviceName,
   serviceTitle,
 } from '../../data/services.ts'
+import { shareRecordOf } from '../../data/share-records.ts'
 import { reservedVolumes } from '../../data/sites.ts'
 import { type ClusterState, type FloatingService, peerName } from '../../data/state.ts'
 import type { Finding } from './status.ts'
@@ -16,12 +18,25 @@ export function serviceFindings(state: ClusterState): Finding[] {
   const reserved = reservedVolumes(state)
   const all = state.services
     .filter(service => service.settings.is_enabled || !reserved.has(service.volume))
-    .flatMap(service => serviceFinding(state, service) ?? [])
+    .flatMap(service => [serviceFinding(state, service), damageFinding(state, service)])
+    .filter(finding => finding !== undefined)
   return [...Map.groupBy(all, one => one.code).values()].map(([first, ...others]) =>
     others.length > 0
       ? { ...first!, message: `${first!.message}; and ${others.length} more` }
       : first!,
   )
+}
+
+function damageFinding(state: ClusterState, service: FloatingService): Finding | undefined {
+  if (!shareRecordOf(state, service).is_damaged) return undefined
+  const name = serviceName(state, service)
+  const message = `a check has found errors in the file system of share ${name}`
+  return {
+    health: 'warn',
+    code: 'share_damaged',
+    message,
+    next: `shoal share check ${name} --repair`,
+  }
 }
 
 function serviceFinding(state: ClusterState, service: FloatingService): Finding | undefined {

@@ -1,12 +1,12 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { formatNvmeConnect } from '../../cli/format/shares.ts'
 import { createNvmeExport, nvmeFlags } from '../../cli/nvme-exports.ts'
 import { exportSettings } from '../../cli/observed.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { formatNvmeConnect } from '../../common/nvme-connect.ts'
 
 export default class ExportCreate extends ShoalCommand {
   static override summary = 'Export a volume over NBD on this peer, or over iSCSI or NVMe'

@@ -73,15 +73,16 @@ export default class ShareCreate extends ShoalCommand {
       networks: flags.allow ?? [],
       read_only_networks: flags['allow-read-only'] ?? [],
       root_squash: flags['root-squash'] ?? true,
+      privileged_ports: flags['privileged-ports'],
       peers,
       reuse_name: flags['reuse-name'],
     }
-    const { protocol, address, root_squash } = body
+    const { protocol, address, root_squash, privileged_ports } = body
     const share = await createOnce(flags, {
       what: `share ${name}`,
       find: async () => (await api.call('share.list')).find(one => one.volume === name),
       wanted: {
-        ...{ protocol, address, root_squash },
+        ...{ protocol, address, root_squash, privileged_ports },
         networks: body.networks.map(withPrefixLength),
         read_only_networks: body.read_only_networks.map(withPrefixLength),
       },
@@ -91,6 +92,8 @@ export default class ShareCreate extends ShoalCommand {
     if (share.peers.length === 1) this.note('the share has one peer, and fails with it')
     if (share.networks.length + share.read_only_networks.length === 0)
       this.note(`no client has access yet; next: shoal share set ${name} --allow NETWORK`)
+    if (flags.nfs && !share.privileged_ports && privileged_ports === undefined)
+      this.note('the share accepts any source port, like every share that was created at level 1')
     if (flags.json) return
     if (flags.smb) this.note(`next: shoal share user set ${name} USER`)
     else this.note(`on a client: mount -t nfs4 ${flags.address.split('/')[0]}:/${name} DIR`)

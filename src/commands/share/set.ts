@@ -39,13 +39,14 @@ export default class ShareSet extends ShoalCommand {
       read_only_networks: flags['allow-read-only'] ?? [],
       remove_networks: flags['remove-network'] ?? [],
       root_squash: flags['root-squash'] ?? null,
+      privileged_ports: flags['privileged-ports'],
       add_peers: flags['add-peer'] ?? [],
       remove_peers: flags['remove-peer'] ?? [],
       serve_on: flags['serve-on'] ?? null,
       enabled: flags.enable || flags.disable ? flags.enable === true : null,
     }
     const values = Object.values(change).flat()
-    if (values.every(value => value === null))
+    if (values.every(value => value === null || value === undefined))
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal share set --help' })
     const body = { ...change, force: flags.force === true }
     const share = await this.client(flags).call('share.set', { params: args, body })

@@ -19,6 +19,7 @@ import {
   serviceTitle,
   shareHost,
 } from '../../data/services.ts'
+import { deleteShareRecord } from '../../data/share-records.ts'
 import {
   type Candidate,
   type ClusterState,
@@ -92,11 +93,17 @@ export class Lifecycle {
 
   /**
    * Creates a service, and returns once it is served. With `isChoice`, only the first candidates that
-   * are able to serve are kept. A service that no peer can serve is deleted again.
+   * are able to serve are kept. A service that no peer can serve is deleted again. `beforeStart` runs
+   * while the service is still disabled.
    * @throws ShoalError `unsupported` if candidates are unfit; `conflict` if the start fails; `timeout`
    *   if the service exists but is not served yet.
    */
-  async create(volume: number, wanted: Omit<ServiceSettings, 'is_enabled'>, isChoice: boolean) {
+  async create(
+    volume: number,
+    wanted: Omit<ServiceSettings, 'is_enabled'>,
+    isChoice: boolean,
+    beforeStart?: (service: FloatingService) => Promise<void>,
+  ) {
     const identity = systemRandom.hex(16)
     const settings = { ...wanted, is_enabled: false }
     await this.cluster.propose({ type: 'create_service', volume, identity, settings })
@@ -105,6 +112,7 @@ export class Lifecycle {
       const able = await this.#ableAmong(volume, peers, isChoice)
       const kept = isChoice ? able.slice(0, defaultCandidateCount) : peers
       const candidates = wanted.candidates.filter(one => kept.includes(one.peer))
+      await beforeStart?.((await this.#current(volume)).service)
       await this.update(volume, () => ({ ...wanted, candidates, is_enabled: true }))
       return await this.#untilServed(volume, true)
     } catch (thrown) {
@@ -165,7 +173,7 @@ export class Lifecycle {
   ): Promise<Found> {
     const { state, service } = found
     const { volume } = service
-    if (change.enabled === false && !change.force) await this.#refuseIfInUse(found, ask)
+    if (change.enabled === false && !change.force) await this.refuseIfInUse(found, ask)
     const removed = change.remove_peers.map(name => findPeer(state, name).id)
     const all = [...service.settings.candidates]
     for (const text of change.add_peers) {
@@ -282,7 +290,7 @@ export class Lifecycle {
    * @throws ShoalError `busy` if clients may be connected, unless `force` is set; `timeout`.
    */
   async delete(found: Found, force: boolean, ask: AskSessions): Promise<void> {
-    if (!force) await this.#refuseIfInUse(found, ask)
+    if (!force) await this.refuseIfInUse(found, ask)
     const { volume, settings } = found.service
     if (settings.protocol.type !== 'nvme' && (force || !isServed(found.state, found.service))) {
       const name = shareHost(settings.protocol)
@@ -295,9 +303,12 @@ export class Lifecycle {
     await this.update(volume, ({ service }) => ({ ...service.settings, is_enabled: false }))
     const { service } = await this.#untilDetached(volume)
     await this.cluster.propose({ type: 'delete_service', id: service.id })
+    if (kindOf(service) !== 'nvme')
+      await deleteShareRecord(this.cluster, service).catch(() => undefined)
   }
 
-  async #refuseIfInUse(found: Found, ask: AskSessions): Promise<void> {
+  /** @throws ShoalError `busy` if clients may be connected. */
+  async refuseIfInUse(found: Found, ask: AskSessions): Promise<void> {
     const sessions = await this.sessions(found, ask)
     const title = serviceTitle(found.state, found.service)
     const { protocol, is_enabled } = found.service.settings

@@ -9,8 +9,9 @@ import { formatSize } from '../../common/units.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { hasIdentities, refuseIfHeld, reuseName } from '../../data/held-names.ts'
 import { findVolume } from '../../data/lookups.ts'
-import { kindOf, serviceName, serviceOf, shareHost } from '../../data/services.ts'
-import type { ClusterState, ShareSettings } from '../../data/state.ts'
+import { isServed, kindOf, serviceName, serviceOf, shareHost } from '../../data/services.ts'
+import { type ShareTask, shareRecordOf, updateShareRecord } from '../../data/share-records.ts'
+import type { ClusterState, FloatingService, ShareSettings } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { type FileSystemType, sizeBytesMinOf } from '../../mount/file-systems.ts'
 import { ntHash, usersOf, withAllCopies } from '../passwords.ts'
@@ -42,6 +43,8 @@ export interface NewShare {
   networks: string[]
   read_only_networks: string[]
   root_squash: boolean
+  /** For NFS. By default it is set if the cluster's level allows that. */
+  privileged_ports?: boolean | undefined
   peers: string[]
   /** Use the address although it is held for another volume. */
   reuse_name?: boolean | undefined
@@ -53,6 +56,15 @@ export interface ShareChange extends CommonChange {
   read_only_networks: string[]
   remove_networks: string[]
   root_squash: boolean | null
+  privileged_ports?: boolean | undefined
+}
+
+/** The parameters of `shoal share check`. */
+export interface CheckRequest {
+  repair: boolean
+  discard_journal: boolean
+  /** Check the share although clients are connected. */
+  force: boolean
 }
 
 type ShareProtocol = ShareSettings & { type: 'nfs' | 'smb' }
@@ -103,11 +115,13 @@ export class Shares {
     // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
     if (protocol.type === 'nfs' && hasIdentities(before))
       protocol.export_id = exportIds.first + (volume % exportIds.count)
+    const isPrivileged = request.privileged_ports ?? (protocol.type === 'nfs' && before.level >= 2)
     try {
       const found = await this.#lifecycle.create(
         volume,
         { candidates, protocol },
         named.length === 0,
+        service => this.#setPrivilegedPorts(service, isPrivileged),
       )
       return shareView(found.state, found.service, [])
     } catch (thrown) {
@@ -128,7 +142,88 @@ export class Shares {
     })
     const adjust = ({ service }: Found) =>
       changed(service.settings.protocol as ShareProtocol, change)
-    return this.#view(await this.#lifecycle.change(found, change, ask, candidate, adjust), ask)
+    // An invalid change must be refused before a part of it is applied.
+    adjust(found)
+    // The new revision of the service then shows when the owner has this setting too.
+    if (change.privileged_ports !== undefined)
+      await this.#setPrivilegedPorts(found.service, change.privileged_ports)
+    const result = await this.#lifecycle.change(found, change, ask, candidate, adjust)
+    if (change.enabled !== false || !shareRecordOf(result.state, result.service).task)
+      return this.#view(result, ask)
+    await updateShareRecord(this.#lifecycle.cluster, result.service, ({ task, ...rest }) => rest)
+    return this.show(name, ask)
+  }
+
+  /** At level 1 there is no record, and none is needed to accept all ports. */
+  async #setPrivilegedPorts(service: FloatingService, privileged_ports: boolean): Promise<void> {
+    const { cluster } = this.#lifecycle
+    if (!privileged_ports && (await cluster.state()).level < 2) return
+    await updateShareRecord(cluster, service, record => ({ ...record, privileged_ports }))
+  }
+
+  /**
+   * Requests a check of the file system, and returns without waiting for it. `takeSnapshot` gets the name
+   * of the snapshot that precedes a repair.
+   * @throws ShoalError `busy` if clients are connected; as `#request`.
+   */
+  async check(
+    name: string,
+    { repair, discard_journal, force }: CheckRequest,
+    ask: AskSessions,
+    takeSnapshot: (name: string) => Promise<unknown>,
+  ) {
+    const found = await this.#lifecycle.find(name, 'share')
+    if (discard_journal && !repair)
+      throw new ShoalError('usage', 'only a repair can discard the journal', {
+        next: 'add --repair',
+      })
+    const id = newTaskId()
+    const snapshot = repair ? `${name}@before-repair-${id}` : null
+    const kind = repair ? 'repair' : 'check'
+    return this.#request(
+      found,
+      { id, kind, discards_journal: discard_journal, snapshot },
+      async () => {
+        if (!force && isServed(found.state, found.service))
+          await this.#lifecycle.refuseIfInUse(found, ask)
+        if (snapshot !== null) await takeSnapshot(snapshot)
+      },
+    )
+  }
+
+  /** Requests a trim, and returns without waiting for it. @throws As `#request`. */
+  async trim(name: string) {
+    const found = await this.#lifecycle.find(name, 'share')
+    const task = { id: newTaskId(), kind: 'trim', discards_journal: false, snapshot: null } as const
+    return this.#request(found, task, async () => {
+      if (isServed(found.state, found.service)) return
+      throw new ShoalError('conflict', `no peer serves share ${name}`, {
+        next: `shoal share show ${name}`,
+      })
+    })
+  }
+
+  /**
+   * Runs `prepare` and records `task`. If an equal task is pending, it returns that one instead. A check
+   * replaces a pending trim, which never ends if the file system cannot be mounted.
+   * @throws ShoalError `conflict` if the share is disabled; `busy` during another task; `unsupported`
+   *   at level 1.
+   */
+  async #request({ state, service }: Found, task: ShareTask, prepare: () => Promise<void>) {
+    const volume = serviceName(state, service)
+    if (state.level < 2)
+      throw new ShoalError('unsupported', 'the maintenance of shares needs cluster level 2', {
+        next: 'shoal cluster upgrade',
+      })
+    let chosen = chooseTask(volume, service, shareRecordOf(state, service).task, task)
+    if (chosen === task) {
+      await prepare()
+      await updateShareRecord(this.#lifecycle.cluster, service, (record, current) => {
+        chosen = chooseTask(volume, current, record.task, task)
+        return { ...record, task: chosen }
+      })
+    }
+    return { volume, id: chosen.id, kind: chosen.kind }
   }
 
   /** Deletes a share, and keeps its volume. @throws As `Lifecycle.delete`. */
@@ -183,6 +278,29 @@ export class Shares {
   }
 }
 
+function newTaskId(): string {
+  return randomBytes(4).toString('hex')
+}
+
+function chooseTask(
+  name: string,
+  service: FloatingService,
+  pending: ShareTask | undefined,
+  wanted: ShareTask,
+): ShareTask {
+  if (!service.settings.is_enabled)
+    throw new ShoalError('conflict', `share ${name} is disabled`, {
+      next: `shoal share set ${name} --enable`,
+    })
+  if (!pending) return wanted
+  if (pending.kind === wanted.kind && pending.discards_journal === wanted.discards_journal)
+    return pending
+  if (pending.kind === 'trim') return wanted
+  throw new ShoalError('busy', `a ${pending.kind} of share ${name} is running`, {
+    next: `wait for it, or cancel it: shoal share set ${name} --disable`,
+  })
+}
+
 function newSettings(state: ClusterState, request: NewShare): ShareProtocol {
   const { name, protocol: type, size, file_system, networks, read_only_networks } = request
   const address = parseShareAddress(request.address)
@@ -214,7 +332,8 @@ function newSettings(state: ClusterState, request: NewShare): ShareProtocol {
   const empty = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
   const root_squash = request.root_squash ? null : false
   const access = { networks, read_only_networks, remove_networks: [], root_squash }
-  return changed({ type, address, file_system, ...empty }, access)
+  const { privileged_ports } = request
+  return changed({ type, address, file_system, ...empty }, { ...access, privileged_ports })
 }
 
 function changed(
@@ -226,6 +345,8 @@ function changed(
     change.read_only_networks.map(parseNetwork),
     change.remove_networks.map(parseNetwork),
   ]
+  if (share.type === 'smb' && change.privileged_ports !== undefined)
+    throw new ShoalError('usage', 'only an NFS share can require privileged ports')
   if (share.type === 'smb' && (readers.length > 0 || change.root_squash !== null)) {
     throw new ShoalError('usage', 'only an NFS share has read-only networks, or squashes root', {
       next: 'for SMB, make users read-only instead',

@@ -1,6 +1,7 @@
 // Builds the API's representation of shares and NVMe exports from the cluster state.
 import { volumeWithId } from '../../data/lookups.ts'
 import { candidateState, isServed, reportOf, serviceName, serviceUri } from '../../data/services.ts'
+import { shareRecordOf, type TaskOutcome } from '../../data/share-records.ts'
 import {
   type ClusterState,
   type FloatingService,
@@ -36,6 +37,7 @@ function commonView(state: ClusterState, service: FloatingService, sessions: Ses
 /** Returns a share. `service` must be one. */
 export function shareView(state: ClusterState, service: FloatingService, sessions: Sessions) {
   const share = service.settings.protocol as ShareSettings & { type: 'nfs' | 'smb' }
+  const { privileged_ports = false, task, last_check, last_trim } = shareRecordOf(state, service)
   return {
     ...commonView(state, service, sessions),
     protocol: share.type,
@@ -44,7 +46,15 @@ export function shareView(state: ClusterState, service: FloatingService, session
     read_only_networks: share.read_only_networks,
     root_squash: share.squashes_root,
     users: share.users.map(({ name, read_only }) => ({ name, read_only })),
+    privileged_ports,
+    task: task ? { id: task.id, kind: task.kind } : null,
+    last_check: last_check ? outcomeView(last_check) : null,
+    last_trim: last_trim ? outcomeView(last_trim) : null,
   }
+}
+
+function outcomeView({ time_ms, ...outcome }: TaskOutcome) {
+  return { ...outcome, ended_at: new Date(time_ms).toISOString() }
 }
 
 /** Returns an NVMe export. `service` must be one. */

@@ -14,6 +14,8 @@ export interface LocalShare {
   settings: ShareSettings
   /** The NT hashes of the users, by name. */
   hashes: ReadonlyMap<string, string>
+  /** NFS clients must use a source port below 1024. */
+  needsPrivilegedPort: boolean
   /** The directory for the server's configuration and its volatile state. */
   runDir: string
   /** The directory on the volume that clients see. */
@@ -39,8 +41,12 @@ export interface FileServer {
   port: number
   /** The service of the distribution, which listens on all addresses. */
   systemService: string
+  /** The options for mount(8) that it needs in addition to those of all shares. */
+  mountOptions: string[]
   /** Returns why the program would not work on this machine, with the remedy, or null. */
   whyUnfit(): string | null
+  /** Returns what some clients lack on this machine, with the remedy, or null. */
+  whyLimited(): string | null
   /** Matches what the program logs before it listens without the share. Null if it has no such state. */
   exportFailure: RegExp | null
   launch(share: LocalShare): Launch

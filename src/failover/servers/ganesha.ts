@@ -35,7 +35,9 @@ export function whyCannotBind(table: string): string | null {
 export const ganesha: FileServer = {
   port: 2049,
   systemService: 'nfs-ganesha nfs-server',
+  mountOptions: [],
   whyUnfit: () => (existsSync(ipv6Table) ? whyCannotBind(readFileSync(ipv6Table, 'utf8')) : null),
+  whyLimited: () => null,
   exportFailure: /(Could not create export|No export entries found|Lookup failed on path).*/,
   launch: share => {
     const [config, pidFile] = [
@@ -53,7 +55,8 @@ export const ganesha: FileServer = {
   },
 }
 
-function configuration({ name, identity, settings, dataDir, stateDir }: LocalShare): string {
+function configuration(share: LocalShare): string {
+  const { name, identity, settings, dataDir, stateDir } = share
   // The first entry that matches a client applies.
   const clients = [
     ...clientBlock(settings.networks, 'RW'),
@@ -85,6 +88,7 @@ EXPORT {
   Protocols = 4;
   Transports = TCP;
   SecType = sys;
+  PrivilegedPort = ${share.needsPrivilegedPort};
   Access_Type = None;
   Squash = ${settings.squashes_root ? 'Root_Squash' : 'No_Root_Squash'};
   Anonymous_Uid = 65534;

@@ -11,11 +11,33 @@ const nobodyId = 65_534
 /** No file has one of these IDs, because all users act as `nobody`. */
 const firstUserId = 2_000_000_000
 
+/**
+ * Windows opens files with full access, which Samba grants only if their mode has the execute bit. These
+ * settings make it ignore the mode, and the ACLs that clients send (decision 0075).
+ */
+const windowsSettings = `vfs objects = acl_xattr streams_xattr
+acl_xattr:ignore system acls = yes
+acl_xattr:default acl style = everyone
+nt acl support = no`
+/** Without the modules, new files get the execute bit, and older ones can at least be executed. */
+const fallbackSettings = 'acl allow execute always = yes'
+
+/** Release 1.0 did not need the modules, so a peer that lacks them must continue to serve. */
+function hasModules(): boolean {
+  return ['acl_xattr', 'streams_xattr'].every(name => findLibrary(`samba/vfs/${name}.so`))
+}
+
 /** The server of SMB shares. */
 export const samba: FileServer = {
   port: 445,
   systemService: 'smbd',
+  // Samba never syncs the extended attribute that holds a named stream (findings/samba-stream-not-synced.sh).
+  mountOptions: ['sync'],
   whyUnfit: () => null,
+  whyLimited: () =>
+    hasModules()
+      ? null
+      : 'it lacks the named streams that Windows needs; install samba-vfs-modules',
   exportFailure: null,
   launch: share => {
     const { runDir, settings, hashes } = share
@@ -93,6 +115,8 @@ ncalrpc dir = ${runDir}/ncalrpc
 log file = ${runDir}/log
 hosts deny = ALL
 hosts allow = ${networks.join(' ')}
+# All changes pass through this server, and inotify would report some of them twice.
+kernel change notify = no
 # A client cannot repeat a write that was acknowledged, or that it has cached, after a fail-over.
 smb2 leases = no
 oplocks = no
@@ -103,7 +127,7 @@ sync always = yes
 [${name}]
 path = ${dataDir}
 force user = nobody
-map archive = no
+${hasModules() ? windowsSettings : fallbackSettings}
 read only = yes
 write list = ${writers.join(' ')}
 

@@ -19,6 +19,10 @@ export interface ServiceContext {
 export interface Server {
   /** Returns why this machine cannot run the service, with the remedy, or null. */
   whyUnfit(): Promise<string | null>
+  /** Returns what some clients lack although this machine can serve, with the remedy, or null. */
+  whyLimited?(): string | null
+  /** Returns the requested work for which `prepare` must run again and cut the clients off, or null. */
+  offlineWork?(context: ServiceContext): string | null
   /** Attaches the volume, and makes it ready for `expose`. */
   prepare(context: ServiceContext): Promise<void>
   /** Lets clients in under the current settings, and returns whether they can connect yet. */

@@ -7,6 +7,8 @@ import { type Clock, poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { shareRecordOf } from '../../data/share-records.ts'
 import type { ShareSettings } from '../../data/state.ts'
 import { type FileSystemType, run, unmount } from '../../mount/file-systems.ts'
 import { mountAt } from '../../mount/mount-table.ts'
@@ -19,6 +21,7 @@ import { ganesha } from './ganesha.ts'
 import { samba } from './samba.ts'
 import type { Server, ServiceContext } from './server.ts'
 import { ServerProcess } from './server-process.ts'
+import { requestedCheck, ShareMaintenance } from './share-maintenance.ts'
 import { ShareVolume } from './share-volume.ts'
 
 /** The server of each protocol. */
@@ -44,6 +47,9 @@ export interface ShareServerInit {
   mountParent: string
   logDir: string
   holdMs: number
+  /** Attaches the volume without mounting it, and returns the path of its device. */
+  attach: () => Promise<string>
+  cluster: ClusterPort
   mounter: Mounter
   clock: Clock
   log: Log
@@ -57,6 +63,7 @@ export class ShareServer implements Server {
   readonly #process: ServerProcess
   readonly #mountPoint: string
   readonly #volume: ShareVolume
+  readonly #maintenance: ShareMaintenance
   #crashesMs: number[] = []
   /** When the process was started, until it listens; null afterwards. */
   #startedMs: number | null
@@ -68,6 +75,8 @@ export class ShareServer implements Server {
     this.#process = new ServerProcess(init.runDir, join(init.logDir, `share-${init.name}.log`))
     this.#mountPoint = join(init.mountParent, 'volume')
     this.#volume = new ShareVolume(this.#mountPoint, init.identity)
+    const logPath = join(init.logDir, `fsck-${init.name}.log`)
+    this.#maintenance = new ShareMaintenance({ ...init, mountPoint: this.#mountPoint, logPath })
     this.#startedMs = init.clock.monotonicMs()
   }
 
@@ -81,23 +90,49 @@ export class ShareServer implements Server {
     return `another server has port ${port} on all its addresses; systemctl disable --now ${systemService}`
   }
 
-  async prepare({ service }: ServiceContext): Promise<void> {
-    const { name, mounter, mountParent } = this.#init
+  whyLimited(): string | null {
+    return this.#program.whyLimited()
+  }
+
+  offlineWork(context: ServiceContext): string | null {
+    return requestedCheck(context) ? 'it is checking the file system' : null
+  }
+
+  async prepare(context: ServiceContext): Promise<void> {
+    const { service } = context
+    const { attach, mountParent } = this.#init
     if (!service.has_served) await this.#address.refuseIfInUse()
     // Only the server's accounts may enter, because the users of this peer are not the share's.
     makeDir(mountParent)
     chownSync(mountParent, 0, accessGroupId)
     chmodSync(mountParent, 0o710)
+    const task = requestedCheck(context)
+    if (task) {
+      await this.withdraw()
+      await this.#maintenance.check(context, task, await attach(), () => this.release(false))
+    }
+    await this.#mount(context).catch(thrown => this.#rethrowFromMount(thrown))
+    await this.#volume.createDirs()
+  }
+
+  /** The reports of a candidate omit an error's next step, which would be to attach the volume. */
+  #rethrowFromMount(thrown: unknown): never {
+    if (!(thrown instanceof ShoalError) || !['refused', 'io'].includes(thrown.code)) throw thrown
+    const message = `${thrown.message} (try: shoal share check ${this.#init.name})`
+    throw new ShoalError(thrown.code, message, { why: thrown.why })
+  }
+
+  async #mount({ service }: ServiceContext): Promise<void> {
+    const { name, mounter } = this.#init
     await mounter.mount({
       volume: name,
       dir: this.#mountPoint,
       mkfs: (service.settings.protocol as ShareSettings).file_system as FileSystemType,
-      options: mountOptions,
+      options: [...mountOptions, ...this.#program.mountOptions],
       takeover: false,
       attach: { via: 'ublk', transient: false, no_probe: true },
       ownsAttachment: true,
     })
-    await this.#volume.createDirs()
   }
 
   whyImpaired(): Promise<string | null> {
@@ -122,6 +157,7 @@ export class ShareServer implements Server {
     if (this.#process.state !== 'running' || !(await this.#hasStarted())) return false
     // A former owner that hangs may answer for the address until its lifetime ends.
     this.#address.announce(1.2 * holdMs)
+    this.#maintenance.startTrim(context)
     this.#process.reconfigure(this.#launch(context))
     return this.#process.state === 'running'
   }
@@ -151,7 +187,7 @@ export class ShareServer implements Server {
     log.warn({ share: name, why }, 'the server of a share has exited; restarting it')
   }
 
-  #launch({ service, hashes }: ServiceContext): Launch {
+  #launch({ state, service, hashes }: ServiceContext): Launch {
     const { name, identity, runDir } = this.#init
     const settings = service.settings.protocol as ShareSettings
     const dirs = { runDir, dataDir: this.#volume.dataDir, stateDir: this.#volume.stateDir }
@@ -161,11 +197,13 @@ export class ShareServer implements Server {
       identity,
       settings,
       hashes,
+      needsPrivilegedPort: shareRecordOf(state, service).privileged_ports === true,
       ...dirs,
     })
   }
 
   async withdraw(): Promise<void> {
+    this.#maintenance.stopTrim()
     await this.#address.drop().finally(() => this.#process.kill())
   }
 

@@ -11,7 +11,7 @@ import { poll, systemClock } from '../../../src/common/clock.ts'
 import type { ShoalError } from '../../../src/common/errors.ts'
 import { createLog } from '../../../src/common/log.ts'
 import type { ServiceContext } from '../../../src/failover/servers/server.ts'
-import { ShareServer } from '../../../src/failover/servers/share-server.ts'
+import { ShareServer, type ShareServerInit } from '../../../src/failover/servers/share-server.ts'
 import { Mounter } from '../../../src/mount/mounter.ts'
 import { unpackedTree } from '../../helpers/debian.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
@@ -40,10 +40,16 @@ async function start(...dirs: string[]): Promise<boolean | undefined> {
     ...{ kind: 'nfs', name: 'docs', identity, address, holdMs: hangGuardMs },
     ...{ runDir: dir, mountParent: dir, logDir: dir, clock: systemClock, log: createLog('warn') },
     mounter: new Mounter(new ApiClient(join(dir, 'none')), console.log),
+    // Only a check or a trim needs these.
+    ...({} as Pick<ShareServerInit, 'attach' | 'cluster'>),
   })
   const protocol = { address, networks: ['192.0.2.0/24'], read_only_networks: [] }
   const expiresAtMs = systemClock.monotonicMs() + hangGuardMs
-  const context = { service: { settings: { protocol } }, expiresAtMs } as unknown as ServiceContext
+  const context = {
+    state: { level: 1 },
+    service: { settings: { protocol } },
+    expiresAtMs,
+  } as unknown as ServiceContext
   try {
     return await poll(hangGuardMs, 100, async () => (await server.expose(context)) || undefined)
   } finally {

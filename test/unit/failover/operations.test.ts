@@ -3,6 +3,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
+import { updateShareRecord, withOutcome } from '../../../src/data/share-records.ts'
 import type { ServicePhase } from '../../../src/data/state.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -31,7 +32,7 @@ async function startShare(peers: number[]) {
   await cluster.propose({ type: 'create_service', volume: 1, identity: '1'.repeat(32), settings })
   await cluster.propose({ type: 'assign_service', id: 1, expected: 0, owner: 2 })
   const candidatesNow = async () => (await service()).settings.candidates.map(one => one.peer)
-  return { cluster, service, report, set, candidatesNow, close }
+  return { api, cluster, service, report, set, candidatesNow, close }
 }
 
 test('a share moves only to a standby, and is disabled only by force if clients may exist', async () => {
@@ -100,6 +101,42 @@ test('the status names the fault of the serving peer before that of a standby', 
     await report(2, 'serving', 'it is read-only')
     const [finding] = serviceFindings(await cluster.state())
     assert.is(finding!.message, 'share docs is impaired (p2: it is read-only)')
+  } finally {
+    await close()
+  }
+})
+
+test('one task is pending at a time, and disabling the share cancels it', async () => {
+  const { api, report, set, close } = await startShare([2])
+  const params = { name: 'docs' }
+  const check = (force: boolean) =>
+    api.call('share.check', { params, body: { repair: false, discard_journal: false, force } })
+  try {
+    await report(2, 'serving')
+    assert.match(await check(false).then(String, String), 'may be in use')
+    await api.call('share.trim', { params })
+    const task = await check(true)
+    assert.equal([task.kind, await check(false)], ['check', task])
+    assert.match(await api.call('share.trim', { params }).then(String, String), 'is running')
+    assert.is((await set({ enabled: false, force: true })).task, null)
+    assert.match(await check(true).then(String, String), 'is disabled')
+  } finally {
+    await close()
+  }
+})
+
+test('damage stays a finding until a check has shown that it is gone', async () => {
+  const { cluster, service, report, close } = await startShare([2])
+  const codesAfter = async (result: 'damaged' | 'failed' | 'repaired') => {
+    const outcome = { id: '1', result, message: '', peer: 'p2', time_ms: 0 }
+    await updateShareRecord(cluster, await service(), record => withOutcome(record, outcome))
+    return serviceFindings(await cluster.state()).map(one => one.code)
+  }
+  try {
+    await report(2, 'serving')
+    assert.equal(await codesAfter('damaged'), ['share_damaged'])
+    assert.equal(await codesAfter('failed'), ['share_damaged'])
+    assert.equal(await codesAfter('repaired'), [])
   } finally {
     await close()
   }

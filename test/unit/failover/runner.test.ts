@@ -22,6 +22,7 @@ class Recorded {
   calls: string[] = []
   impairment: string | null = null
   isRepairable = false
+  offlineWork: string | null = null
   /** The error of the last step. */
   error: string | null = null
   facts: Partial<RunnerFacts> = {}
@@ -42,6 +43,7 @@ class Recorded {
       whyUnfit: async () => null,
       whyImpaired: async () => this.impairment,
       isRepairable: async () => this.isRepairable,
+      offlineWork: () => this.offlineWork,
       prepare: record(
         'prepare',
         setDevice({ state: 'active', generation: 1, size_bytes: 2 ** 30 }),
@@ -128,6 +130,18 @@ test('a stopped file system is mounted again once that can work, and less often 
   assert.is(await repairsIn(240), 3, 'after 30, 60 and 120 s')
   one.impairment = null
   assert.equal([await repairsIn(600), one.error], [0, null])
+})
+
+test('offline work prepares the volume again without a detach, and is named meanwhile', async () => {
+  const one = await serving()
+  const checked = Promise.withResolvers<never>()
+  one.behaviour.prepare = () => checked.promise
+  one.offlineWork = 'it is checking'
+  assert.equal([await one.steps(80), one.error], ['starting', 'it is checking'])
+  assert.equal(one.calls, ['prepare'])
+  one.offlineWork = null
+  checked.resolve(undefined as never)
+  assert.equal([await one.steps(3), one.calls], ['serving', ['expose']])
 })
 
 test('a restarted daemon leaves a running server alone until the leader answers', async () => {

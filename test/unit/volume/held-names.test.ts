@@ -57,6 +57,7 @@ function configuration(state: ClusterState, kind: 'nfs' | 'smb', file: string): 
   const local = { name: 'new', volume, identity, hashes: new Map(), ...dirs }
   const launch = fileServers[kind].launch({
     ...local,
+    needsPrivilegedPort: false,
     settings: settings.protocol as ShareSettings,
   })
   return launch.files[file]!.text

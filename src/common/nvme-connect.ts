@@ -1,0 +1,18 @@
+// The commands with which a Linux host connects to an NVMe export. The CLI and the console show them.
+
+/** The fields of an export that a host needs. */
+export interface NvmePaths {
+  nqn: string
+  transports: readonly string[]
+  peers: readonly { portal: string | null }[]
+}
+
+/** Returns one line for each path and transport. */
+export function formatNvmeConnect({ peers, transports, nqn }: NvmePaths): string {
+  const connect = (transport: string, portal: string | null) => {
+    // `parseHostPort` needs a module that browsers lack.
+    const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(portal!)!
+    return `nvme connect -t ${transport} -a ${host} -s ${port} -n ${nqn} --ctrl-loss-tmo=-1`
+  }
+  return transports.flatMap(one => peers.map(({ portal }) => connect(one, portal))).join('\n')
+}
