@@ -369,7 +369,10 @@ tidy('the nightly workflow runs every stage and every folder of the long tier', 
   const parts = workflow.match(/(?<=^ {10}- ).+/gm)!.flatMap(part => part.split(','))
   const stages = allStages(root, 'long', new Background(() => undefined))
   const whole = stages.filter(one => one.tier !== null && one.name !== 'e2e').map(one => one.name)
-  const folders = readdirSync(join(root, 'test/e2e')).map(name => `e2e:e2e/${name}/`)
+  // The tests in `manual` need a program that no package registry has.
+  const folders = readdirSync(join(root, 'test/e2e'))
+    .filter(name => name !== 'manual')
+    .map(name => `e2e:e2e/${name}/`)
   assert.equal(parts.sort(), [...whole, ...folders].sort())
 })
 

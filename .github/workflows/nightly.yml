@@ -16,14 +16,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # A tidy test checks that these parts cover all stages and all folders of test/e2e.
+        # A tidy test checks that these parts cover all stages and all folders of test/e2e, except `manual`.
         only:
           - tidy,style,rust,unit,golden,binding
           - crash,search
           - e2e:e2e/cluster/,e2e:e2e/network/
           - e2e:e2e/crashes/,e2e:e2e/recovery/
           - e2e:e2e/disks/,e2e:e2e/integrity/,e2e:e2e/placement/
-          - e2e:e2e/volumes/,e2e:e2e/iscsi/,e2e:e2e/sites/
+          - e2e:e2e/volumes/,e2e:e2e/iscsi/,e2e:e2e/shares/,e2e:e2e/sites/
           - e2e:e2e/console/,e2e:e2e/containers/,e2e:e2e/monitoring/,e2e:e2e/platforms/
           - e2e:e2e/crossings/
           - e2e:e2e/soak/

@@ -17,6 +17,7 @@ const packages = [
   'nfs-ganesha',
   'nfs-ganesha-vfs',
   'samba',
+  'samba-vfs-modules',
   'libnss-wrapper',
   'iputils-arping',
   'nvme-cli',

@@ -1,10 +1,12 @@
 // The steps of services.long.test.ts. Each continues from the state that the one before has left, and
 // one failure serves all protocols, because booting an emulated peer takes minutes.
 import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
 import type { Rig } from './rig.ts'
 
 const nfsAddress = '10.77.0.50'
 const smbAddress = '10.77.0.51'
+const mib = 2 ** 20
 const hostNqn = 'nqn.2014-08.org.nvmexpress:uuid:0a1b2c3d-0000-4000-8000-000000000001'
 const hostId = `--hostnqn ${hostNqn} --hostid ${hostNqn.slice(-36)}`
 /** The volumes that are served, and the names of the client's loads on them. */
@@ -151,6 +153,26 @@ async function grow(rig: Rig): Promise<void> {
   await rig.client.run(`eventually has_mib ${await diskOf(rig, 'db0')} 48; continues ${loads}`)
 }
 
+/** The client of `docs` keeps writing, and `move` checks later that nothing was lost. */
+async function maintain(rig: Rig): Promise<void> {
+  const used = async () => (await rig.api.call('volume.show', { params: { name: 'docs' } })).used
+  await rig.client.run('dd if=/dev/urandom of=/mnt/docs/big bs=1M count=8 conv=fsync status=none')
+  const full = await poll(600_000, 2_000, async () => {
+    const bytes = await used()
+    return bytes !== null && bytes >= 8 * mib ? bytes : undefined
+  })
+  await rig.client.run('rm /mnt/docs/big')
+  // The server keeps a file open for a while, so its blocks may not be free at the first attempt.
+  const hasShrunk = await poll(600_000, 10_000, async () => {
+    await rig.shoal('share trim docs')
+    return ((await used()) ?? Infinity) < full! - 4 * mib || undefined
+  })
+  assert.ok(hasShrunk)
+  await refused(rig, 'share check docs', /in use by 10\.77\.0\.13/)
+  assert.match(await rig.shoal('share check docs --force'), 'has no errors')
+  await rig.client.run(`continues ${loads}`)
+}
+
 async function move(rig: Rig): Promise<void> {
   await rig.standby(rig.n2, all)
   await rig.shoal('share set docs --serve-on n2')
@@ -161,6 +183,16 @@ async function move(rig: Rig): Promise<void> {
   const password = await addUser(rig, 'bob')
   await rig.client.run(`${smbclient('bob', password, 'get records /run/records')}
     has_records /run/records office`)
+}
+
+/** n2 serves the origin, and is the only peer that is still running. */
+async function clone(rig: Rig): Promise<void> {
+  await rig.shoal('volume clone docs copy')
+  await rig.shoal('share create copy --nfs --peer n2 --address 10.77.0.52/24 --allow 10.77.0.13')
+  await rig.client.run(`mkdir -p /mnt/copy; mount -t nfs4 10.77.0.52:/copy /mnt/copy
+    has_records /mnt/copy/records docs; eventually touch /mnt/copy/new
+    refused test -e /mnt/docs/new; umount /mnt/copy`)
+  await rig.shoal('share delete copy --force')
 }
 
 async function rdma(rig: Rig): Promise<void> {
@@ -197,8 +229,10 @@ export const scenarios: Record<string, (rig: Rig) => Promise<void>> = {
   'the killed peer returns as a standby, and the NFS lock is still held': comeBack,
   'a peer that hangs loses its addresses, and causes no error when it resumes': pause,
   'servers that crash are restarted': crash,
+  'a share is trimmed and checked while its client writes': maintain,
   'a share and an export grow while they are in use': grow,
   'services move on request and at a shutdown, and no write was lost': move,
+  'a clone is served beside its origin': clone,
   'a host verifies its writes over RDMA': rdma,
   'deleted services leave nothing behind': remove,
 }

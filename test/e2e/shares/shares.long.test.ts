@@ -1,0 +1,165 @@
+// Uses and maintains shares under a real daemon, with the user-space clients of libnfs and Samba. The cases
+// continue from each other. test/vm/services covers real devices, the kernel's clients and fail-over.
+import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { usageOf } from '../../../src/mount/bind-mounts.ts'
+import { before } from '../../helpers/before.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { isolate, ShareHost } from '../../helpers/shares/share-host.ts'
+import { until } from '../../helpers/until.ts'
+
+isolate()
+const test = suite('shares under a daemon')
+const host = new ShareHost()
+const addresses: Record<string, string> = {}
+const users = { alice: '', audit: '' }
+const mib = 2 ** 20
+
+before(test, async () => {
+  await host.up()
+  addresses.docs = await host.create('docs', '--nfs --size 300MiB')
+  addresses.office = await host.create('office', '--smb --size 300MiB --mkfs xfs')
+  users.alice = await host.addUser('office', 'alice')
+  users.audit = await host.addUser('office', 'audit', true)
+})
+test.after(() => host.down())
+
+const failure = (call: Promise<unknown>) => call.then(() => 'it succeeded', String)
+const nfsUrl = (share: string, file: string) =>
+  `nfs://${addresses[share]}/${share}/${file}?version=4`
+const nfsRead = (share: string, file: string) => tool('nfs-cat', nfsUrl(share, file))
+const passwd = readFileSync('/etc/passwd', 'utf8')
+const codes = async () => (await host.api.call('status.show')).reasons.map(one => one.code)
+
+function windows(share: string, user: string, ...request: string[]): Promise<string> {
+  const script = join(import.meta.dirname, '../../helpers/shares/windows-client.py')
+  return tool('/usr/bin/python3', script, addresses[share]!, share, user, ...request)
+}
+
+async function refusal(command: string): Promise<string> {
+  const { code, stderr } = await host.attempt(command)
+  assert.is.not(code, 0, `shoal ${command} succeeded`)
+  return stderr
+}
+
+/** Clones a share's volume, and gives the clone the content that its device has during the copy. */
+async function clone(origin: string, name: string): Promise<void> {
+  await host.shoal(`volume clone ${origin} ${name}`)
+  await tool('cp', '--sparse=always', host.imageOf(origin), host.imageOf(name))
+}
+
+test('NFS refuses an unprivileged port, unless the share is set to accept it or is of level 1', async () => {
+  const readAsUser = () =>
+    failure(tool('setpriv', '--reuid=1000', 'nfs-cat', nfsUrl('docs', 'file')))
+  await tool('nfs-cp', '/etc/passwd', nfsUrl('docs', 'file'))
+  await tool('chmod', '644', join(await host.dataDirOf('docs'), 'file'))
+  assert.is(await nfsRead('docs', 'file'), passwd)
+  assert.is.not(await readAsUser(), 'it succeeded')
+  assert.match(await host.shoal('share set docs --no-privileged-ports'), /source ports +any/)
+  await until('the access', async () => (await readAsUser()) === 'it succeeded')
+  await host.shoal('share set docs --privileged-ports')
+  await until('the refusal', async () => (await readAsUser()) !== 'it succeeded')
+  await host.forgetRecord('docs')
+  await until('the access', async () => (await readAsUser()) === 'it succeeded')
+  assert.match(await refusal('share set office --privileged-ports'), 'only an NFS share')
+})
+
+test('Windows can execute a file and open it with full access, also one of release 1.0', async () => {
+  const older = join(await host.dataDirOf('office'), 'older.exe')
+  writeFileSync(older, 'MZ', { mode: 0o644 })
+  chownSync(older, 65_534, 65_534)
+  await windows('office', users.alice, 'write', 'newer.exe', 'MZ')
+  for (const file of ['older.exe', 'newer.exe']) {
+    await windows('office', users.alice, 'full-access', file)
+    await windows('office', users.audit, 'execute', file)
+  }
+})
+
+test('a read-only user gets no more than that, and an ACL locks nobody out', async () => {
+  for (const request of ['full-access newer.exe', 'write newer.exe x', 'write newer.exe:stream x'])
+    assert.match(await failure(windows('office', users.audit, ...request.split(' '))), /Denied/)
+  await windows('office', users.alice, 'deny-all', 'newer.exe')
+  assert.is(await windows('office', users.audit, 'read', 'newer.exe'), 'MZ')
+})
+
+test('a named stream is stored with its file', async () => {
+  await windows('office', users.alice, 'write', 'newer.exe:Zone.Identifier', 'ZoneId=3')
+  assert.is(await windows('office', users.audit, 'read', 'newer.exe:Zone.Identifier'), 'ZoneId=3')
+  assert.is(await windows('office', users.audit, 'read', 'newer.exe'), 'MZ')
+})
+
+test('clones of ext4 and XFS are served beside their origins, and diverge from them', async () => {
+  await clone('docs', 'docs2')
+  addresses.docs2 = await host.create('docs2', '--nfs')
+  await tool('nfs-cp', '/etc/passwd', nfsUrl('docs2', 'later'))
+  assert.equal([await nfsRead('docs2', 'file'), await nfsRead('docs', 'file')], [passwd, passwd])
+  assert.match(await failure(nfsRead('docs', 'later')), 'NOENT')
+  // The stream has never been synced, except by the server before it acknowledged the write.
+  await windows('office', users.alice, 'write', 'newer.exe:Zone.Identifier', 'ZoneId=2')
+  await clone('office', 'office2')
+  addresses.office2 = await host.create('office2', '--smb')
+  const bob = await host.addUser('office2', 'bob')
+  assert.is(await windows('office2', bob, 'read', 'newer.exe:Zone.Identifier'), 'ZoneId=2')
+  await windows('office2', bob, 'write', 'newer.exe', 'changed')
+  assert.is(await windows('office', users.alice, 'read', 'newer.exe'), 'MZ')
+  for (const name of ['docs2', 'office2']) await host.shoal(`share delete ${name} --force`)
+})
+
+test('a trim frees the blocks of a deleted file', async () => {
+  const dir = await host.dataDirOf('docs')
+  const allocated = () => 512 * statSync(host.imageOf('docs')).blocks
+  writeFileSync(join(dir, 'big'), Buffer.alloc(32 * mib, 1), { flush: true })
+  rmSync(join(dir, 'big'))
+  await tool('sync', '--file-system', dir)
+  const full = allocated()
+  assert.match(await host.shoal('share trim docs'), 'of free space was discarded')
+  assert.ok(allocated() <= full - 31 * mib, `${allocated()} of ${full} bytes remain`)
+})
+
+// Growing a mounted ext4 needs CAP_SYS_RESOURCE, which a container may lack.
+test('a share grows with its volume, and keeps its users', async () => {
+  const dir = await host.dataDirOf('office')
+  await host.shoal('volume resize office 600MiB')
+  await until('the growth', async () => (await usageOf(dir)).bytes.total > 500 * mib)
+  assert.is(await windows('office', users.alice, 'read', 'newer.exe'), 'MZ')
+})
+
+test('a check finds and reports damage, and a repair takes a snapshot and removes it', async () => {
+  assert.match(await host.shoal('share check office --force'), 'has no errors')
+  await host.shoal('share set office --disable --force')
+  const damage = ['-c', 'path /data/newer.exe', '-c', 'write core.nlinkv2 5']
+  await tool('xfs_db', '-x', ...damage, host.imageOf('office'))
+  await host.shoal('share set office --enable')
+  for (const _ of ['it is not repaired', 'by the first check'])
+    assert.match(await refusal('share check office'), /is damaged[\s\S]*--repair/)
+  assert.ok((await codes()).includes('share_damaged'))
+  assert.match(await host.shoal('share check office --repair'), 'was repaired')
+  assert.not.ok((await codes()).includes('share_damaged'))
+  const snapshots = await host.api.call('snapshot.list', { query: { volume: 'office' } })
+  assert.match(snapshots.map(one => one.name).join(), /^office@before-repair-\w+$/)
+  assert.is(statSync(join(await host.dataDirOf('office'), 'newer.exe')).nlink, 1)
+  assert.is(await windows('office', users.alice, 'read', 'newer.exe'), 'MZ')
+})
+
+test('a file system that is in use on the peer fails the check, and is served again', async () => {
+  process.chdir(await host.dataDirOf('docs'))
+  const stderr = await refusal('share check docs --force').finally(() => process.chdir('/'))
+  assert.match(stderr, /failed on p1[\s\S]*busy/)
+  await until('the server', async () => (await nfsRead('docs', 'file')) === passwd)
+})
+
+test('a share that cannot be mounted is repaired, and loses its journal only on request', async () => {
+  await host.shoal('share set docs --disable --force')
+  const image = host.imageOf('docs')
+  await tool('debugfs', '-w', '-R', 'feature needs_recovery', image)
+  // This destroys the primary group descriptors.
+  await tool('dd', 'if=/dev/zero', `of=${image}`, 'bs=4k', 'seek=1', 'count=1', 'conv=notrunc')
+  assert.match(await refusal('share set docs --enable'), 'shoal share check docs')
+  assert.match(await refusal('share check docs --repair'), 'add --discard-journal')
+  assert.match(await host.shoal('share check docs --repair --discard-journal'), 'was repaired')
+  await until('the server', async () => (await nfsRead('docs', 'file')) === passwd)
+})
+
+test.run()
