@@ -7,7 +7,8 @@ import { peerField } from './volumes.tsx'
 const suggestHosts: Field['suggest'] = async client =>
   (await client.call('host.list')).map(host => [host.name, host.initiators[0] ?? ''])
 
-const hostsField: Field = {
+/** The input for the names of hosts. */
+export const hostsField: Field = {
   name: 'hosts',
   label: 'Hosts',
   placeholder: 'esx1,esx2',
@@ -25,7 +26,7 @@ export function createHost(): Action {
   const hint = 'Any machine can claim any initiator name, so limit the networks or require CHAP.'
   return {
     label: 'Add host',
-    title: 'Add an iSCSI host',
+    title: 'Add an iSCSI or NVMe host',
     submitLabel: 'Add',
     role: 'admin',
     description: 'A host can use only the exports that list it.',

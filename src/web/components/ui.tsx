@@ -12,8 +12,23 @@ export type Tone = 'ok' | 'warn' | 'error' | 'info' | 'neutral'
 type Children = { children?: ComponentChildren }
 
 const statesByTone: [Tone, string[]][] = [
-  ['ok', ['ok', 'up', 'in', 'done', 'active', 'optimized', 'listening']],
-  ['info', ['running', 'draining', 'opening', 'deleting', 'initial', 'syncing']],
+  [
+    'ok',
+    [
+      'ok',
+      'up',
+      'in',
+      'done',
+      'active',
+      'optimized',
+      'listening',
+      'serving',
+      'clean',
+      'repaired',
+      'trimmed',
+    ],
+  ],
+  ['info', ['running', 'draining', 'opening', 'deleting', 'initial', 'syncing', 'starting']],
   [
     'warn',
     [

@@ -15,7 +15,11 @@ const columns: Column<Reply<'export.create'>>[] = [
     cell: row => <a href={`#/volumes/${row.volume.split('@')[0]}`}>{row.volume}</a>,
   },
   { header: 'Peer', cell: row => <PeerLinks names={row.peer} /> },
-  { header: 'Kind', cell: row => row.kind },
+  {
+    header: 'Kind',
+    cell: ({ kind, volume }) =>
+      kind === 'nvme' ? <a href={`#/exports/${volume}`}>{kind}</a> : kind,
+  },
   { header: 'Address', class: 'wide', cell: row => <code>{row.uri}</code> },
   {
     header: 'Actions',

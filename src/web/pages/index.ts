@@ -8,9 +8,11 @@ import { DiskPage, DisksPage } from './disks.tsx'
 import { EventsPage, HistoryPage } from './events.tsx'
 import { ExportsPage } from './exports.tsx'
 import { MirrorPage, MirrorsPage } from './mirrors.tsx'
+import { NvmeExportPage } from './nvme-export.tsx'
 import { OverviewPage } from './overview.tsx'
 import { PeerPage, PeersPage } from './peers.tsx'
 import { PoliciesPage } from './policies.tsx'
+import { SharePage, SharesPage } from './shares.tsx'
 import { TasksPage } from './tasks.tsx'
 import { TokensPage } from './tokens.tsx'
 import { VolumePage } from './volume.tsx'
@@ -46,7 +48,14 @@ export const pages: readonly Page[] = [
       List: VolumesPage,
       Detail: VolumePage,
     },
-    { path: 'exports', label: 'Exports', icon: 'exports', List: ExportsPage },
+    {
+      path: 'exports',
+      label: 'Exports',
+      icon: 'exports',
+      List: ExportsPage,
+      Detail: NvmeExportPage,
+    },
+    { path: 'shares', label: 'Shares', icon: 'shares', List: SharesPage, Detail: SharePage },
     { path: 'mirrors', label: 'Mirrors', icon: 'mirrors', List: MirrorsPage, Detail: MirrorPage },
     {
       path: 'backups',

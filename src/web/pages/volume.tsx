@@ -6,6 +6,7 @@ import { formatLimits } from '../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { createTarget } from '../actions/iscsi.ts'
 import { limitVolume } from '../actions/limits.ts'
+import { createNvmeExport } from '../actions/nvme.ts'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
 import { Target } from '../components/iscsi.tsx'
@@ -168,23 +169,38 @@ function Properties({ volume }: { volume: Volume }) {
 
 function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volume }) {
   const status = useStatus()
-  const devices = attachments.filter(one => one.via !== 'export')
+  const share = useQuery('share.list', {}, slowRefreshMs).data?.find(one => one.volume === name)
+  const hasService = share !== undefined || exports.some(one => one.kind === 'nvme')
+  // The device of a share or an NVMe export belongs to that.
+  const devices = attachments.filter(one => one.via !== 'export' && !hasService)
   const rows = [
+    ...(share ? [share] : []).map(({ peers, protocol, uri }) => ({
+      peer: peers.map(one => one.name).join(','),
+      kind: `${protocol.toUpperCase()} share`,
+      page: 'shares',
+      uri,
+      action: null,
+    })),
     ...devices.map(({ peer, via, read_only }) => ({
       peer,
       kind: `${via} device${read_only ? ', read-only' : ''}`,
+      page: null,
       uri: null,
       action: volumes.detachVolume(name, peer),
     })),
     ...exports.map(one => ({
       ...one,
       kind: `${one.kind} export`,
+      page: one.kind === 'nvme' ? 'exports' : null,
       action: volumes.deleteExport(one),
     })),
   ]
   const columns: Column<(typeof rows)[number]>[] = [
     { header: 'Peer', cell: row => <PeerLinks names={row.peer} /> },
-    { header: 'As', cell: row => row.kind },
+    {
+      header: 'As',
+      cell: ({ kind, page }) => (page ? <a href={`#/${page}/${name}`}>{kind}</a> : kind),
+    },
     { header: 'Address', class: 'wide', cell: row => row.uri && <code>{row.uri}</code> },
     {
       header: 'Actions',
@@ -193,11 +209,12 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
     },
   ]
   const hasTarget = exports.some(one => one.kind === 'iscsi')
-  const isFree = !hasTarget && (shared || attachments.length === 0)
+  const isFree = !hasTarget && !hasService && (shared || attachments.length === 0)
   const actions = [
     isFree && volumes.attachVolume(name, status),
     isFree && volumes.exportVolume(name, status),
     rows.length === 0 && createTarget(name),
+    rows.length === 0 && !shared && createNvmeExport(name),
   ]
   return (
     <Card title="In use on" aside={<ActionButtons subject={name} actions={actions} />}>

@@ -324,31 +324,10 @@ test('the CLI knows every command and flag that the dialogs showed', async () =>
   }
 })
 
-const layouts = [
-  { name: 'light', colorScheme: 'light', width: 1280 },
-  { name: 'dark', colorScheme: 'dark', width: 1280 },
-  { name: 'phone', colorScheme: 'light', width: 360 },
-] as const
 const defects: string[] = []
 
-/** Notes what axe-core finds in each layout, and content that is wider than the window. */
 async function audit(subject: string): Promise<void> {
-  const { page } = tab
-  await page.locator('.loading').first().waitFor({ state: 'detached' })
-  await page.locator('.notice:not(:empty)').waitFor({ state: 'detached' })
-  for (const { name, colorScheme, width } of [...layouts].reverse()) {
-    await page.emulateMedia({ colorScheme })
-    await page.setViewportSize({ width, height: 800 })
-    const found = await tab.violations()
-    const overflowing = await page.evaluate<string[]>(
-      `[...document.querySelectorAll('html, dialog, .card')]
-        .filter(one => one.scrollWidth > one.clientWidth + 1)
-        .map(one => 'too wide: ' + one.innerText.slice(0, 40))`,
-    )
-    defects.push(...[...found, ...overflowing].map(text => `${subject}, ${name}: ${text}`))
-    const dir = process.env.SHOAL_SCREENSHOTS
-    if (dir) await page.screenshot({ path: join(dir, `${name}-${subject}.png`), fullPage: true })
-  }
+  defects.push(...(await tab.audit(subject)))
 }
 
 test('every page fits each layout, and axe-core finds no serious violation', async () => {

@@ -6,6 +6,12 @@ import { type Browser, chromium, type Locator, type Page } from 'playwright-core
 import { packageRoot } from '../../../src/common/version.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 
+const layouts = [
+  { name: 'light', colorScheme: 'light', width: 1280 },
+  { name: 'dark', colorScheme: 'dark', width: 1280 },
+  { name: 'phone', colorScheme: 'light', width: 360 },
+] as const
+
 /** Starts the browser, after building the console if its sources have changed. */
 export function launchBrowser(): Promise<Browser> {
   execFileSync(join(packageRoot, 'scripts/build-console'))
@@ -102,6 +108,31 @@ export class ConsoleTab {
     const command = await textOf(this.dialog.locator('.command code'))
     await this.submit()
     return command
+  }
+
+  /**
+   * Returns what axe-core finds in each layout, and content that is wider than the window. With
+   * SHOAL_SCREENSHOTS=DIR it also saves a picture of each.
+   */
+  async audit(subject: string): Promise<string[]> {
+    const { page } = this
+    const defects: string[] = []
+    await page.locator('.loading').first().waitFor({ state: 'detached' })
+    await page.locator('.notice:not(:empty)').waitFor({ state: 'detached' })
+    for (const { name, colorScheme, width } of [...layouts].reverse()) {
+      await page.emulateMedia({ colorScheme })
+      await page.setViewportSize({ width, height: 800 })
+      const found = await this.violations()
+      const overflowing = await page.evaluate<string[]>(
+        `[...document.querySelectorAll('html, dialog, .card')]
+        .filter(one => one.scrollWidth > one.clientWidth + 1)
+        .map(one => 'too wide: ' + one.innerText.slice(0, 40))`,
+      )
+      defects.push(...[...found, ...overflowing].map(text => `${subject}, ${name}: ${text}`))
+      const dir = process.env.SHOAL_SCREENSHOTS
+      if (dir) await page.screenshot({ path: join(dir, `${name}-${subject}.png`), fullPage: true })
+    }
+    return defects
   }
 
   /** Returns the serious and critical violations that axe-core finds in what is shown. */
