@@ -46,7 +46,7 @@ export interface UpResult {
 /** The fields of `shoal status --json` that tests use. */
 export interface StatusResult {
   health: 'ok' | 'warn' | 'error'
-  reasons: { code: string; message: string; next: string }[]
+  reasons: { code: string; severity: string; message: string; next: string }[]
   peers: { name: string; state: string }[]
   disks: { total: number; in: number }
   volumes: { total: number; degraded: number; blocked: number }
