@@ -624,14 +624,16 @@ export type Command =
     }
   | {
       /**
-       * Records a clean shutdown. The peer's disks are first evicted from the PGs that have enough
-       * other replicas, and the peer counts as down until it returns.
+       * Records a clean shutdown. Unless the peer is idle, its disks are first evicted from the PGs that have
+       * enough other replicas. It counts as down until it returns.
        */
       type: 'leave_peer'
       /** The peer that is shutting down. */
       peer: PeerId
       /** The data process that is shutting down. */
       process: string
+      /** Whether no write is likely to wait for its disks, which then stay in sync. */
+      is_idle?: boolean
     }
   | {
       /** Records that a new process of a cleanly stopped peer is serving. */
@@ -1618,6 +1620,18 @@ export type Command =
       type: 'write_documents'
       /** The changes, each of another document. */
       writes: Array<DocumentWrite>
+    }
+  | {
+      /** Gives a disk that is down, or whose peer is, to the peer that now has it (rule 48). Idempotent. */
+      type: 'adopt_disk'
+      /** The disk. */
+      disk: DiskId
+      /** The UUID of the store on it. */
+      store: string
+      /** The new owner. */
+      peer: PeerId
+      /** The path of the disk on that peer. */
+      path: string
     }
 
 /** A compare-and-set of one document. */

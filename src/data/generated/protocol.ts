@@ -1248,6 +1248,8 @@ export type SessionState = 'live' | 'unconfirmed' | 'lapsed' | 'gone'
 export type ShutdownParams = {
   /** The time allowed for the shutdown, in milliseconds from now. */
   deadline_ms: number
+  /** Whether all peers are stopping. The stores then serve until no peer has a head. */
+  with_cluster?: boolean
 }
 
 /** A peer whose wall clock is wrong. */

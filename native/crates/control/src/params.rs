@@ -384,6 +384,10 @@ pub struct ListSlowParams {
 pub struct ShutdownParams {
     /// The time allowed for the shutdown, in milliseconds from now.
     pub deadline_ms: u64,
+    /// Whether all peers are stopping. The stores then serve until no peer has a head.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub with_cluster: bool,
 }
 
 /// The parameters of `secret.seal`.

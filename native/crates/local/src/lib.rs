@@ -22,7 +22,9 @@ mod views;
 
 pub use chains::{ChainCache, ChainTracker, chain_of, layers_to_reset, volume_chains};
 pub use compression::{CompressedVolumes, CompressionTracker};
-pub use disks::{new_disk, resize, set_initial_weight};
+pub use disks::{
+    has_heads_elsewhere, is_owned_elsewhere, leave, new_disk, resize, set_initial_weight,
+};
 pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{
     lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,

@@ -419,13 +419,17 @@ commands! {
         peer: PeerId,
     } => cluster.maintenance.never_vote(&mut cluster.journal, &cluster.peers, *peer);
 
-    /// Records a clean shutdown. The peer's disks are first evicted from the PGs that have enough
-    /// other replicas, and the peer counts as down until it returns.
+    /// Records a clean shutdown. Unless the peer is idle, its disks are first evicted from the PGs that have
+    /// enough other replicas. It counts as down until it returns.
     39 => LeavePeer {
         /// The peer that is shutting down.
         peer: PeerId,
         /// The data process that is shutting down.
         process: ProcessNonce,
+        /// Whether no write is likely to wait for its disks, which then stay in sync.
+        #[ts(as = "Option<bool>", optional)]
+        #[serde(default)]
+        is_idle since 2: bool,
     } => cluster.member_handler().leave_peer(*peer, *process);
 
     /// Records that a new process of a cleanly stopped peer is serving.
@@ -1387,6 +1391,18 @@ commands! {
     } => cluster.documents.write(
         writes, cluster.journal.index(), |id| cluster.volumes.contains_key(&id),
     );
+
+    /// Gives a disk that is down, or whose peer is, to the peer that now has it (rule 48). Idempotent.
+    341 since 2 => AdoptDisk {
+        /// The disk.
+        disk: DiskId,
+        /// The UUID of the store on it.
+        store: StoreUuid,
+        /// The new owner.
+        peer: PeerId,
+        /// The path of the disk on that peer.
+        path: String,
+    } => cluster.member_handler().adopt_disk((*disk, *store), *peer, path);
 }
 
 impl Command {

@@ -1,9 +1,10 @@
 //! The orderly shutdown of the data process, which the control process requests with a deadline.
 //!
-//! 1. The heads drain their I/O and are released.
-//! 2. The peer announces that it is leaving. In PGs that have enough replicas without it, the heads
-//!    of other peers then continue at once instead of timing out. The cluster does not ask the peer
-//!    to join any PG until its next process announces its return.
+//! 1. The heads drain their I/O and are released. If the whole cluster stops, the stores keep serving
+//!    until the other peers have released their heads too.
+//! 2. The peer announces that it is leaving. If its disks are being written, they leave the PGs that have
+//!    enough replicas without them, so that other heads continue at once instead of timing out. The
+//!    cluster does not ask the peer to join any PG until its next process announces its return.
 //! 3. The peer gives up leadership and its lease.
 //! 4. The stores close.
 //!
@@ -13,9 +14,10 @@ use std::rc::Rc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use shoal_control::params::ShutdownParams;
 use shoal_control::{Empty, Responder};
 use shoal_meta::hex::Hex;
-use shoal_meta::state::Command;
+use shoal_meta::local;
 use tracing::info;
 
 use super::Context;
@@ -57,13 +59,21 @@ pub struct Shutdown {
     phase: Phase,
     /// On the boot clock.
     deadline_ms: u64,
+    /// Whether all peers are stopping.
+    is_cluster_wide: bool,
     /// The request. It is taken when the shutdown finishes.
     responder: Option<Responder<Empty>>,
 }
 
 impl Shutdown {
     pub fn new(context: Rc<Context>) -> Self {
-        Self { context, phase: Phase::Running, deadline_ms: 0, responder: None }
+        Self {
+            context,
+            phase: Phase::Running,
+            deadline_ms: 0,
+            is_cluster_wide: false,
+            responder: None,
+        }
     }
 
     pub fn has_begun(&self) -> bool {
@@ -75,10 +85,10 @@ impl Shutdown {
         self.has_begun() && self.responder.is_none()
     }
 
-    /// Starts a shutdown that finishes within `timeout_ms`. A repeated request succeeds at once.
+    /// Starts a shutdown that finishes within its deadline. A repeated request succeeds at once.
     pub fn begin(
         &mut self,
-        timeout_ms: u64,
+        request: &ShutdownParams,
         responder: Responder<Empty>,
         heads: &mut Heads,
         devices: &mut Devices,
@@ -88,7 +98,8 @@ impl Shutdown {
             return responder.answer(Ok(Empty {}));
         }
         self.phase = Phase::ReleasingHeads;
-        self.deadline_ms = clock::now_ms() + timeout_ms;
+        self.deadline_ms = clock::now_ms() + request.deadline_ms;
+        self.is_cluster_wide = request.with_cluster;
         self.responder = Some(responder);
         heads.begin_shutdown();
         let remaining = devices.begin_shutdown();
@@ -123,10 +134,18 @@ impl Shutdown {
         match self.phase {
             _ if is_late => self.finish(disks),
             _ if !heads.is_empty() => {}
+            Phase::ReleasingHeads if self.awaits_other_heads() => {}
             Phase::ReleasingHeads => self.announce_leave(disks),
             Phase::Leaving { until_ms } if until_ms <= clock::now_ms() => self.finish(disks),
             Phase::Running | Phase::Leaving { .. } => {}
         }
+    }
+
+    /// Without a leader, no further head can be released.
+    fn awaits_other_heads(&self) -> bool {
+        let (meta, me) = (&self.context.meta, self.context.peer_id());
+        let has_heads = |me| meta.read(|state| local::has_heads_elsewhere(state, me)) == Some(true);
+        self.is_cluster_wide && meta.shared().is_reachable() && me.is_some_and(has_heads)
     }
 
     /// Announces the departure, unless no leader is reachable.
@@ -141,8 +160,11 @@ impl Shutdown {
             }
         };
         disks.stores().announce_log_positions();
-        let command = Command::LeavePeer { peer, process: Hex(context.process) };
-        context.propose(command, |_| ShutdownEvent::LeaveProposed);
+        let (process, is_written) = (Hex(context.process), disks.stores().is_written());
+        let command = context.meta.read(|state| local::leave(state, peer, process, is_written));
+        if let Some(command) = command {
+            context.propose(command, |_| ShutdownEvent::LeaveProposed);
+        }
         self.phase = Phase::Leaving { until_ms: now_ms + LEAVE_TIMEOUT_MS };
     }
 

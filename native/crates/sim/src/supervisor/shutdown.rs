@@ -71,8 +71,11 @@ impl Shutdown {
         match stage {
             Stage::Heads if is_over || is_drained => {
                 self.enter(Stage::Proposed, PROPOSE_US, cx);
-                let command =
-                    Command::LeavePeer { peer: id_of(peer), process: cx.nodes[peer].nonce };
+                let command = Command::LeavePeer {
+                    peer: id_of(peer),
+                    process: cx.nodes[peer].nonce,
+                    is_idle: false,
+                };
                 Some(Step::Propose(command, Continuation::Left))
             }
             Stage::Proposed | Stage::Linger if is_over => {

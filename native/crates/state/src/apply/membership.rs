@@ -215,6 +215,53 @@ impl MemberHandler<'_> {
         Ok(Applied::Done)
     }
 
+    /// The former owner may still run a copy of the store, and heads may still write to that. The disk
+    /// therefore leaves each PG that others can serve, and returns to it by a resync under a new epoch.
+    pub(crate) fn adopt_disk(
+        &mut self,
+        (id, store): (DiskId, StoreUuid),
+        peer: PeerId,
+        path: &str,
+    ) -> Outcome {
+        self.history.check_inventory_closed()?;
+        let disk = self.disks.disk(id)?;
+        self.peers.peer(peer)?.check_may_have_disks()?;
+        check_text(Kind::Disk, path)?;
+        if disk.store != store || self.restored.missing.contains(&id) {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
+        }
+        let former = disk.peer;
+        if former == peer {
+            return Ok(Applied::Done);
+        }
+        let is_available =
+            |id| self.maintenance.is_disk_available(self.peers, self.disks, self.restored, id);
+        if is_available(id) {
+            return Err(Rejection::InUse {
+                what: Kind::Disk,
+                id: id.0,
+                by: Kind::Peer,
+                by_id: former.0,
+            });
+        }
+        let unavailable = self.disks.keys().copied().filter(|id| !is_available(*id)).collect();
+        let results = self.placement.remove_everywhere(&[id].into(), &unavailable);
+        self.journal.touch_changed(&results);
+
+        let was_given_up = self.maintenance.given_up.contains(&id);
+        let disk = self.disks.disk_mut(self.journal, id);
+        disk.peer = peer;
+        path.clone_into(&mut disk.path);
+        if was_given_up || disk.state == MemberState::Down {
+            disk.state = MemberState::In;
+        }
+        self.maintenance.forget_disk(id);
+        let (from, to) = (self.peers.peer_name(former), self.peers.peer_name(peer));
+        let message = format!("disk {} ({path}) has moved from {from} to {to}", id.0);
+        self.journal.push_event(Severity::Warn, "disk_adopted", message, format!("disk {}", id.0));
+        Ok(Applied::Done)
+    }
+
     /// Records the store's log position. This does not change the map, because it moves no data.
     pub(crate) fn announce_store(
         &mut self,

@@ -38,6 +38,7 @@ pub fn every_command() -> Vec<Command> {
         held_name_commands(),
         verification_commands(),
         document_commands(),
+        adoption_commands(),
     ]
     .concat()
 }
@@ -106,7 +107,7 @@ fn commands_from_34() -> Vec<Command> {
         Command::SetDiskLabels { disk, labels: ["fast".into()].into() },
         Command::SetSettings { settings: Settings { rebuild_after_ms: 27, replace_voter_after_ms: 28, volume_retention_ms: 29, longest_lock_ms: 30 } },
         Command::NeverVote { peer },
-        Command::LeavePeer { peer, process },
+        Command::LeavePeer { peer, process, is_idle: false },
         Command::ReturnPeer { peer },
         Command::GiveUpDisks { disks: vec![disk] },
         Command::TakeBackDisks { disks: vec![disk] },
@@ -527,6 +528,11 @@ fn recovery_commands() -> Vec<Command> {
 fn document_commands() -> Vec<Command> {
     let (key, volume, body) = ("note/a".into(), Some(VolumeId(5)), Some("{}".into()));
     vec![Command::WriteDocuments { writes: vec![DocumentWrite { key, expected: 7, volume, body }] }]
+}
+
+fn adoption_commands() -> Vec<Command> {
+    let (disk, store, peer) = (DiskId(4), Hex([5; 16]), PeerId(6));
+    vec![Command::AdoptDisk { disk, store, peer, path: "/dev/sdb".into() }]
 }
 
 fn held_name_commands() -> Vec<Command> {

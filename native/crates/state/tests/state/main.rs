@@ -1,5 +1,6 @@
 //! Tests of the state machine, by subject.
 
+mod adoption;
 mod alerts;
 mod api_access;
 mod changes;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use shoal_local::is_owned_elsewhere;
 use shoal_state::{
     Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
     PgRefused, PgResult, Rejection, RemovalReason, Target,
@@ -35,9 +36,21 @@ pub struct Guard<'a, 'b> {
 }
 
 impl Guard<'_, '_> {
-    pub fn examine(&mut self, command: &mut Command) -> Decision {
+    pub fn examine(&mut self, from: PeerId, command: &mut Command) -> Decision {
         match command {
-            Command::LeavePeer { peer, .. } => self.guard_leaving(*peer),
+            Command::LeavePeer { peer, is_idle: false, .. } => self.guard_leaving(*peer),
+            // The former owner of an adopted disk knows only a copy of its store, or none (rule 48).
+            Command::AnnounceStore { disk, .. } | Command::MarkStoreUnfit { disk }
+                if is_owned_elsewhere(self.leader.state, *disk, from) =>
+            {
+                let by_id = self.leader.state.disks()[disk].peer.0;
+                Decision::Reply(Err(Rejection::InUse {
+                    what: Kind::Disk,
+                    id: disk.0,
+                    by: Kind::Peer,
+                    by_id,
+                }))
+            }
             Command::PgRemove { target, only, .. } => self.guard_removal(*target, only),
             Command::SetPgTable { policy, changes, .. } => {
                 self.guard_table(*policy, &mut changes.0)

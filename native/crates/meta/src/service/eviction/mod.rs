@@ -138,7 +138,7 @@ impl Eviction {
         let Some(leader) = leader else { return Decision::Proceed };
         let since_ms = deferred.map_or(leader.now.boot_ms, |held| held.since_ms);
         let mut guard = Guard { leader, checks: &mut self.store_checks, since_ms };
-        let decision = guard.examine(&mut proposal.command);
+        let decision = guard.examine(from, &mut proposal.command);
         match decision {
             Decision::Proceed => self.fence_expired_attachment(leader, &mut proposal.command),
             Decision::Defer => {

@@ -226,13 +226,54 @@ fn a_clean_shutdown_leaves_no_pg_to_an_expired_peer() {
     cluster.run_ms(SETTLED_MS);
     cluster.stop(3);
     cluster.run_ms(10_000);
-    cluster.ok(2, Command::LeavePeer { peer: PeerId(2), process: shoal_state::hex::Hex([1; 16]) });
+    cluster.ok(
+        2,
+        Command::LeavePeer {
+            peer: PeerId(2),
+            process: shoal_state::hex::Hex([1; 16]),
+            is_idle: false,
+        },
+    );
     assert!(in_sync(&cluster, 2).contains(&DiskId(2)), "only a dead peer would remain");
 }
 
+#[test]
+fn an_idle_peer_stays_in_sync_at_its_shutdown() {
+    for is_idle in [false, true] {
+        let mut cluster = TestCluster::new(1, 3);
+        pair(&mut cluster, 2, [2, 3]);
+        cluster.run_ms(SETTLED_MS);
+        let process = shoal_state::hex::Hex([1; 16]);
+        cluster.ok(2, Command::LeavePeer { peer: PeerId(2), process, is_idle });
+        cluster.run_ms(10_000);
+        assert_eq!(in_sync(&cluster, 2).contains(&DiskId(2)), is_idle);
+    }
+}
+
+#[test]
+fn the_former_owner_cannot_invalidate_an_adopted_disk() {
+    let mut cluster = TestCluster::new(1, 3);
+    let (disk, peer) = (DiskId(3), PeerId(2));
+    let store = cluster.state(1).disks()[&disk].store;
+    set_state(&mut cluster, None, 3, MemberState::Down);
+    cluster.ok(2, Command::AdoptDisk { disk, store, peer, path: "/dev/moved".into() });
+    cluster.propose(3, Command::AnnounceStore { disk, store, log_position: 1 << 20 });
+    cluster.propose(3, Command::MarkStoreUnfit { disk });
+    cluster.run_ms(5_000);
+    let state = cluster.state(1);
+    assert!(state.disks()[&disk].log_position < 1 << 20);
+    assert!(state.events().iter().all(|event| event.code != "store_unfit"));
+}
+
 fn leave(cluster: &mut TestCluster, peer: u64) {
-    cluster
-        .ok(1, Command::LeavePeer { peer: PeerId(peer), process: shoal_state::hex::Hex([1; 16]) });
+    cluster.ok(
+        1,
+        Command::LeavePeer {
+            peer: PeerId(peer),
+            process: shoal_state::hex::Hex([1; 16]),
+            is_idle: false,
+        },
+    );
 }
 
 /// The state does not show the peer as down yet, and for a draining peer it never does.
@@ -257,7 +298,7 @@ fn a_clean_shutdown_leaves_no_pg_to_a_disk_that_lost_writes() {
     pair(&mut cluster, 2, [2, 3]);
     cluster.run_ms(SETTLED_MS);
     set_state(&mut cluster, None, 3, MemberState::Down);
-    cluster.ok(1, Command::MarkStoreUnfit { disk: DiskId(2) });
+    cluster.ok(2, Command::MarkStoreUnfit { disk: DiskId(2) });
     set_state(&mut cluster, None, 3, MemberState::In);
     leave(&mut cluster, 3);
     assert!(in_sync(&cluster, 2).contains(&DiskId(3)));
@@ -300,7 +341,7 @@ fn a_disk_marked_out_leaves_a_closed_store_only_after_the_grace_period() {
         cluster.run_ms(1_000);
         assert_eq!(in_sync(&cluster, 2), [DiskId(2), DiskId(3)], "the grace period has not passed");
         if is_dead {
-            cluster.ok(1, Command::MarkStoreUnfit { disk: DiskId(3) });
+            cluster.ok(3, Command::MarkStoreUnfit { disk: DiskId(3) });
         }
         cluster.run_ms(10_000);
         assert_eq!(in_sync(&cluster, 2).contains(&DiskId(2)), is_dead);
@@ -318,7 +359,11 @@ fn a_clean_shutdown_leaves_no_pg_to_a_leader_that_just_died() {
     let on = cluster.leader().unwrap();
     cluster.propose(
         on,
-        Command::LeavePeer { peer: PeerId(4), process: shoal_state::hex::Hex([1; 16]) },
+        Command::LeavePeer {
+            peer: PeerId(4),
+            process: shoal_state::hex::Hex([1; 16]),
+            is_idle: false,
+        },
     );
     cluster.run_ms(10_000);
     let pg = PgId { policy: PolicyId(2), index: 0 };

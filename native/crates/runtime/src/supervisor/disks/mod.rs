@@ -314,6 +314,7 @@ impl Disks {
     /// Opens missing stores and updates their resync limits. This must precede
     /// [`Self::send_views`], because a store needs the limits to judge a PG's redundancy.
     pub fn reconcile_stores(&mut self) {
+        self.provisioner.release_adopted(&mut self.stores);
         self.reopen_outdated();
         self.open_listed();
         self.stores.update_resync_limits();

@@ -71,6 +71,8 @@ pub enum ProvisionEvent {
     FirstShareProposed { disk: DiskId, succeeded: bool },
     /// A disk that is to be added with its existing store has been read.
     ExistingRead { responder: Responder<reply::AddedDisk>, result: Result<DiskBackup, BackupError> },
+    /// The proposal to take a disk over from another peer has completed.
+    Adopted { found: DiskBackup, responder: Responder<reply::AddedDisk>, result: ProposalResult },
     /// The proposal to remove the disk has completed.
     Unregistered {
         disk: DiskId,
@@ -135,6 +137,10 @@ impl Provisioner {
                     responder.answer(Err(ControlError::new(ErrorCode::Refused, error.to_string())))
                 }
             },
+            E::Adopted { found, responder, result } => match applied(result) {
+                Ok(_) => self.add_existing(found, responder, stores),
+                Err(error) => responder.answer(Err(error)),
+            },
             E::Unregistered { disk, identity, responder, result } => match applied(result) {
                 Ok(_) => self.close_and_erase(disk, identity, responder, stores),
                 Err(error) => responder.answer(Err(error)),
@@ -145,13 +151,29 @@ impl Provisioner {
         }
     }
 
-    /// Begins to open a listed disk, unless it has a store already, is unknown to the cluster, or
-    /// has yet to be formatted.
+    /// Begins to open a listed disk, unless it has a store already, is unknown to the cluster,
+    /// belongs to another peer, or has yet to be formatted.
     pub fn open(&self, disk: DiskId, path: &Path, stores: &mut Stores) {
         let is_registered = self.context.meta.read(|state| state.disks().contains_key(&disk));
-        if stores.get(disk).is_none() && !self.adding.contains(path) && is_registered == Some(true)
-        {
+        let is_own = is_registered == Some(true) && !self.is_owned_elsewhere(disk);
+        if is_own && stores.get(disk).is_none() && !self.adding.contains(path) {
             stores.insert(disk, path, self.intent_path(disk).is_some());
+        }
+    }
+
+    fn is_owned_elsewhere(&self, disk: DiskId) -> bool {
+        let Some(me) = self.context.peer_id() else { return false };
+        self.context.meta.read(|state| local::is_owned_elsewhere(state, disk, me)) == Some(true)
+    }
+
+    /// Closes and unlists the disks that another peer has adopted (rule 48).
+    pub fn release_adopted(&self, stores: &mut Stores) {
+        for disk in stores.ids().into_iter().filter(|disk| self.is_owned_elsewhere(*disk)) {
+            info!(%disk, "closing a store, because another peer has adopted its disk");
+            stores.close_in_background(disk);
+            if let Err(error) = self.context.files.remove_disk(disk) {
+                warn!(%disk, %error, "failed to unlist an adopted disk");
+            }
         }
     }
 
@@ -166,7 +188,9 @@ impl Provisioner {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
         // A listed disk holds one of this peer's stores, even if that store is not open.
         let is_listed = match self.context.files.disks() {
-            Ok(lines) => lines.iter().any(|line| line.path == request.path),
+            Ok(lines) => lines.iter().any(|line| {
+                line.path == request.path && !self.is_owned_elsewhere(DiskId(line.disk_id))
+            }),
             Err(error) => return responder.answer(Err(io_error(error))),
         };
         let is_used = is_listed || stores.iter().any(|(_, entry)| entry.path() == request.path);
@@ -350,7 +374,8 @@ impl Provisioner {
 
     // Adding a disk with its existing store.
 
-    /// Accepts a disk that a restored cluster is missing, or a disk of this peer that has moved.
+    /// Accepts a disk that a restored cluster is missing, or a disk of this peer that has moved. A disk
+    /// of another peer is first taken over, which the cluster refuses while that peer serves it.
     fn add_existing(
         &self,
         found: DiskBackup,
@@ -368,11 +393,10 @@ impl Provisioner {
             }
             let record = state.disks().get(&disk).filter(|r| r.store.0 == identity.store_uuid);
             let record = record.ok_or("the cluster does not know the store on it")?;
-            let has_moved = Some(record.peer) == me && is_absent;
-            if has_moved || state.restored().missing.contains(&disk) {
+            if is_absent || state.restored().missing.contains(&disk) {
                 Ok(record.size_bytes)
             } else {
-                Err("the cluster is not missing this disk: its peer has it")
+                Err("it is a copy of a disk that this peer is serving")
             }
         });
         let size = match checked {
@@ -383,6 +407,15 @@ impl Provisioner {
             }
             Some(Ok(size)) => size,
         };
+        let store = Hex(identity.store_uuid);
+        if let Some(peer) = me
+            && self.is_owned_elsewhere(disk)
+        {
+            let command =
+                Command::AdoptDisk { disk, store, peer, path: found.path.display().to_string() };
+            let done = move |result| ProvisionEvent::Adopted { found, responder, result };
+            return self.context.propose(command, done);
+        }
         self.warn_of_newer_state(&found);
         if let Err(error) = self.context.files.add_disk(disk, &found.path) {
             return responder.answer(Err(io_error(error)));
@@ -390,7 +423,6 @@ impl Provisioner {
         if is_absent {
             stores.close_in_background(disk);
         }
-        let store = Hex(identity.store_uuid);
         let reply = reply::AddedDisk { disk_id: disk, store_uuid: store, size };
         self.open_and_reply(
             Addition { path: found.path, log: None, key: None, responder },
@@ -468,7 +500,8 @@ impl Provisioner {
         erased.map(|()| Empty {})
     }
 
-    /// Closes and unlists the disks that the cluster has removed. The state must be current.
+    /// Closes and unlists the disks that the cluster has removed, or another peer has adopted. The
+    /// state must be current.
     pub fn unlist_removed(&self, stores: &mut Stores) {
         if self.has_added {
             return;
@@ -478,6 +511,7 @@ impl Provisioner {
             let disk = DiskId(line.disk_id);
             let is_removed = self.context.meta.read(|state| {
                 state.peers().contains_key(&me) && !state.disks().contains_key(&disk)
+                    || local::is_owned_elsewhere(state, disk, me)
             });
             if is_removed != Some(true) {
                 continue;

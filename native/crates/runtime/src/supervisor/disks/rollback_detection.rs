@@ -62,6 +62,8 @@ impl LogMarks {
 pub struct LogMarkWriter {
     stores: HashMap<DiskId, WatchedLog>,
     written_ms: u64,
+    /// When a log was last found to have grown.
+    grown_ms: u64,
 }
 
 struct WatchedLog {
@@ -105,9 +107,21 @@ impl LogMarkWriter {
             return;
         }
         self.written_ms = now_ms;
+        if self.is_growing() {
+            self.grown_ms = now_ms;
+        }
         for (disk, log) in &mut self.stores {
             log.write_mark(*disk);
         }
+    }
+
+    /// Returns whether a log has grown within about the last two seconds.
+    pub fn has_grown_recently(&self, now_ms: u64) -> bool {
+        self.is_growing() || now_ms < self.grown_ms + 2 * MARK_INTERVAL_MS
+    }
+
+    fn is_growing(&self) -> bool {
+        self.stores.values().any(|log| log.position.load(Ordering::Relaxed) != log.written)
     }
 
     /// Returns the disk, store UUID and current log position of each watched store.

@@ -437,6 +437,11 @@ impl Stores {
         self.log_marks.finish(disk);
     }
 
+    /// Returns whether any store has just received a write.
+    pub fn is_written(&self) -> bool {
+        self.log_marks.has_grown_recently(clock::now_ms())
+    }
+
     /// Reports the log positions to the cluster during a shutdown. A rollback is then detected
     /// even if the peer's directory is rolled back together with its disks.
     pub fn announce_log_positions(&self) {

@@ -101,7 +101,7 @@ impl Supervisor {
             Request::GetCounters(_, to) => to.answer(Ok(reporter.io_counters())),
             Request::ListSlow(params, to) => to.answer(Ok(context.slow_log.slowest(params.limit))),
             Request::Shutdown(params, to) => {
-                self.shutdown.begin(params.deadline_ms, to, heads, devices, disks)
+                self.shutdown.begin(&params, to, heads, devices, disks)
             }
         }
     }

@@ -41,13 +41,17 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
     let (peer, hash, state) = (draw.peer(), key(draw.below(2)), draw.one_of(STATES));
     let known = draw.any(draw.state.access().join_tokens().keys().copied());
     let hash = if draw.percent(70) { known.unwrap_or(hash) } else { hash };
-    match draw.below(15) {
+    match draw.below(17) {
         0 => Command::AddPeer { peer: any_peer(draw) },
         1 | 2 => Command::RemovePeer { peer },
         3 => Command::UpdatePeer { peer, name: None, addresses: None, domains: None, state: Some(state), maintenance_until_ms: None },
         4 => Command::UpdatePeer { peer, name: Some(draw.name("p", 9)), addresses: None, domains: Some(Domains { rack: draw.name("r", 3), zone: draw.name("z", 2) }), state: None, maintenance_until_ms: Some(draw.duration_ms()) },
         5 => Command::NeverVote { peer },
-        6 => Command::LeavePeer { peer, process: draw.hex(2) },
+        6 => Command::LeavePeer { peer, process: draw.hex(2), is_idle: draw.percent(20) },
+        14 | 15 => match draw.any(draw.state.disks().values()) {
+            Some(disk) => Command::AdoptDisk { disk: disk.id, store: disk.store, peer, path: "/dev/moved".into() },
+            None => Command::ReturnPeer { peer },
+        },
         7 => Command::ReturnPeer { peer },
         8 | 11 => Command::CreateToken { hash, expires_ms: draw.state.time_ms() + draw.duration_ms(), witness: draw.percent(20) },
         9 | 12 | 13 => Command::UseToken { hash, peer: any_peer(draw) },
