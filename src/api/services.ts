@@ -5,6 +5,7 @@ import type { Socket } from 'node:net'
 import type { Capacity } from '../cluster/capacity/capacity.ts'
 import type { StatusView } from '../cluster/health/status.ts'
 import type { History } from '../cluster/history.ts'
+import type { ClusterStop } from '../cluster/membership/cluster-stop.ts'
 import type { ClusterTime } from '../cluster/membership/cluster-time.ts'
 import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
@@ -61,6 +62,7 @@ export interface EventQuery {
 export interface Services extends FloatingOperations {
   cluster: Pick<ClusterPort, 'catchUp' | 'tryCatchUp' | 'state'>
   membership: Membership
+  stop: ClusterStop
   time: ClusterTime
   keys: Keys
   peers: Peers

@@ -64,12 +64,19 @@ export interface ControlInit {
   gossip: Gossip
   /** See `DataLinkInit`. */
   onOutdated: () => void
+  /** Called when the operator stops the cluster. The caller then calls `stop`. */
+  stopDaemon: () => void
 }
+
+/** Why the daemon stops: alone, because its machine shuts down, or together with all peers. */
+export type StopReason = 'daemon' | 'system' | 'cluster'
 
 /** The data process's share of the 5 s that a shutdown may take. */
 const dataStopMs = 4_500
 /** Timeout for unmounting our devices. `TimeoutStopSec` in the systemd unit must exceed it. */
 const unmountMs = 60_000
+/** How long the stores wait for the other peers to end their I/O, which includes their unmounts. */
+const clusterStopMs = unmountMs + 15_000
 
 /** Owns all components of the control process and the lock on the peer directory. */
 export class Control {
@@ -217,12 +224,12 @@ export class Control {
   }
 
   /**
-   * Stops accepting requests, then lets the data process finish its in-flight I/O and exit. The
-   * devices wait for the next start, unless `isSystemShutdown` is set.
+   * Stops accepting requests, then lets the data process finish its in-flight I/O and exit. If only the
+   * daemon stops, the devices wait for the next start. Otherwise they are unmounted and removed.
    */
-  async stop(isSystemShutdown = false): Promise<void> {
+  async stop(reason: StopReason = 'daemon'): Promise<void> {
     await this.#stopFloatingServices?.()
-    if (isSystemShutdown) await this.#unmountDevices()
+    if (reason !== 'daemon') await this.#unmountDevices()
     this.#loop?.stop()
     this.#maintenance?.stop()
     this.#scheduler?.stop()
@@ -238,8 +245,8 @@ export class Control {
     await this.#app?.close()
     await this.#history?.close()
     await this.#init.gossip.stop()
-    await this.#link?.stop(dataStopMs)
-    if (isSystemShutdown) await this.#removeDevices()
+    await this.#link?.stop(reason === 'cluster' ? clusterStopMs : dataStopMs, reason === 'cluster')
+    if (reason !== 'daemon') await this.#removeDevices()
     await rm(this.#init.paths.controlPid, { force: true })
     await rm(this.#init.paths.dataPid, { force: true })
     if (this.#lock !== undefined) closeSync(this.#lock)

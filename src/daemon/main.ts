@@ -21,6 +21,8 @@ import { gossipListen, ownHosts } from './self.ts'
 
 /** `EX_TEMPFAIL` of sysexits(3). The data process continues, as after a crash of this one. */
 const exitOutdated = 75
+/** The unit treats this status as a success after which systemd does not restart the daemon. */
+const exitClusterStopped = 99
 
 /** Command-line options of the daemon. A null `configPath` selects the default files. */
 export interface DaemonOptions {
@@ -30,7 +32,8 @@ export interface DaemonOptions {
 }
 
 /**
- * Runs the control process until SIGTERM or SIGINT, then shuts the peer down cleanly.
+ * Runs the control process until SIGTERM, SIGINT or `shoal cluster stop`, then
+ * shuts the peer down cleanly.
  * @throws ShoalError if the configuration is invalid or startup fails; see `Control.start`.
  */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
@@ -46,7 +49,9 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   const config = await resolveListenAddresses(loadConfig(sources), hosts)
   const log = createLog(config['log.level'])
   const loops = new Loops(systemClock, log)
+  const stopped = Promise.withResolvers<'cluster'>()
   const control = new Control({
+    stopDaemon: () => stopped.resolve('cluster'),
     config,
     settings,
     paths,
@@ -73,7 +78,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   })
   // Load the addon now, so that a missing one fails the start instead of only showing in the log.
   native()
-  const ended = untilSignal()
+  const ended = Promise.race([untilSignal(), stopped.promise])
   const unsubscribe = control.peer.onChange(() => {
     if (!control.peer.isConnected) return
     unsubscribe()
@@ -86,11 +91,17 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   // The start has locked the directory, so no other daemon rotates these files.
   const limits = { bytes: config['log.max_size'], keep: config['log.keep'] }
   startLogRotation([paths.dataLog, paths.controlLog], limits, loops)
-  const signal = await ended
-  log.info({ signal }, 'stopping')
+  await stop(control, await ended, log)
+}
+
+async function stop(control: Control, cause: NodeJS.Signals | 'cluster', log: Log): Promise<void> {
+  log.info({ signal: cause }, 'stopping')
   notify('STOPPING=1', log)
-  await control.stop(Boolean(process.env.NOTIFY_SOCKET) && (await isSystemStopping()))
+  const isUnit = Boolean(process.env.NOTIFY_SOCKET)
+  if (cause === 'cluster') await control.stop('cluster')
+  else await control.stop(isUnit && (await isSystemStopping()) ? 'system' : 'daemon')
   log.info('stopped')
+  if (isUnit && cause === 'cluster') process.exitCode = exitClusterStopped
 }
 
 function untilSignal(): Promise<NodeJS.Signals> {

@@ -283,10 +283,18 @@ export class Disks {
     throw clusterDiskError(path, state, known, known.peer === this.#init.selfId())
   }
 
-  /** Adopts an existing store, after a restore from disks or after a local disk's path changed. */
+  /** Adopts an existing store: from another peer, after a restore from disks, or under a new path. */
   async #adopt(path: string): Promise<DiskView> {
     const request = { path, size: null, class: await classOfPath(path), wipe: false }
-    const added = await this.#cluster.data.request('disk.add', { ...request, existing: true })
+    const adding = this.#cluster.data.request('disk.add', { ...request, existing: true })
+    const added = await adding.catch(thrown => {
+      if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'in_use') throw thrown
+      throw new ShoalError('busy', thrown.message, {
+        why: 'a disk can be adopted only while it or its peer is down; this may be a copy of it',
+        next: 'if the drive has just been moved, retry once shoal disk list shows it as down',
+        data: thrown.data,
+      })
+    })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
   }
@@ -515,7 +523,7 @@ function clusterDiskError(
     why: `it holds the data of disk ${disk.id}, last seen on ${peer} at ${disk.path}`,
     next: isAwaited
       ? `add it with its data: shoal disk add ${shellQuote(path)} --existing`
-      : `put it back into ${peer}; or, to reuse it as a new disk, first run: shoal disk remove ${disk.id}`,
+      : `if ${peer} is no longer connected to it, add it with its data: shoal disk add ${shellQuote(path)} --existing; or, to reuse it as a new disk, first run: shoal disk remove ${disk.id}`,
   })
 }
 

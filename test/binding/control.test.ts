@@ -45,6 +45,7 @@ const noData: DataRunner = {
 function createDaemon(dir: string, flags: Record<string, string> = {}, hasData = false): Control {
   const paths = peerPaths(dir)
   return new Control({
+    stopDaemon: () => undefined,
     config: loadConfig({
       flags: { 'peer.name': 'p1', 'docker.socket': join(dir, 'docker.sock'), ...flags },
     }),

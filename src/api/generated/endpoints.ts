@@ -6,6 +6,8 @@ export const endpoints = {
   'cluster.leave': 'POST /v1/cluster/leave',
   'cluster.check_leave': 'GET /v1/cluster/leave',
   'cluster.token': 'POST /v1/cluster/token',
+  'cluster.check_stop': 'GET /v1/cluster/stop',
+  'cluster.stop': 'POST /v1/cluster/stop',
   'cluster.list_tokens': 'GET /v1/cluster/tokens',
   'cluster.revoke_token': 'DELETE /v1/cluster/tokens/:id',
   'cluster.show': 'GET /v1/cluster',

@@ -41,6 +41,12 @@ const ReviewSchema = Type.Object({
   absent: Names('peers that are down, and may have a newer state'),
 })
 
+const StoppingSchema = Type.Object({
+  cluster: Type.String(),
+  peer: Type.String(),
+  volumes: Type.Array(Type.String(), { description: 'those that are attached on the peer' }),
+})
+
 const LeavingSchema = Type.Object({
   cluster: Type.String(),
   cluster_id: Type.String(),
@@ -186,18 +192,41 @@ export const clusterRoutes = {
           Type.Integer({ minimum: 1_000, maximum: 86_400_000 }),
           parseDuration(defaults.tokenLifetime),
         ),
+        replace: Type.Optional(
+          Type.String({ description: 'a peer that is down, whose name the new peer will have' }),
+        ),
       }),
       reply: Type.Object({
         id: Type.String({ description: 'names the token in the list, and is no secret' }),
         token: Type.String(),
         expires_at: Type.String(),
         warning: AddressWarning,
+        replaced: Type.Optional(Type.String({ description: 'the new name of the replaced peer' })),
       }),
     },
-    ({ services, caller, body }) => {
+    async ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'creating a join token')
-      return services.membership.token(body.ttl_ms)
+      const replaced = body.replace && (await services.peers.freeName(body.replace))
+      return { ...(await services.membership.token(body.ttl_ms)), ...(replaced && { replaced }) }
     },
+  ),
+  'cluster.check_stop': define(
+    {
+      endpoint: 'GET /v1/cluster/stop',
+      role: 'admin',
+      summary: 'Show what stopping this peer with its cluster would interrupt',
+      reply: StoppingSchema,
+    },
+    ({ services }) => services.stop.check(),
+  ),
+  'cluster.stop': define(
+    {
+      endpoint: 'POST /v1/cluster/stop',
+      worksWithoutQuorum: true,
+      summary: 'Stop this peer once I/O has ended on all peers; send it to each of them',
+      reply: StoppingSchema,
+    },
+    ({ services }) => services.stop.begin(),
   ),
   'cluster.list_tokens': define(
     {

@@ -34,6 +34,9 @@ export type RemovalAssessor = (
   available: ReadonlySet<number>,
 ) => { lost: number; lost_coded: number; degraded: number; stuck: number }
 
+/** Leaves room for an ID and the suffix within the 63 characters of a name. */
+const lostStemMax = 36
+
 /** Dependencies of `Peers`. */
 export interface PeersInit {
   assessRemoval: RemovalAssessor
@@ -74,6 +77,27 @@ export class Peers {
   async show(name: string): Promise<PeerView> {
     const state = await this.#cluster.state()
     return this.#view(state, findPeer(state, name))
+  }
+
+  /**
+   * Renames a peer that is down to NAME.lost, so that its reinstalled machine can join as NAME. Returns
+   * the name that the record then has. Repeating it succeeds.
+   * @throws ShoalError `conflict` if the peer is running.
+   */
+  async freeName(name: string): Promise<string> {
+    const state = await this.#cluster.state()
+    const isTaken = (wanted: string) => state.peers.some(one => one.name === wanted)
+    const lost = `${name.slice(0, lostStemMax)}.lost`
+    if (!isTaken(name) && isTaken(lost)) return lost
+    const { id, state: recorded } = findPeer(state, name)
+    if (recorded !== 'down' && this.#init.presenceOf(id) !== 'down') {
+      throw new ShoalError('conflict', `${name} is running, and keeps its name`, {
+        next: 'stop it, and retry once shoal peer list shows it as down',
+      })
+    }
+    const renamed = isTaken(lost) ? `${name.slice(0, lostStemMax)}.${id}.lost` : lost
+    await this.#cluster.propose(updatePeer(id, { name: renamed }))
+    return renamed
   }
 
   /**

@@ -24,6 +24,7 @@ export default class ClusterToken extends ShoalCommand {
     'until it expires or is revoked. It also lets the new peer authenticate the cluster.'
   static override examples = [
     '<%= config.bin %> cluster token --ttl 10m',
+    '<%= config.bin %> cluster token --replace p3',
     '<%= config.bin %> cluster token --list',
     '<%= config.bin %> cluster token --revoke 3fa85f645717',
   ]
@@ -33,6 +34,11 @@ export default class ClusterToken extends ShoalCommand {
       description: 'lifetime of the token',
       default: defaults.tokenLifetime,
       helpValue: 'DURATION',
+    }),
+    replace: Flags.string({
+      description: 'let a reinstalled machine keep this name; its old record becomes NAME.lost',
+      helpValue: 'PEER',
+      exclusive: ['list', 'revoke'],
     }),
     list: Flags.boolean({ description: 'list the join tokens instead', exclusive: ['revoke'] }),
     revoke: Flags.string({ description: 'revoke this join token instead', helpValue: 'ID' }),
@@ -59,7 +65,8 @@ export default class ClusterToken extends ShoalCommand {
         next: 'choose a duration from 1s to 24h',
       })
     }
-    const created = await this.client(flags).call('cluster.token', { body: { ttl_ms } })
+    const body = { ttl_ms, ...(flags.replace !== undefined && { replace: flags.replace }) }
+    const created = await this.client(flags).call('cluster.token', { body })
     this.print(flags.json, { ...created, changed: true }, () => created.token)
     if (created.warning) this.note(`warning: ${created.warning}`)
     if (flags.json) return
@@ -67,5 +74,8 @@ export default class ClusterToken extends ShoalCommand {
     this.note(
       `next: before ${created.expires_at}, run shoal cluster join on the new peer and enter the token`,
     )
+    if (!created.replaced) return
+    this.note('then add each of its disks there: shoal disk add PATH --existing')
+    this.note(`finally: shoal peer remove ${created.replaced}`)
   }
 }

@@ -48,7 +48,7 @@ export default class DiskAdd extends ChangeCommand {
     wipe: Flags.boolean({ description: 'destroy any existing contents', default: false }),
     existing: Flags.boolean({
       description:
-        'adopt the store on the disk, after cluster recover --from-disks or a change of path',
+        'keep the data on the disk: it comes from a peer that is down, or its path has changed',
       default: false,
       exclusive: ['wipe', 'size', 'log', 'class', 'encrypt', 'dry-run'],
     }),

@@ -14,6 +14,7 @@ import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-back
 import type { SmartData } from '../../cluster/health/smart-findings.ts'
 import { clusterStatus, type Finding, taskView } from '../../cluster/health/status.ts'
 import { History } from '../../cluster/history.ts'
+import { ClusterStop } from '../../cluster/membership/cluster-stop.ts'
 import { ClusterTime } from '../../cluster/membership/cluster-time.ts'
 import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
@@ -103,6 +104,8 @@ export interface ServicesInit {
   loops: Loops
   /** Returns the problems that other parts of this control process have found. */
   findings?: () => Finding[]
+  /** See `ClusterStopInit`. */
+  stopDaemon: () => void
 }
 
 /** Creates all services. It performs no I/O. */
@@ -130,10 +133,8 @@ export function buildServices(init: ServicesInit): Services {
   const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
   return {
     ...access,
-    membership: new Membership(cluster, self, presenceOf, peer),
-    time: new ClusterTime(cluster),
+    ...memberServices(init),
     keys: new Keys(cluster),
-    peers: peerService(init),
     disks: diskService(init, diskHealth),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
@@ -504,6 +505,16 @@ function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScr
   const own = new Set(local.map(disk => disk.disk_id))
   const others = [...peer.remoteScrubs()].filter(scrub => !own.has(scrub.disk))
   return [...others, ...local.flatMap(runningScrubOf)]
+}
+
+function memberServices(init: ServicesInit) {
+  const { cluster, self, peer, stopDaemon } = init
+  return {
+    membership: new Membership(cluster, self, id => peer.presenceOf(id), peer),
+    stop: new ClusterStop(cluster, { selfId: () => peer.peerId, stopDaemon }),
+    time: new ClusterTime(cluster),
+    peers: peerService(init),
+  }
 }
 
 function peerService({ cluster, peer }: ServicesInit): Peers {

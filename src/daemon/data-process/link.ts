@@ -96,11 +96,14 @@ export class DataLink implements DataPort {
     this.#running = this.#run()
   }
 
-  /** Asks the data process to shut down, and kills it if it has not exited within `limitMs`. */
-  async stop(limitMs: number): Promise<void> {
+  /**
+   * Asks the data process to shut down, and kills it if it has not exited within `limitMs`. With
+   * `withCluster`, its stores serve until no peer has a head.
+   */
+  async stop(limitMs: number, withCluster = false): Promise<void> {
     this.#stopping.abort()
     const shutdown = this.#client
-      ?.request('shutdown', { deadline_ms: limitMs })
+      ?.request('shutdown', { deadline_ms: limitMs, ...(withCluster && { with_cluster: true }) })
       .catch(() => undefined)
     if (!shutdown) this.#init.process.signal('SIGTERM')
     await this.#awaitExit(limitMs)

@@ -304,7 +304,10 @@ api('a disk of this cluster is identified, and wiping it is not suggested', asyn
     assert.is(own.message, `${path} is disk 1 of this cluster`)
     assert.is(own.next, `add it with its data: shoal disk add ${path} --existing`)
     const others = await refused(wipe, { disk_id: 2, store_uuid: disks[1]!.store })
-    assert.match(others.next ?? '', /^put it back into p2; .* first run: shoal disk remove 2$/)
+    assert.match(
+      others.next ?? '',
+      /^if p2 is no longer .* --existing; .* first run: shoal disk remove 2$/,
+    )
   }
   const probe = { size: 2 ** 30, kind: 'raw', found, refusal: 'held' }
   fixture.data.overrides.set('disk.probe', () => probe)

@@ -88,7 +88,12 @@ test('a secondary is late although the clock of its sender was ahead', () => {
 test('times that a correction at level 1 has left in the future stop no job', () => {
   const state = withJobs()
   const [mirror, job] = [state.sites.mirrors[0]!, state.sites.backups[0]!]
-  const point = { identity: id, state: 'sealed', created_ms: state.time_ms + 1, labels: {} } as SnapshotRecord
+  const point = {
+    identity: id,
+    state: 'sealed',
+    created_ms: state.time_ms + 1,
+    labels: {},
+  } as SnapshotRecord
   state.volumes.at(-1)!.tree.snapshots.push(point)
   mirror.requested_ms = job.base!.started_ms = state.time_ms + 1_000 * minuteMs
   assert.is(backupDueMs(state, job), 0)
