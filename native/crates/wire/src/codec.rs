@@ -5,11 +5,10 @@
 //! A message's fields go into the frame's meta section, and its block data into the payload. The
 //! decoder bounds every list by the remaining input, checks every tag and rejects trailing bytes.
 
-mod chain;
 mod fields;
+mod macros;
 mod reply;
 mod request;
-mod shards;
 #[cfg(test)]
 pub(crate) mod tests;
 

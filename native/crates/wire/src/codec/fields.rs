@@ -1,17 +1,17 @@
-//! Encoders and decoders for the fields that several replication messages share. The request and
-//! reply codecs call them.
+//! The encodings of the fields that requests and replies share.
 
-use shoal_types::message::{CopyEntry, Encoding, EntryInfo, EntryKind};
+use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
+use shoal_types::message::{ChunkDigest, Encoding, EntryInfo, EntryKind};
 use shoal_types::{
-    BLOCK_BYTES, BlockState, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Role, Seq, Version,
-    VolumeId, WriteOrigin,
+    BLOCK_BYTES, BlockState, ChainEpoch, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Seq,
+    Version, VolumeId,
 };
 
+use super::macros::{field_enum, field_struct};
 use super::{Blocks, CodecError};
-use crate::cursor::{Get, Malformed, Put, Reader};
+use crate::cursor::{Get, Malformed, Reader};
 use crate::frame::REPLY_META_BYTES_MAX;
 
-pub const PG_BYTES: usize = 8;
 pub const VERSION_BYTES: usize = 12;
 pub const ENTRY_BYTES: usize = 16 + VERSION_BYTES + 4 + 1;
 pub const COPY_ENTRY_BYTES: usize = 32;
@@ -35,233 +35,215 @@ pub const LOST: u8 = 4;
 /// A block that reads as the layer below.
 pub const PASS: u8 = 5;
 
-/// Appends the shared fields of replication messages.
-pub trait PutFields: Put {
-    fn put_pg(&mut self, pg: PgId) {
-        self.put_u32(pg.policy.0);
-        self.put_u32(pg.index);
-    }
+/// What remains of a frame that is being decoded.
+pub struct Input<'a> {
+    pub meta: Reader<'a>,
+    pub data: Blocks<'a>,
+}
 
-    fn put_version(&mut self, version: Version) {
-        self.put_u32(version.head_epoch.0);
-        self.put_u64(version.seq.0);
-    }
+/// A value with one encoding in the meta section of a frame.
+pub trait Field: Sized {
+    /// The length of the shortest encoding, which bounds the count of a list before it is allocated.
+    const BYTES_MIN: usize;
+    /// The greatest count of a list of these values.
+    const COUNT_MAX: u32 = u32::MAX;
 
-    fn put_role(&mut self, role: Role) {
-        match role {
-            Role::InSync => {
-                self.put_u8(0);
-                self.put_u32(0);
+    fn put(&self, out: &mut Vec<u8>);
+
+    /// `field` names the value in an error.
+    fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError>;
+}
+
+/// Decodes a frame that must consist of exactly one `T`.
+pub fn decode<T: Field>(meta: &[u8], payload: &bytes::Bytes) -> Result<T, CodecError> {
+    let mut input = Input { meta: Reader::new(meta), data: Blocks::new(payload) };
+    let message = T::get(&mut input, "message")?;
+    input.meta.finish()?;
+    input.data.finish()?;
+    Ok(message)
+}
+
+pub fn invalid(field: &'static str, value: impl Into<u64>) -> CodecError {
+    Malformed::Value { field, value: value.into() }.into()
+}
+
+macro_rules! integers {
+    ($($name:ident),*) => {$(
+        impl Field for $name {
+            const BYTES_MIN: usize = size_of::<$name>();
+
+            fn put(&self, out: &mut Vec<u8>) {
+                out.extend_from_slice(&self.to_le_bytes());
             }
-            Role::Joining { join_at } => {
-                self.put_u8(1);
-                self.put_u32(join_at.0);
+
+            fn get(input: &mut Input<'_>, _: &'static str) -> Result<Self, CodecError> {
+                Ok(input.meta.$name()?)
             }
         }
-    }
+    )*};
+}
 
-    fn put_origin(&mut self, origin: WriteOrigin) {
-        self.put_u8(match origin {
-            WriteOrigin::Client => 0,
-            WriteOrigin::Merge => 1,
-            WriteOrigin::Flatten => 2,
-            WriteOrigin::Undo => 3,
-        });
-    }
+macro_rules! newtypes {
+    ($($name:ident),*) => {$(
+        impl Field for $name {
+            const BYTES_MIN: usize = size_of::<$name>();
 
-    /// Appends a pagination cursor. `None` takes the same space, so a page's size does not depend
-    /// on it.
-    fn put_cursor(&mut self, after: Option<(LayerId, u64)>) {
-        let (layer, block) = after.unwrap_or_default();
-        self.put_u8(after.is_some().into());
-        self.put_u64(layer.0);
-        self.put_u64(block);
-    }
-
-    fn put_encoding(&mut self, encoding: Encoding) {
-        self.put_u8(encoding.codec);
-        self.put_u8(encoding.cipher);
-        self.put_u16(encoding.stored_len);
-    }
-
-    fn put_entry(&mut self, entry: &EntryInfo) {
-        self.put_u64(entry.layer.0);
-        self.put_u64(entry.block);
-        self.put_version(entry.version);
-        self.put_u32(entry.stamp.0);
-        self.put_u8(match entry.kind {
-            EntryKind::Absent => ABSENT,
-            EntryKind::Zero => ZERO,
-            EntryKind::Pass => PASS,
-            EntryKind::Data => DATA,
-        });
-    }
-
-    fn put_copy_entry(&mut self, entry: &CopyEntry) {
-        self.put_u64(entry.volume.0);
-        self.put_u64(entry.layer.0);
-        self.put_u64(entry.block);
-        self.put_u32(entry.mask);
-        self.put_u32(entry.stamp.0);
-    }
-
-    fn put_state(&mut self, state: &BlockState) {
-        match state {
-            BlockState::Absent => self.put_u8(ABSENT),
-            BlockState::Zero => self.put_u8(ZERO),
-            BlockState::Pass => self.put_u8(PASS),
-            BlockState::Data { crc, .. } => {
-                self.put_u8(DATA);
-                self.put_encoding(Encoding::PLAIN);
-                self.put_u32(*crc);
+            fn put(&self, out: &mut Vec<u8>) {
+                self.0.put(out);
             }
-            BlockState::Lost { crc } => {
-                self.put_u8(LOST);
-                self.put_u32(*crc);
+
+            fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError> {
+                Field::get(input, field).map(Self)
             }
+        }
+    )*};
+}
+
+/// A list of tuples has the limit of their last member.
+macro_rules! tuples {
+    ($( ($($member:ident $index:tt),*) $last:ident ),*) => {$(
+        impl<$($member: Field),*> Field for ($($member),*) {
+            const BYTES_MIN: usize = 0 $(+ $member::BYTES_MIN)*;
+            const COUNT_MAX: u32 = $last::COUNT_MAX;
+
+            fn put(&self, out: &mut Vec<u8>) {
+                $( self.$index.put(out); )*
+            }
+
+            fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError> {
+                Ok(($( $member::get(input, field)? ),*))
+            }
+        }
+    )*};
+}
+
+/// An option is a flag, which the value follows if it is set.
+macro_rules! options {
+    ($($name:ty),*) => {$(
+        impl Field for Option<$name> {
+            const BYTES_MIN: usize = 1;
+
+            fn put(&self, out: &mut Vec<u8>) {
+                self.is_some().put(out);
+                self.iter().for_each(|value| value.put(out));
+            }
+
+            fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError> {
+                input.meta.flag(field)?.then(|| Field::get(input, field)).transpose()
+            }
+        }
+    )*};
+}
+
+integers!(u8, u16, u32, u64);
+newtypes!(ChainEpoch, DiskId, HeadEpoch, LayerId, PgEpoch, PolicyId, VolumeId);
+tuples!((A 0, B 1) B, (A 0, B 1, C 2) C);
+options!(VolumeId, BlockState, shoal_types::erasure::PendingShard);
+field_struct!(PgId, 8 => { policy, index });
+field_struct!(Encoding, 4 => { codec, cipher, stored_len });
+field_struct!(ChunkDigest, VERSION_BYTES + 8 => { newest, content });
+field_struct!(EntryInfo, ENTRY_BYTES => { layer, block, version, stamp, kind });
+field_enum!(EntryKind { ABSENT => Absent, ZERO => Zero, DATA => Data, PASS => Pass });
+
+impl Field for bool {
+    const BYTES_MIN: usize = 1;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push((*self).into());
+    }
+
+    fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError> {
+        Ok(input.meta.flag(field)?)
+    }
+}
+
+/// A `u32` count, and then the entries.
+impl<T: Field> Field for Vec<T> {
+    const BYTES_MIN: usize = 4;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_list(self, out);
+    }
+
+    fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError> {
+        let count = input.meta.count(field, T::BYTES_MIN)?;
+        if count > T::COUNT_MAX as usize {
+            return Err(Malformed::TooMany { field, count: count as u64 }.into());
+        }
+        let mut list = Vec::with_capacity(count);
+        for _ in 0..count {
+            list.push(T::get(input, field)?);
+        }
+        Ok(list)
+    }
+}
+
+pub fn put_list<T: Field>(list: &[T], out: &mut Vec<u8>) {
+    u32::try_from(list.len()).expect("a list is shorter than any frame").put(out);
+    list.iter().for_each(|entry| entry.put(out));
+}
+
+/// The cursor of a paged list. `None` takes the same space, so a page's size does not depend on it.
+impl Field for Option<(LayerId, u64)> {
+    const BYTES_MIN: usize = 17;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.is_some(), self.unwrap_or_default()).put(out);
+    }
+
+    fn get(input: &mut Input<'_>, _: &'static str) -> Result<Self, CodecError> {
+        match Field::get(input, "cursor")? {
+            (true, after) => Ok(Some(after)),
+            (false, (LayerId(0), 0)) => Ok(None),
+            (false, (_, block)) => Err(invalid("cursor", block)),
         }
     }
 }
 
-impl PutFields for Vec<u8> {}
+impl Field for Version {
+    const BYTES_MIN: usize = VERSION_BYTES;
 
-/// Reads the fields that several messages share.
-pub(super) trait GetFields {
-    fn pg(&mut self) -> Result<PgId, Malformed>;
-    fn version(&mut self) -> Result<Version, Malformed>;
-    fn head_epoch(&mut self) -> Result<HeadEpoch, Malformed>;
-    fn pg_epoch(&mut self) -> Result<PgEpoch, Malformed>;
-    fn volume(&mut self) -> Result<VolumeId, Malformed>;
-    fn layer(&mut self) -> Result<LayerId, Malformed>;
-    fn disk(&mut self) -> Result<DiskId, Malformed>;
-    fn role(&mut self) -> Result<Role, Malformed>;
-    fn origin(&mut self) -> Result<WriteOrigin, Malformed>;
-    fn cursor(&mut self) -> Result<Option<(LayerId, u64)>, Malformed>;
-    /// Reads a block range as `(first block, count)`. The count must be in `1..=max`, and the end
-    /// must not overflow.
-    fn run(&mut self, max: u32) -> Result<(u64, u32), Malformed>;
-    /// Reads an encoding and rejects all but [`Encoding::PLAIN`]; the others are reserved.
-    fn plain_encoding(&mut self) -> Result<Encoding, CodecError>;
-    fn entry(&mut self) -> Result<EntryInfo, Malformed>;
-    fn copy_entry(&mut self) -> Result<CopyEntry, Malformed>;
-    fn state(&mut self, blocks: &mut Blocks<'_>) -> Result<BlockState, CodecError>;
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.head_epoch, self.seq.0).put(out);
+    }
+
+    fn get(input: &mut Input<'_>, field: &'static str) -> Result<Self, CodecError> {
+        let (head_epoch, seq): (u32, u64) = Field::get(input, field)?;
+        if seq > Seq::MAX.0 { Err(invalid("seq", seq)) } else { Ok(Self::new(head_epoch, seq)) }
+    }
 }
 
-impl GetFields for Reader<'_> {
-    fn pg(&mut self) -> Result<PgId, Malformed> {
-        Ok(PgId::new(self.u32()?, self.u32()?))
-    }
+impl Field for BlockState {
+    const BYTES_MIN: usize = 1;
+    const COUNT_MAX: u32 = MESSAGE_BLOCKS_MAX;
 
-    fn version(&mut self) -> Result<Version, Malformed> {
-        let (head_epoch, seq) = (self.u32()?, self.u64()?);
-        if seq > Seq::MAX.0 {
-            return Err(Malformed::Value { field: "seq", value: seq });
-        }
-        Ok(Version::new(head_epoch, seq))
-    }
-
-    fn head_epoch(&mut self) -> Result<HeadEpoch, Malformed> {
-        self.u32().map(HeadEpoch)
-    }
-
-    fn pg_epoch(&mut self) -> Result<PgEpoch, Malformed> {
-        self.u32().map(PgEpoch)
-    }
-
-    fn volume(&mut self) -> Result<VolumeId, Malformed> {
-        self.u64().map(VolumeId)
-    }
-
-    fn layer(&mut self) -> Result<LayerId, Malformed> {
-        self.u64().map(LayerId)
-    }
-
-    fn disk(&mut self) -> Result<DiskId, Malformed> {
-        self.u64().map(DiskId)
-    }
-
-    fn role(&mut self) -> Result<Role, Malformed> {
-        let joining = self.flag("role")?;
-        match (joining, self.pg_epoch()?) {
-            (true, join_at) => Ok(Role::Joining { join_at }),
-            (false, PgEpoch(0)) => Ok(Role::InSync),
-            (false, epoch) => Err(Malformed::Value { field: "join_at", value: epoch.0.into() }),
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Absent => ABSENT.put(out),
+            Self::Zero => ZERO.put(out),
+            Self::Pass => PASS.put(out),
+            Self::Data { crc, .. } => (DATA, Encoding::PLAIN, *crc).put(out),
+            Self::Lost { crc } => (LOST, *crc).put(out),
         }
     }
 
-    fn origin(&mut self) -> Result<WriteOrigin, Malformed> {
-        match self.u8()? {
-            0 => Ok(WriteOrigin::Client),
-            1 => Ok(WriteOrigin::Merge),
-            2 => Ok(WriteOrigin::Flatten),
-            3 => Ok(WriteOrigin::Undo),
-            other => Err(Malformed::Value { field: "origin", value: other.into() }),
-        }
-    }
-
-    fn cursor(&mut self) -> Result<Option<(LayerId, u64)>, Malformed> {
-        let present = self.flag("cursor")?;
-        match (present, self.layer()?, self.u64()?) {
-            (true, layer, block) => Ok(Some((layer, block))),
-            (false, LayerId(0), 0) => Ok(None),
-            (false, _, block) => Err(Malformed::Value { field: "cursor", value: block }),
-        }
-    }
-
-    fn run(&mut self, max: u32) -> Result<(u64, u32), Malformed> {
-        let (block, blocks) = (self.u64()?, self.u32()?);
-        if blocks == 0 || blocks > max {
-            return Err(Malformed::Value { field: "blocks", value: blocks.into() });
-        }
-        if block.checked_add(blocks.into()).is_none() {
-            return Err(Malformed::Value { field: "block", value: block });
-        }
-        Ok((block, blocks))
-    }
-
-    fn plain_encoding(&mut self) -> Result<Encoding, CodecError> {
-        let encoding = Encoding { codec: self.u8()?, cipher: self.u8()?, stored_len: self.u16()? };
-        if encoding == Encoding::PLAIN { Ok(encoding) } else { Err(CodecError::Encoding) }
-    }
-
-    fn entry(&mut self) -> Result<EntryInfo, Malformed> {
-        Ok(EntryInfo {
-            layer: self.layer()?,
-            block: self.u64()?,
-            version: self.version()?,
-            stamp: self.pg_epoch()?,
-            kind: match self.u8()? {
-                ABSENT => EntryKind::Absent,
-                ZERO => EntryKind::Zero,
-                PASS => EntryKind::Pass,
-                DATA => EntryKind::Data,
-                value => return Err(Malformed::Value { field: "kind", value: value.into() }),
-            },
-        })
-    }
-
-    fn copy_entry(&mut self) -> Result<CopyEntry, Malformed> {
-        Ok(CopyEntry {
-            volume: self.volume()?,
-            layer: self.layer()?,
-            block: self.u64()?,
-            mask: self.u32()?,
-            stamp: self.pg_epoch()?,
-        })
-    }
-
-    fn state(&mut self, blocks: &mut Blocks<'_>) -> Result<BlockState, CodecError> {
-        match self.u8()? {
-            ABSENT => Ok(BlockState::Absent),
-            ZERO => Ok(BlockState::Zero),
-            PASS => Ok(BlockState::Pass),
+    fn get(input: &mut Input<'_>, _: &'static str) -> Result<Self, CodecError> {
+        match input.meta.u8()? {
+            ABSENT => Ok(Self::Absent),
+            ZERO => Ok(Self::Zero),
+            PASS => Ok(Self::Pass),
             DATA => {
-                self.plain_encoding()?;
-                let crc = self.u32()?;
-                Ok(BlockState::Data { data: blocks.take(BLOCK_BYTES)?, crc })
+                plain_encoding(input)?;
+                Ok(Self::Data { crc: input.meta.u32()?, data: input.data.take(BLOCK_BYTES)? })
             }
-            LOST => Ok(BlockState::Lost { crc: self.u32()? }),
-            value => Err(Malformed::Value { field: "block state", value: value.into() }.into()),
+            LOST => Ok(Self::Lost { crc: input.meta.u32()? }),
+            tag => Err(invalid("block state", tag)),
         }
     }
+}
+
+/// Reads an encoding, and rejects all but [`Encoding::PLAIN`]. The others are reserved.
+pub fn plain_encoding(input: &mut Input<'_>) -> Result<Encoding, CodecError> {
+    let encoding = Encoding::get(input, "encoding")?;
+    if encoding == Encoding::PLAIN { Ok(encoding) } else { Err(CodecError::Encoding) }
 }
