@@ -56,6 +56,7 @@ impl Sends {
     /// # Safety
     /// As for [`Reactor::push`].
     pub unsafe fn start<T>(&self, entry: squeue::Entry, tag: T, reactor: &mut Reactor<T>) {
+        debug_assert!(self.in_flight(), "the send has been prepared");
         // SAFETY: the caller guarantees the pointers.
         unsafe {
             match self.state {
@@ -67,6 +68,11 @@ impl Sends {
 
     /// Records the result of the send in flight.
     pub fn on_completion(&mut self, result: i32) {
+        debug_assert!(self.in_flight(), "a completion has a send");
+        debug_assert!(
+            i64::from(result) <= self.length as i64,
+            "no more is sent than was submitted"
+        );
         self.state = State::Idle;
         self.is_full = result != self.length as i32;
     }

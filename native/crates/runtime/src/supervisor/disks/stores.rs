@@ -150,7 +150,8 @@ impl Stores {
 
     /// Adds an entry for the disk and begins to open its store.
     pub(super) fn insert(&mut self, disk: DiskId, path: &Path, is_new: bool) {
-        self.entries.insert(disk, StoreEntry::new(path, is_new));
+        let replaced = self.entries.insert(disk, StoreEntry::new(path, is_new));
+        debug_assert!(replaced.is_none(), "{disk} has one store");
         self.start(disk);
     }
 

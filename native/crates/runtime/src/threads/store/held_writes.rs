@@ -31,6 +31,10 @@ impl HeldWrites {
 
     /// Holds a write. Returns true if the storage counts as full from now on.
     pub fn hold(&mut self, write: DiskIo, now_us: u64) -> bool {
+        debug_assert!(
+            self.waiting.iter().all(|other| other.id != write.id),
+            "a held write is not in flight"
+        );
         let was_full = self.is_full;
         let has_failed_before = !self.ids.insert(write.id);
         self.is_full |= has_failed_before;

@@ -623,7 +623,9 @@ impl StoreThread {
     /// Drains the store's outputs. Returns whether there was any progress.
     fn run_store(&mut self) -> bool {
         let mut moved = self.run_scrubs();
-        self.position.store(self.store.log_position(), Ordering::Relaxed);
+        let position = self.store.log_position();
+        debug_assert!(position >= self.position.load(Ordering::Relaxed), "the log only grows");
+        self.position.store(position, Ordering::Relaxed);
         while let Some(output) = self.store.poll() {
             moved |= output != Output::More;
             match output {

@@ -60,7 +60,8 @@ impl HeadTable {
     pub fn insert(&mut self, new: NewHead, requester: Requester) {
         let volume = new.config.volume;
         let hosted = HostedHead { volume, head: Head::new(new.config), requester, timer_us: None };
-        self.heads.insert(new.key, hosted);
+        let replaced = self.heads.insert(new.key, hosted);
+        debug_assert!(replaced.is_none(), "the key of a head is never reused");
     }
 
     /// Removes a head if it exists.

@@ -145,6 +145,7 @@ impl<C: Connection> Socket<C> {
 
     /// Handles the completion of a receive.
     pub fn on_recv(&mut self, result: i32) {
+        debug_assert!(self.is_receiving, "a completion has a receive");
         self.is_receiving = false;
         match result {
             // SAFETY: the kernel has written `result` bytes to the receive buffers.
