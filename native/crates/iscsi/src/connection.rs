@@ -13,7 +13,8 @@ use crate::pdu::{Input, SEGMENT_BYTES};
 use crate::session::Session;
 use crate::{Completion, Directory, Event, Login, Refusal};
 
-/// No further PDU is parsed while this many bytes wait to be sent.
+/// No further PDU is parsed while this many bytes are ready to be sent. The data of long reads does not
+/// count, because the window of commands limits it.
 const OUTGOING_BYTES_MAX: u64 = 8 << 20;
 
 /// Why a connection was ended.
@@ -94,7 +95,7 @@ impl Connection {
 
     fn parse(&mut self, mark: u64) -> Result<Option<Event>, Fault> {
         while matches!(self.phase, Phase::Negotiating | Phase::Running(_))
-            && self.outbox.bytes() < OUTGOING_BYTES_MAX
+            && self.outbox.ready_bytes() < OUTGOING_BYTES_MAX
             && let Some((header, data)) = self.input.next_pdu()?
         {
             let (directory, outbox) = (self.directory.as_ref(), &mut self.outbox);

@@ -1,5 +1,8 @@
 //! The send queue of a connection. It frames PDUs, and owns the sequence numbers that each carries.
 //! Data is queued by reference.
+//!
+//! Long reads wait in a backlog, and are framed only shortly before they are sent. Pings and short
+//! responses overtake them, so that reads cannot keep a session from being fresh (rule G5).
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -12,12 +15,28 @@ use crate::pdu::{Digests, HEADER_BYTES, Header};
 /// The most commands that an initiator may have outstanding.
 pub const WINDOW: u32 = 64;
 const ARENA_BYTES: usize = 4096;
+/// The backlog is framed until this many bytes are ready to be sent.
+const READY_BYTES: u64 = 1 << 20;
+
+/// A PDU that has no sequence numbers yet.
+struct Unframed {
+    header: Header,
+    data: Vec<Bytes>,
+    has_status: bool,
+}
 
 /// Queued bytes never move, because a send may be in flight with their addresses.
 #[derive(Default)]
 pub struct Outbox {
     queue: VecDeque<Bytes>,
+    /// The number of bytes in `queue`.
     bytes: u64,
+    /// It is empty unless `queue` has [`READY_BYTES`].
+    backlog: VecDeque<Unframed>,
+    backlog_bytes: u64,
+    backlog_statuses: usize,
+    /// The number of tasks that have no response yet.
+    tasks: usize,
     arena: BytesMut,
     pub digests: Digests,
     status_sn: u32,
@@ -47,7 +66,37 @@ impl Outbox {
 
     /// Reopens the window as far as the tasks in progress allow. It never shrinks.
     pub fn set_outstanding(&mut self, tasks: usize) {
-        self.credit = self.credit.max(WINDOW.saturating_sub(tasks as u32));
+        self.tasks = tasks;
+        let outstanding = tasks + self.backlog_statuses;
+        self.credit = self.credit.max(WINDOW.saturating_sub(outstanding as u32));
+    }
+
+    /// Returns the number of responses in the backlog. They still count against the window.
+    pub fn waiting_responses(&self) -> usize {
+        self.backlog_statuses
+    }
+
+    /// Queues a PDU behind the backlog. If it `has_status`, it consumes a status number.
+    pub fn push_last(&mut self, header: Header, data: &[Bytes], has_status: bool) {
+        self.backlog_bytes += unframed_bytes(data);
+        self.backlog_statuses += usize::from(has_status);
+        self.backlog.push_back(Unframed { header, data: data.to_vec(), has_status });
+        self.frame_backlog();
+    }
+
+    fn frame_backlog(&mut self) {
+        while self.bytes < READY_BYTES
+            && let Some(Unframed { header, data, has_status }) = self.backlog.pop_front()
+        {
+            self.backlog_bytes -= unframed_bytes(&data);
+            if has_status {
+                self.backlog_statuses -= 1;
+                self.set_outstanding(self.tasks);
+                self.push_status(header, &data);
+            } else {
+                self.push(header, &data);
+            }
+        }
     }
 
     /// Queues a PDU that consumes a status number.
@@ -93,7 +142,13 @@ impl Outbox {
         }
     }
 
+    /// Returns the number of bytes that wait to be sent, without the padding and digests of the backlog.
     pub fn bytes(&self) -> u64 {
+        self.bytes + self.backlog_bytes
+    }
+
+    /// Returns the number of bytes that are ready to be sent.
+    pub fn ready_bytes(&self) -> u64 {
         self.bytes
     }
 
@@ -110,10 +165,16 @@ impl Outbox {
         while count > 0 {
             let front = self.queue.front_mut().expect("no more is sent than was queued");
             if count < front.len() {
-                return front.advance(count);
+                front.advance(count);
+                break;
             }
             count -= front.len();
             self.queue.pop_front();
         }
+        self.frame_backlog();
     }
+}
+
+fn unframed_bytes(data: &[Bytes]) -> u64 {
+    (HEADER_BYTES + data.iter().map(Bytes::len).sum::<usize>()) as u64
 }

@@ -19,6 +19,8 @@ const UNDERFLOW: u8 = 0x02;
 const OVERFLOW: u8 = 0x04;
 /// The most tasks, including immediate ones, which the window does not limit.
 const TASKS_MAX: usize = 2 * WINDOW as usize;
+/// A response with at most this much data overtakes the longer ones that wait to be sent.
+const SHORT_BYTES_MAX: u32 = 4096;
 
 /// The sense data of ABORTED COMMAND with PROTOCOL SERVICE CRC ERROR (RFC 7143, 11.4.7.2).
 const PROTOCOL_ERROR: [u8; 18] = [0x70, 0, 0x0b, 0, 0, 0, 0, 10, 0, 0, 0, 0, 0x47, 5, 0, 0, 0, 0];
@@ -142,8 +144,11 @@ impl Session {
         if is_numbered && !header.is_immediate() && !outbox.admit(header.word(24)) {
             return Ok(None);
         }
+        if self.tasks.len() + outbox.waiting_responses() > TASKS_MAX {
+            return Err(Fault::Protocol("too many commands"));
+        }
         let is_normal = self.target.is_some();
-        match header.opcode() {
+        let event = match header.opcode() {
             opcode::COMMAND if is_normal => self.on_command(header, data, mark, outbox),
             opcode::DATA_OUT if is_normal => self.on_data(header, data, outbox),
             opcode::MANAGEMENT if is_normal => self.on_management(header, outbox),
@@ -157,7 +162,9 @@ impl Session {
                 self.respond(reject, &[Bytes::copy_from_slice(&header.0)], outbox);
                 Ok(None)
             }
-        }
+        };
+        outbox.set_outstanding(self.tasks.len());
+        event
     }
 
     fn respond(&self, header: Header, data: &[Bytes], outbox: &mut Outbox) {
@@ -165,10 +172,13 @@ impl Session {
         outbox.push_status(header, data);
     }
 
+    /// Like [`Self::respond`], but behind the data of all earlier responses.
+    fn respond_last(&self, header: Header, data: &[Bytes], outbox: &mut Outbox) {
+        outbox.push_last(header, data, true);
+        outbox.set_outstanding(self.tasks.len());
+    }
+
     fn insert(&mut self, tag: u32, task: Task) -> Result<(), Fault> {
-        if self.tasks.len() >= TASKS_MAX {
-            return Err(Fault::Protocol("too many commands"));
-        }
         match self.tasks.insert(tag, task) {
             None => Ok(()),
             Some(_) => Err(Fault::Protocol("the tag of a task that has not ended")),
@@ -323,11 +333,15 @@ impl Session {
                 missing -= taken;
             }
             let place = |pdu: Header| pdu.with(20, NO_TAG).with(36, data_sn).with(40, offset);
-            if end == length {
+            if end == length && data_sn == 0 && length <= SHORT_BYTES_MAX {
                 return self.respond(place(last), &segment, outbox);
             }
+            if end == length {
+                return self.respond_last(place(last), &segment, outbox);
+            }
             let flags = if end == burst_end { FINAL } else { 0 };
-            outbox.push(place(Header::new(opcode::DATA_IN, flags, last.tag())), &segment);
+            let header = place(Header::new(opcode::DATA_IN, flags, last.tag()));
+            outbox.push_last(header, &segment, false);
             offset = end;
         }
     }
@@ -392,7 +406,8 @@ impl Session {
         };
         let mut header = Header::new(opcode, FINAL, tag);
         header.0[2] = if is_done { response } else { REJECTED };
-        self.respond(header, &[], outbox);
+        // The initiator forgets the tasks with this response, so none of their data may follow it.
+        self.respond_last(header, &[], outbox);
         ends_session && is_done
     }
 

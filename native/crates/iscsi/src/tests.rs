@@ -97,16 +97,22 @@ impl Initiator {
     fn receive(&mut self) -> Vec<Pdu> {
         let (mut input, mut pdus) = (Input::new(), Vec::new());
         input.end_login(self.digests, SEGMENT_BYTES);
-        let mut slices = [IoSlice::new(&[]); 1024];
-        let count = self.target.slices(&mut slices);
-        let bytes: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
-        self.target.advance(bytes.len());
-        input.space()[..bytes.len()].copy_from_slice(&bytes);
-        input.received(bytes.len());
-        while let Some((header, data)) = input.next_pdu().unwrap() {
-            pdus.push((header, data.to_vec()));
+        while self.target.outgoing_bytes() > 0 {
+            let mut slices = [IoSlice::new(&[])];
+            self.target.slices(&mut slices);
+            let count = slices[0].len();
+            input.space()[..count].copy_from_slice(&slices[0]);
+            input.received(count);
+            self.target.advance(count);
+            while let Some((header, data)) = input.next_pdu().unwrap() {
+                pdus.push((header, data.to_vec()));
+            }
         }
         pdus
+    }
+
+    fn pong(&mut self, token: u32) -> Vec<Event> {
+        self.send(Header::new(0x40 | opcode::NOP_OUT, FINAL, NO_TAG).with(20, token), &[])
     }
 
     /// Returns the status, the flags and the text of the response, if there is one.
@@ -285,4 +291,35 @@ fn corrupt_streams_never_panic_or_bypass_chap() {
             }
         }
     }
+}
+
+#[test]
+fn pings_and_short_responses_overtake_long_reads_but_an_abort_does_not() {
+    let mut initiator = Initiator::logged_in("MaxRecvDataSegmentLength=65536");
+    let megabyte = Bytes::from(vec![1; 1 << 20]);
+    for tag in 0..32 {
+        initiator.send(command(0x40, tag, 1 << 20), &[]);
+        let (data, transfer_bytes) = (vec![megabyte.clone()], 1 << 20);
+        initiator.target.complete(tag, Completion { data, transfer_bytes, ..Default::default() });
+    }
+    initiator.target.ping(77);
+    assert_eq!(initiator.pong(77), [Event::Pong(77)], "the answer is parsed before data is sent");
+    initiator.send(command(0, 40, 0), &[]);
+    initiator.target.complete(40, Completion::default());
+    initiator.send(Header::new(0x40 | opcode::MANAGEMENT, FINAL | 2, 41), &[]);
+    initiator.target.complete_management(41, true);
+
+    let headers: Vec<Header> = initiator.receive().into_iter().map(|pdu| pdu.0).collect();
+    let position = |code| headers.iter().position(|header| header.opcode() == code).unwrap();
+    let codes = [opcode::NOP_IN, opcode::RESPONSE, opcode::MANAGEMENT_RESPONSE];
+    assert_eq!(codes.map(position), [16, 17, 32 * 16 + 2]);
+    // Each PDU has the next status number, and the window counts the responses that still wait.
+    let mut status_sn = headers[0].word(24);
+    for header in &headers {
+        assert_eq!(header.word(24), status_sn);
+        let is_data = header.opcode() == opcode::DATA_IN && !header.has(0x01);
+        status_sn += u32::from(!is_data && header.opcode() != opcode::NOP_IN);
+    }
+    let window = |header: &Header| header.word(32).wrapping_sub(header.word(28)) + 1;
+    assert_eq!([window(&headers[17]), window(headers.last().unwrap())], [64 - 31, 64]);
 }
