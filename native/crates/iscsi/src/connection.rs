@@ -145,9 +145,10 @@ impl Connection {
         }
     }
 
-    /// Sends a NOP-In, which the initiator answers with [`Event::Pong`]. `token` is not `u32::MAX`.
+    /// Sends a PDU that the initiator answers with [`Event::Pong`]. `token` is not `u32::MAX`. Firmware
+    /// answers only from the second ping on, and only while it has a command with data outstanding.
     pub fn ping(&mut self, token: u32) {
-        self.with_session(|_, outbox| Session::ping(token, outbox));
+        self.with_session(|session, outbox| session.ping(token, outbox));
     }
 
     fn with_session(&mut self, act: impl FnOnce(&mut Session, &mut Outbox)) {

@@ -21,6 +21,8 @@ const OVERFLOW: u8 = 0x04;
 const TASKS_MAX: usize = 2 * WINDOW as usize;
 /// A response with at most this much data overtakes the longer ones that wait to be sent.
 const SHORT_BYTES_MAX: u32 = 4096;
+/// The most data that a [`DataPing`] requests.
+const PING_BYTES_MAX: u32 = 512;
 
 /// The sense data of ABORTED COMMAND with PROTOCOL SERVICE CRC ERROR (RFC 7143, 11.4.7.2).
 const PROTOCOL_ERROR: [u8; 18] = [0x70, 0, 0x0b, 0, 0, 0, 0, 10, 0, 0, 0, 0, 0x47, 5, 0, 0, 0, 0];
@@ -102,10 +104,47 @@ struct Receiving {
     is_damaged: bool,
 }
 
+/// A command that the caller has.
+struct Running {
+    expected_bytes: u32,
+    reads: bool,
+    /// The number of bytes that it has sent, and the number of R2Ts for them.
+    sent_bytes: u32,
+    r2t_sn: u32,
+    ping: Option<Box<DataPing>>,
+}
+
+/// An unanswered R2T that stands in for a ping.
+struct DataPing {
+    token: u32,
+    transfer_tag: u32,
+    /// The command's outcome, which must not arrive while the initiator still sends data.
+    completion: Option<Completion>,
+}
+
+/// How the initiator has treated NOP-Ins so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NopIns {
+    NoneSent,
+    NoneAnswered,
+    Answered,
+}
+
 enum Task {
     Receiving(Box<Receiving>),
-    Running { expected_bytes: u32, reads: bool },
+    Running(Running),
     Managing { opcode: u8, response: u8, ends_session: bool },
+}
+
+impl Task {
+    /// Returns whether the task waits for the initiator's data, and is unknown to the caller.
+    fn only_awaits_data(&self) -> bool {
+        match self {
+            Self::Receiving(_) => true,
+            Self::Running(running) => running.ping.as_ref().is_some_and(|p| p.completion.is_some()),
+            Self::Managing { .. } => false,
+        }
+    }
 }
 
 pub struct Session {
@@ -115,6 +154,7 @@ pub struct Session {
     pool: BufferPool,
     tasks: BTreeMap<u32, Task>,
     last_transfer_tag: u32,
+    nop_ins: NopIns,
     /// The rest of a text response that did not fit one PDU.
     text: Bytes,
 }
@@ -128,6 +168,7 @@ impl Session {
             pool,
             tasks: BTreeMap::new(),
             last_transfer_tag: 0,
+            nop_ins: NopIns::NoneSent,
             text: Bytes::new(),
         }
     }
@@ -200,7 +241,7 @@ impl Session {
             return Err(Fault::Protocol("more data than its command announced"));
         }
         if wanted_bytes == 0 {
-            return self.run(command, Bytes::new(), mark);
+            return self.run(command, Bytes::new(), 0, mark);
         }
         let mut receiving = Receiving {
             command: *command,
@@ -225,6 +266,7 @@ impl Session {
     ) -> Result<Option<Event>, Fault> {
         let mut receiving = match self.tasks.remove(&header.tag()) {
             Some(Task::Receiving(receiving)) => receiving,
+            Some(Task::Running(running)) => return self.on_ping_data(header, running, outbox),
             // The task was aborted while its data was on the way.
             None => return Ok(None),
             Some(_) => return Err(Fault::Protocol("data that was not requested")),
@@ -250,7 +292,8 @@ impl Session {
     ) -> Result<Option<Event>, Fault> {
         let (command, offset) = (receiving.command, receiving.data.len() as u32);
         if offset == receiving.wanted_bytes {
-            let event = self.run(&command, receiving.data.freeze(), receiving.mark)?;
+            let data = receiving.data.freeze();
+            let event = self.run(&command, data, receiving.r2t_sn, receiving.mark)?;
             if receiving.is_damaged {
                 let failure =
                     Completion { status: 2, sense: PROTOCOL_ERROR.into(), ..Completion::default() };
@@ -273,12 +316,22 @@ impl Session {
         self.insert(command.tag(), Task::Receiving(Box::new(receiving))).map(|()| None)
     }
 
-    fn run(&mut self, command: &Header, data: Bytes, mark: u64) -> Result<Option<Event>, Fault> {
+    fn run(
+        &mut self,
+        command: &Header,
+        data: Bytes,
+        r2t_sn: u32,
+        mark: u64,
+    ) -> Result<Option<Event>, Fault> {
         let (tag, lun, cdb) = (command.tag(), command.lun(), command.bytes(32));
-        self.insert(
-            tag,
-            Task::Running { expected_bytes: command.word(20), reads: command.has(READS) },
-        )?;
+        let running = Running {
+            expected_bytes: command.word(20),
+            reads: command.has(READS),
+            sent_bytes: data.len() as u32,
+            r2t_sn,
+            ping: None,
+        };
+        self.insert(tag, Task::Running(running))?;
         Ok(Some(Event::Command { tag, lun, cdb, data, mark }))
     }
 
@@ -289,9 +342,15 @@ impl Session {
     /// # Panics
     /// Unless the task is a running command.
     pub fn complete(&mut self, tag: u32, completion: Completion, outbox: &mut Outbox) {
-        let Some(Task::Running { expected_bytes, reads }) = self.tasks.remove(&tag) else {
+        let Some(Task::Running(running)) = self.tasks.get_mut(&tag) else {
             panic!("task {tag} is not a running command");
         };
+        if let Some(ping) = &mut running.ping {
+            ping.completion = Some(completion);
+            return;
+        }
+        let Running { expected_bytes, reads, .. } = *running;
+        self.tasks.remove(&tag);
         let Completion { status, sense, data, transfer_bytes } = completion;
         let available = data.iter().map(Bytes::len).sum::<usize>() as u32;
         // An initiator that has not asked for data has no room for it.
@@ -394,7 +453,7 @@ impl Session {
             return Ok(None);
         };
         let is_hit = |tag: u32| !matches!(function, Function::AbortTask(only) if only != tag);
-        self.tasks.retain(|tag, task| !(matches!(task, Task::Receiving(_)) && is_hit(*tag)));
+        self.tasks.retain(|tag, task| !(task.only_awaits_data() && is_hit(*tag)));
         Ok(Some(Event::Manage { tag, function }))
     }
 
@@ -413,17 +472,57 @@ impl Session {
 
     // Pings and text.
 
-    pub fn ping(token: u32, outbox: &mut Outbox) {
+    /// Sends a NOP-In. Firmware ignores those, so an initiator that has not answered any is asked for
+    /// some data of a write again instead (docs/decisions/0073-firmware-is-pinged-with-an-r2t.md).
+    pub fn ping(&mut self, token: u32, outbox: &mut Outbox) {
+        let write = self.tasks.iter_mut().find_map(|(tag, task)| match task {
+            Task::Running(one) if one.sent_bytes > 0 && one.ping.is_none() => Some((*tag, one)),
+            _ => None,
+        });
+        if let (NopIns::NoneAnswered, Some((tag, write))) = (self.nop_ins, write) {
+            self.last_transfer_tag = (self.last_transfer_tag + 1) % NO_TAG;
+            let transfer_tag = self.last_transfer_tag;
+            let r2t = Header::new(opcode::R2T, FINAL, tag).with(20, transfer_tag);
+            let length = write.sent_bytes.min(PING_BYTES_MAX);
+            outbox.push(r2t.with(36, write.r2t_sn).with(44, length), &[]);
+            write.r2t_sn = write.r2t_sn.wrapping_add(1);
+            write.ping = Some(Box::new(DataPing { token, transfer_tag, completion: None }));
+            return;
+        }
+        if self.nop_ins == NopIns::NoneSent {
+            self.nop_ins = NopIns::NoneAnswered;
+        }
         outbox.push(Header::new(opcode::NOP_IN, FINAL, NO_TAG).with(20, token), &[]);
     }
 
-    fn on_nop(&self, header: &Header, data: &[u8], outbox: &mut Outbox) -> Option<Event> {
+    /// Handles data for a command that has all of its data already. Only its arrival matters.
+    fn on_ping_data(
+        &mut self,
+        header: &Header,
+        mut running: Running,
+        outbox: &mut Outbox,
+    ) -> Result<Option<Event>, Fault> {
+        if running.ping.as_ref().is_none_or(|ping| ping.transfer_tag != header.word(20)) {
+            return Err(Fault::Protocol("data that was not requested"));
+        }
+        let answered = running.ping.take_if(|_| header.has(FINAL));
+        self.insert(header.tag(), Task::Running(running))?;
+        let Some(ping) = answered else { return Ok(None) };
+        if let Some(completion) = ping.completion {
+            self.complete(header.tag(), completion, outbox);
+        }
+        Ok(Some(Event::Pong(ping.token)))
+    }
+
+    fn on_nop(&mut self, header: &Header, data: &[u8], outbox: &mut Outbox) -> Option<Event> {
         if header.tag() != NO_TAG {
             let echo = &data[..data.len().min(self.parameters.segment_bytes as usize)];
             let reply = Header::new(opcode::NOP_IN, FINAL, header.tag()).with(20, NO_TAG);
             self.respond(reply, &[Bytes::copy_from_slice(echo)], outbox);
         }
-        Some(header.word(20)).filter(|token| *token != NO_TAG).map(Event::Pong)
+        let token = Some(header.word(20)).filter(|token| *token != NO_TAG)?;
+        self.nop_ins = NopIns::Answered;
+        Some(Event::Pong(token))
     }
 
     fn on_text(

@@ -323,3 +323,45 @@ fn pings_and_short_responses_overtake_long_reads_but_an_abort_does_not() {
     let window = |header: &Header| header.word(32).wrapping_sub(header.word(28)) + 1;
     assert_eq!([window(&headers[17]), window(headers.last().unwrap())], [64 - 31, 64]);
 }
+
+/// Starts a write with immediate data, pings twice, and returns the PDUs of the two pings.
+fn write_and_ping_twice(initiator: &mut Initiator) -> [Header; 2] {
+    initiator.send(command(0x20, 2, 1024), &[1; 1024]);
+    [10, 11].map(|token| {
+        initiator.target.ping(token);
+        initiator.receive().remove(0).0
+    })
+}
+
+#[test]
+fn an_initiator_that_ignores_nop_ins_is_pinged_with_an_r2t() {
+    let mut initiator = Initiator::logged_in("");
+    let [first, r2t] = write_and_ping_twice(&mut initiator);
+    assert_eq!([first.opcode(), r2t.opcode()], [opcode::NOP_IN, opcode::R2T]);
+    assert_eq!([36, 40, 44].map(|at| r2t.word(at)), [0, 0, 512]);
+    assert_eq!(initiator.data_out(&r2t, 0, 0, &[1; 512]), [Event::Pong(11)]);
+
+    initiator.target.ping(12);
+    initiator.target.complete(2, Completion::default());
+    let [(r2t, _)] = initiator.receive()[..] else { panic!("the response waits for the data") };
+    assert_eq!(r2t.word(36), 1);
+    assert_eq!(initiator.data_out(&r2t, 0, 0, &[1; 512]), [Event::Pong(12)]);
+    assert_eq!(initiator.receive()[0].0.opcode(), opcode::RESPONSE);
+}
+
+#[test]
+fn only_the_data_for_its_own_r2t_answers_a_ping() {
+    let mut initiator = Initiator::logged_in("");
+    let [_, r2t] = write_and_ping_twice(&mut initiator);
+    assert_eq!(initiator.data_out(&r2t.with(20, NO_TAG), 0, 0, &[1; 512]), []);
+    assert!(initiator.target.is_ending());
+}
+
+#[test]
+fn an_initiator_that_has_answered_a_nop_in_gets_no_second_r2t() {
+    let mut initiator = Initiator::logged_in("");
+    initiator.target.ping(9);
+    initiator.receive();
+    initiator.pong(9);
+    assert_eq!(write_and_ping_twice(&mut initiator).map(|pdu| pdu.opcode()), [opcode::NOP_IN; 2]);
+}

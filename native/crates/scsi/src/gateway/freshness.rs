@@ -4,9 +4,11 @@
 //! repeats a write elsewhere 5 s after abandoning it at the earliest. The 2 s of freshness and the 2 s
 //! of a stamp together stay below that.
 
+use std::collections::VecDeque;
+
 use shoal_types::mutant;
 
-const FRESH_US: u64 = 2_000_000;
+pub(super) const FRESH_US: u64 = 2_000_000;
 const PING_INTERVAL_US: u64 = 1_000_000;
 const SILENCE_US_MAX: u64 = 10_000_000;
 
@@ -22,8 +24,10 @@ pub(super) struct Freshness {
     until_us: u64,
     /// The token of the last ping.
     token: u32,
-    /// When that ping was sent, if it is unanswered.
-    pinged_us: Option<u64>,
+    /// The token and the time of each unanswered ping that could still make the session fresh.
+    pings: VecDeque<(u32, u64)>,
+    /// When the first ping after the last answer was sent.
+    silent_since_us: Option<u64>,
     next_ping_us: u64,
     /// The number of tasks that write, and since when there have been some.
     writers: u32,
@@ -46,16 +50,20 @@ impl Freshness {
         self.writers -= 1;
     }
 
-    /// Forgets all answers, including that to a ping in flight.
+    /// Forgets all answers, including those to the pings in flight.
     pub(super) fn expire(&mut self) {
         self.until_us = 0;
-        self.pinged_us = None;
+        self.pings.clear();
         self.next_ping_us = 0;
     }
 
-    /// Returns whether `token` answers the last ping.
+    /// Returns whether `token` answers a recent ping.
     pub(super) fn on_pong(&mut self, token: u32, now_us: u64) -> bool {
-        let Some(sent_us) = self.pinged_us.take_if(|_| token == self.token) else { return false };
+        self.silent_since_us = None;
+        let position = self.pings.iter().position(|(sent, _)| *sent == token);
+        let Some((_, sent_us)) = position.and_then(|at| self.pings.drain(..=at).next_back()) else {
+            return false;
+        };
         mutant!(FreshFromPingArrival => let sent_us = now_us);
         self.until_us = sent_us + FRESH_US;
         true
@@ -64,22 +72,21 @@ impl Freshness {
     /// Returns when [`Self::take_due`] has work. An idle initiator owes no answer, because some
     /// serve their connection only while they wait for a command.
     pub(super) fn deadline_us(&self) -> u64 {
-        match self.pinged_us {
-            _ if self.writers == 0 => u64::MAX,
-            Some(sent_us) => sent_us.max(self.writing_since_us) + SILENCE_US_MAX,
-            None => self.next_ping_us,
-        }
+        if self.writers == 0 { u64::MAX } else { self.next_ping_us }
     }
 
+    /// An unanswered ping is followed by others, because the transport may then try another kind.
     pub(super) fn take_due(&mut self, now_us: u64) -> Option<Due> {
         if now_us < self.deadline_us() {
             return None;
         }
-        if self.pinged_us.is_some() {
+        let silent_since_us = *self.silent_since_us.get_or_insert(now_us);
+        if now_us >= silent_since_us.max(self.writing_since_us) + SILENCE_US_MAX {
             return Some(Due::Close);
         }
         self.token = (self.token + 1) % u32::MAX;
-        self.pinged_us = Some(now_us);
+        self.pings.retain(|(_, sent_us)| now_us < sent_us + FRESH_US);
+        self.pings.push_back((self.token, now_us));
         self.next_ping_us = now_us + PING_INTERVAL_US;
         Some(Due::Ping(self.token))
     }

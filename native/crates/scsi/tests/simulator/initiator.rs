@@ -11,6 +11,8 @@ use crate::world::{Event, PEERS};
 
 /// The delay between abandoning a path and repeating its command, as in Linux.
 const RECOVERY_US: u64 = 5 * SECOND;
+/// This initiator answers pings like firmware: not the first of a session, and only during a command.
+const FIRMWARE: usize = 3;
 
 /// What an initiator sends. The tag of a command is the ID of its attempt.
 #[derive(Debug)]
@@ -45,6 +47,7 @@ pub enum Reply {
 struct Path {
     session: Option<u64>,
     is_open: bool,
+    was_pinged: bool,
     reconnect_at_us: u64,
 }
 
@@ -148,7 +151,7 @@ impl Initiator {
         let is_aborting = |id| stage == Stage::Aborting { path, id };
         match reply {
             Reply::Opened => self.paths[path].is_open = true,
-            Reply::Ping(token) => self.send(path, Request::Pong(token), net),
+            Reply::Ping(token) => self.on_ping(path, token, net),
             Reply::DataReady(data) => self.send(path, data, net),
             Reply::Status { id, status, value } if is_sent(id) => {
                 let Attempt { kind, block, command, .. } = checker.attempts[&id];
@@ -181,6 +184,14 @@ impl Initiator {
             Reply::Timeout(id) if is_sent(id) || is_aborting(id) => self.abandon(path, net),
             Reply::Closed => self.abandon(path, net),
             Reply::Status { .. } | Reply::Managed(_) | Reply::Timeout(_) => {}
+        }
+    }
+
+    fn on_ping(&mut self, path: usize, token: u32, net: &mut Network) {
+        let was_pinged = std::mem::replace(&mut self.paths[path].was_pinged, true);
+        let has_command = matches!(self.stage, Stage::Sent { path: used, .. } if used == path);
+        if self.index != FIRMWARE || (was_pinged && has_command) {
+            self.send(path, Request::Pong(token), net);
         }
     }
 
