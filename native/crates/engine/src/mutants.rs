@@ -361,11 +361,17 @@ pub enum Mutant {
     CompareReplayed,
     /// A new head locks decided writes together with other writes (rule G12).
     DecidedNotFirst,
+    /// The admission confirms the check of a gateway that does not know of a resize (rule G10).
+    SizeNotChecked,
+    /// A gateway without a lease keeps its sessions although no probe is served (rule G17).
+    CutOffGatewayServes,
+    /// A gateway without a lease closes its sessions although its probes are served (rule G17).
+    ServedProbeIgnored,
 }
 
 impl Mutant {
     /// The mutants of gateways, which the simulator of crate `scsi` must detect.
-    pub const OF_GATEWAYS: [Self; 12] = [
+    pub const OF_GATEWAYS: [Self; 15] = [
         Self::WriteWithoutPing,
         Self::FreshFromPingArrival,
         Self::StampIgnored,
@@ -378,6 +384,9 @@ impl Mutant {
         Self::AbortOnlyLocal,
         Self::CompareReplayed,
         Self::DecidedNotFirst,
+        Self::SizeNotChecked,
+        Self::CutOffGatewayServes,
+        Self::ServedProbeIgnored,
     ];
 
     /// All other mutants, for tests that iterate over them.

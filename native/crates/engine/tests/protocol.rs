@@ -3,3 +3,4 @@
 
 mod head;
 mod member;
+mod shared;

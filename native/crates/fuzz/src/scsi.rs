@@ -69,6 +69,8 @@ fn serve(gateway: &mut Gateway, view: &mut UnitView) -> usize {
 fn execute(op: GuardedOp, session: u64, view: &mut UnitView) -> ClientReply {
     let op = match op {
         GuardedOp::Io(op) => op,
+        GuardedOp::Check { size_bytes } => ClientOp::Read { offset: size_bytes - 1, len: 1 },
+        GuardedOp::Probe { .. } => unreachable!("the gateway has a lease"),
         GuardedOp::CompareAndWrite { offset, data, .. } => ClientOp::Write { offset, data },
         GuardedOp::Change(record) => {
             view.record = UnitRecord::decode(&record).expect("the gateway encodes a valid record");

@@ -98,6 +98,12 @@ pub enum HeadEvent {
         /// grant (rule 12). The head requests missing views with [`HeadCommand::RefreshView`].
         views: Vec<PgView>,
     },
+    /// A request must not wait for the volume's limits. The caller ensures that it overlaps no earlier
+    /// request which it may not overtake.
+    Expedite {
+        /// The ID of the request, which may have started or ended already.
+        op_id: u64,
+    },
     /// The cluster state shows that another head holds the volume, or that the attachment is
     /// fenced.
     Revoked,

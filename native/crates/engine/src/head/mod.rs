@@ -156,6 +156,11 @@ impl Head {
     fn dispatch(&mut self, event: HeadEvent) {
         match event {
             HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
+            HeadEvent::Expedite { op_id } => {
+                if let Some(op) = self.throttle.release(op_id) {
+                    self.admit(op_id, op);
+                }
+            }
             HeadEvent::Reply { disk, request_id, reply } => {
                 if let Err(Deposed(installed)) = self.on_reply(disk, Key(request_id), reply) {
                     self.fence(installed);

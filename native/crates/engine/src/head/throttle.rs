@@ -82,6 +82,12 @@ impl Throttle {
         self.waiting.pop_front()
     }
 
+    /// Returns the request with this ID without charging for it, if it waits here.
+    pub(super) fn release(&mut self, op_id: u64) -> Option<ClientOp> {
+        let position = self.waiting.iter().rposition(|(id, _)| *id == op_id)?;
+        self.waiting.remove(position).map(|(_, op)| op)
+    }
+
     pub(super) fn fail_all(&mut self, error: ClientError, env: &mut Env) {
         self.waiting.drain(..).for_each(|(op_id, _)| env.refuse(op_id, error));
     }

@@ -15,6 +15,9 @@ use crate::head::OpTrace;
 
 type Out = VecDeque<SharedCommand>;
 
+/// The places in the window that only priority requests may take (rule G18).
+const PRIORITY_REQUESTS: usize = 32;
+
 #[derive(Clone, Debug)]
 struct Request {
     op_id: u64,
@@ -84,6 +87,7 @@ pub(super) struct GatewayRequests {
     /// The requests that some head may know, by number.
     window: BTreeMap<u64, Request>,
     window_bytes: u64,
+    /// The requests that no head knows. Those with priority come first.
     waiting: VecDeque<(u64, Request)>,
     /// Whether a head has accepted the current connection.
     is_joined: bool,
@@ -116,14 +120,7 @@ impl GatewayRequests {
         op: GuardedOp,
         now_us: u64,
     ) {
-        let (work, replacement) = match op {
-            GuardedOp::Io(op) => (Work::Io(op), None),
-            GuardedOp::Change(record) => (Work::Change(record), None),
-            GuardedOp::CompareAndWrite { offset, expected, data } => {
-                assert_eq!(expected.len(), data.len(), "the write inherits the compared range");
-                (Work::Compare { offset, expected }, Some(data))
-            }
-        };
+        let (work, replacement) = op.into_work();
         let request = Request {
             op_id,
             session,
@@ -135,7 +132,12 @@ impl GatewayRequests {
             is_sent: false,
             trace: OpTrace { arrived_us: now_us, sub_requests: 1, ..OpTrace::default() },
         };
-        self.waiting.push_back((number, request));
+        let position = if request.work.is_priority() {
+            self.waiting.partition_point(|(_, other)| other.work.is_priority())
+        } else {
+            self.waiting.len()
+        };
+        self.waiting.insert(position, (number, request));
     }
 
     /// Returns whether [`Self::fill_window`] may have something to send.
@@ -143,10 +145,18 @@ impl GatewayRequests {
         !self.waiting.is_empty()
     }
 
+    fn has_room_for(&self, work: &Work) -> bool {
+        let (requests_max, bytes_max) = if work.is_priority() {
+            (WINDOW_REQUESTS, 2 * WINDOW_BYTES)
+        } else {
+            (WINDOW_REQUESTS - PRIORITY_REQUESTS, WINDOW_BYTES)
+        };
+        self.window.len() < requests_max && self.window_bytes < bytes_max
+    }
+
     pub(super) fn fill_window(&mut self, now_us: u64, out: &mut Out) {
         while self.is_joined
-            && self.window.len() < WINDOW_REQUESTS
-            && self.window_bytes < WINDOW_BYTES
+            && self.waiting.front().is_some_and(|(_, next)| self.has_room_for(&next.work))
             && let Some((number, mut request)) = self.waiting.pop_front()
         {
             request.send(number, self.stamp, now_us, out);

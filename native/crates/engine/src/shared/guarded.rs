@@ -14,6 +14,11 @@ pub const STAMP_US: u64 = 2_000_000;
 /// The size of the largest unit record, in bytes.
 pub const RECORD_BYTES_MAX: usize = 256 << 10;
 
+/// The lengths of the reads that carry a [`GuardedOp::Check`] and a [`GuardedOp::Probe`]. No initiator
+/// reads less than a sector, and the admission of an older version simply performs these reads.
+const CHECK_BYTES: u32 = 1;
+const PROBE_BYTES: u32 = 2;
+
 /// The version of a volume's unit record (rule G9).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnitVersion {
@@ -54,11 +59,32 @@ pub enum GatewayRequest {
     },
 }
 
+impl GatewayRequest {
+    /// Returns the size of the data that the request reads or writes, in bytes. Less than a block may
+    /// count as none.
+    pub fn data_bytes(&self) -> u64 {
+        match self {
+            Self::Submit { op: GuardedOp::Io(op), .. } => op.data_bytes(),
+            Self::Submit { .. } | Self::Renew { .. } | Self::Cancel { .. } => 0,
+        }
+    }
+}
+
 /// An operation of a gateway, with at most [`REQUEST_BYTES_MAX`](super::REQUEST_BYTES_MAX) of data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GuardedOp {
     /// Anything but a flush.
     Io(ClientOp),
+    /// Verifies the guard and the size under a current head, by reading the last byte (rule G10).
+    Check {
+        /// The size of the volume as the gateway knows it, in bytes.
+        size_bytes: u64,
+    },
+    /// Verifies that the volume can be read at some place (rule G17).
+    Probe {
+        /// The start of a sector, in bytes.
+        offset: u64,
+    },
     /// Writes `data` at byte `offset` if the range equals `expected`, atomically (rule G14).
     CompareAndWrite {
         /// The start of the range, in bytes.
@@ -70,6 +96,23 @@ pub enum GuardedOp {
     },
     /// Replaces the unit record while no other request runs (rule G11).
     Change(Bytes),
+}
+
+impl GuardedOp {
+    /// Returns the first work of the operation, and the data to write if that is a comparison.
+    pub(super) fn into_work(self) -> (Work, Option<Bytes>) {
+        let read = |offset, len| Work::Io(ClientOp::Read { offset, len });
+        match self {
+            Self::Io(op) => (Work::Io(op), None),
+            Self::Check { size_bytes } => (read(size_bytes - 1, CHECK_BYTES), None),
+            Self::Probe { offset } => (read(offset, PROBE_BYTES), None),
+            Self::Change(record) => (Work::Change(record), None),
+            Self::CompareAndWrite { offset, expected, data } => {
+                assert_eq!(expected.len(), data.len(), "the write inherits the compared range");
+                (Work::Compare { offset, expected }, Some(data))
+            }
+        }
+    }
 }
 
 /// What a forwarder asks of the admission.
@@ -104,6 +147,20 @@ impl Work {
                 *offset..offset.saturating_add(data.len() as u64)
             }
             Self::Change(_) => 0..u64::MAX,
+        }
+    }
+
+    /// Returns the size in bytes that a gateway's request assumes, if it is a [`GuardedOp::Check`].
+    pub(super) fn checked_size(&self) -> Option<u64> {
+        matches!(self, Self::Io(ClientOp::Read { len: CHECK_BYTES, .. })).then(|| self.range().end)
+    }
+
+    /// Returns whether a gateway's request checks a path or holds a lock for its host, so that no limit
+    /// may delay it (rule G18).
+    pub(super) fn is_priority(&self) -> bool {
+        match self {
+            Self::Io(op) => matches!(op, ClientOp::Read { len: CHECK_BYTES | PROBE_BYTES, .. }),
+            Self::Compare { .. } | Self::Decided { .. } | Self::Change(_) => true,
         }
     }
 
@@ -148,7 +205,7 @@ impl Work {
 pub enum Verdict {
     /// The request has run. A committed change counts as written.
     Done(OpResult),
-    /// The guard is older than the record, so the request did not run.
+    /// The guard or the checked size is outdated, so the request did not run.
     Behind,
     /// The comparison failed, and nothing was written.
     Differs {

@@ -108,3 +108,11 @@ fn a_fenced_head_fails_its_waiting_requests() {
         harness.done.iter().filter(|(_, result)| matches!(result, Err(ClientError::Fenced)));
     assert_eq!(failed.count(), 3);
 }
+
+#[test]
+fn an_expedited_request_overtakes_the_others() {
+    let mut harness = throttled();
+    harness.event(HeadEvent::Expedite { op_id: 2 });
+    harness.answer_all(written);
+    assert_eq!(harness.done.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [0, 2]);
+}

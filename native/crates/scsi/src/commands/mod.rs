@@ -68,9 +68,9 @@ pub(crate) struct Context<'a> {
 /// What a command does next.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Ends with a response that does not depend on the unit record.
+    /// Ends with a response that depends on neither the unit record nor the size.
     Finish(Response),
-    /// Ends with this response once the head has confirmed that the record is current (rule G10).
+    /// Ends with this response once the head has confirmed the record and the size (rule G10).
     Validate(Response),
     /// Sends a request.
     Request(GuardedOp, Then),
@@ -107,7 +107,8 @@ pub(crate) fn next_step(context: &Context) -> Step {
     match outcome {
         Ok(step) => step,
         Err(
-            status @ (Status::ReservationConflict | Status::CheckCondition(Sense::INVALID_RELEASE)),
+            status @ (Status::ReservationConflict
+            | Status::CheckCondition(Sense::INVALID_RELEASE | Sense::LBA_OUT_OF_RANGE)),
         ) => Step::Validate(status.into()),
         Err(status) => Step::Finish(status.into()),
     }

@@ -4,15 +4,17 @@
 
 mod api;
 mod freshness;
+mod probe;
 mod tasks;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use shoal_engine::shared::{GatewayRequest, STAMP_US};
+use shoal_engine::shared::{GatewayRequest, GuardedOp, STAMP_US, Verdict};
 use shoal_types::mutant;
 
 pub use api::{AbortMark, Action, Command, Management, SessionEnd, UnitView};
 use freshness::{Due, Freshness};
+use probe::Prober;
 use tasks::{Job, Task, TaskId};
 
 use crate::{Holder, Nexus, Sense};
@@ -60,7 +62,10 @@ pub struct Gateway {
     cancelled: Vec<Cancelled>,
     /// The answers that wait for the cancelled writes of their session's initiator.
     delayed: Vec<(u64, Action)>,
-    /// No timer expires earlier.
+    prober: Prober,
+    /// The `op_id` of the probe in flight.
+    probe: Option<u64>,
+    /// No timer of a session or a cancelled write expires earlier.
     due_us: u64,
     actions: VecDeque<Action>,
 }
@@ -77,6 +82,8 @@ impl Gateway {
             last_op_id: 0,
             cancelled: Vec::new(),
             delayed: Vec::new(),
+            prober: Prober::default(),
+            probe: None,
             due_us: u64::MAX,
             actions: VecDeque::new(),
         }
@@ -89,7 +96,19 @@ impl Gateway {
 
     /// Returns the time at which the caller must call [`Self::tick`], if any.
     pub fn next_deadline_us(&self) -> Option<u64> {
-        Some(self.due_us).filter(|at_us| *at_us != u64::MAX)
+        let due_us = self.prober.due_us().unwrap_or(u64::MAX).min(self.due_us);
+        Some(due_us).filter(|at_us| *at_us != u64::MAX)
+    }
+
+    /// Reports the loss of this peer's lease with the timeout of the probes, or its return with `None`
+    /// (rule G17).
+    pub fn set_probe_timeout(&mut self, now_us: u64, timeout_us: Option<u64>) {
+        self.prober.set_timeout(timeout_us, now_us);
+    }
+
+    /// Returns whether the gateway reaches neither a leader nor its volume. It must then get no session.
+    pub fn is_cut_off(&self) -> bool {
+        self.prober.is_cut_off()
     }
 
     /// Returns the value for [`Command::mark`].
@@ -231,7 +250,41 @@ impl Gateway {
         self.cancelled.retain(|write| now_us < write.dead_at_us);
         self.due_us = self.cancelled.iter().map(|write| write.dead_at_us).min().unwrap_or(u64::MAX);
         self.session_ids().into_iter().for_each(|id| self.check_freshness(id));
+        self.check_reachability();
         self.release_delayed();
+    }
+
+    /// Handles the end of a [`GatewayRequest::Submit`].
+    pub fn on_verdict(&mut self, now_us: u64, op_id: u64, verdict: Verdict) {
+        self.now_us = now_us;
+        if self.probe.take_if(|probe| *probe == op_id).is_some() {
+            self.prober.on_answer(matches!(verdict, Verdict::Done(_)), now_us);
+        } else {
+            self.on_task_verdict(op_id, verdict);
+        }
+    }
+
+    fn check_reachability(&mut self) {
+        let check = self.prober.check(self.view.unit.size_bytes, self.now_us);
+        if check.must_close_sessions {
+            self.session_ids().into_iter().for_each(|id| self.evict(id, SessionEnd::CutOff));
+        }
+        if let Some(offset) = check.read_at {
+            let op_id = self.next_op_id();
+            self.probe = Some(op_id);
+            self.forward(GatewayRequest::Submit {
+                op_id,
+                session: tasks::OWN,
+                fresh_until_us: u64::MAX,
+                guard: self.view.revision,
+                op: GuardedOp::Probe { offset },
+            });
+        }
+    }
+
+    fn next_op_id(&mut self) -> u64 {
+        self.last_op_id = self.last_op_id.wrapping_add(1);
+        self.last_op_id.into()
     }
 
     fn session_ids(&self) -> Vec<u64> {

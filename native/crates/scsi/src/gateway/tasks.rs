@@ -3,11 +3,11 @@
 
 use std::ops::RangeBounds;
 
-use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpResult};
+use shoal_engine::client::{ClientError, ClientReply, OpResult};
 use shoal_engine::shared::{GatewayRequest, GuardedOp, Verdict, first_difference};
 use shoal_types::mutant;
 
-use super::{Action, Command, Gateway, SessionEnd};
+use super::{Action, Command, Gateway, SessionEnd, UnitView};
 use crate::commands::{self, Cdb, Context, INQUIRY, REPORT_LUNS, REQUEST_SENSE, Step, Then};
 use crate::{Response, Sense, Status};
 
@@ -15,7 +15,7 @@ use crate::{Response, Sense, Status};
 pub(super) type TaskId = (u64, u32);
 
 /// Stands for the session of the tasks that no initiator has started.
-const OWN: u64 = 0;
+pub(super) const OWN: u64 = 0;
 /// The gateway's task that releases an abandoned RESERVE(6).
 pub(super) const RELEASE: TaskId = (OWN, 0);
 /// The gateway's task for the operator's clearing of the record.
@@ -31,13 +31,13 @@ pub(super) enum Job {
 
 #[derive(Debug)]
 enum Stage {
-    /// The task is decided when the session or the record changes, from this revision on.
+    /// The task is decided when the session or the view changes, unless the view is still `outdated`.
     Waiting {
-        revision: u64,
+        outdated: Option<Version>,
     },
     Sent {
         op_id: u64,
-        guard: u64,
+        version: Version,
         kind: Kind,
         then: Then,
     },
@@ -47,6 +47,19 @@ enum Stage {
         revision: u64,
         response: Response,
     },
+}
+
+/// The part of a view that the admission verifies (rule G10).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Version {
+    revision: u64,
+    size_bytes: u64,
+}
+
+impl Version {
+    fn of(view: &UnitView) -> Self {
+        Self { revision: view.revision, size_bytes: view.unit.size_bytes }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +98,7 @@ impl Gateway {
         if self.tasks.contains_key(&id) {
             return self.evict(id.0, SessionEnd::DuplicateTag);
         }
-        let stage = Stage::Waiting { revision: 0 };
+        let stage = Stage::Waiting { outdated: None };
         self.tasks.insert(id, Task { job, stage, progress: 0, is_writer: false });
         self.resume(id);
     }
@@ -99,7 +112,9 @@ impl Gateway {
         // An earlier task may have ended the session.
         let Some(task) = self.tasks.get(&id) else { return };
         match &task.stage {
-            Stage::Waiting { revision } if *revision <= self.view.revision => self.advance(id),
+            Stage::Waiting { outdated } if *outdated != Some(Version::of(&self.view)) => {
+                self.advance(id);
+            }
             Stage::Committed { revision, response } if *revision <= self.view.revision => {
                 self.finish(id, response.clone());
             }
@@ -114,8 +129,8 @@ impl Gateway {
             Some(Step::Validate(response)) => {
                 let is_conflict = response.status == Status::ReservationConflict;
                 mutant!(ConflictNotValidated => if is_conflict { return self.finish(id, response) });
-                let probe = ClientOp::Read { offset: 0, len: self.view.unit.block_bytes };
-                self.send(id, GuardedOp::Io(probe), Then::Validated(response));
+                let check = GuardedOp::Check { size_bytes: self.view.unit.size_bytes };
+                self.send(id, check, Then::Validated(response));
             }
             Some(Step::Request(GuardedOp::Change(_), _)) if !self.view.has_leader => {
                 self.finish(id, Status::Busy.into());
@@ -182,6 +197,7 @@ impl Gateway {
     fn send(&mut self, id: TaskId, op: GuardedOp, then: Then) {
         let kind = match &op {
             GuardedOp::Io(op) if !op.is_write() => Kind::Read,
+            GuardedOp::Check { .. } | GuardedOp::Probe { .. } => Kind::Read,
             GuardedOp::Io(_) | GuardedOp::CompareAndWrite { .. } => Kind::Write,
             GuardedOp::Change(_) => Kind::Change,
         };
@@ -198,9 +214,9 @@ impl Gateway {
         let is_fresh = self.now_us < fresh_until_us;
         mutant!(WriteWithoutPing => let is_fresh = true);
         if is_fresh {
-            self.last_op_id = self.last_op_id.wrapping_add(1);
-            let (op_id, guard) = (u64::from(self.last_op_id), self.view.revision);
-            task.stage = Stage::Sent { op_id, guard, kind, then };
+            let (op_id, guard) = (self.next_op_id(), self.view.revision);
+            let task = self.tasks.get_mut(&id).expect("the task exists");
+            task.stage = Stage::Sent { op_id, version: Version::of(&self.view), kind, then };
             self.requests.insert(op_id, id);
             self.forward(GatewayRequest::Submit {
                 op_id,
@@ -215,9 +231,7 @@ impl Gateway {
         }
     }
 
-    /// Handles the end of a [`GatewayRequest::Submit`].
-    pub fn on_verdict(&mut self, now_us: u64, op_id: u64, verdict: Verdict) {
-        self.now_us = now_us;
+    pub(super) fn on_task_verdict(&mut self, op_id: u64, verdict: Verdict) {
         let Some(id) = self.requests.remove(&op_id) else {
             // The task was aborted. A forwarder that has stopped proves nothing about its write.
             if !matches!(verdict, Verdict::Done(Err(error)) if is_unknown(error)) {
@@ -226,23 +240,23 @@ impl Gateway {
             return self.release_delayed();
         };
         let task = self.tasks.get_mut(&id).expect("a task outlives its request");
-        let waiting = Stage::Waiting { revision: 0 };
-        let Stage::Sent { guard, kind, then, .. } = std::mem::replace(&mut task.stage, waiting)
+        let waiting = Stage::Waiting { outdated: None };
+        let Stage::Sent { version, kind, then, .. } = std::mem::replace(&mut task.stage, waiting)
         else {
             unreachable!("the task has sent the request");
         };
         match (verdict, then) {
-            (Verdict::Behind, _) => task.stage = Stage::Waiting { revision: guard + 1 },
+            (Verdict::Behind, _) => task.stage = Stage::Waiting { outdated: Some(version) },
             (Verdict::Done(Err(error)), _) if is_unknown(error) => {
                 // No record can be committed any more, so the gateway's own task just stays.
-                task.stage = Stage::Sent { op_id, guard, kind, then: Then::Continue };
+                task.stage = Stage::Sent { op_id, version, kind, then: Then::Continue };
                 if id.0 != OWN {
                     self.evict(id.0, SessionEnd::Detached);
                 }
             }
             (Verdict::Done(Ok(_)), Then::Continue) => task.progress += 1,
             (Verdict::Done(Ok(_)), Then::Respond(response)) if kind == Kind::Change => {
-                task.stage = Stage::Committed { revision: guard + 1, response };
+                task.stage = Stage::Committed { revision: version.revision + 1, response };
             }
             (Verdict::Done(result), then) => self.finish(id, self.conclude(result, kind, then)),
             (Verdict::Differs { offset }, _) => self.finish(id, miscompare(offset)),
@@ -316,7 +330,7 @@ mod tests {
     use shoal_engine::shared::ForwarderId;
 
     use super::*;
-    use crate::{Unit, UnitRecord, UnitView};
+    use crate::{Unit, UnitRecord};
 
     fn view(revision: u64, record: UnitRecord) -> UnitView {
         let forwarder = ForwarderId { generation: 1, epoch: 1 };

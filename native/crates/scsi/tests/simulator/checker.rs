@@ -31,6 +31,12 @@ pub enum Violation {
     StaleRead,
     /// A command succeeded although its session was owed a unit attention.
     AttentionMissing,
+    /// A block was refused as out of range after some gateway had reported a capacity that includes it.
+    FalseOutOfRange,
+    /// A gateway that is cut off still has sessions (rule G17).
+    DeadPathKept,
+    /// A gateway that can serve has closed a session as if it were cut off (rule G17).
+    WorkingPathClosed,
     UnexpectedStatus,
     /// An initiator made no progress after the faults had ended.
     Stalled,
@@ -39,6 +45,9 @@ pub enum Violation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Read,
+    ReadCapacity,
+    /// A read of the last block that any initiator has learned of.
+    ReadEnd,
     Write,
     CompareAndWrite {
         expected: u64,
@@ -74,6 +83,10 @@ pub struct Checker {
     preemptions: Vec<(u64, Nexus)>,
     /// The nexus of each session, and since when it is owed an attention.
     sessions: BTreeMap<u64, (Nexus, Option<u64>)>,
+    /// The highest block that a READ CAPACITY has returned.
+    pub last_block: u32,
+    /// The peer that receives nothing from the others.
+    pub isolated: Option<usize>,
     pub violation: Option<Violation>,
 }
 
@@ -99,6 +112,8 @@ impl Checker {
             reads_at_write: BTreeMap::new(),
             preemptions: Vec::new(),
             sessions: BTreeMap::new(),
+            last_block: 0,
+            isolated: None,
             violation: None,
         }
     }
@@ -107,8 +122,11 @@ impl Checker {
         self.violation = self.violation.or(has_happened.then_some(violation));
     }
 
-    /// Reads a block of the disk.
+    /// Reads a block of the disk. Those that growth has added are never written.
     pub fn read(&mut self, block: usize) -> u64 {
+        if block >= BLOCKS {
+            return 0;
+        }
         self.reads[block] += 1;
         self.value(block)
     }
@@ -166,7 +184,7 @@ impl Checker {
     /// Checks a status at the moment when the gateway sends it. `value` is what a read returns.
     pub fn on_status(&mut self, session: u64, id: u64, status: Status, value: u64) {
         let Attempt { kind, block, nexus, sent_us, has_effect, .. } = self.attempts[&id].clone();
-        let is_traced = !matches!(kind, Kind::Read | Kind::OtherReservation);
+        let is_traced = matches!(kind, Kind::Write | Kind::CompareAndWrite { .. } | Kind::Register);
         self.forbid(Violation::EffectDenied, has_effect && status != Status::Good);
         let owed_us = &mut self.sessions.get_mut(&session).unwrap().1;
         match status {
@@ -176,6 +194,12 @@ impl Checker {
                 self.forbid(Violation::EffectMissing, is_traced && !has_effect);
                 let was_held = since(&self.values[block], sent_us).any(|held| *held == value);
                 self.forbid(Violation::StaleRead, kind == Kind::Read && !was_held);
+                if kind == Kind::ReadCapacity {
+                    self.last_block = self.last_block.max((value >> 32) as u32);
+                }
+            }
+            Status::CheckCondition(Sense::LBA_OUT_OF_RANGE) => {
+                self.forbid(Violation::FalseOutOfRange, true);
             }
             Status::ReservationConflict
                 if matches!(kind, Kind::Register | Kind::OtherReservation) => {}

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use shoal_scsi::{Management, Nexus, Sense, Status};
 
 use crate::checker::{Attempt, BLOCKS, Checker, Kind};
-use crate::network::{Channel, Network, SECOND};
+use crate::network::{Channel, Network, SECOND, Scenario};
 use crate::peer::{Input, block_of};
 use crate::world::{Event, PEERS};
 
@@ -125,13 +125,20 @@ impl Initiator {
 
     fn choose(&self, net: &mut Network) -> (Kind, usize) {
         let block = net.rng.below(BLOCKS as u64) as usize;
-        let kind = match net.rng.below(if net.is_eventful { 20 } else { 15 }) {
-            0..4 => Kind::Read,
-            4..11 => Kind::Write,
-            11..15 => Kind::CompareAndWrite { expected: self.last_read[block] },
-            15..17 => Kind::Register,
-            _ => Kind::OtherReservation,
-        };
+        let kind =
+            match net.rng.below(if matches!(net.scenario, Scenario::Eventful | Scenario::Growing) {
+                20
+            } else {
+                15
+            }) {
+                0..4 => Kind::Read,
+                4..11 => Kind::Write,
+                11..15 => Kind::CompareAndWrite { expected: self.last_read[block] },
+                15..17 if net.scenario == Scenario::Growing => Kind::ReadCapacity,
+                _ if net.scenario == Scenario::Growing => Kind::ReadEnd,
+                15..17 => Kind::Register,
+                _ => Kind::OtherReservation,
+            };
         (kind, block)
     }
 
@@ -170,7 +177,7 @@ impl Initiator {
             }
             Reply::Timeout(task) if is_sent(task) && net.rng.one_in(2) => {
                 let id = net.fresh_number();
-                let is_reset = net.is_eventful && net.rng.one_in(8);
+                let is_reset = net.scenario == Scenario::Eventful && net.rng.one_in(8);
                 let request =
                     if is_reset { Management::Reset } else { Management::AbortTask(task as u32) };
                 self.stage = Stage::Aborting { path, id };
@@ -229,6 +236,10 @@ fn encode(
     };
     let (mut cdb, data) = match kind {
         Kind::Read => (vec![0x28, 0, 0, 0, 0, block as u8, 0, 0, 1], Vec::new()),
+        Kind::ReadCapacity => (vec![0x25], Vec::new()),
+        Kind::ReadEnd => {
+            ([&[0x28, 0], &checker.last_block.to_be_bytes()[..], &[0, 0, 1]].concat(), Vec::new())
+        }
         Kind::Write => (vec![0x2a, 0, 0, 0, 0, block as u8, 0, 0, 1], block_of(id)),
         Kind::CompareAndWrite { expected } => {
             let cdb = vec![0x89, 0, 0, 0, 0, 0, 0, 0, 0, block as u8, 0, 0, 0, 1];

@@ -44,6 +44,9 @@ const MUTANTS: [(Mutant, Violation, u64); Mutant::OF_GATEWAYS.len()] = [
     (Mutant::AbortOnlyLocal, Violation::AbortedWriteApplied, 45),
     (Mutant::CompareReplayed, Violation::EffectDenied, 1),
     (Mutant::DecidedNotFirst, Violation::ComparisonOutdated, 67),
+    (Mutant::SizeNotChecked, Violation::FalseOutOfRange, 4),
+    (Mutant::CutOffGatewayServes, Violation::DeadPathKept, 8),
+    (Mutant::ServedProbeIgnored, Violation::WorkingPathClosed, 8),
 ];
 
 #[test]

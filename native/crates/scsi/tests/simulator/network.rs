@@ -21,6 +21,19 @@ pub enum Channel {
     State(usize),
 }
 
+/// The kind of a run. Unit attentions end most late writes before these can show a missing rule, so
+/// some runs have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    Plain,
+    /// It has reservation commands, resets and frequent failures of the head.
+    Eventful,
+    /// The volume grows, and the initiators read its end.
+    Growing,
+    /// Peers lose their leases. There is no other fault, so it is known which paths work.
+    Outages,
+}
+
 pub struct Network {
     pub now_us: u64,
     pub rng: SeededRng,
@@ -30,18 +43,21 @@ pub struct Network {
     arrivals: BTreeMap<Channel, u64>,
     /// One in this many messages is held up for seconds.
     stall_odds: u64,
-    /// Whether the run has reservation commands, resets and frequent failures of the head. Their unit
-    /// attentions end most late writes before these can show a missing rule.
-    pub is_eventful: bool,
+    pub scenario: Scenario,
 }
 
 impl Network {
     pub fn new(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed);
         let stall_odds = 50 << rng.below(4);
-        let is_eventful = seed % 2 == 1;
+        let scenario = match seed % 10 {
+            4 => Scenario::Growing,
+            8 => Scenario::Outages,
+            0 | 2 | 6 => Scenario::Plain,
+            _ => Scenario::Eventful,
+        };
         let (queue, arrivals) = Default::default();
-        Self { now_us: 0, rng, queue, last_number: 0, arrivals, stall_odds, is_eventful }
+        Self { now_us: 0, rng, queue, last_number: 0, arrivals, stall_odds, scenario }
     }
 
     /// Returns a number that has not been used for anything.
@@ -51,7 +67,7 @@ impl Network {
     }
 
     pub fn is_fault(&mut self, odds: u64) -> bool {
-        self.now_us < FAULTS_END_US && self.rng.one_in(odds)
+        self.scenario != Scenario::Outages && self.now_us < FAULTS_END_US && self.rng.one_in(odds)
     }
 
     pub fn after(&mut self, delay_us: u64, event: Event) {

@@ -6,15 +6,19 @@ use std::collections::{BTreeMap, VecDeque};
 use shoal_engine::shared::{
     ForwarderId, Notice, SharedCommand, SharedEvent, SharedTiming, SharedVolume,
 };
-use shoal_scsi::{AbortMark, Action, Command, Gateway, Management, Unit, UnitRecord, UnitView};
+use shoal_scsi::{
+    AbortMark, Action, Command, Gateway, Management, SessionEnd, Unit, UnitRecord, UnitView,
+};
 use shoal_types::{HeadEpoch, PeerId};
 
-use crate::checker::{BLOCKS, Checker};
+use crate::checker::{Checker, Violation};
 use crate::initiator::{Reply, Request};
 use crate::network::{Channel, Network, SECOND};
 use crate::world::{Event, PEERS, State};
 
 pub const BLOCK_BYTES: usize = 512;
+/// The duration of a lease, which is also the timeout of the probes.
+pub const LEASE_US: u64 = 2 * SECOND;
 
 pub fn block_of(value: u64) -> Vec<u8> {
     [&value.to_be_bytes()[..], &[0; BLOCK_BYTES - 8]].concat()
@@ -30,6 +34,10 @@ pub enum Input {
     Initiator(u64, Request),
     /// An event for the run with this forwarder, or for any run.
     Shared(Option<ForwarderId>, SharedEvent),
+    /// The peer has lost or regained its lease.
+    Lease {
+        is_valid: bool,
+    },
     Tick,
 }
 
@@ -71,7 +79,7 @@ fn view(index: usize, forwarder: ForwarderId, state: &State) -> UnitView {
     let unit = Unit {
         designator: [0x60; 16],
         target_name: "iqn.target".to_owned(),
-        size_bytes: (BLOCKS * BLOCK_BYTES) as u64,
+        size_bytes: state.roster.size_bytes,
         block_bytes: BLOCK_BYTES as u32,
         tag: index as u16 + 1,
         tags: (1..=PEERS as u16).collect(),
@@ -120,6 +128,9 @@ impl Peer {
             Input::Shared(run, event) if run.is_none_or(|run| run == self.forwarder) => {
                 events.push_back(event);
             }
+            Input::Lease { is_valid } => {
+                self.gateway.set_probe_timeout(now_us, (!is_valid).then_some(LEASE_US));
+            }
             Input::Tick if self.tick_at_us <= now_us => {
                 self.tick_at_us = u64::MAX;
                 self.gateway.tick(now_us);
@@ -161,7 +172,7 @@ impl Peer {
     fn on_request(&mut self, now_us: u64, session: u64, request: Request, out: &mut Outside) {
         if let Request::Login { initiator, nexus } = request {
             self.sessions.insert(session, (initiator, None));
-            if !self.is_joined {
+            if !self.is_joined || self.gateway.is_cut_off() {
                 return self.reply(session, Reply::Closed, out.net);
             }
             self.gateway.open(now_us, session, &nexus.initiator, nexus.isid, false);
@@ -214,7 +225,12 @@ impl Peer {
             }
             Action::Managed { session, tag, .. } => (session, Reply::Managed(tag.into())),
             Action::Ping { session, token } => (session, Reply::Ping(token)),
-            Action::Close { session, .. } => (session, Reply::Closed),
+            Action::Close { session, reason } => {
+                let can_serve = out.checker.isolated != Some(self.index);
+                let is_needless = reason == SessionEnd::CutOff && can_serve;
+                out.checker.forbid(Violation::WorkingPathClosed, is_needless);
+                (session, Reply::Closed)
+            }
         };
         self.reply(session, reply, out.net);
         None
@@ -234,6 +250,8 @@ impl Peer {
                 let limit_us = if out.net.is_fault(10) { SECOND / 3 } else { 5_000 };
                 out.net.within(limit_us, Event::Disk { peer: index, epoch, op_id, op });
             }
+            // The model of the head has no limits.
+            SharedCommand::Expedite { .. } => {}
             SharedCommand::Dial { peer, attempt } => {
                 let link = out.net.fresh_number();
                 out.links.insert(link, Caller { peer: index, forwarder, attempt });

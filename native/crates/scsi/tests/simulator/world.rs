@@ -10,8 +10,8 @@ use shoal_types::{HeadEpoch, PeerId};
 
 use crate::checker::{BLOCKS, Checker, Violation};
 use crate::initiator::{Initiator, Reply};
-use crate::network::{Channel, FAULTS_END_US, Network, SECOND};
-use crate::peer::{BLOCK_BYTES, Caller, Input, Outside, Peer, block_of, value_of};
+use crate::network::{Channel, FAULTS_END_US, Network, SECOND, Scenario};
+use crate::peer::{BLOCK_BYTES, Caller, Input, LEASE_US, Outside, Peer, block_of, value_of};
 
 pub const PEERS: usize = 3;
 const INITIATORS: usize = 4;
@@ -41,6 +41,11 @@ pub enum Event {
     Leader(Notice),
     HeadFails,
     Fault,
+    /// The volume grows by a block.
+    Resize,
+    /// The isolated peer must have closed its sessions by now.
+    WithdrawalDue,
+    OutageEnds,
 }
 
 struct World {
@@ -50,6 +55,8 @@ struct World {
     state: State,
     peers: Vec<Peer>,
     initiators: Vec<Initiator>,
+    /// The messages that the isolated peer receives when its outage ends.
+    held: Vec<Event>,
 }
 
 /// Runs one seed up to its first violation.
@@ -69,10 +76,14 @@ pub fn run(seed: u64) -> Result<(), Violation> {
         state: State { version: 1, roster, record: Bytes::new() },
         peers: Vec::new(),
         initiators: (0..INITIATORS).map(Initiator::new).collect(),
+        held: Vec::new(),
     };
     world.peers = (0..PEERS).map(|index| world.start_peer(index)).collect();
     (0..INITIATORS).for_each(|index| world.net.within(SECOND, Event::Wake(index)));
     world.net.after(SECOND, Event::Fault);
+    if world.net.scenario == Scenario::Growing {
+        (1..20).for_each(|_| world.net.within(FAULTS_END_US, Event::Resize));
+    }
     while world.initiators.iter().any(|one| one.last_completion_us < FAULTS_END_US + 10 * SECOND) {
         let event = world.net.next_event();
         world.handle(event);
@@ -91,6 +102,11 @@ impl World {
     fn handle(&mut self, event: Event) {
         let Self { net, checker, links, .. } = self;
         match event {
+            Event::Peer(index, Input::State(_) | Input::Shared(..))
+                if checker.isolated == Some(index) =>
+            {
+                self.held.push(event);
+            }
             Event::Peer(index, input) => {
                 let peer = &mut self.peers[index];
                 peer.backlog.push_back(input);
@@ -110,7 +126,17 @@ impl World {
                 self.move_head();
                 self.publish();
             }
+            Event::Fault if net.scenario == Scenario::Outages => self.begin_outage(),
             Event::Fault => self.inject_fault(),
+            Event::Resize => {
+                self.state.roster.size_bytes += BLOCK_BYTES as u64;
+                self.publish();
+            }
+            Event::WithdrawalDue => {
+                let peer = &self.peers[checker.isolated.expect("the outage lasts")];
+                checker.forbid(Violation::DeadPathKept, !peer.sessions.is_empty());
+            }
+            Event::OutageEnds => self.end_outage(),
         }
     }
 
@@ -126,10 +152,11 @@ impl World {
             }
             _ => {
                 let value = self.checker.read(op.range().start as usize / BLOCK_BYTES);
-                ClientReply::Read(vec![Segment::Data(block_of(value).into())])
+                let data = Bytes::from(block_of(value)).slice(..op.data_bytes() as usize);
+                ClientReply::Read(vec![Segment::Data(data)])
             }
         };
-        if op.is_write() && self.net.is_eventful && self.net.is_fault(8) {
+        if op.is_write() && self.net.scenario == Scenario::Eventful && self.net.is_fault(8) {
             self.net.within(SECOND / 2, Event::HeadFails);
             return;
         }
@@ -188,6 +215,29 @@ impl World {
         self.peers[index] = self.start_peer(index);
         // A login that the old run never saw must still be answered.
         backlog.into_iter().for_each(|input| self.handle(Event::Peer(index, input)));
+    }
+
+    /// Either all peers lose their leases while the volume serves, or one peer is cut off.
+    fn begin_outage(&mut self) {
+        let isolated = self.net.rng.one_in(2).then(|| self.net.rng.below(PEERS as u64) as usize);
+        self.checker.isolated = isolated;
+        for index in isolated.map_or(0..PEERS, |index| index..index + 1) {
+            self.net.after(LEASE_US, Event::Peer(index, Input::Lease { is_valid: false }));
+        }
+        if isolated.is_some() {
+            self.net.after(2 * LEASE_US + LEASE_US / 2, Event::WithdrawalDue);
+        }
+        self.net.after(4 * LEASE_US, Event::OutageEnds);
+    }
+
+    fn end_outage(&mut self) {
+        self.checker.isolated = None;
+        std::mem::take(&mut self.held).into_iter().for_each(|event| self.handle(event));
+        (0..PEERS)
+            .for_each(|index| self.handle(Event::Peer(index, Input::Lease { is_valid: true })));
+        if self.net.now_us + 12 * SECOND < FAULTS_END_US {
+            self.net.after(4 * SECOND, Event::Fault);
+        }
     }
 
     fn inject_fault(&mut self) {

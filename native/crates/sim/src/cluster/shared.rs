@@ -149,7 +149,9 @@ impl SimCluster {
             SharedCommand::Reply { link, message } => {
                 self.links.send_to_forwarder(link, message, cx)
             }
-            SharedCommand::Verdict { .. } => unreachable!("no gateway runs in this simulator"),
+            SharedCommand::Verdict { .. } | SharedCommand::Expedite { .. } => {
+                unreachable!("no gateway runs in this simulator")
+            }
             SharedCommand::Reject { link } => cx.fail(format!("link {link} was rejected")),
         }
     }

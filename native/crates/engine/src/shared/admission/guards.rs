@@ -78,8 +78,11 @@ impl Admission {
     /// waits for the next roster (rule G10).
     pub(super) fn passes_guard(&mut self, key: u64) -> bool {
         let request = &self.requests[&key];
+        let has_old_size = request.work.checked_size().is_some_and(|size| size < self.size_bytes);
+        mutant!(SizeNotChecked => let has_old_size = false);
         match request.guard {
             None => return true,
+            Some(_) if has_old_size => self.conclude(key, Verdict::Behind),
             // The guard of a decided write was checked for its comparison.
             Some(_) if matches!(request.work, Work::Decided { .. }) => return true,
             Some(guard) if guard == self.unit.revision => return true,
@@ -92,6 +95,29 @@ impl Admission {
             }
         }
         false
+    }
+
+    /// Exempts from the limits every request for whose lock this one waits, also through others.
+    pub(super) fn expedite_blockers(&mut self, key: u64) {
+        let mut waiters = vec![key];
+        while let Some(waiter) = waiters.pop() {
+            let work = &self.requests[&waiter].work;
+            let (range, is_exclusive) = (work.range(), work.is_exclusive());
+            for (key, other) in self.requests.iter_mut().filter(|(_, other)| !other.is_expedited) {
+                let held = other.work.range();
+                let overlaps = held.start < range.end && range.start < held.end;
+                if !overlaps || !(is_exclusive || other.work.is_exclusive()) {
+                    continue;
+                }
+                match other.stage {
+                    // It has no lock yet, or needs the head no more.
+                    Stage::Deferred | Stage::Answered { .. } => continue,
+                    Stage::Locking | Stage::Ahead => waiters.push(*key),
+                    Stage::Running => self.out.push_back(SharedCommand::Expedite { op_id: *key }),
+                }
+                other.is_expedited = true;
+            }
+        }
     }
 
     /// Implements the mutant `GuardAtArrival`: a write that is current now is never checked again.

@@ -83,6 +83,8 @@ struct Request {
     work: Work,
     /// Only the request of a gateway has one.
     guard: Option<u64>,
+    /// Whether it has priority, or a request with priority waits for it (rule G18).
+    is_expedited: bool,
     stage: Stage,
 }
 
@@ -239,8 +241,9 @@ impl Admission {
         sender.requests.insert(number, key);
         sender.bytes += bytes;
         sender.stop_expecting(number);
-        let stage = Stage::Deferred;
-        self.requests.insert(key, Request { from: Some(id), number, work, guard, stage });
+        let (from, stage) = (Some(id), Stage::Deferred);
+        let is_expedited = guard.is_some() && work.is_priority();
+        self.requests.insert(key, Request { from, number, work, guard, is_expedited, stage });
         mutant!(GuardAtArrival => self.exempt_from_guard(key));
         self.lock(key);
     }
@@ -264,6 +267,8 @@ impl Admission {
         mutant!(ChangeWithoutLock => if is_change && self.committing.is_none() { return self.granted.push(key) });
         if self.locks.acquire(key, range, request.work.is_exclusive()) {
             self.granted.push(key);
+        } else if request.is_expedited {
+            self.expedite_blockers(key);
         }
     }
 
@@ -412,9 +417,10 @@ impl Admission {
     fn start(&mut self, key: u64) {
         let request = self.requests.get_mut(&key).expect("the request exists");
         request.stage = Stage::Running;
-        match request.work.head_op() {
-            Some(op) => self.out.push_back(SharedCommand::Submit { op_id: key, op }),
-            None => self.begin_commit(key),
+        let Some(op) = request.work.head_op() else { return self.begin_commit(key) };
+        self.out.push_back(SharedCommand::Submit { op_id: key, op });
+        if request.is_expedited {
+            self.out.push_back(SharedCommand::Expedite { op_id: key });
         }
     }
 

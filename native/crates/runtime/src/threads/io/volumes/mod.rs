@@ -168,6 +168,9 @@ impl Volumes {
                     context.busy_poll.on_started(context.now_us);
                     self.heads.dispatch(context.now_us, head, HeadEvent::Request { op_id, op });
                 }
+                LocalWork::Expedite { head, op_id } => {
+                    self.heads.dispatch(context.now_us, head, HeadEvent::Expedite { op_id });
+                }
                 LocalWork::Complete(finished) => return Some(finished),
             }
         }

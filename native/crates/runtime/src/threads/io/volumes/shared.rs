@@ -48,6 +48,7 @@ pub struct NewShared {
 pub enum LocalWork {
     Complete(Finished),
     Submit { head: HeadKey, op_id: u64, op: ClientOp },
+    Expedite { head: HeadKey, op_id: u64 },
 }
 
 struct Hosted {
@@ -266,6 +267,9 @@ impl SharedVolumes {
             }
             SharedCommand::Submit { op_id, op } => {
                 return Some(LocalWork::Submit { head: hosted.head?, op_id, op });
+            }
+            SharedCommand::Expedite { op_id } => {
+                return Some(LocalWork::Expedite { head: hosted.head?, op_id });
             }
             SharedCommand::Notify(notice) => (hosted.notify)(notice),
             SharedCommand::Dial { peer, attempt } => {

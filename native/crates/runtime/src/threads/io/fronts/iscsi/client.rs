@@ -62,6 +62,9 @@ impl From<SessionEnd> for Reason {
             SessionEnd::Reinstated => ("reinstated", "the initiator has logged in again"),
             SessionEnd::Silent => ("silent", "the initiator did not answer a ping for 10 s"),
             SessionEnd::Detached => ("not_ready", "this gateway's attachment has ended"),
+            SessionEnd::CutOff => {
+                ("cut_off", "this gateway reaches neither a leader nor the volume")
+            }
             SessionEnd::MissedEvents => ("not_ready", "this gateway missed reservation changes"),
             SessionEnd::DuplicateTag => ("protocol", "the initiator reused the tag of a task"),
         };

@@ -6,7 +6,6 @@
 
 mod client;
 mod directory;
-mod probe;
 mod units;
 
 use std::collections::{HashMap, VecDeque};
@@ -46,10 +45,8 @@ const TRANSIENT_US: u64 = 10_000_000;
 /// The least interval between two log lines about ended connections, which anyone can cause.
 const LOG_INTERVAL_US: u64 = 100_000;
 
-/// The reasons for which a gateway closes all sessions of a host or of a volume.
-const WITHDRAWN: (&str, &str) =
-    ("withdrawn", "the host's access has changed, or this gateway has stopped serving");
-const CUT_OFF: (&str, &str) = ("cut_off", "this gateway reaches neither a leader nor the volume");
+/// The reason for which a gateway closes all sessions of a host or of a volume.
+const WITHDRAWN: &str = "the host's access has changed, or this gateway has stopped serving";
 
 pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
     Box::new(IscsiFront {
@@ -241,27 +238,18 @@ impl IscsiFront {
         }
     }
 
-    fn abort_sessions(
-        &mut self,
-        (label, text): (&'static str, &str),
-        must_end: impl Fn(&Client, &Grant) -> bool,
-        io: &mut FrontIo,
-    ) {
+    fn abort_sessions(&mut self, must_end: impl Fn(&Client, &Grant) -> bool, io: &mut FrontIo) {
         for key in self.sessions.values().copied().collect::<Vec<_>>() {
             let client = &self.clients[key];
             if matches!(&client.stage, Stage::Session { grant, .. } if must_end(client, grant)) {
-                self.abort(key, Reason(label, text.to_owned()), io);
+                self.abort(key, Reason("withdrawn", WITHDRAWN.to_owned()), io);
             }
         }
     }
 
     fn check_sessions(&mut self, io: &mut FrontIo) {
         let table = self.directory.table();
-        self.abort_sessions(
-            WITHDRAWN,
-            |client, old| client.current_grant(&table).as_ref() != Some(old),
-            io,
-        );
+        self.abort_sessions(|client, old| client.current_grant(&table).as_ref() != Some(old), io);
     }
 
     // Between connections and gateways.
@@ -377,7 +365,7 @@ impl FrontEnd for IscsiFront {
         if let VolumeChange::Disconnected { port } | VolumeChange::Removed { port } = change
             && self.units.gateway(port).is_some()
         {
-            self.abort_sessions(WITHDRAWN, |_, grant| grant.place.port == port, io);
+            self.abort_sessions(|_, grant| grant.place.port == port, io);
             self.units.remove(port);
         }
     }
@@ -387,9 +375,6 @@ impl FrontEnd for IscsiFront {
         while let Some(&(_, key)) = self.transient.front().filter(|(at_us, _)| *at_us <= io.now_us)
         {
             self.abort(key, Reason("timeout", "no login within 10 s".to_owned()), io);
-        }
-        for port in self.units.probe(io) {
-            self.abort_sessions(CUT_OFF, |_, grant| grant.place.port == port, io);
         }
         self.units.tick(io.now_us).into_iter().for_each(|port| self.execute(port, io));
         while let Some(key) = self.touched.pop() {

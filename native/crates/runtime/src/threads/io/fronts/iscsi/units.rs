@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use shoal_engine::client::{ClientOp, OpKind};
+use shoal_engine::client::OpKind;
 use shoal_engine::shared::{GatewayRequest, GuardedOp, Verdict};
 use shoal_scsi::{Action, Gateway, UnitView};
 use slab::Slab;
 
-use super::probe::{PROBE_BYTES, Prober};
 use crate::threads::io::fronts::FrontIo;
 use crate::threads::io::volumes::{Completed, PortKey};
 
@@ -16,15 +15,14 @@ struct Unit {
     gateway: Gateway,
     /// The key in `Units::requests` of each of the gateway's requests.
     keys: HashMap<u64, usize>,
-    prober: Prober,
 }
 
 /// A request in flight.
 struct Request {
     port: PortKey,
-    /// The gateway's ID of the request, or `None` for a probe.
-    op_id: Option<u64>,
-    /// What the metrics record. A change of the unit record is not I/O.
+    /// The gateway's ID of the request.
+    op_id: u64,
+    /// What the metrics record. Checks, probes and changes of the unit record are not I/O.
     measured: Option<Completed>,
 }
 
@@ -47,50 +45,22 @@ impl Units {
         match self.gateway(port) {
             Some(gateway) => gateway.set_view(now_us, view),
             None => {
-                let mut prober = Prober::default();
-                prober.set_timeout(self.probe_timeout_us, now_us);
-                let unit = Unit { gateway: Gateway::new(view), keys: HashMap::new(), prober };
-                self.units.insert(port, unit);
+                let mut gateway = Gateway::new(view);
+                gateway.set_probe_timeout(now_us, self.probe_timeout_us);
+                self.units.insert(port, Unit { gateway, keys: HashMap::new() });
             }
         }
     }
 
     /// Returns whether the port has a gateway that accepts sessions.
     pub fn is_serving(&self, port: PortKey) -> bool {
-        self.units.get(&port).is_some_and(|unit| !unit.prober.is_cut_off())
+        self.units.get(&port).is_some_and(|unit| !unit.gateway.is_cut_off())
     }
 
     pub fn set_probe_timeout(&mut self, timeout_us: Option<u64>, now_us: u64) {
         self.probe_timeout_us = timeout_us;
-        self.units.values_mut().for_each(|unit| unit.prober.set_timeout(timeout_us, now_us));
-    }
-
-    /// Sends the probes that are due. Returns the ports whose gateways have just been cut off.
-    pub fn probe(&mut self, io: &mut FrontIo) -> Vec<PortKey> {
-        let mut cut_off = Vec::new();
-        if self.probe_timeout_us.is_none() {
-            return cut_off;
-        }
-        for (&port, Unit { gateway, prober, .. }) in &mut self.units {
-            let view = gateway.view();
-            let check = prober.check(view.unit.size_bytes, io.now_us);
-            if check.must_close_sessions {
-                cut_off.push(port);
-            }
-            if let Some(offset) = check.read_at {
-                let key = self.requests.insert(Request { port, op_id: None, measured: None });
-                let request = GatewayRequest::Submit {
-                    op_id: key as u64,
-                    // No session has this ID.
-                    session: 0,
-                    fresh_until_us: u64::MAX,
-                    guard: view.revision,
-                    op: GuardedOp::Io(ClientOp::Read { offset, len: PROBE_BYTES }),
-                };
-                io.forward(port, request);
-            }
-        }
-        cut_off
+        self.units.values_mut().for_each(|unit| unit.gateway.set_probe_timeout(now_us, timeout_us));
+        self.due_us = self.units.values().filter_map(|unit| unit.gateway.next_deadline_us()).min();
     }
 
     pub fn contains(&self, port: PortKey) -> bool {
@@ -113,7 +83,7 @@ impl Units {
             match &mut request {
                 GatewayRequest::Submit { op_id, op, .. } => {
                     let measured = measured(op);
-                    let key = self.requests.insert(Request { port, op_id: Some(*op_id), measured });
+                    let key = self.requests.insert(Request { port, op_id: *op_id, measured });
                     keys.insert(*op_id, key);
                     *op_id = key as u64;
                 }
@@ -139,22 +109,14 @@ impl Units {
         let Request { port, op_id, measured } = self.requests.remove(key as usize);
         let has_run = matches!(verdict, Verdict::Done(_));
         if let Some(unit) = self.units.get_mut(&port) {
-            match op_id {
-                Some(op_id) => {
-                    unit.keys.remove(&op_id);
-                    unit.gateway.on_verdict(now_us, op_id, verdict);
-                }
-                None => unit.prober.on_answer(has_run, now_us),
-            }
+            unit.keys.remove(&op_id);
+            unit.gateway.on_verdict(now_us, op_id, verdict);
         }
         (port, if has_run { measured } else { None })
     }
 
     pub fn next_deadline_us(&self) -> Option<u64> {
-        if self.probe_timeout_us.is_none() {
-            return self.due_us;
-        }
-        self.units.values().filter_map(|unit| unit.prober.due_us()).chain(self.due_us).min()
+        self.due_us
     }
 
     /// Fires the expired timers. The caller must take the actions of all ports that this returns.
@@ -182,7 +144,7 @@ fn measured(op: &GuardedOp) -> Option<Completed> {
         GuardedOp::CompareAndWrite { offset, data, .. } => {
             (OpKind::Write, *offset..offset + data.len() as u64)
         }
-        GuardedOp::Change(_) => return None,
+        GuardedOp::Check { .. } | GuardedOp::Probe { .. } | GuardedOp::Change(_) => return None,
     };
     Some(Completed { kind, offset: range.start, length: range.end - range.start })
 }

@@ -1,8 +1,9 @@
 //! Decides whether a gateway whose peer has no lease can still reach its volume (rule G17). The lease
 //! alone does not tell, because volumes keep serving without a quorum while their replicas respond.
 
-/// The length of a probe, in bytes.
-pub const PROBE_BYTES: u32 = 4096;
+use shoal_types::{BLOCK_BYTES, mutant};
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
 /// The number of checks within the timeout.
 const CHECKS_PER_TIMEOUT: u64 = 4;
 /// An odd multiplier that spreads the probes over the volume, and thus over its PGs.
@@ -10,22 +11,23 @@ const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// What a check calls for.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Check {
-    /// The byte offset at which to read [`PROBE_BYTES`].
-    pub read_at: Option<u64>,
+pub(super) struct Check {
+    /// The byte offset at which to probe.
+    pub(super) read_at: Option<u64>,
     /// The gateway has just been found to be cut off.
-    pub must_close_sessions: bool,
+    pub(super) must_close_sessions: bool,
 }
 
-/// The probing of one volume. Times are microseconds on the boot clock.
-#[derive(Default)]
-pub struct Prober {
+/// The probing of one volume. Times are in microseconds.
+#[derive(Debug, Default)]
+pub(super) struct Prober {
     /// `None` while this peer has a lease.
     lapse: Option<Lapse>,
     is_reading: bool,
     reads: u64,
 }
 
+#[derive(Debug)]
 struct Lapse {
     timeout_us: u64,
     /// When a probe was last served, or else when the lease was lost.
@@ -36,7 +38,7 @@ struct Lapse {
 
 impl Prober {
     /// Starts probing with this timeout, or ends it if there is none.
-    pub fn set_timeout(&mut self, timeout_us: Option<u64>, now_us: u64) {
+    pub(super) fn set_timeout(&mut self, timeout_us: Option<u64>, now_us: u64) {
         self.lapse = timeout_us.map(|timeout_us| Lapse {
             timeout_us,
             served_us: now_us,
@@ -46,23 +48,24 @@ impl Prober {
     }
 
     /// Returns whether the gateway must refuse sessions.
-    pub fn is_cut_off(&self) -> bool {
+    pub(super) fn is_cut_off(&self) -> bool {
         self.lapse.as_ref().is_some_and(|lapse| lapse.is_cut_off)
     }
 
     /// Returns when to call [`Self::check`] next.
-    pub fn due_us(&self) -> Option<u64> {
+    pub(super) fn due_us(&self) -> Option<u64> {
         self.lapse.as_ref().map(|lapse| lapse.check_at_us)
     }
 
     /// Runs a check if one is due. `size_bytes` is the size of the volume.
-    pub fn check(&mut self, size_bytes: u64, now_us: u64) -> Check {
+    pub(super) fn check(&mut self, size_bytes: u64, now_us: u64) -> Check {
         let mut check = Check::default();
         let Some(lapse) = &mut self.lapse else { return check };
         if now_us < lapse.check_at_us {
             return check;
         }
         lapse.check_at_us = now_us + lapse.timeout_us / CHECKS_PER_TIMEOUT;
+        mutant!(CutOffGatewayServes => lapse.served_us = now_us);
         if !lapse.is_cut_off && now_us >= lapse.served_us + lapse.timeout_us {
             lapse.is_cut_off = true;
             check.must_close_sessions = true;
@@ -70,16 +73,16 @@ impl Prober {
         if !self.is_reading {
             self.is_reading = true;
             self.reads += 1;
-            let blocks = (size_bytes / u64::from(PROBE_BYTES)).max(1);
-            check.read_at =
-                Some(self.reads.wrapping_mul(SCATTER) % blocks * u64::from(PROBE_BYTES));
+            let blocks = (size_bytes / BLOCK).max(1);
+            check.read_at = Some(self.reads.wrapping_mul(SCATTER) % blocks * BLOCK);
         }
         check
     }
 
     /// Ends the probe in flight. One that the head has refused proves nothing.
-    pub fn on_answer(&mut self, has_run: bool, now_us: u64) {
+    pub(super) fn on_answer(&mut self, has_run: bool, now_us: u64) {
         self.is_reading = false;
+        mutant!(ServedProbeIgnored => return);
         if has_run && let Some(lapse) = &mut self.lapse {
             lapse.served_us = now_us;
             lapse.is_cut_off = false;
