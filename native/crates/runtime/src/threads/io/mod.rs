@@ -14,6 +14,7 @@ pub mod volumes;
 use std::time::Duration;
 
 use shoal_engine::scheduler::Intake;
+use shoal_engine::shared::GatewayRequest;
 
 use context::IoContext;
 use fronts::{FrontParts, Fronts, Submission, VolumeChange};
@@ -26,12 +27,29 @@ use crate::ring::{BusyPoll, Completion, Mailbox, Reactor, Tag};
 /// The size of an I/O thread's submission queue.
 pub const RING_ENTRIES: u32 = 1024;
 
+/// A request that may have to wait for the turn of its volume.
+enum Queued {
+    Client(Submission),
+    Gateway(PortKey, GatewayRequest),
+}
+
+impl Queued {
+    fn pass_to(self, volumes: &mut Volumes, context: &mut IoContext) {
+        match self {
+            Self::Client(Submission { port, id, op }) => {
+                volumes.submit(port, id.into(), op, context)
+            }
+            Self::Gateway(port, request) => volumes.forward(port, request, context),
+        }
+    }
+}
+
 /// The state of one I/O thread.
 pub struct IoThread {
     context: IoContext,
     inbox: Mailbox<IoMessage>,
     fronts: Fronts,
-    intake: Intake<Submission>,
+    intake: Intake<Queued>,
     volumes: Volumes,
     is_stopping: bool,
 }
@@ -127,25 +145,35 @@ impl IoThread {
 
     /// Passes the requests that the front ends have queued to their ports, as far as it is their turn.
     fn submit_requests(&mut self) {
-        let now_us = self.context.now_us;
-        for request in self.fronts.take_requests(&mut self.context, self.volumes.ports()) {
+        let Self { fronts, intake, volumes, context, .. } = self;
+        for request in fronts.take_requests(context, volumes.ports()) {
             let (flow, bytes) = (request.port.0, request.op.data_bytes());
-            if let Some(request) = self.intake.submit(flow, bytes, request, now_us) {
-                self.volumes.submit(request.port, request.id.into(), request.op, &mut self.context);
+            if let Some(ready) = intake.submit(flow, bytes, Queued::Client(request), context.now_us)
+            {
+                ready.pass_to(volumes, context);
             }
         }
-        while let Some(Submission { port, id, op }) = self.intake.pop() {
-            self.volumes.submit(port, id.into(), op, &mut self.context);
+        let mut has_cancellation = false;
+        for (port, request) in fronts.take_forwarded() {
+            has_cancellation |= matches!(request, GatewayRequest::Cancel { .. });
+            let (bytes, request) = (request.data_bytes(), Queued::Gateway(port, request));
+            if let Some(ready) = intake.submit(port.0, bytes, request, context.now_us) {
+                ready.pass_to(volumes, context);
+            }
         }
-        for (port, request) in self.fronts.take_forwarded() {
-            self.volumes.forward(port, request, &mut self.context);
+        while let Some(request) = intake.pop() {
+            request.pass_to(volumes, context);
+        }
+        // A gateway counts the time until a cancelled write is dead from now on (rule G7).
+        if has_cancellation {
+            self.empty_intake();
         }
     }
 
     /// Passes the requests that are waiting for their turn to their ports.
     fn empty_intake(&mut self) {
-        while let Some(Submission { port, id, op }) = self.intake.force_pop() {
-            self.volumes.submit(port, id.into(), op, &mut self.context);
+        while let Some(request) = self.intake.force_pop() {
+            request.pass_to(&mut self.volumes, &mut self.context);
         }
     }
 

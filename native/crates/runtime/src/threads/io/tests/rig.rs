@@ -302,7 +302,12 @@ impl Rig {
         let thread = &mut self.threads[HOME];
         for other in [u64::MAX - 1, u64::MAX] {
             let request = Submission { port: PortKey(other), id: 0.into(), op: ClientOp::Flush };
-            thread.intake.submit(other, 1 << 20, request, thread.context.now_us);
+            thread.intake.submit(
+                other,
+                1 << 20,
+                super::super::Queued::Client(request),
+                thread.context.now_us,
+            );
         }
         while thread.intake.pop().is_some() {}
         thread.submit_requests();
