@@ -54,6 +54,9 @@ fn serve(gateway: &mut Gateway, view: &mut UnitView) -> usize {
     while let Some(action) = gateway.next_action() {
         match action {
             Action::Respond { .. } => responses += 1,
+            Action::Send(message) => {
+                message.bounce().into_iter().for_each(|answer| gateway.on_message(0, answer));
+            }
             Action::Ping { session, token } => gateway.on_pong(0, session, token),
             Action::Forward(GatewayRequest::Submit { op_id, session, op, .. }) => {
                 let reply = execute(op, session, view);

@@ -20,7 +20,9 @@ mod unit;
 
 use shoal_engine::mutants;
 
-pub use gateway::{AbortMark, Action, Command, Gateway, Management, SessionEnd, UnitView};
+pub use gateway::{
+    AbortMark, Action, Command, CopyMessage, Gateway, Management, SessionEnd, UnitView,
+};
 pub use record::{Holder, Nexus, Registration, Reservation, ReservationType, UnitRecord};
 pub use response::{Response, Sense, Status};
-pub use unit::{TRANSFER_BYTES_MAX, Unit};
+pub use unit::{Designator, TRANSFER_BYTES_MAX, Unit};

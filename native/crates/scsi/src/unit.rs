@@ -9,11 +9,14 @@ pub(crate) const UNMAP_RANGES_MAX: u32 = 64;
 /// The most that one WRITE SAME covers, in bytes.
 pub(crate) const WRITE_SAME_BYTES_MAX: u64 = 16 << 20;
 
+/// The NAA 6 name of a logical unit (rule G3).
+pub type Designator = [u8; 16];
+
 /// A logical unit, seen through one target port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unit {
-    /// The NAA 6 designator. Its hex digits are the serial number (rule G3).
-    pub designator: [u8; 16],
+    /// Its name, whose hex digits are the serial number.
+    pub designator: Designator,
     /// The iSCSI name of the target.
     pub target_name: String,
     /// The capacity in bytes, a multiple of `block_bytes`.

@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::{Cdb, Context, Outcome, Step, hex, invalid_field, padded};
+use super::{Cdb, Context, Outcome, Step, copy, hex, invalid_field, padded};
 use crate::unit::{UNMAP_BYTES_MAX, UNMAP_RANGES_MAX, WRITE_SAME_BYTES_MAX};
 use crate::{Response, TRANSFER_BYTES_MAX, Unit};
 
@@ -31,8 +31,8 @@ pub(super) fn absent(cdb: &Cdb) -> Response {
 }
 
 fn standard() -> Vec<u8> {
-    // A disk of SPC-4 with HISUP, implicit ALUA, several ports and command queuing.
-    let mut data = vec![0, 0, 6, 0x12, 91, 0x10, 0x10, 0x02];
+    // A disk of SPC-4 with HISUP, implicit ALUA, third-party copy, several ports and command queuing.
+    let mut data = vec![0, 0, 6, 0x12, 91, 0x18, 0x10, 0x02];
     data.put_slice(PRODUCT);
     data.resize(58, 0);
     STANDARDS.iter().for_each(|standard| data.put_u16(*standard));
@@ -43,11 +43,12 @@ fn standard() -> Vec<u8> {
 fn page(code: u8, unit: &Unit) -> Option<Vec<u8>> {
     let sized = |start: &[u8]| [start, &[0; 60][start.len()..]].concat();
     Some(match code {
-        0x00 => vec![0x00, 0x80, 0x83, 0x86, 0xb0, 0xb1, 0xb2],
+        0x00 => vec![0x00, 0x80, 0x83, 0x86, 0x8f, 0xb0, 0xb1, 0xb2],
         0x80 => hex(&unit.designator).into_bytes(),
         0x83 => identification(unit),
         // Only the SIMPLE task attribute is supported.
         0x86 => sized(&[0, 0x01]),
+        0x8f => copy::vpd_page(unit),
         0xb0 => sized(&block_limits(unit)),
         // The medium does not rotate.
         0xb1 => sized(&[0, 1]),

@@ -2,14 +2,18 @@
 //! gateway calls [`next_step`] again whenever the unit record has changed under a command.
 
 mod block;
+mod copy;
 mod inquiry;
 mod opcodes;
 mod reports;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use shoal_engine::shared::GuardedOp;
 
 pub(crate) use block::{conclude_read, lba_status};
+pub(crate) use copy::{CopyList, CopySegment, CopyState, CopyStatus};
 
 use crate::reservations::{Access, ReserveOut};
 use crate::{Holder, Response, Sense, Status, Unit, UnitRecord};
@@ -63,6 +67,8 @@ pub(crate) struct Context<'a> {
     /// The session, in the form in which it would hold a RESERVE(6).
     pub session: &'a Holder,
     pub is_read_only: bool,
+    /// The status of the session's last copy with each list identifier.
+    pub copies: &'a BTreeMap<u8, CopyStatus>,
 }
 
 /// What a command does next.
@@ -74,6 +80,8 @@ pub(crate) enum Step {
     Validate(Response),
     /// Sends a request.
     Request(GuardedOp, Then),
+    /// Begins or continues a copy.
+    Copy(CopyList),
 }
 
 /// What follows a request that has succeeded.
@@ -84,6 +92,8 @@ pub(crate) enum Then {
     Validated(Response),
     /// The command has further steps.
     Continue,
+    /// The result belongs to the task's copy.
+    Copy,
     ReturnData,
     /// The data that was read must start with these bytes.
     Verify(Bytes),

@@ -3,8 +3,8 @@
 use bytes::BufMut;
 
 use super::{
-    Cdb, Context, Outcome, Step, block, inquiry, reports, request_sense, reserve_in, reserve_out,
-    reserve6, succeed,
+    Cdb, Context, Outcome, Step, block, copy, inquiry, reports, request_sense, reserve_in,
+    reserve_out, reserve6, succeed,
 };
 use crate::reservations::Access::{self, Always, Read, Status, Write};
 use crate::{Response, Sense};
@@ -100,6 +100,11 @@ static OPCODES: &[Opcode] = &[
     reserve_out!(4),
     reserve_out!(5),
     reserve_out!(6),
+    // A read-only host may copy to another unit.
+    plain(&[0x83, 0, 0, 0, 0, 0, 0, 0, 0, 0, X, X, X, X, 0, 0], Write, copy::extended_copy)
+        .action(),
+    plain(&[0x84, 0, X, 0, 0, 0, 0, 0, 0, 0, X, X, X, X, 0, 0], Status, copy::status).action(),
+    plain(&[0x84, 3, 0, 0, 0, 0, 0, 0, 0, 0, X, X, X, X, 0, 0], Status, copy::parameters).action(),
     plain(&[0x89, 0x18, X, X, X, X, X, X, X, X, 0, 0, 0, X, 0, 0], Write, block::compare_and_write)
         .modifying(),
     plain(cdb16!(0x8e, 0x12), Write, block::write).modifying(),

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use shoal_engine::shared::{ForwarderId, GatewayRequest};
 
+use super::CopyMessage;
 use crate::{Response, Unit, UnitRecord};
 
 /// What one cluster state records about a logical unit.
@@ -77,6 +78,8 @@ pub enum SessionEnd {
 pub enum Action {
     /// Passes a request to the volume's forwarder. An `op_id` has at most 32 bits.
     Forward(GatewayRequest),
+    /// Passes a message to [`Gateway::on_message`](super::Gateway) of another unit.
+    Send(CopyMessage),
     /// The login may complete, because no write of an earlier session can arrive late (rule G7).
     Opened {
         /// The session.
@@ -127,7 +130,7 @@ impl Action {
     /// Returns the session whose connection the action concerns, if any.
     pub fn session(&self) -> Option<u64> {
         match self {
-            Self::Forward(_) => None,
+            Self::Forward(_) | Self::Send(_) => None,
             Self::Opened { session }
             | Self::Respond { session, .. }
             | Self::Dropped { session, .. }

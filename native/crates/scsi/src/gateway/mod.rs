@@ -3,21 +3,27 @@
 //! `docs/internals/iscsi.md`. Times are in microseconds, on the clock of the volume's forwarder.
 
 mod api;
+mod copy;
+mod delegation;
 mod freshness;
 mod probe;
 mod tasks;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use shoal_engine::client::ClientError;
 use shoal_engine::shared::{GatewayRequest, GuardedOp, STAMP_US, Verdict};
 use shoal_types::mutant;
 
 pub use api::{AbortMark, Action, Command, Management, SessionEnd, UnitView};
-use freshness::{Due, Freshness};
+pub use delegation::CopyMessage;
+use delegation::{Accepted, Body, Delegated, Ticket};
+use freshness::{Due, FRESH_US, Freshness};
 use probe::Prober;
 use tasks::{Job, Task, TaskId};
 
-use crate::{Holder, Nexus, Sense};
+use crate::commands::CopyStatus;
+use crate::{Designator, Holder, Nexus, Sense};
 
 /// How long a cancelled write may still be accepted. The margin covers the drift of the head's clock.
 const CANCEL_US: u64 = STAMP_US + STAMP_US / 20;
@@ -31,6 +37,8 @@ struct Session {
     attentions: VecDeque<Sense>,
     mark: AbortMark,
     freshness: Freshness,
+    /// The status of its last copy with each list identifier.
+    copies: BTreeMap<u8, CopyStatus>,
 }
 
 impl Session {
@@ -45,6 +53,7 @@ impl Session {
 #[derive(Clone, Debug)]
 struct Cancelled {
     op_id: u64,
+    session: u64,
     initiator: String,
     dead_at_us: u64,
 }
@@ -58,6 +67,8 @@ pub struct Gateway {
     tasks: BTreeMap<TaskId, Task>,
     /// The task of each request in flight, by its `op_id`.
     requests: BTreeMap<u64, TaskId>,
+    /// The requests in flight for the copies of other units, by `op_id`.
+    accepted: BTreeMap<u64, Accepted>,
     last_op_id: u32,
     cancelled: Vec<Cancelled>,
     /// The answers that wait for the cancelled writes of their session's initiator.
@@ -79,6 +90,7 @@ impl Gateway {
             sessions: BTreeMap::new(),
             tasks: BTreeMap::new(),
             requests: BTreeMap::new(),
+            accepted: BTreeMap::new(),
             last_op_id: 0,
             cancelled: Vec::new(),
             delayed: Vec::new(),
@@ -134,7 +146,7 @@ impl Gateway {
             } else if session.identity.nexus.initiator == initiator {
                 // The initiator may have abandoned that session, and be about to repeat its writes.
                 session.freshness.expire();
-                self.forward(GatewayRequest::Renew { session: other, fresh_until_us: 0 });
+                self.renew(other, 0);
                 self.check_freshness(other);
             }
         }
@@ -145,6 +157,7 @@ impl Gateway {
             attentions: [Sense::POWER_ON_OR_RESET].into(),
             mark: AbortMark::default(),
             freshness: Freshness::default(),
+            copies: BTreeMap::new(),
         };
         assert!(self.sessions.insert(id, session).is_none(), "the ID of a session is not reused");
         self.delayed.push((id, Action::Opened { session: id }));
@@ -202,7 +215,7 @@ impl Gateway {
             && session.freshness.on_pong(token, now_us)
         {
             let fresh_until_us = session.freshness.until_us();
-            self.forward(GatewayRequest::Renew { session: id, fresh_until_us });
+            self.renew(id, fresh_until_us);
             self.resume_tasks((id, 0)..=(id, u32::MAX));
             self.check_freshness(id);
         }
@@ -259,9 +272,66 @@ impl Gateway {
         self.now_us = now_us;
         if self.probe.take_if(|probe| *probe == op_id).is_some() {
             self.prober.on_answer(matches!(verdict, Verdict::Done(_)), now_us);
+        } else if let Some(request) = self.accepted.remove(&op_id) {
+            self.actions.push_back(Action::Send(request.conclude(verdict)));
         } else {
             self.on_task_verdict(op_id, verdict);
         }
+    }
+
+    /// Handles the [`Action::Send`] of another unit's gateway.
+    pub fn on_message(&mut self, now_us: u64, message: CopyMessage) {
+        self.now_us = now_us;
+        match message.body {
+            Body::Submit(request) => self.accept(request),
+            Body::Renew { session, fresh_until_us } => {
+                self.forward(GatewayRequest::Renew { session, fresh_until_us });
+            }
+            Body::Cancel(ticket) => {
+                // The answer may be on its way.
+                if let Some((&op_id, _)) = self.accepted.iter().find(|(_, r)| r.ticket == ticket) {
+                    self.forward(GatewayRequest::Cancel { op_id });
+                }
+            }
+            Body::Answer(Ticket { session, op_id, .. }, outcome) => {
+                // The answer may be meant for an earlier gateway of this unit, which had other sessions.
+                let task = self.requests.get(&op_id).copied().filter(|id| id.0 == session);
+                let is_cancelled =
+                    self.cancelled.iter().any(|one| (one.op_id, one.session) == (op_id, session));
+                match (task, outcome) {
+                    (Some(_), Ok(verdict)) => self.on_task_verdict(op_id, verdict),
+                    (Some(id), Err(status)) => self.finish(id, status.into()),
+                    (None, outcome) if is_cancelled => {
+                        self.on_task_verdict(op_id, outcome.unwrap_or(Verdict::Cancelled));
+                    }
+                    (None, _) => {}
+                }
+            }
+        }
+    }
+
+    fn accept(&mut self, request: Delegated) {
+        let authorized = request.authorize(self.sessions.values(), &self.view);
+        let Delegated { ticket, fresh_until_us, op, .. } = request;
+        if let Err(sense) = authorized {
+            return self.actions.push_back(Action::Send(ticket.answer(Err(sense.into()))));
+        }
+        let op_id = self.next_op_id();
+        self.accepted.insert(op_id, Accepted { ticket, is_write: op.is_write() });
+        self.forward(GatewayRequest::Submit {
+            op_id,
+            session: ticket.session,
+            fresh_until_us,
+            guard: self.view.revision,
+            op: GuardedOp::Io(op),
+        });
+    }
+
+    /// Answers the requests of other units with an unknown outcome, before the gateway is dropped.
+    pub fn stop(&mut self) {
+        let closed = |one: Accepted| one.conclude(Verdict::Done(Err(ClientError::Closed)));
+        let accepted = std::mem::take(&mut self.accepted);
+        self.actions.extend(accepted.into_values().map(closed).map(Action::Send));
     }
 
     fn check_reachability(&mut self) {
@@ -295,6 +365,34 @@ impl Gateway {
         self.actions.push_back(Action::Forward(request));
     }
 
+    fn send_to(&mut self, to: Designator, body: Body) {
+        self.actions.push_back(Action::Send(CopyMessage { to, body }));
+    }
+
+    /// Passes the freshness of a session to every forwarder that has one of its writes.
+    fn renew(&mut self, session: u64, fresh_until_us: u64) {
+        self.forward(GatewayRequest::Renew { session, fresh_until_us });
+        let tasks = self.tasks.range((session, 0)..=(session, u32::MAX));
+        let others: Vec<_> = tasks.filter_map(|(_, task)| task.write_in_flight()?.1).collect();
+        others.into_iter().for_each(|to| self.send_to(to, Body::Renew { session, fresh_until_us }));
+    }
+
+    /// Stops the resending of a write, in this unit or in an `other` one.
+    fn cancel(&mut self, session: u64, op_id: u64, other: Option<Designator>) {
+        let mut dead_at_us = self.now_us + CANCEL_US;
+        if let Some(to) = other {
+            let ticket = Ticket { unit: self.view.unit.designator, session, op_id };
+            self.send_to(to, Body::Cancel(ticket));
+            // The message may be delayed, so the write can be resent for as long as it is fresh.
+            dead_at_us += FRESH_US;
+        } else {
+            self.forward(GatewayRequest::Cancel { op_id });
+        }
+        let initiator = self.sessions[&session].identity.nexus.initiator.clone();
+        self.cancelled.push(Cancelled { op_id, session, initiator, dead_at_us });
+        self.due_us = self.due_us.min(dead_at_us);
+    }
+
     fn check_freshness(&mut self, id: u64) {
         // The gateway's own task has no session.
         let Some(session) = self.sessions.get_mut(&id) else { return };
@@ -310,12 +408,8 @@ impl Gateway {
     fn abort_tasks(&mut self, session: u64, only: Option<u32>) {
         let range = (session, only.unwrap_or(0))..=(session, only.unwrap_or(u32::MAX));
         for id in self.tasks.range(range).map(|(id, _)| *id).collect::<Vec<_>>() {
-            if let Some(op_id) = self.remove_task(id) {
-                self.forward(GatewayRequest::Cancel { op_id });
-                let initiator = self.sessions[&session].identity.nexus.initiator.clone();
-                let dead_at_us = self.now_us + CANCEL_US;
-                self.cancelled.push(Cancelled { op_id, initiator, dead_at_us });
-                self.due_us = self.due_us.min(dead_at_us);
+            if let Some((op_id, other)) = self.remove_task(id) {
+                self.cancel(session, op_id, other);
             }
             self.actions.push_back(Action::Dropped { session, tag: id.1 });
         }

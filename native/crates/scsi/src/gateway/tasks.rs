@@ -7,9 +7,13 @@ use shoal_engine::client::{ClientError, ClientReply, OpResult};
 use shoal_engine::shared::{GatewayRequest, GuardedOp, Verdict, first_difference};
 use shoal_types::mutant;
 
+use super::copy::CopyProgress;
+use super::delegation::{Body, Delegated, Ticket};
 use super::{Action, Command, Gateway, SessionEnd, UnitView};
-use crate::commands::{self, Cdb, Context, INQUIRY, REPORT_LUNS, REQUEST_SENSE, Step, Then};
-use crate::{Response, Sense, Status};
+use crate::commands::{
+    self, Cdb, Context, CopyList, INQUIRY, REPORT_LUNS, REQUEST_SENSE, Step, Then,
+};
+use crate::{Designator, Response, Sense, Status};
 
 /// The session and the tag of a task.
 pub(super) type TaskId = (u64, u32);
@@ -32,21 +36,18 @@ pub(super) enum Job {
 #[derive(Debug)]
 enum Stage {
     /// The task is decided when the session or the view changes, unless the view is still `outdated`.
-    Waiting {
-        outdated: Option<Version>,
-    },
+    Waiting { outdated: Option<Version> },
     Sent {
         op_id: u64,
         version: Version,
         kind: Kind,
         then: Then,
+        /// The unit to which the request was delegated, if any.
+        other: Option<Designator>,
     },
     /// Its change is committed. The response waits until the gateway knows this revision, so that the
     /// change's events cannot hit the initiator's next command.
-    Committed {
-        revision: u64,
-        response: Response,
-    },
+    Committed { revision: u64, response: Response },
 }
 
 /// The part of a view that the admission verifies (rule G10).
@@ -77,6 +78,20 @@ pub(super) struct Task {
     progress: u32,
     /// Whether its session's freshness counts it as a writer.
     is_writer: bool,
+    copy: Option<Box<CopyProgress>>,
+}
+
+impl Task {
+    /// Returns the ID of its request in flight if that has an effect, with the unit that it was
+    /// delegated to.
+    pub(super) fn write_in_flight(&self) -> Option<(u64, Option<Designator>)> {
+        match self.stage {
+            Stage::Sent { op_id, kind: Kind::Write | Kind::Change, other, .. } => {
+                Some((op_id, other))
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Gateway {
@@ -99,7 +114,7 @@ impl Gateway {
             return self.evict(id.0, SessionEnd::DuplicateTag);
         }
         let stage = Stage::Waiting { outdated: None };
-        self.tasks.insert(id, Task { job, stage, progress: 0, is_writer: false });
+        self.tasks.insert(id, Task { job, stage, progress: 0, is_writer: false, copy: None });
         self.resume(id);
     }
 
@@ -130,12 +145,42 @@ impl Gateway {
                 let is_conflict = response.status == Status::ReservationConflict;
                 mutant!(ConflictNotValidated => if is_conflict { return self.finish(id, response) });
                 let check = GuardedOp::Check { size_bytes: self.view.unit.size_bytes };
-                self.send(id, check, Then::Validated(response));
+                self.send(id, None, check, Then::Validated(response));
             }
             Some(Step::Request(GuardedOp::Change(_), _)) if !self.view.has_leader => {
                 self.finish(id, Status::Busy.into());
             }
-            Some(Step::Request(op, then)) => self.send(id, op, then),
+            Some(Step::Request(op, then)) => self.send(id, None, op, then),
+            Some(Step::Copy(list)) => self.continue_copy(id, list),
+        }
+    }
+
+    fn continue_copy(&mut self, id: TaskId, list: CopyList) {
+        let task = self.tasks.get_mut(&id).expect("the task exists");
+        let copy = task.copy.get_or_insert_with(|| Box::new(CopyProgress::new(list)));
+        let session = self.sessions.get_mut(&id.0).expect("a session outlives its tasks");
+        session.copies.extend(copy.status(false));
+        match (copy.next_request(), copy.response()) {
+            (Some((other, op)), _) => self.send(id, other, GuardedOp::Io(op), Then::Copy),
+            (None, response) => self.finish(id, response),
+        }
+    }
+
+    fn on_copy_result(&mut self, id: TaskId, result: OpResult) {
+        let task = self.tasks.get_mut(&id).expect("the task exists");
+        let copy = task.copy.as_mut().expect("the task copies");
+        match result {
+            Ok(ClientReply::Read(contents)) => copy.on_success(&contents),
+            Ok(_) => copy.on_success(&[]),
+            Err(ClientError::NoSpace) => {
+                return self.finish(id, Sense::SPACE_ALLOCATION_FAILED.into());
+            }
+            Err(_) => return self.finish(id, Sense::THIRD_PARTY_FAILURE.into()),
+        }
+        task.progress += 1;
+        if copy.is_complete() {
+            let response = copy.response();
+            self.finish(id, response);
         }
     }
 
@@ -168,6 +213,7 @@ impl Gateway {
             record,
             session: &session.identity,
             is_read_only: session.is_read_only,
+            copies: &session.copies,
         };
         if command.lun != 0 {
             return Some(Step::Finish(commands::for_absent_unit(&context)));
@@ -193,8 +239,8 @@ impl Gateway {
         })
     }
 
-    /// Sends a request. One that writes waits until its session is fresh (rule G5).
-    fn send(&mut self, id: TaskId, op: GuardedOp, then: Then) {
+    /// Sends a request for this unit or an `other` one. One that writes waits until its session is fresh (rule G5).
+    fn send(&mut self, id: TaskId, other: Option<Designator>, op: GuardedOp, then: Then) {
         let kind = match &op {
             GuardedOp::Io(op) if !op.is_write() => Kind::Read,
             GuardedOp::Check { .. } | GuardedOp::Probe { .. } => Kind::Read,
@@ -214,20 +260,42 @@ impl Gateway {
         let is_fresh = self.now_us < fresh_until_us;
         mutant!(WriteWithoutPing => let is_fresh = true);
         if is_fresh {
-            let (op_id, guard) = (self.next_op_id(), self.view.revision);
+            let (op_id, version) = (self.next_op_id(), Version::of(&self.view));
             let task = self.tasks.get_mut(&id).expect("the task exists");
-            task.stage = Stage::Sent { op_id, version: Version::of(&self.view), kind, then };
+            task.stage = Stage::Sent { op_id, version, kind, then, other };
             self.requests.insert(op_id, id);
-            self.forward(GatewayRequest::Submit {
-                op_id,
-                session: id.0,
-                fresh_until_us,
-                guard,
-                op,
-            });
+            self.submit(id.0, op_id, fresh_until_us, other, op);
         }
         if kind != Kind::Read {
             self.check_freshness(id.0);
+        }
+    }
+
+    fn submit(
+        &mut self,
+        session: u64,
+        op_id: u64,
+        fresh_until_us: u64,
+        other: Option<Designator>,
+        op: GuardedOp,
+    ) {
+        let UnitView { unit, revision: guard, .. } = &self.view;
+        match (other, op) {
+            (None, op) => {
+                let guard = *guard;
+                self.forward(GatewayRequest::Submit { op_id, session, fresh_until_us, guard, op });
+            }
+            (Some(to), GuardedOp::Io(op)) => {
+                let request = Delegated {
+                    ticket: Ticket { unit: unit.designator, session, op_id },
+                    initiator: self.sessions[&session].identity.nexus.initiator.clone(),
+                    block_bytes: unit.block_bytes,
+                    fresh_until_us,
+                    op,
+                };
+                self.send_to(to, Body::Submit(request));
+            }
+            (Some(_), op) => unreachable!("a copy does not send {op:?}"),
         }
     }
 
@@ -241,7 +309,8 @@ impl Gateway {
         };
         let task = self.tasks.get_mut(&id).expect("a task outlives its request");
         let waiting = Stage::Waiting { outdated: None };
-        let Stage::Sent { version, kind, then, .. } = std::mem::replace(&mut task.stage, waiting)
+        let Stage::Sent { version, kind, then, other, .. } =
+            std::mem::replace(&mut task.stage, waiting)
         else {
             unreachable!("the task has sent the request");
         };
@@ -249,11 +318,12 @@ impl Gateway {
             (Verdict::Behind, _) => task.stage = Stage::Waiting { outdated: Some(version) },
             (Verdict::Done(Err(error)), _) if is_unknown(error) => {
                 // No record can be committed any more, so the gateway's own task just stays.
-                task.stage = Stage::Sent { op_id, version, kind, then: Then::Continue };
+                task.stage = Stage::Sent { op_id, version, kind, then: Then::Continue, other };
                 if id.0 != OWN {
                     self.evict(id.0, SessionEnd::Detached);
                 }
             }
+            (Verdict::Done(result), Then::Copy) => self.on_copy_result(id, result),
             (Verdict::Done(Ok(_)), Then::Continue) => task.progress += 1,
             (Verdict::Done(Ok(_)), Then::Respond(response)) if kind == Kind::Change => {
                 task.stage = Stage::Committed { revision: version.revision + 1, response };
@@ -283,11 +353,11 @@ impl Gateway {
             Then::ReturnLbaStatus { lba, allocation_bytes } => {
                 commands::lba_status(&self.view.unit, lba, allocation_bytes, &segments)
             }
-            Then::Continue => unreachable!("the task is not finished"),
+            Then::Continue | Then::Copy => unreachable!("the task is not finished"),
         }
     }
 
-    fn finish(&mut self, id: TaskId, response: Response) {
+    pub(super) fn finish(&mut self, id: TaskId, response: Response) {
         let (session, tag) = id;
         let is_done = response.status == Status::Good;
         let action = match self.tasks[&id].job {
@@ -303,16 +373,20 @@ impl Gateway {
         }
     }
 
-    /// Forgets a task. Returns the ID of its request in flight, if that has an effect.
-    pub(super) fn remove_task(&mut self, id: TaskId) -> Option<u64> {
+    /// Forgets a task, and returns its [`Task::write_in_flight`].
+    pub(super) fn remove_task(&mut self, id: TaskId) -> Option<(u64, Option<Designator>)> {
         let task = self.tasks.remove(&id).expect("the task exists");
-        if task.is_writer {
-            let session = self.sessions.get_mut(&id.0).expect("a session outlives its tasks");
-            session.freshness.remove_writer();
+        // The gateway's own task has no session.
+        if let Some(session) = self.sessions.get_mut(&id.0) {
+            session.copies.extend(task.copy.as_ref().and_then(|copy| copy.status(true)));
+            if task.is_writer {
+                session.freshness.remove_writer();
+            }
         }
-        let Stage::Sent { op_id, kind, .. } = task.stage else { return None };
-        self.requests.remove(&op_id);
-        (kind != Kind::Read).then_some(op_id)
+        if let Stage::Sent { op_id, .. } = &task.stage {
+            self.requests.remove(op_id);
+        }
+        task.write_in_flight()
     }
 }
 

@@ -215,6 +215,7 @@ impl Peer {
     fn execute_action(&mut self, action: Action, out: &mut Outside) -> Option<SharedEvent> {
         let (session, reply) = match action {
             Action::Forward(request) => return Some(SharedEvent::Gateway(request)),
+            Action::Send(_) => unreachable!("no initiator copies"),
             Action::Dropped { .. } => return None,
             Action::Opened { session } => (session, Reply::Opened),
             Action::Respond { session, tag, response } => {

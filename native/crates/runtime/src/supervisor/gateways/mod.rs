@@ -156,6 +156,7 @@ impl Gateways {
             let place = served.as_ref().map(|(place, _)| *place);
             let (portals, access) = (portals_of(state, target), target.access.clone());
             table.targets.insert(target.name.clone(), TargetEntry { portals, access, place });
+            table.units.extend(served.iter().map(|(place, view)| (view.unit.designator, *place)));
             views.extend(served);
         }
         proposals.extend(self.attachments_needed(state, me));

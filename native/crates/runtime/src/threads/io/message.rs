@@ -23,6 +23,8 @@ pub enum IoMessage {
     Link(LinkMessage),
     /// A message for one front end.
     Front(FrontMessage),
+    /// Like `Front`, for a message that is part of a request, and so may overtake waiting requests.
+    FrontData(FrontMessage),
     /// Permanently disconnects a port's clients. Their further requests fail.
     Disconnect { port: PortKey },
     /// Like `Disconnect`, but keeps the clients that serve a device, since a device needs no export.

@@ -196,7 +196,7 @@ impl IoThread {
 
     fn on_message(&mut self, message: IoMessage) {
         // A change of a volume or of its clients must not overtake requests that arrived before it.
-        if !matches!(message, IoMessage::Link(_)) {
+        if !matches!(message, IoMessage::Link(_) | IoMessage::FrontData(_)) {
             self.empty_intake();
         }
         match message {
@@ -208,7 +208,7 @@ impl IoThread {
                 self.volumes.on_message(message, &mut self.context);
             }
             IoMessage::Link(message) => self.volumes.on_link_message(message, &mut self.context),
-            IoMessage::Front(message) => {
+            IoMessage::Front(message) | IoMessage::FrontData(message) => {
                 self.fronts.on_message(message, &mut self.context, self.volumes.ports());
             }
             IoMessage::Disconnect { port } => self.announce(VolumeChange::Disconnected { port }),

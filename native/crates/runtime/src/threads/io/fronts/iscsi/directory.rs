@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use shoal_control::reply::IscsiSession;
 use shoal_iscsi::{Credentials, Directory, Listing, Lookup};
 use shoal_meta::state::{HostAccess, Network};
+use shoal_scsi::Designator;
 use shoal_types::VolumeId;
 
 use crate::metrics::Exposition;
@@ -53,6 +54,8 @@ pub struct TargetEntry {
 pub struct Table {
     pub hosts: HashMap<String, Arc<HostEntry>>,
     pub targets: BTreeMap<String, TargetEntry>,
+    /// The units that this peer serves now, for copies between them.
+    pub units: HashMap<Designator, Place>,
 }
 
 /// The terms of a session. It is closed when the table no longer yields the same ones.

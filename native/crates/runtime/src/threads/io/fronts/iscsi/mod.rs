@@ -18,7 +18,7 @@ use shoal_engine::client::OpResult;
 use shoal_engine::shared::Verdict;
 use shoal_iscsi::{Connection, Event, Fault};
 use shoal_meta::hex::Hex;
-use shoal_scsi::{AbortMark, Action, Command, UnitView};
+use shoal_scsi::{AbortMark, Action, Command, CopyMessage, UnitView};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 use slab::Slab;
@@ -300,6 +300,10 @@ impl IscsiFront {
     /// Executes the actions of a port's gateway. Those for a session that has ended are dropped.
     fn execute(&mut self, port: PortKey, io: &mut FrontIo) {
         while let Some(action) = self.units.next_action(port, io) {
+            if let Action::Send(message) = action {
+                self.send(message);
+                continue;
+            }
             let key = action.session().and_then(|session| self.sessions.get(&session));
             let Some(&key) = key else { continue };
             let connection = &mut self.clients[key].socket.connection;
@@ -314,10 +318,26 @@ impl IscsiFront {
                 }
                 Action::Ping { token, .. } => connection.ping(token),
                 Action::Close { reason, .. } => self.abort(key, reason.into(), io),
-                Action::Forward(_) => unreachable!("a request has no session"),
+                Action::Forward(_) | Action::Send(_) => unreachable!("a request has no session"),
             }
             self.touched.push(key);
         }
+    }
+
+    /// Passes a message to the gateway of another unit, which may be on any thread.
+    fn send(&self, message: CopyMessage) {
+        let Some(&Place { thread, port, .. }) = self.directory.table().units.get(&message.to)
+        else {
+            return message.bounce().into_iter().for_each(|answer| self.send(answer));
+        };
+        let deliver = FrontMessage::new(move |front: &mut Self, io| {
+            match front.units.gateway(port) {
+                Some(gateway) => gateway.on_message(io.now_us, message),
+                None => message.bounce().into_iter().for_each(|answer| front.send(answer)),
+            }
+            front.execute(port, io);
+        });
+        self.threads[thread].send(IoMessage::FrontData(deliver));
     }
 
     /// Starts a client's socket I/O, moves the client, or drops it once it is closed.
@@ -363,8 +383,10 @@ impl FrontEnd for IscsiFront {
 
     fn on_change(&mut self, change: VolumeChange, io: &mut FrontIo) {
         if let VolumeChange::Disconnected { port } | VolumeChange::Removed { port } = change
-            && self.units.gateway(port).is_some()
+            && let Some(gateway) = self.units.gateway(port)
         {
+            gateway.stop();
+            self.execute(port, io);
             self.abort_sessions(|_, grant| grant.place.port == port, io);
             self.units.remove(port);
         }
