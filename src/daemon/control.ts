@@ -42,6 +42,7 @@ import { startFloatingServices } from './floating-services.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
+import { watchLowSpace } from './low-space.ts'
 import { PeerState } from './peer-state.ts'
 import { BinExpiry } from './reconcile/bin-expiry.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
@@ -181,6 +182,7 @@ export class Control {
     const onChange = () => this.#maintenance?.wake()
     const addresses = () => addressesOf(config)
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
+    this.#watches.push(watchLowSpace(loops, cluster, this.peer))
   }
 
   async #findGroup(): Promise<number | undefined> {

@@ -91,6 +91,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'secret.seal': { sealing_key: '09'.repeat(32), secret: 's' },
   'secret.open': { sealed: ['box'] },
   'volume.rows': { volume: 5, policy: 2 },
+  'iscsi.low_space': { volumes: [5] },
 }
 
 const headerBytes = 4

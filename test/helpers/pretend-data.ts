@@ -232,6 +232,7 @@ export class PretendData {
       reserved_by: null,
     }),
     'iscsi.clear': () => ({}),
+    'iscsi.low_space': () => ({}),
     'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),
     'volume.detach': ({ volume }) => {

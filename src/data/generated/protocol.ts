@@ -396,6 +396,8 @@ export type DataMethods = {
    * repeats it until the PRgeneration has changed.
    */
   'iscsi.clear': { params: TargetParams; result: Empty }
+  /** Replaces the list of the volumes whose initiators this gateway warns of low space. */
+  'iscsi.low_space': { params: LowSpaceParams; result: Empty }
   /** Encrypts a secret for one peer, so that the cluster state can store it. */
   'secret.seal': { params: SealSecretParams; result: string }
   /** Decrypts the secrets that were sealed for this peer, and returns the key for sealing more. */
@@ -757,6 +759,12 @@ export type LocalStatus = {
 export type LogDeltas = {
   /** The gossip messages in log order, each in base64. */
   deltas: Array<string>
+}
+
+/** The parameters of `iscsi.low_space`. */
+export type LowSpaceParams = {
+  /** The thin volumes that depend on a disk which is nearly full. */
+  volumes: Array<VolumeId>
 }
 
 /** The place of this peer in the cluster that it created or joined. */

@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { iscsiFindings } from '../../../src/cluster/health/iscsi-findings.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { volumesLowOnSpace } from '../../../src/volume/iscsi/low-space.ts'
 import { parsePortal } from '../../../src/volume/iscsi/portals.ts'
 import { chooseGateways } from '../../../src/volume/iscsi/targets.ts'
 import { volumeViews } from '../../../src/volume/volume-view.ts'
@@ -65,6 +66,19 @@ test('health follows the paths of a target and the copies of a secret', () => {
   assert.equal(codes(), ['iscsi_portal_failed', 'iscsi_no_path'])
   state.iscsi.targets[0]!.is_enabled = false
   assert.equal(codes(), ['iscsi_portal_failed', 'iscsi_disabled'])
+})
+
+test('an exported thin volume is low on space once a disk of its policy is nearly full', () => {
+  const state = exported()
+  const [volume, policy] = [state.volumes.at(-1)!, state.policies[0]!]
+  volume.policy = policy.id
+  state.volumes.push({ ...volume, id: 10, name: 'not-exported' })
+  const low = (disk: number, used: number) =>
+    volumesLowOnSpace(state, new Map([[disk, { used, free: 100 - used }]]))
+  const member = policy.pgs[0]!.members[0]!
+  assert.equal([low(member, 79), low(member, 80), low(99, 100)], [[], [9], []])
+  volume.is_thick = true
+  assert.equal(low(member, 100), [])
 })
 
 test.run()

@@ -133,6 +133,8 @@ methods! {
     /// Starts the removal of all SCSI reservations and registrations of an iSCSI target. The caller
     /// repeats it until the PRgeneration has changed.
     "iscsi.clear" => ClearReservations(TargetParams) -> Empty;
+    /// Replaces the list of the volumes whose initiators this gateway warns of low space.
+    "iscsi.low_space" => SetLowSpace(LowSpaceParams) -> Empty;
     /// Encrypts a secret for one peer, so that the cluster state can store it.
     "secret.seal" => SealSecret(SealSecretParams) -> String;
     /// Decrypts the secrets that were sealed for this peer, and returns the key for sealing more.

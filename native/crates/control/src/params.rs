@@ -418,6 +418,14 @@ pub struct SealParams {
     pub mutual_secret: Option<String>,
 }
 
+/// The parameters of `iscsi.low_space`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct LowSpaceParams {
+    /// The thin volumes that depend on a disk which is nearly full.
+    pub volumes: Vec<VolumeId>,
+}
+
 /// The parameters of the methods that concern one iSCSI target.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -45,7 +45,15 @@ fn view(block_bytes: u32) -> UnitView {
         optimized: Some(1),
     };
     let (record, forwarders) = (UnitRecord::default(), vec![forwarder]);
-    UnitView { unit, revision: 1, record, forwarder, forwarders, has_leader: true }
+    UnitView {
+        unit,
+        revision: 1,
+        record,
+        forwarder,
+        forwarders,
+        has_leader: true,
+        is_low_on_space: false,
+    }
 }
 
 /// Executes the gateway's actions, and returns the number of responses among them.

@@ -37,7 +37,15 @@ fn view(index: u8) -> UnitView {
         optimized: None,
     };
     let (record, forwarders) = (UnitRecord::default(), vec![forwarder]);
-    UnitView { unit, revision: 0, record, forwarder, forwarders, has_leader: true }
+    UnitView {
+        unit,
+        revision: 0,
+        record,
+        forwarder,
+        forwarders,
+        has_leader: true,
+        is_low_on_space: false,
+    }
 }
 
 /// Returns the command that copies `count` blocks. Each end is a unit and a block.

@@ -198,3 +198,8 @@ pub(crate) fn depends_on_reservations(cdb: &Cdb) -> bool {
     let is_reserve6 = matches!(cdb.0[0], 0x16 | 0x17);
     is_reserve6 || opcodes::find(cdb).is_ok_and(|opcode| opcode.access != Access::Always)
 }
+
+/// Returns whether the command is a form of WRITE, WRITE AND VERIFY, WRITE SAME or EXTENDED COPY.
+pub(crate) fn takes_space(cdb: [u8; 16]) -> bool {
+    matches!(cdb[0], 0x0a | 0x2a | 0x8a | 0xaa | 0x2e | 0x8e | 0xae | 0x41 | 0x93 | 0x83)
+}

@@ -22,6 +22,8 @@ pub struct UnitView {
     pub forwarders: Vec<ForwarderId>,
     /// Whether this peer knows a leader, without which no change can be committed (rule G11).
     pub has_leader: bool,
+    /// Whether a disk that the volume needs for new blocks is nearly full (rule G20).
+    pub is_low_on_space: bool,
 }
 
 /// Counts how often the unit record has ordered the tasks of a session to be aborted.

@@ -22,11 +22,14 @@ use freshness::{Due, FRESH_US, Freshness};
 use probe::Prober;
 use tasks::{Job, Task, TaskId};
 
-use crate::commands::CopyStatus;
+use crate::commands::{self, CopyStatus};
 use crate::{Designator, Holder, Nexus, Sense};
 
 /// How long a cancelled write may still be accepted. The margin covers the drift of the head's clock.
 const CANCEL_US: u64 = STAMP_US + STAMP_US / 20;
+
+/// The least interval between two warnings of a session about low space (rule G20).
+const SPACE_WARNING_US: u64 = 300_000_000;
 
 #[derive(Clone, Debug)]
 struct Session {
@@ -39,6 +42,8 @@ struct Session {
     freshness: Freshness,
     /// The status of its last copy with each list identifier.
     copies: BTreeMap<u8, CopyStatus>,
+    /// The earliest time of its next warning about low space.
+    warn_at_us: u64,
 }
 
 impl Session {
@@ -158,6 +163,7 @@ impl Gateway {
             mark: AbortMark::default(),
             freshness: Freshness::default(),
             copies: BTreeMap::new(),
+            warn_at_us: 0,
         };
         assert!(self.sessions.insert(id, session).is_none(), "the ID of a session is not reused");
         self.delayed.push((id, Action::Opened { session: id }));
@@ -183,6 +189,14 @@ impl Gateway {
     /// Starts a command. It is ignored if its session has ended.
     pub fn on_command(&mut self, now_us: u64, session: u64, command: Command) {
         self.now_us = now_us;
+        if self.view.is_low_on_space
+            && commands::takes_space(command.cdb)
+            && let Some(session) = self.sessions.get_mut(&session)
+            && now_us >= session.warn_at_us
+        {
+            session.warn_at_us = now_us + SPACE_WARNING_US;
+            session.raise(Sense::SOFT_THRESHOLD_REACHED);
+        }
         self.start((session, command.tag), Job::Command(command));
     }
 

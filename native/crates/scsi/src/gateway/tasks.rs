@@ -424,6 +424,7 @@ mod tests {
             forwarder,
             forwarders: vec![forwarder],
             has_leader: true,
+            is_low_on_space: false,
         }
     }
 
@@ -454,5 +455,29 @@ mod tests {
         gateway.set_view(0, view(7, UnitRecord::default().cleared()));
         gateway.clear(0, 0);
         assert!(sent_change(&mut gateway).is_none() && gateway.tasks.is_empty());
+    }
+
+    #[test]
+    fn a_session_that_writes_is_warned_of_low_space_every_five_minutes() {
+        let mut gateway = Gateway::new(view(0, UnitRecord::default()));
+        gateway.open(0, 1, "iqn.host", [0; 6], false);
+        let mut tag = 0;
+        let mut is_warned = |gateway: &mut Gateway, seconds: u64, opcode| {
+            tag += 1;
+            let (mut cdb, mark) = ([0; 16], gateway.abort_mark(1));
+            cdb[0] = opcode;
+            let command = Command { tag, lun: 0, cdb, data: Default::default(), mark };
+            gateway.on_command(seconds * 1_000_000, 1, command);
+            let warning = Response::from(Sense::SOFT_THRESHOLD_REACHED);
+            let is_warning =
+                |one| matches!(one, Action::Respond { response, .. } if response == warning);
+            std::mem::take(&mut gateway.actions).into_iter().any(is_warning)
+        };
+        let (read, write) = (0x28, 0x2a);
+        assert!(!is_warned(&mut gateway, 0, write) && !is_warned(&mut gateway, 0, write));
+        gateway.set_view(0, UnitView { is_low_on_space: true, ..gateway.view().clone() });
+        let commands = [(1, read), (2, write), (301, write), (302, write)];
+        let warned = commands.map(|(seconds, opcode)| is_warned(&mut gateway, seconds, opcode));
+        assert_eq!(warned, [false, true, false, true]);
     }
 }

@@ -88,7 +88,15 @@ fn view(index: usize, forwarder: ForwarderId, state: &State) -> UnitView {
     let record = UnitRecord::decode(&state.record).expect("the record is valid");
     let forwarders = state.roster.forwarders.iter().map(|(id, _)| *id).collect();
     let revision = state.roster.unit.revision;
-    UnitView { unit, revision, record, forwarder, forwarders, has_leader: true }
+    UnitView {
+        unit,
+        revision,
+        record,
+        forwarder,
+        forwarders,
+        has_leader: true,
+        is_low_on_space: false,
+    }
 }
 
 impl Peer {

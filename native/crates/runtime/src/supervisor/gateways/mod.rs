@@ -9,10 +9,12 @@ pub mod requests;
 mod secrets;
 mod tls_exports;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use shoal_control::Empty;
+use shoal_control::params::LowSpaceParams;
 use shoal_engine::shared::ForwarderId;
 use shoal_meta::state::{ClusterState, Command, IscsiTarget, Network};
 use shoal_scsi::{Unit, UnitRecord, UnitView};
@@ -65,6 +67,8 @@ pub struct Gateways {
     proposed_at_ms: HashMap<Subject, u64>,
     /// Whether this peer has a lease, as far as the I/O threads know.
     has_lease: bool,
+    /// The volumes that the control process has found to be low on space.
+    low_on_space: BTreeSet<VolumeId>,
 }
 
 impl Gateways {
@@ -78,6 +82,7 @@ impl Gateways {
             views: BTreeMap::new(),
             proposed_at_ms: HashMap::new(),
             has_lease: true,
+            low_on_space: BTreeSet::new(),
             context,
         }
     }
@@ -104,6 +109,16 @@ impl Gateways {
                 now_ms
             });
         }
+    }
+
+    /// Handles `iscsi.low_space`. The next pass publishes the change (rule G20).
+    pub fn set_low_space(&mut self, params: LowSpaceParams) -> Empty {
+        let volumes = params.volumes.into_iter().collect();
+        if self.low_on_space != volumes {
+            self.low_on_space = volumes;
+            self.settled = None;
+        }
+        Empty {}
     }
 
     /// Without a lease, the gateways have to prove that they can still serve (rule G17).
@@ -224,6 +239,7 @@ impl Gateways {
             forwarder: *forwarders.iter().find(|one| one.generation == generation)?,
             forwarders,
             has_leader: inputs.has_leader,
+            is_low_on_space: self.low_on_space.contains(&volume.id),
         };
         let thread = self.context.io_thread_of(volume.id);
         Some((Place { volume: volume.id, tag, thread, port }, view))

@@ -85,11 +85,10 @@ impl Supervisor {
             }
             Request::GenerateKey(_, to) => to.answer(keys::generate(context)),
             Request::SealSecrets(params, to) => to.answer(iscsi::seal(context, &params)),
-            Request::GetTargetStatus(params, to) => {
-                self.peer_queries.target(params.volume, to, &reporter)
-            }
+            Request::GetTargetStatus(of, to) => self.peer_queries.target(of.volume, to, &reporter),
             Request::GetReservations(of, to) => to.answer(iscsi::reservations(context, of.volume)),
             Request::ClearReservations(params, to) => self.peer_queries.clear(params.volume, to),
+            Request::SetLowSpace(params, to) => to.answer(Ok(self.gateways.set_low_space(params))),
             Request::SealSecret(params, to) => to.answer(secrets::seal(&params)),
             Request::OpenSecrets(params, to) => to.answer(Ok(secrets::open(context, &params))),
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),

@@ -171,7 +171,15 @@ mod tests {
             optimized: None,
         };
         let (record, forwarders) = (UnitRecord::default(), vec![forwarder]);
-        let view = UnitView { unit, revision: 0, record, forwarder, forwarders, has_leader: true };
+        let view = UnitView {
+            unit,
+            revision: 0,
+            record,
+            forwarder,
+            forwarders,
+            has_leader: true,
+            is_low_on_space: false,
+        };
         let (mut host, mut units) = (Host::new(), Units::default());
         units.set_view(PORT, view, 0);
         let gateway = units.gateway(PORT).unwrap();
