@@ -11,6 +11,8 @@ use shoal_types::mutant;
 pub(super) const FRESH_US: u64 = 2_000_000;
 const PING_INTERVAL_US: u64 = 1_000_000;
 const SILENCE_US_MAX: u64 = 10_000_000;
+/// The number of unanswered pings that are remembered.
+const PINGS_MAX: usize = (SILENCE_US_MAX / PING_INTERVAL_US) as usize;
 
 /// What a session needs now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +26,7 @@ pub(super) struct Freshness {
     until_us: u64,
     /// The token of the last ping.
     token: u32,
-    /// The token and the time of each unanswered ping that could still make the session fresh.
+    /// The token and the time of each recent ping that is unanswered, oldest first.
     pings: VecDeque<(u32, u64)>,
     /// When the first ping after the last answer was sent.
     silent_since_us: Option<u64>,
@@ -85,7 +87,9 @@ impl Freshness {
             return Some(Due::Close);
         }
         self.token = (self.token + 1) % u32::MAX;
-        self.pings.retain(|(_, sent_us)| now_us < sent_us + FRESH_US);
+        if self.pings.len() == PINGS_MAX {
+            self.pings.pop_front();
+        }
         self.pings.push_back((self.token, now_us));
         self.next_ping_us = now_us + PING_INTERVAL_US;
         Some(Due::Ping(self.token))

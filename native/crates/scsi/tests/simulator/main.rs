@@ -32,20 +32,20 @@ fn no_seed_violates_a_rule() {
 
 /// Each mutant, the violation that its rule prevents, and the seed at which the search for it begins.
 const MUTANTS: [(Mutant, Violation, u64); Mutant::OF_GATEWAYS.len()] = [
-    (Mutant::WriteWithoutPing, Violation::LateWrite, 2),
-    (Mutant::FreshFromPingArrival, Violation::LateWrite, 0),
-    (Mutant::StampIgnored, Violation::LateWrite, 2),
+    (Mutant::WriteWithoutPing, Violation::LateWrite, 6),
+    (Mutant::FreshFromPingArrival, Violation::LateWrite, 20),
+    (Mutant::StampIgnored, Violation::LateWrite, 24),
     (Mutant::StaleOpensBarrier, Violation::WriteAppliedTwice, 1),
     (Mutant::AbortedWriteResent, Violation::LateWrite, 6),
-    (Mutant::GuardAtArrival, Violation::ForbiddenWrite, 13),
-    (Mutant::ConflictNotValidated, Violation::FalseConflict, 1),
-    (Mutant::ChangeWithoutLock, Violation::ForbiddenWrite, 11),
+    (Mutant::GuardAtArrival, Violation::ForbiddenWrite, 17),
+    (Mutant::ConflictNotValidated, Violation::FalseConflict, 17),
+    (Mutant::ChangeWithoutLock, Violation::ForbiddenWrite, 29),
     (Mutant::ChangeReplayed, Violation::EffectDenied, 1),
-    (Mutant::AbortOnlyLocal, Violation::AbortedWriteApplied, 45),
+    (Mutant::AbortOnlyLocal, Violation::AbortedWriteApplied, 415),
     (Mutant::CompareReplayed, Violation::EffectDenied, 1),
-    (Mutant::DecidedNotFirst, Violation::ComparisonOutdated, 67),
-    (Mutant::SizeNotChecked, Violation::FalseOutOfRange, 4),
-    (Mutant::CutOffGatewayServes, Violation::DeadPathKept, 8),
+    (Mutant::DecidedNotFirst, Violation::ComparisonOutdated, 89),
+    (Mutant::SizeNotChecked, Violation::FalseOutOfRange, 54),
+    (Mutant::CutOffGatewayServes, Violation::DeadPathKept, 18),
     (Mutant::ServedProbeIgnored, Violation::WorkingPathClosed, 8),
 ];
 
