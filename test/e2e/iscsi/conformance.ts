@@ -6,8 +6,6 @@ import { tool } from '../../helpers/cluster/demo-cluster.ts'
 /** The texts of the allowed `[SKIPPED]` lines, each with the reason. */
 const allowedSkips: [RegExp, string][] = [
   [/^--allow-sanitize flag is not set/, 'SANITIZE is not supported'],
-  [/^(EXTENDEDCOPY|RECEIVE_?COPY_?RESULTS?) is not implemented/, 'copy offload is not supported'],
-  [/^Third-party Copy VPD page is not implemented/, 'copy offload is not supported'],
   [/^READDEFECTDATA1[02] is not implemented/, 'a volume has no defect list'],
   [/^(ORWRITE|WRITEATOMIC16) is not implemented/, 'these optional commands are not supported'],
   [/^(Logical unit|Media) is not removable/, 'a volume is a fixed disk'],

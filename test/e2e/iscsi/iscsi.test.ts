@@ -66,6 +66,13 @@ test('QEMU reads and writes through the URIs of the export', async () => {
   await qemuIo(head.uri, 'read -P 9 8M 64k')
 })
 
+test('an initiator that ignores NOP-Ins can write', async () => {
+  const session = await Initiator.login((await cluster.paths()).other.uri, initiators.a)
+  session.isFirmware = true
+  assert.equal([await session.write(8, 5), await session.read(8)], [statuses.good, 5])
+  session.socket.destroy()
+})
+
 test('a write that sends a partial block is refused', async () => {
   const session = await Initiator.login((await cluster.paths()).head.uri, initiators.a)
   assert.is(await session.write(7, 1), statuses.good)

@@ -5,7 +5,7 @@ import { connect, type Socket } from 'node:net'
 import { hangGuardMs } from '../hang-guard.ts'
 
 /** The opcodes of the PDUs that a target sends. */
-export const opcodes = { ping: 0x20, response: 0x21, dataIn: 0x25 }
+export const opcodes = { ping: 0x20, response: 0x21, dataIn: 0x25, r2t: 0x31 }
 /** The SCSI status codes that tests expect. */
 export const statuses = { good: 0, checkCondition: 2, reservationConflict: 0x18 }
 
@@ -24,6 +24,10 @@ export class Initiator {
   readonly #chunks: AsyncIterator<Buffer>
   #received = Buffer.alloc(0)
   #commandSn = 0
+  /** Whether it ignores NOP-Ins, as firmware does. */
+  isFirmware = false
+  /** The additional sense code and qualifier of each unit attention so far. */
+  readonly attentions: number[] = []
 
   private constructor(socket: Socket) {
     this.socket = socket.setNoDelay().setTimeout(hangGuardMs, () => socket.destroy())
@@ -87,17 +91,29 @@ export class Initiator {
     this.#commandSn++
   }
 
-  /** Runs a command, answers pings meanwhile, and repeats it after a unit attention. */
-  async run(cdb: number[], transfer?: Buffer | number): Promise<{ status: number; data: Buffer }> {
-    this.start(cdb, transfer)
+  /** Returns the next PDU that ends a command, and answers the pings before it. */
+  async nextResponse(): Promise<Pdu> {
     for (;;) {
       const pdu = await this.receive()
       if (!pdu) throw new Error('the connection has ended')
-      const status = pdu.header[3]!
-      if (pdu.opcode === opcodes.ping)
-        this.#send(Buffer.concat([Buffer.from([0x40, 0x80]), pdu.header.subarray(2, 24)]))
-      else if (status === statuses.checkCondition && pdu.data[4] === 6) this.start(cdb, transfer)
-      else return { status, data: pdu.data }
+      const reply = (opcode: number) =>
+        Buffer.concat([Buffer.from([opcode, 0x80]), pdu.header.subarray(2, 24)])
+      // All data is immediate, so an R2T is a ping, whose data the target ignores.
+      if (pdu.opcode === opcodes.r2t)
+        this.#send(reply(0x05), Buffer.alloc(pdu.header.readUInt32BE(44)))
+      else if (pdu.opcode !== opcodes.ping) return pdu
+      else if (!this.isFirmware) this.#send(reply(0x40))
+    }
+  }
+
+  /** Runs a command, and repeats it after a unit attention. */
+  async run(cdb: number[], transfer?: Buffer | number): Promise<{ status: number; data: Buffer }> {
+    for (;;) {
+      this.start(cdb, transfer)
+      const { header, data } = await this.nextResponse()
+      const status = header[3]!
+      if (status !== statuses.checkCondition || data[4] !== 6) return { status, data }
+      this.attentions.push(data.readUInt16BE(14))
     }
   }
 
