@@ -9,7 +9,7 @@ import time
 from cinder import context as cinder_context
 from cinder import coordination, exception, interface, objects
 from cinder.objects import fields
-from cinder.volume import configuration, driver, volume_types
+from cinder.volume import configuration, driver, volume_types, volume_utils
 from oslo_config import cfg
 from oslo_log import log
 from oslo_utils import units
@@ -44,6 +44,11 @@ TEMPORARY_MS = 600_000
 def same_as(found):
     """Returns the query that keeps a delayed request from a later object of the same name."""
     return {'if_id': found['id']}
+
+
+def size_in_gib(found):
+    """Returns the size of a volume, rounded up."""
+    return -(-found['size'] // units.Gi)
 
 
 @interface.volumedriver
@@ -178,6 +183,93 @@ class ShoalDriver(driver.VolumeDriver):
             LOG.info('Cannot change the policy of %s in place: %s', volume.id, error)
             return False
         return True
+
+    # The adoption of existing volumes.
+
+    def _find_existing(self, volume, reference):
+        """A volume that was renamed already is that of an earlier attempt."""
+        if not reference.get('source-name'):
+            raise exception.ManageExistingInvalidReference(
+                existing_ref=reference, reason='the reference needs a source-name')
+        prefix = self.configuration.shoal_prefix
+        if not reference['source-name'].startswith(prefix):
+            raise exception.ManageExistingInvalidReference(
+                existing_ref=reference,
+                reason=f'first give it a name that begins with {prefix} (shoal volume rename)')
+        for name in (self._name(volume), reference['source-name']):
+            found = self._api.call_unless_absent('GET', path_of('volumes', name), query=CURRENT)
+            if found:
+                return found
+        raise exception.ManageExistingInvalidReference(
+            existing_ref=reference, reason='there is no such volume')
+
+    def _owners(self, volumes):
+        """Returns the IDs of Cinder's volumes by their names on the back end."""
+        return {self._name(one): one.id for one in volumes}
+
+    @staticmethod
+    def _obstacle(found, owners):
+        """Returns why Cinder cannot adopt a volume, or None."""
+        if found['name'] in owners:
+            return 'Cinder manages it already'
+        if found['attachments'] or found['exports']:
+            return 'it is attached or exported'
+        return None
+
+    def manage_existing_get_size(self, volume, existing_ref):
+        return size_in_gib(self._find_existing(volume, existing_ref))
+
+    def manage_existing(self, volume, existing_ref):
+        """The renaming comes last, so that a failure leaves the volume under its old name."""
+        found = self._find_existing(volume, existing_ref)
+        name, settings = self._name(volume), self._settings(volume)
+        if found['name'] == name:
+            return
+        # Another back end may use the same cluster and prefix.
+        everything = objects.VolumeList.get_all(cinder_context.get_admin_context())
+        obstacle = self._obstacle(found, self._owners(everything))
+        if obstacle:
+            raise exception.ManageExistingInvalidReference(
+                existing_ref=existing_ref, reason=obstacle)
+        if found['policy'] != settings['policy']:
+            raise exception.ManageExistingVolumeTypeMismatch(
+                reason=f'the volume has the policy {found["policy"]}, '
+                       f'and the type has {settings["policy"]}')
+        if found['size'] % units.Gi:
+            self._change(found, 'resize', {'size': size_in_gib(found) * units.Gi})
+        self._change(found, 'labels', {'labels': settings['labels']})
+        try:
+            self._change(found, 'rename', {'name': name})
+        except ShoalError as error:
+            # The client repeats a request whose reply was lost.
+            if error.reason != 'not_found' or self._show(volume)['id'] != found['id']:
+                raise
+
+    def unmanage(self, volume):
+        """The volume keeps its name, under which it can be adopted again."""
+        path = path_of('volumes', self._name(volume))
+        found = self._api.call_unless_absent('GET', path, query=CURRENT)
+        if found:
+            self._change(found, 'labels', {'labels': {'cinder.project': None}})
+
+    def _change(self, found, action, body):
+        self._api.call('POST', path_of('volumes', found['name'], action), body, same_as(found))
+
+    def get_manageable_volumes(self, cinder_volumes, marker, limit, offset, sort_keys, sort_dirs):
+        query = {'prefix': self.configuration.shoal_prefix, **CURRENT}
+        owners, entries = self._owners(cinder_volumes), []
+        for found in self._api.call('GET', '/v1/volumes', query=query):
+            obstacle = self._obstacle(found, owners)
+            entries.append({
+                'reference': {'source-name': found['name']},
+                'size': size_in_gib(found),
+                'safe_to_manage': obstacle is None,
+                'reason_not_safe': obstacle,
+                'cinder_id': owners.get(found['name']),
+                'extra_info': f'policy {found["policy"]}',
+            })
+        return volume_utils.paginate_entries_list(
+            entries, marker, limit, offset, sort_keys, sort_dirs)
 
     # Snapshots.
 

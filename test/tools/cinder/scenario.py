@@ -164,6 +164,13 @@ def content(volume, offset=0):
         return disk.read(offset)
 
 
+def adopt(name, **columns):
+    volume = new_row(size=0, **columns)
+    MANAGER.manage_existing(CTX, volume, {'source-name': name})
+    volume.refresh()
+    return volume
+
+
 class Images:
     """An image service with one raw image, which records its downloads and uploads."""
 
@@ -291,6 +298,41 @@ class Scenario(unittest.TestCase):
         record = record_of(volume)
         self.assertEqual(record['conversion']['to'] if record['conversion'] else record['policy'], 'default')
         self.assertEqual(content(volume), 10)
+
+    def test_unmanage_and_manage(self):
+        volume = fill(create(), 13)
+        name, shoal_id = f'volume-{volume.id}', record_of(volume)['id']
+        self.assertRaisesRegex(exception.CinderException, 'already', adopt, name)
+        MANAGER.delete_volume(CTX, volume, unmanage_only=True)
+        self.assertEqual(record_of(volume)['labels'], {})
+        adopted = adopt(name)
+        MANAGER.driver.manage_existing(adopted, {'source-name': name})
+        self.assertEqual((adopted.status, record_of(adopted)['id']), ('available', shoal_id))
+        self.assertEqual((content(adopted), record_of(adopted)['labels']), (13, {'cinder.project': 'project'}))
+
+    def test_manage_a_foreign_volume(self):
+        def refusal(name, **columns):
+            with self.assertRaises(exception.CinderException) as caught:
+                adopt(name, **columns)
+            return str(caught.exception)
+
+        def safety():
+            listed = MANAGER.get_manageable_volumes(CTX, None, 1000, 0, ['size'], ['asc'])
+            return {one['reference']['source-name']: one['safe_to_manage'] for one in listed}
+
+        shoal('volume', 'create', 'db0', '--size', '1100MiB', '--policy', 'two')
+        two, managed = new_type(**{'shoal:policy': 'two'}), create()
+        self.assertIn('shoal volume rename', refusal('db0'))
+        self.assertIn('no such volume', refusal('volume-db0'))
+        shoal('volume', 'rename', 'db0', 'volume-db0')
+        self.assertIn('has the policy two', refusal('volume-db0'))
+        shoal('export', 'create', 'volume-db0')
+        self.assertIn('attached or exported', refusal('volume-db0', volume_type_id=two))
+        self.assertFalse(safety()['volume-db0'])
+        shoal('export', 'delete', 'volume-db0')
+        self.assertEqual([safety()[name] for name in ('volume-db0', f'volume-{managed.id}')], [True, False])
+        adopted = adopt('volume-db0', volume_type_id=two)
+        self.assertEqual((adopted.size, record_of(adopted)['size']), (2, 2 * GIB))
 
     def test_bad_input(self):
         def failure(specs, **columns):
