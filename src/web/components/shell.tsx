@@ -110,6 +110,7 @@ function Navigation(props: Pick<ShellProps, 'pages' | 'current'> & { tasks?: num
     <nav
       class={isOpen ? 'open' : undefined}
       onKeyDown={event => event.key === 'Escape' && setOpen(false)}
+      onClick={event => event.target === event.currentTarget && setOpen(false)}
     >
       {pages.map((page, index) => (
         <>

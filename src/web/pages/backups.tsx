@@ -173,9 +173,12 @@ export function BackupTargetPage({ name }: { name: string }) {
   )
 }
 
+/** Without the volume's name, a phone has room for two of the columns that it otherwise hides. */
 const ownJobColumns = jobColumns
   .slice(1)
-  .map(column => (column.header === 'Latest' ? { ...column, class: 'short' } : column))
+  .map(column =>
+    ['Target', 'Latest'].includes(column.header) ? { ...column, class: undefined } : column,
+  )
 const ownBackupColumns: Column<Backup>[] = [
   { header: 'Taken', cell: row => orDash(row.taken_at, showTime) },
   ...backupColumns.filter(column => !['Backup', 'Taken'].includes(column.header)),

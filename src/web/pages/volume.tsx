@@ -289,8 +289,19 @@ function Snapshots({ volume }: { volume: string }) {
   )
 }
 
-const scheduleColumns: Column<Volume['schedules'][number]>[] = [
-  { header: 'Every', cell: row => formatInterval(row.every_ms) },
+/** A schedule with a name belongs to all volumes that it selects, so it cannot be removed here. */
+type Schedule = Volume['schedules'][number] & { name?: string }
+
+const scheduleColumns: Column<Schedule>[] = [
+  {
+    header: 'Every',
+    cell: row => (
+      <>
+        {formatInterval(row.every_ms)}
+        {row.name && <div class="muted">Schedule {row.name}</div>}
+      </>
+    ),
+  },
   {
     header: 'Keeps',
     cell: row => showTiers(row.keep),
@@ -302,7 +313,7 @@ const scheduleColumns: Column<Volume['schedules'][number]>[] = [
     cell: row => (
       <ActionButtons
         subject={`schedule ${formatInterval(row.every_ms)}`}
-        actions={[snapshots.removeSchedule(row)]}
+        actions={[row.name === undefined && snapshots.removeSchedule(row)]}
       />
     ),
   },
@@ -310,12 +321,15 @@ const scheduleColumns: Column<Volume['schedules'][number]>[] = [
 
 function Schedules({ volume: { name, schedules } }: { volume: Volume }) {
   const add = <ActionButtons subject={`to ${name}`} actions={[snapshots.addSchedule(name)]} />
+  const named = useQuery('named_schedule.list', {}, slowRefreshMs).data ?? []
+  const selecting = named.filter(one => one.target === null && one.volumes.includes(name))
+  const rows: Schedule[] = [...schedules, ...selecting.map(one => ({ ...one, volume: name }))]
   return (
     <Card title="Schedules" aside={add}>
       <Table
         columns={scheduleColumns}
-        rows={schedules}
-        keyOf={row => String(row.every_ms)}
+        rows={rows}
+        keyOf={row => `${row.name} ${row.every_ms}`}
         empty={{ icon: 'history', title: 'No snapshots are taken automatically' }}
       />
     </Card>

@@ -47,6 +47,8 @@ test('on a phone, every page is in the bar or in its menu', async () => {
   await tab.page.setViewportSize({ width: 360, height: 740 })
   await tab.go('Alerts')
   await tab.button(/^More/).click()
+  await tab.page.mouse.click(180, 150)
+  await tab.button(/^More/).click()
   await tab.go('History')
   const tabs = await tab.page.getByRole('navigation').getByRole('link').allTextContents()
   assert.equal(tabs, ['Overview', 'Volumes', 'Peers', 'Disks', 'Alerts'])
@@ -62,8 +64,10 @@ test("a volume's page makes a backup and lists it", async () => {
     'nas',
     `file://${mkdtempSync(join(demo.dir, 'nas'))}`,
   )
+  await demo.json('p1', 'schedule', 'add', 'daily', '--all', '--every', '1d', '--keep', '7d')
   await tab.go('Volumes')
   await tab.link('db0').click()
+  await tab.region('Schedules').getByText('Schedule daily').waitFor()
   await tab.region('Backups').getByText('The volume is not backed up').waitFor()
   assert.is(await tab.act('Back up db0'), 'shoal backup create db0 --to nas')
   await tab
