@@ -47,10 +47,12 @@ const expected: ExpectedFailures = {
     'getinfo.complex',
     'setinfo.setinfo',
   ],
+  'The number of changes in one notification varies between runs.': ['notify.valid-req?'],
   'Samba 4.17 differs from Windows.': [
     'charset.Testing partial surrogate',
     'compound.interim2',
     'create.gentest',
+    'notify.rec',
     'rename.simple_nodelete',
     'rename.no_share_delete_no_delete_access',
     'streams.rename',
@@ -58,7 +60,7 @@ const expected: ExpectedFailures = {
   ],
 }
 /** This guards against a run in which most cases are skipped. */
-const passedMin = 180
+const passedMin = 182
 
 isolate()
 const test = suite('smbtorture')
