@@ -9,6 +9,7 @@ import { poll } from '../common/clock.ts'
 import { isName } from '../common/names.ts'
 import * as bindMounts from '../mount/bind-mounts.ts'
 import { grow } from '../mount/file-systems.ts'
+import { withLock } from '../mount/lock.ts'
 import { deviceBytes, deviceNumber, mountAt, ownMounts } from '../mount/mount-table.ts'
 import { canonicalDir, Mounter } from '../mount/mounter.ts'
 import { hasStopped, stoppedText } from '../mount/stopped.ts'
@@ -205,7 +206,9 @@ export class NodeService implements Methods {
       throw new CsiError('UNAVAILABLE', `the device of ${volume_id} has not grown yet`)
     await bindMounts.growReadOnlyViews(device.path)
     const mounted = await fileSystemOf(device)
-    if (mounted && !mounted.isReadOnly) await grow(device.path, mounted.dir, mounted.type)
+    // The host's daemon grows it too, and the kernel refuses a second resize during the first.
+    if (mounted && !mounted.isReadOnly)
+      await withLock(volume_id, () => grow(device.path, mounted.dir, mounted.type))
     return { capacity_bytes: size }
   }
 
