@@ -129,6 +129,8 @@ export interface Transfer {
   ): Promise<ChangedRange[] | Failure>
   /** Hashes every byte of the export if `isRaw`, and otherwise its blocks that are not zeros. */
   digest(source: TransferExport, isRaw: boolean): Promise<{ sha256: string } | Failure>
+  /** Zeroes every range of the export that holds data. */
+  clear(target: TransferExport): Promise<StreamTotals | Failure>
   /** Adds up the changes since the snapshot `base`, from the byte `start` on. */
   measure(
     source: TransferExport,

@@ -8,7 +8,7 @@ use std::ops::Range;
 use shoal_nbd::client::{Client, ClientError};
 
 use crate::stream::{Reader, Record, StreamError};
-use crate::{Error, Export, Job, REQUEST_BYTES_MAX, Totals};
+use crate::{Change, Changes, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 
 /// The alignment that every export accepts.
 const BLOCK: u64 = 4096;
@@ -70,6 +70,22 @@ pub(crate) fn apply(
     // A volume cannot shrink. If the source grows again, it expects zeros here.
     if zeroes_rest {
         target.zero(size..target.client.size())?;
+    }
+    target.wait_until(0)?;
+    Ok(totals)
+}
+
+/// Zeroes every range of `export` that holds data, durably. The cost follows the data and not the size.
+///
+/// # Errors
+/// [`Error::Export`]. Some of the ranges have then been zeroed.
+pub fn clear(job: &Job, export: &Export) -> Result<Totals, Error> {
+    let mut target = Target { job, client: job.open(export, None)?, ends: VecDeque::new() };
+    let mut totals = Totals::default();
+    for change in Changes::open(job, export, None, 0)? {
+        let Change { offset, length, .. } = change?;
+        target.zero(offset..offset + length)?;
+        totals.zero_bytes += length;
     }
     target.wait_until(0)?;
     Ok(totals)

@@ -184,6 +184,15 @@ impl Transfer {
         self.job.position() as f64
     }
 
+    /// Zeroes every range of the export that holds data.
+    #[napi]
+    pub async fn clear(
+        &self,
+        export: TransferExport,
+    ) -> Result<Either<StreamTotals, TransferFailure>> {
+        run(&self.job, move |job| Ok(shoal_backup::clear(job, &export.into())?.into())).await
+    }
+
     /// Adds up the changes since the snapshot `base`, from the byte `start` on.
     #[napi]
     pub async fn measure(

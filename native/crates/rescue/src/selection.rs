@@ -36,8 +36,18 @@ fn of_mirror<'a>(state: &'a ClusterState, volume: &'a Volume) -> Option<Selectio
     Some(newest.map_or_else(|| Selection::Incomplete(why()), Selection::Snapshot))
 }
 
-fn of_restore<'a>(state: &ClusterState, volume: &Volume) -> Option<Selection<'a>> {
+fn of_restore<'a>(state: &ClusterState, volume: &'a Volume) -> Option<Selection<'a>> {
     let job = state.sites().restores.iter().find(|job| job.volume == volume.id)?;
+    match &job.in_place {
+        // Nothing is written before this snapshot has been sealed.
+        Some(plan) if !job.is_done => {
+            let saved = volume.tree.sealed().find(|one| one.identity == plan.saved.identity);
+            return saved.map(Selection::Snapshot);
+        }
+        // The skipped ranges are those of a snapshot.
+        Some(plan) if plan.result.is_some() => return None,
+        _ => {}
+    }
     let source = &job.source;
     let backup = format!("{}/{}@{}", source.target, source.volume, source.snapshot);
     Some(Selection::Incomplete(if job.is_done {

@@ -1384,6 +1384,16 @@ commands! {
         change: VerifyStep,
     } => cluster.sites.change_verification(&cluster.journal, target, change);
 
+    /// Reserves a detached volume until a backup has been restored into it, or into a new snapshot of it.
+    322 since 2 => StartRestoreInPlace {
+        /// The volume.
+        volume: VolumeId,
+        /// The backup.
+        source: RestoreSource,
+        /// The snapshots that the restore takes.
+        in_place: crate::InPlaceRestore,
+    } => cluster.site_handler().start_restore_in_place(*volume, source, in_place);
+
     /// Replaces or deletes documents, if all of them have the expected versions.
     340 since 2 => WriteDocuments {
         /// The changes, each of another document.

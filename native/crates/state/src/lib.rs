@@ -99,8 +99,9 @@ pub use records::services::{
 pub use records::sharing::{FenceReason, Forwarder};
 pub use records::sites::{
     BackupJob, BackupPlace, BackupRequest, BackupRun, BackupSchedule, BackupStep, BackupTarget,
-    JobError, JobExport, JobStatus, Mirror, MirrorSettings, MirrorStep, MirrorVolumes, Remote,
-    RestoreJob, RestoreSource, RestoreStep, Sites, VolumeCopy,
+    InPlaceRestore, JobError, JobExport, JobStatus, Mirror, MirrorSettings, MirrorStep,
+    MirrorVolumes, PlannedSnapshot, Remote, RestoreJob, RestoreSource, RestoreStep, Sites,
+    VolumeCopy,
 };
 pub use records::snapshot_work::{
     CutStep, GroupMember, HeldLayers, LayerReport, NewSnapshot, Schedule, SnapshotGroup,

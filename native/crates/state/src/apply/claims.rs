@@ -53,6 +53,8 @@ pub(crate) enum Action {
     Modify,
     /// Replace its content by that of a snapshot.
     RollBack,
+    /// Take it from its clients, so that a restore can write to it.
+    RestoreInPlace,
     CreateMirror,
     /// Take it from its clients, so that its mirror can write to it.
     Demote,
@@ -75,12 +77,15 @@ impl Action {
             (Self::CreateTarget, _) => &[Review, Secondary, Restore, Service],
             (Self::CreateService, _) => &[Review, Secondary, Restore, Target, Service, Attachment],
             (Self::EnableExport, 1) => &[],
-            (Self::EnableExport, _) => &[Secondary],
+            (Self::EnableExport, _) => &[Secondary, Restore],
             (Self::DeleteService | Self::CommitPoint, _) => &[Attachment],
             (Self::Modify, _) => &[Secondary, Restore],
             (Self::RollBack, 1) => &[Attachment, EnabledTarget],
             (Self::Demote, 1) => &[Attachment],
             (Self::RollBack | Self::Demote, _) => &[Attachment, EnabledTarget, EnabledService],
+            (Self::RestoreInPlace, _) => {
+                &[Review, Mirror, Restore, Attachment, EnabledTarget, EnabledService]
+            }
             (Self::CreateMirror, _) => &[Mirror, Restore],
             (Self::Recycle, _) => &[Mirror, Restore, Target, Service, Protection, Attachment],
             (Self::Delete, _) => &[Mirror, Target, Service, Protection, Attachment],

@@ -74,7 +74,7 @@ pub struct MirrorState {
     pub role: MirrorRole,
     /// The number of promotions that this side knows of.
     pub term: u64,
-    /// Grows with each promotion and each attempt to receive. It fences the earlier attempts.
+    /// Grows with each promotion, abandoned point and attempt to receive. It fences the earlier attempts.
     pub revision: u64,
     /// The newest point that both sides are known to have. It is held.
     pub base: Option<RecoveryPoint>,
@@ -221,6 +221,20 @@ impl MirrorState {
         require(complete.is_some())?;
         self.cutting = complete.map(|one| one.point);
         Ok(self.cutting.expect("checked above"))
+    }
+
+    /// Gives up the unconfirmed point of a primary, and with `drops_base` also the confirmed one. The
+    /// other side may commit the former all the same. A demoted side keeps its last point, because
+    /// the other may be promoted with it.
+    pub fn abandon(&mut self, drops_base: bool) -> Checked {
+        require(self.role == MirrorRole::Primary && !self.is_diverged)?;
+        self.revision += 1;
+        self.current = None;
+        self.cutting = None;
+        if drops_base {
+            self.base = None;
+        }
+        Ok(())
     }
 
     /// Stops the writes of a primary.

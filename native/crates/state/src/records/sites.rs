@@ -241,6 +241,11 @@ pub enum MirrorStep {
     /// Removes this side. Its volumes become ordinary ones, at their newest complete point. Volumes
     /// that never had one are deleted.
     Delete {},
+    /// Gives up the unconfirmed point of a primary, so that it can take a new one.
+    Abandon {
+        /// Whether it also gives up its base, after which the next point is a full copy.
+        drops_base: bool,
+    },
 }
 
 /// A bucket or a directory that stores backups.
@@ -388,13 +393,15 @@ pub enum BackupStep {
     },
     /// Abandons the running and the requested backup.
     Cancel {},
+    /// Gives up the snapshots of the job. A running backup starts again, and the next is a full one.
+    Release {},
 }
 
 /// A backup that is being restored into a new volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "RestoreJobRecord")]
 pub struct RestoreJob {
-    /// The new volume. It cannot be used until the restore is done.
+    /// The volume. It cannot be used until the restore is done.
     pub volume: VolumeId,
     /// The backup.
     pub source: RestoreSource,
@@ -406,6 +413,37 @@ pub struct RestoreJob {
     pub is_done: bool,
     /// The status of the restore.
     pub status: JobStatus,
+    /// Present if the volume existed before the restore.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub in_place: Option<InPlaceRestore>,
+}
+
+/// The snapshots of a restore into an existing volume. They are held until it is done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct InPlaceRestore {
+    /// The content before the restore. It stays only if the volume keeps the restored content.
+    pub saved: PlannedSnapshot,
+    /// Receives the restored content, after which the volume returns to `saved`.
+    pub result: Option<PlannedSnapshot>,
+}
+
+/// A snapshot that a job takes, or has taken.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct PlannedSnapshot {
+    /// Its identity.
+    pub identity: SnapshotIdentity,
+    /// Its name.
+    pub name: String,
+}
+
+impl InPlaceRestore {
+    /// Iterates over its snapshots, which may not exist yet.
+    pub(crate) fn snapshots(&self) -> impl Iterator<Item = &PlannedSnapshot> {
+        std::iter::once(&self.saved).chain(&self.result)
+    }
 }
 
 /// The backup that a restore reads.
@@ -455,8 +493,16 @@ pub enum RestoreStep {
         /// The new status.
         status: JobStatus,
     },
-    /// Deletes the volume of a restore that is not done, and otherwise only the record.
+    /// Ends a restore that is not done: a new volume is deleted, and an existing one gets its content
+    /// back. Otherwise it only removes the record.
     Cancel {},
+    /// Begins the snapshot of an existing volume's content, which must precede `Open`.
+    Save {},
+    /// Begins the snapshot of the restored content. It is rejected unless the transfer has its export.
+    Seal {
+        /// The transfer.
+        transfer: TransferId,
+    },
 }
 
 impl Sites {
@@ -500,6 +546,7 @@ codec_enum!(MirrorStep: u8 {
     11 => Promote { force },
     12 => Resync {},
     13 => Delete {},
+    14 since 2 => Abandon { drops_base },
 });
 codec_struct!(BackupTarget { name, place, is_encrypted, sealed, lock_ms since 2, as_of_ms since 2 });
 codec_enum!(BackupPlace: u8 { 1 => Directory { path }, 2 => S3 { bucket, prefix, endpoint, region, ca } });
@@ -521,8 +568,11 @@ codec_enum!(BackupStep: u8 {
     4 => Report { status },
     5 => Finish { identity },
     6 => Cancel {},
+    7 since 2 => Release {},
 });
-codec_struct!(RestoreJob { volume, source, position, missing, is_done, status });
+codec_struct!(RestoreJob { volume, source, position, missing, is_done, status, in_place since 2 });
+codec_struct!(InPlaceRestore { saved, result });
+codec_struct!(PlannedSnapshot { identity, name });
 codec_struct!(RestoreSource {
     target,
     volume,
@@ -537,4 +587,6 @@ codec_enum!(RestoreStep: u8 {
     2 => Advance { transfer, position, missing, is_done },
     3 => Report { status },
     4 => Cancel {},
+    5 since 2 => Save {},
+    6 since 2 => Seal { transfer },
 });

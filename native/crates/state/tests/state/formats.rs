@@ -224,9 +224,22 @@ fn verification_commands() -> Vec<Command> {
     let [target, volume, chain] = ["far", "db", "c"].map(String::from);
     let backup = DamagedBackup { target: target.clone(), volume, chain, sequence: 1 };
     let schedule = Some(VerifySchedule { every_ms: 2, limit: 3, restores: true });
+    let [name, chain, snapshot] = ["db", "c", "s"].map(String::from);
+    let source = RestoreSource {
+        target: target.clone(),
+        volume: name,
+        chain,
+        sequence: 4,
+        snapshot,
+        skips_damage: false,
+        digest: None,
+    };
+    let planned = |n: u8| PlannedSnapshot { identity: Hex([n; 16]), name: format!("s{n}") };
+    let in_place = InPlaceRestore { saved: planned(6), result: Some(planned(7)) };
     vec![
         Command::MarkBackup { backup, is_damaged: true },
         Command::ChangeVerification { target, change: VerifyStep::Schedule { schedule } },
+        Command::StartRestoreInPlace { volume: VolumeId(5), source, in_place },
     ]
 }
 

@@ -51,6 +51,7 @@ struct Budget {
     points: u8,
     attempts: u8,
     orders: u8,
+    abandons: u8,
 }
 
 #[derive(Clone, Hash)]
@@ -63,6 +64,8 @@ struct World {
     /// The content after the latest write of any client.
     written: Content,
     was_forced: bool,
+    /// A point was abandoned, after which a full copy may be needed.
+    may_lack_base: bool,
 }
 
 /// A deliberate fault of the model's job, which the checks must catch.
@@ -92,8 +95,15 @@ impl World {
             Side { state, top: [0; 2], snapshots: truth.clone() }
         };
         let sides = [side(MirrorRole::Primary), side(MirrorRole::Secondary)];
-        let mut world =
-            Self { sides, attempts: Vec::new(), budget, truth, written: [0; 2], was_forced: false };
+        let mut world = Self {
+            sides,
+            attempts: Vec::new(),
+            budget,
+            truth,
+            written: [0; 2],
+            was_forced: false,
+            may_lack_base: false,
+        };
         world.write(0);
         world
     }
@@ -152,6 +162,13 @@ impl World {
         Ok(Some(self))
     }
 
+    fn abandon(mut self, at: usize, drops_base: bool) -> Option<Self> {
+        self.budget.abandons = self.budget.abandons.checked_sub(1)?;
+        self.sides[at].state.abandon(drops_base).ok()?;
+        self.may_lack_base = true;
+        Some(self)
+    }
+
     fn greet(mut self, sender: usize) -> Option<Self> {
         self.budget.attempts = self.budget.attempts.checked_sub(1)?;
         let mine = self.sides[sender].state.is_sender().then(|| self.sides[sender].summary())?;
@@ -192,7 +209,7 @@ impl World {
         let (true, Some(point)) = (is_ready, side.state.current) else { return Ok(None) };
         let is_common = |id: &SnapshotIdentity| [theirs.base, theirs.current].contains(&Some(*id));
         let from = side.state.base.map(|base| base.id).filter(is_common);
-        if from.is_none() && theirs.base.is_some() && is_fresh {
+        if from.is_none() && theirs.base.is_some() && is_fresh && !self.may_lack_base {
             return Err("the sides have no common base");
         }
         let (old, new) = (from.map(|id| side.snapshots[&id]), side.snapshots[&point.id]);
@@ -232,6 +249,7 @@ impl World {
         let mut all = Vec::new();
         for at in 0..2 {
             all.extend([self.clone().cut(at), self.clone().seal(at), self.clone().greet(at)]);
+            all.extend([false, true].map(|drops_base| self.clone().abandon(at, drops_base)));
             for order in 0..4 {
                 all.push(self.clone().order(at, order)?);
             }
@@ -277,16 +295,19 @@ fn explore(start: World, mutant: Mutant) -> Result<(usize, bool), &'static str> 
 }
 
 /// Enough for a switch-over, or for a forced promotion and a resync.
-const SWITCHING: Budget = Budget { points: 2, attempts: 2, orders: 3 };
+const SWITCHING: Budget = Budget { points: 2, attempts: 2, orders: 3, abandons: 0 };
 /// Enough for an attempt to stall until a later point is being received.
-const STALLING: Budget = Budget { points: 2, attempts: 4, orders: 0 };
+const STALLING: Budget = Budget { points: 2, attempts: 4, orders: 0, abandons: 0 };
+/// Enough for a point to arrive although it was abandoned, and for the next one.
+const ABANDONING: Budget = Budget { points: 2, attempts: 3, orders: 0, abandons: 1 };
 
 #[test]
 fn every_interleaving_keeps_the_invariants() {
-    let mut budgets = vec![SWITCHING, STALLING];
+    let mut budgets = vec![SWITCHING, STALLING, ABANDONING];
     if std::env::var_os("SHOAL_SIM_LONG").is_some() {
-        budgets.push(Budget { points: 3, attempts: 3, orders: 3 });
-        budgets.push(Budget { points: 2, attempts: 4, orders: 2 });
+        budgets.push(Budget { points: 3, attempts: 3, orders: 3, abandons: 0 });
+        budgets.push(Budget { points: 2, attempts: 4, orders: 2, abandons: 0 });
+        budgets.push(Budget { abandons: 1, ..SWITCHING });
     }
     for budget in budgets {
         for is_seeded in [false, true] {
@@ -302,4 +323,5 @@ fn every_interleaving_keeps_the_invariants() {
 fn the_checks_catch_a_faulty_job() {
     assert!(explore(World::new(SWITCHING, true), Mutant::SkipsRollback).is_err());
     assert!(explore(World::new(STALLING, true), Mutant::IgnoresRevision).is_err());
+    assert!(explore(World::new(ABANDONING, true), Mutant::IgnoresRevision).is_err());
 }

@@ -245,6 +245,90 @@ fn the_volume_of_a_test_restore_is_never_released() {
     assert!(cluster.state.volumes().volume_by_name("new").is_none());
 }
 
+fn restore_step(change: RestoreStep) -> Command {
+    Command::ChangeRestore { volume: VOLUME, change }
+}
+
+fn start_in_place(is_snapshot: bool) -> Command {
+    let planned = |n: u8| PlannedSnapshot { identity: Hex([n; 16]), name: format!("s{n}") };
+    let in_place = InPlaceRestore { saved: planned(1), result: is_snapshot.then(|| planned(2)) };
+    Command::StartRestoreInPlace { volume: VOLUME, source: source(), in_place }
+}
+
+fn finish_restore(peer: u64) -> Command {
+    let transfer = job_export(peer).transfer;
+    restore_step(RestoreStep::Advance {
+        transfer,
+        position: (1, 0),
+        missing: vec![],
+        is_done: true,
+    })
+}
+
+#[test]
+fn a_restore_in_place_writes_only_after_it_has_saved_the_volume() {
+    for is_cancelled in [false, true] {
+        let mut cluster = with_target();
+        cluster.ok(start_in_place(false));
+        let open = || restore_step(RestoreStep::Open { export: job_export(1) });
+        cluster.refused(open());
+        cluster.ok(restore_step(RestoreStep::Save {}));
+        cluster.refused(restore_step(RestoreStep::Save {}));
+        let deletion = delete(&cluster, VOLUME, 0);
+        let mirror = create(MirrorVolumes::Primary { volumes: vec![VOLUME] });
+        let recycling = Command::RecycleVolume { volume: VOLUME };
+        assert_reserved(&mut cluster, [attach(VOLUME, 1, None), deletion, mirror, recycling]);
+        cluster.ok(open());
+        let written = cluster.state.volumes()[&VOLUME].tree.top;
+        cluster.ok(if is_cancelled {
+            restore_step(RestoreStep::Cancel {})
+        } else {
+            finish_restore(1)
+        });
+        assert_eq!(cluster.state.volumes()[&VOLUME].tree.layer(written).is_none(), is_cancelled);
+        assert_eq!(snapshots(&cluster, VOLUME)[0].expires_ms.is_some(), is_cancelled);
+        cluster.ok(attach(VOLUME, 2, None));
+    }
+}
+
+#[test]
+fn a_restore_into_a_snapshot_is_sealed_only_by_the_newest_attempt() {
+    let mut cluster = with_target();
+    cluster.ok(start_in_place(true));
+    cluster.ok(restore_step(RestoreStep::Save {}));
+    let seal = |peer| restore_step(RestoreStep::Seal { transfer: job_export(peer).transfer });
+    cluster.ok(restore_step(RestoreStep::Open { export: job_export(1) }));
+    cluster.ok(seal(1));
+    cluster.ok(restore_step(RestoreStep::Open { export: job_export(2) }));
+    assert!(cluster.state.volumes()[&VOLUME].tree.pending().is_none());
+    cluster.refused(seal(1));
+    cluster.refused(finish_restore(2));
+}
+
+#[test]
+fn a_volume_in_use_is_not_restored_in_place() {
+    let mirror = create(MirrorVolumes::Primary { volumes: vec![VOLUME] });
+    for user in [attach(VOLUME, 1, None), mirror, start_in_place(false)] {
+        let mut cluster = with_target();
+        cluster.ok(user);
+        cluster.refused(start_in_place(true));
+    }
+}
+
+#[test]
+fn only_a_primary_abandons_a_point() {
+    let abandon = || step(MirrorStep::Abandon { drops_base: false });
+    secondary().refused(abandon());
+    let mut cluster = with_target();
+    cluster.ok(create(MirrorVolumes::Primary { volumes: vec![VOLUME] }));
+    cluster.ok(step(MirrorStep::Cut { id: KEY, name: "p".into() }));
+    cluster.ok(abandon());
+    assert!(snapshots(&cluster, VOLUME)[0].expires_ms.is_some());
+    cluster.ok(step(MirrorStep::Demote {}));
+    cluster.ok(step(MirrorStep::Cut { id: Hex([1; 16]), name: "last".into() }));
+    cluster.refused(abandon());
+}
+
 fn verify(change: VerifyStep) -> Command {
     Command::ChangeVerification { target: "t".into(), change }
 }

@@ -111,6 +111,7 @@ impl SiteHandler<'_> {
                 let point = mirror.state.promote(*force)?;
                 self.return_to_point(&mirror, point)?;
             }
+            MirrorStep::Abandon { drops_base } => self.abandon_point(&mut mirror, *drops_base)?,
             MirrorStep::Delete {} => return self.delete_mirror(at),
         }
         let first = mirror.volumes[0];
@@ -214,6 +215,18 @@ impl SiteHandler<'_> {
             let text = format!("has disabled the iSCSI export of {}", self.volumes[&id].name);
             self.journal.mirror_event(mirror, Severity::Warn, "export_disabled", &text);
         }
+    }
+
+    /// A point that is sealed after it was abandoned would be a snapshot that nothing deletes.
+    fn abandon_point(&mut self, mirror: &mut Mirror, drops_base: bool) -> Checked {
+        let cutting = mirror.state.cutting;
+        mirror.state.abandon(drops_base)?;
+        for (id, identity) in cutting.iter().flat_map(|point| members(mirror, point.id)) {
+            if self.volumes[&id].tree.pending().is_some_and(|one| one.identity == identity) {
+                self.layer_handler().abort_snapshots_of(id);
+            }
+        }
+        Ok(())
     }
 
     fn stop_writes(

@@ -1,34 +1,51 @@
-//! Applies the commands with which a job creates a volume and writes to it: here those of a restore
-//! (`docs/internals/formats/backup-target.md`), and in `mirrors` those of a mirror.
+//! Applies the commands with which a job writes to a volume: here those of a restore
+//! (`docs/internals/formats/backup-target.md`), in `in_place` what an existing volume adds to them, and
+//! in `mirrors` those of a mirror.
 
+mod in_place;
 mod mirrors;
 
 use shoal_types::VolumeId;
 
 use crate::apply::handlers::SiteHandler;
+use crate::hex::TransferId;
 use crate::limits::{BACKUP_JOBS_MAX, MISSING_RANGES_MAX};
-use crate::validate::{check, check_room, check_status};
+use crate::validate::{Checked, check, check_room, check_status};
 use crate::{
-    Applied, ExportOwner, Fault, JobStatus, Kind, Outcome, Rejection, RestoreJob, RestoreSource,
-    RestoreStep, Severity, VolumeCopy, check_name,
+    Applied, ExportOwner, Fault, InPlaceRestore, JobStatus, Kind, Outcome, Rejection, RestoreJob,
+    RestoreSource, RestoreStep, Severity, VolumeCopy, check_name,
 };
 
 impl SiteHandler<'_> {
     pub(crate) fn start_restore(&mut self, copy: &VolumeCopy, source: &RestoreSource) -> Outcome {
+        self.check_new_restore(source)?;
+        let volumes = self.volume_handler().create_copies(std::slice::from_ref(copy))?;
+        self.add_restore(volumes[0], source, None);
+        Ok(Applied::Volumes { volumes })
+    }
+
+    fn check_new_restore(&self, source: &RestoreSource) -> Checked {
         self.sites.check_target(&source.target)?;
         let names = [&source.volume, &source.chain, &source.snapshot];
         names.into_iter().try_for_each(|name| check_name(Kind::Restore, name))?;
-        check_room(Kind::Restore, self.sites.restores.len(), BACKUP_JOBS_MAX)?;
-        let volumes = self.volume_handler().create_copies(std::slice::from_ref(copy))?;
+        check_room(Kind::Restore, self.sites.restores.len(), BACKUP_JOBS_MAX)
+    }
+
+    fn add_restore(
+        &mut self,
+        volume: VolumeId,
+        source: &RestoreSource,
+        in_place: Option<InPlaceRestore>,
+    ) {
         self.sites.restores.push(RestoreJob {
-            volume: volumes[0],
+            volume,
             source: source.clone(),
             position: (0, 0),
             missing: Vec::new(),
             is_done: false,
             status: JobStatus::default(),
+            in_place,
         });
-        Ok(Applied::Volumes { volumes })
     }
 
     pub(crate) fn change_restore(&mut self, id: VolumeId, step: &RestoreStep) -> Outcome {
@@ -40,19 +57,33 @@ impl SiteHandler<'_> {
             return Ok(Applied::Done);
         }
         self.volumes.changeable(id)?;
+        let in_place = self.sites.restores[at].in_place.clone();
+        let wrong_state = || Rejection::Invalid { what: Kind::Restore, fault: Fault::State };
         match step {
+            RestoreStep::Save {} => {
+                return self.begin_planned(id, &in_place.ok_or_else(wrong_state)?.saved);
+            }
+            RestoreStep::Seal { transfer } => {
+                self.check_open(id, *transfer)?;
+                let result = in_place.and_then(|plan| plan.result).ok_or_else(wrong_state)?;
+                return self.begin_planned(id, &result);
+            }
             RestoreStep::Open { export } => {
+                if let Some(plan) = &in_place {
+                    return self.open_in_place(id, plan, export);
+                }
                 return self.attachment_handler().export_for_job(id, export);
             }
             RestoreStep::Advance { transfer, position, missing, is_done } => {
-                let owner = ExportOwner::Transfer { id: *transfer, undo: None };
-                let is_open =
-                    self.exports.values().any(|one| one.volume == id && one.owner == owner);
-                check(Kind::Restore, Fault::State, is_open)?;
+                self.check_open(id, *transfer)?;
                 check(Kind::Restore, Fault::Count, missing.len() <= MISSING_RANGES_MAX)?;
-                let job = &mut self.sites.restores[at];
                 // The volume of a test restore is never released.
-                check(Kind::Restore, Fault::State, !*is_done || job.source.digest.is_none())?;
+                let is_test = self.sites.restores[at].source.digest.is_some();
+                check(Kind::Restore, Fault::State, !*is_done || !is_test)?;
+                if *is_done && let Some(plan) = &in_place {
+                    self.finish_in_place(id, plan)?;
+                }
+                let job = &mut self.sites.restores[at];
                 job.position = *position;
                 job.missing.clone_from(missing);
                 if *is_done {
@@ -63,12 +94,25 @@ impl SiteHandler<'_> {
                 check_status(Kind::Restore, status)?;
                 self.sites.restores[at].status.clone_from(status);
             }
-            RestoreStep::Cancel {} => {
-                self.attachment_handler().fence_job_exports(id);
-                self.volume_handler().discard_incomplete(id);
-            }
+            RestoreStep::Cancel {} => match &in_place {
+                Some(plan) => {
+                    self.undo_in_place(id, plan)?;
+                    self.sites.restores.remove(at);
+                }
+                None => {
+                    self.attachment_handler().fence_job_exports(id);
+                    self.volume_handler().discard_incomplete(id);
+                }
+            },
         }
         Ok(Applied::Done)
+    }
+
+    /// Checks that the transfer is the newest attempt to restore the volume.
+    fn check_open(&self, id: VolumeId, transfer: TransferId) -> Checked {
+        let owner = ExportOwner::Transfer { id: transfer, undo: None };
+        let is_open = self.exports.values().any(|one| one.volume == id && one.owner == owner);
+        check(Kind::Restore, Fault::State, is_open)
     }
 
     /// The record stays only if it has missing ranges to show.
@@ -76,9 +120,12 @@ impl SiteHandler<'_> {
         let job = &mut self.sites.restores[at];
         job.is_done = true;
         job.status = JobStatus::default();
-        let RestoreJob { volume: id, source, missing, .. } = job.clone();
+        let RestoreJob { volume: id, source, missing, in_place, .. } = job.clone();
         self.attachment_handler().fence_job_exports(id);
-        let name = &self.volumes[&id].name;
+        let name = match in_place.and_then(|plan| plan.result) {
+            Some(snapshot) => format!("{}@{}", self.volumes[&id].name, snapshot.name),
+            None => self.volumes[&id].name.clone(),
+        };
         let message = format!(
             "{name} was restored from {}/{}@{}",
             source.target, source.volume, source.snapshot

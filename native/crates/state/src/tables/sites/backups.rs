@@ -68,6 +68,11 @@ impl BackupJob {
                 self.request = None;
                 self.current = None;
             }
+            BackupStep::Release {} => {
+                let interrupted = self.current.take().map(|run| run.request);
+                self.request = self.request.or(interrupted);
+                self.base = None;
+            }
         }
         if self.schedule.is_none() && self.request.is_none() && self.current.is_none() {
             self.status = JobStatus::default();

@@ -11,12 +11,12 @@ use shoal_types::VolumeId;
 
 use crate::validate::Checked;
 use crate::{
-    BackupJob, Invariants, Journal, Kind, MirrorRole, Rejection, Sites, Snapshot, TimeStep,
-    Volumes, ensure, member_identity,
+    BackupJob, Invariants, Journal, Kind, MirrorRole, Rejection, RestoreJob, Sites, Snapshot,
+    TimeStep, Volumes, ensure, member_identity,
 };
 
 impl Sites {
-    /// Checks that neither a mirror nor a backup job needs the snapshot.
+    /// Checks that no mirror, backup job or restore needs the snapshot.
     pub(crate) fn check_no_hold(
         &self,
         volumes: &Volumes,
@@ -31,10 +31,22 @@ impl Sites {
         let (by, by_name) = match (mirror, jobs.find(|job| job.holds(snapshot.identity))) {
             (Some(mirror), _) => (Kind::Mirror, mirror.name.clone()),
             (None, Some(job)) => (Kind::Target, job.target.clone()),
-            (None, None) => return Ok(()),
+            (None, None) => match self.restore_holding(id, snapshot) {
+                Some(job) => (Kind::Restore, job.source.snapshot.clone()),
+                None => return Ok(()),
+            },
         };
         let name = format!("{}@{}", volumes[&id].name, snapshot.name);
         Err(Rejection::Reserved { what: Kind::Snapshot, name, by, by_name })
+    }
+
+    fn restore_holding(&self, id: VolumeId, snapshot: &Snapshot) -> Option<&RestoreJob> {
+        let job = self.restores.iter().find(|job| job.volume == id && !job.is_done)?;
+        job.in_place
+            .as_ref()?
+            .snapshots()
+            .any(|one| one.identity == snapshot.identity)
+            .then_some(job)
     }
 
     /// Removes the jobs of a volume that has been deleted.
@@ -80,6 +92,13 @@ impl Sites {
         let restored = self.restores.iter().map(|job| job.volume);
         let mut with_job = self.backups.iter().map(|job| job.volume).chain(restored);
         ensure(with_job.all(|id| volumes.active(id).is_ok()), "a job has a volume")?;
+        for job in self.restores.iter().filter(|job| !job.is_done) {
+            let Some(plan) = &job.in_place else { continue };
+            let is_saved = volumes.snapshot_with(job.volume, plan.saved.identity).is_some();
+            let is_untouched =
+                job.position == (0, 0) && volumes[&job.volume].attachments.is_empty();
+            ensure(is_saved || is_untouched, "a restore overwrites only what it has saved")?;
+        }
         for mirror in &self.mirrors {
             let state = &mirror.state;
             let may_be_attached = state.role == MirrorRole::Primary || state.incoming.is_some();

@@ -123,7 +123,7 @@ fn mirror_step(draw: &mut Draw<'_>, mirror: &Mirror) -> MirrorStep {
         (MirrorRole::Secondary, _, None) => 5,
         _ => u64::from(current.is_some() && role != MirrorRole::Yielding),
     };
-    match if draw.percent(60) { usual } else { draw.below(18) } {
+    match if draw.percent(60) { usual } else { draw.below(19) } {
         0 => MirrorStep::Cut { id, name },
         1 => MirrorStep::Meet { theirs: MirrorSummary { role: MirrorRole::Secondary, term, base: current, current: None } },
         2 => MirrorStep::Begin { revision, term, from: draw.one_of([base, base, current, None]), point: RecoveryPoint { id, taken_ms: 0, is_final: draw.percent(30) }, sizes: vec![draw.size(); mirror.volumes.len()] },
@@ -137,6 +137,7 @@ fn mirror_step(draw: &mut Draw<'_>, mirror: &Mirror) -> MirrorStep {
         14 => MirrorStep::Configure { settings: mirror_settings(draw) },
         15 => MirrorStep::Request {},
         16 => MirrorStep::Report { status: JobStatus { progress: Some((1, 2)), error: None } },
+        17 => MirrorStep::Abandon { drops_base: draw.flag() },
         _ => MirrorStep::Delete {},
     }
 }
@@ -150,7 +151,7 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
     let restored = draw.any(&sites.restores).map_or(VolumeId(1), |job| job.volume);
     let backup = |change| Command::ChangeBackup { volume, target: "t".into(), change };
     let restore = |change| Command::ChangeRestore { volume: restored, change };
-    match if sites.targets.is_empty() { 0 } else { draw.below(21) } {
+    match if sites.targets.is_empty() { 0 } else { draw.below(28) } {
         0 => Command::SetBackupTarget { target: BackupTarget { name: target, place: BackupPlace::Directory { path: "/b".into() }, is_encrypted: false, sealed: "box".into(), lock_ms: draw.maybe(10, 5_000), as_of_ms: None } },
         1 => Command::RemoveBackupTarget { name: target },
         2 => backup(BackupStep::Schedule { schedule: draw.maybe(60, BackupSchedule { every_ms: 1_000, keep_ms: 2_000, full_every_ms: 3_000, ..Default::default() }) }),
@@ -166,6 +167,14 @@ pub fn backups(draw: &mut Draw<'_>) -> Command {
         17 => Command::MarkBackup { backup: DamagedBackup { target, volume: "v".into(), chain: draw.name("c", 2), sequence: 1 }, is_damaged: draw.flag() },
         18 => Command::ChangeVerification { target, change: VerifyStep::Schedule { schedule: draw.maybe(80, VerifySchedule { every_ms: 1_000, limit: 1, restores: false }) } },
         19 => Command::ChangeVerification { target, change: draw.one_of([VerifyStep::Advance { position: "p".into() }, VerifyStep::Report { status }, VerifyStep::Finish {}]) },
+        20 => backup(BackupStep::Release {}),
+        21 | 22 => {
+            let source = RestoreSource { target, volume: "v".into(), chain: "c".into(), sequence: 1, snapshot: "s".into(), skips_damage: false, digest: None };
+            let [saved, result] = [(); 2].map(|()| PlannedSnapshot { identity: draw.hex(200), name: draw.name("r", 200) });
+            Command::StartRestoreInPlace { volume: draw.volume(), source, in_place: InPlaceRestore { saved, result: draw.maybe(50, result) } }
+        }
+        23..=25 => restore(RestoreStep::Save {}),
+        26 => restore(RestoreStep::Seal { transfer: Hex([4; 8]) }),
         _ => restore(RestoreStep::Cancel {}),
     }
 }
