@@ -15,6 +15,7 @@ export interface RestoreOptions {
   encrypt: boolean | undefined
   skip_damaged: boolean
   with_settings?: boolean
+  rollback?: boolean
   /** Follows the name of each original in the name of its new volume. */
   suffix: string
 }
@@ -22,6 +23,8 @@ export interface RestoreOptions {
 /** The restore of one volume. One that `exists` was there before, whether restored or not. */
 export interface VolumeRestore {
   volume: string
+  /** The snapshot that a restore into an existing volume leaves. */
+  snapshot?: string
   backup: string | null
   state: 'running' | 'restored' | 'exists' | 'renamed' | 'incomplete' | 'failed'
   error: string | null
@@ -117,11 +120,26 @@ async function start(
   return rowOf(await api.call('backup.restore', { body }))
 }
 
-function rowOf({ volume, backup, state, error }: Reply<'backup.restore'>): VolumeRestore {
-  return { volume, backup, state, error: error?.message ?? null }
+function rowOf({ volume, snapshot, backup, state, error }: Reply<'backup.restore'>): VolumeRestore {
+  return { volume, ...(snapshot && { snapshot }), backup, state, error: error?.message ?? null }
 }
 
-/** The requests may have run on a voter, whose state can be ahead. A lookup that misses catches up. */
+/** Whether a restore that is no longer listed has left its result. A cancelled one deletes or releases that. */
+export async function hasSucceeded(
+  api: ApiClient,
+  { volume, snapshot }: { volume: string; snapshot?: string | null },
+): Promise<boolean> {
+  if (!(await exists(api, volume))) return false
+  if (!snapshot) return true
+  const all = await api.call('snapshot.list', { query: { volume, usage: false } })
+  return all.some(one => one.name === snapshot && one.expires_at === null)
+}
+
+/** The request may have run on a voter, whose state can be ahead of that of this peer. */
+export async function catchUp(api: ApiClient): Promise<void> {
+  await api.call('volume.list', { query: { current: true, usage: false, limit: 1 } })
+}
+
 function exists(api: ApiClient, name: string): Promise<boolean> {
   return api
     .call('volume.show', { params: { name }, query: { usage: false } })
@@ -166,7 +184,7 @@ export async function followRestores(
   label: string | null,
 ): Promise<VolumeRestore[]> {
   const own = started.filter(one => one.backup !== null)
-  for (const one of own) await exists(api, one.volume)
+  await catchUp(api)
   const bar = label === null || own.length === 0 ? null : new Progress(label, 'items')
   for (; ; await sleep(pollMs)) {
     const jobs = new Map((await api.call('backup.status')).restores.map(job => [job.volume, job]))
@@ -178,7 +196,7 @@ export async function followRestores(
       const job = jobs.get(one.volume)
       if (one.backup === null) all.push(one)
       else if (job) all.push({ ...one, state: job.state, error: job.error?.message ?? null })
-      else if (await exists(api, one.volume)) all.push({ ...one, state: 'restored', error: null })
+      else if (await hasSucceeded(api, one)) all.push({ ...one, state: 'restored', error: null })
       else all.push({ ...one, state: 'failed', error: 'it was cancelled' })
     }
     return all

@@ -45,6 +45,7 @@ import type { Gossip } from './gossip/port.ts'
 import { watchLowSpace } from './low-space.ts'
 import { PeerState } from './peer-state.ts'
 import { BinExpiry } from './reconcile/bin-expiry.ts'
+import { ConversionStarter } from './reconcile/conversion-starter.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
@@ -96,6 +97,7 @@ export class Control {
   #maintenance: Loop | undefined
   #scheduler: SnapshotScheduler | undefined
   #binExpiry: BinExpiry | undefined
+  #conversionStarter: ConversionStarter | undefined
   #history: Services['history'] | undefined
   #sites: Services['sites'] | undefined
   #feed: GossipFeed | undefined
@@ -155,6 +157,7 @@ export class Control {
     this.#maintenance = this.#makeMaintenance(cluster, services)
     this.#scheduler = new SnapshotScheduler(cluster, { clock, log, loops })
     this.#binExpiry = new BinExpiry(cluster, { loops, log, history: services.history })
+    this.#conversionStarter = new ConversionStarter(cluster, loops)
     this.#history = services.history
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
@@ -201,6 +204,7 @@ export class Control {
     this.#maintenance?.wake()
     this.#scheduler?.wake()
     this.#binExpiry?.wake()
+    this.#conversionStarter?.wake()
     this.#feed?.wake()
     this.#remote?.wake()
     this.#sites?.wake()
@@ -236,6 +240,7 @@ export class Control {
     this.#maintenance?.stop()
     this.#scheduler?.stop()
     this.#binExpiry?.stop()
+    this.#conversionStarter?.stop()
     this.#feed?.stop()
     this.#grower?.stop()
     for (const watch of this.#watches) watch.stop()

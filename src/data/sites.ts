@@ -40,7 +40,7 @@ export function snapshotWith(
   return snapshotsOf(volume).find(one => one.identity === identity)
 }
 
-/** Returns `VOLUME_ID/IDENTITY` for each snapshot that a mirror or a backup job keeps from deletion. */
+/** Returns `VOLUME_ID/IDENTITY` for each snapshot that a mirror, a backup job or a restore keeps from deletion. */
 export function heldSnapshots({ sites }: ClusterState): Set<string> {
   const held = new Set<string>()
   for (const { volumes, state } of sites.mirrors)
@@ -50,6 +50,9 @@ export function heldSnapshots({ sites }: ClusterState): Set<string> {
   for (const { volume, base, current } of sites.backups.filter(job => job.schedule || job.current))
     for (const run of [base, current].filter(one => one !== null))
       held.add(`${volume}/${run.identity}`)
+  for (const { volume, in_place } of sites.restores.filter(job => !job.is_done))
+    for (const planned of [in_place?.saved, in_place?.result])
+      if (planned) held.add(`${volume}/${planned.identity}`)
   return held
 }
 
@@ -66,7 +69,7 @@ export function reservedVolumes({ sites }: ClusterState): Set<number> {
  * No schedule backs it up meanwhile, because that backup would pass for the newest intact one.
  */
 export function hasUnacceptedGaps({ sites }: ClusterState, volume: number): boolean {
-  return sites.restores.some(one => one.volume === volume && one.is_done)
+  return sites.restores.some(one => one.volume === volume && one.is_done && !one.in_place?.result)
 }
 
 /**

@@ -12,6 +12,11 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import { cancelConversion, refuseIrreversible } from '../data/conversion.ts'
 import { newKey } from '../data/keys.ts'
 import { findVolume } from '../data/lookups.ts'
+import {
+  pendingConversionOf,
+  pendingConversions,
+  snapshotObstacle,
+} from '../data/pending-conversions.ts'
 import { downDisks, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
@@ -55,6 +60,13 @@ export interface ConversionView {
   space: { needed: number; available: number } | null
 }
 
+/** The options of a change of policy or key. */
+export interface ConversionOptions {
+  dry_run: boolean
+  /** Delete all snapshots first, also those that a mirror or a backup job holds. */
+  delete_snapshots?: boolean
+}
+
 /** The sources of the figures that the cluster state does not contain. */
 export interface ConversionSources {
   spaces: () => Promise<DiskSpaces>
@@ -80,14 +92,19 @@ export class Conversions {
    *   another change; `unavailable` unless the old policy is readable and the new one healthy;
    *   `no_space` if the data would not fit.
    */
-  async start(name: string, policy: string, isDryRun: boolean): Promise<ConversionView> {
+  async start(
+    name: string,
+    policy: string,
+    { dry_run: isDryRun, delete_snapshots }: ConversionOptions,
+  ): Promise<ConversionView> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     const target = findPolicy(state, policy)
     const running = conversionOf(volume)
     const source = policyById(state, running?.from ?? volume.policy)
     const view = { volume: name, from: schemeOf(source), to: schemeOf(target) }
-    if (running?.to === target.id && !volume.rekey)
+    const isWaiting = pendingConversionOf(state, volume)?.policy === target.id
+    if (isWaiting || (running?.to === target.id && !volume.rekey))
       return { ...view, state: 'running', space: null }
     const command = { type: 'convert_volume', volume: volume.id, policy: target.id } as const
     if (volume.rekey) refuseIfConverting(state, volume)
@@ -101,11 +118,11 @@ export class Conversions {
     refuseIfConverting(state, volume)
     if (volume.policy === target.id) return { ...view, state: 'done', space: null }
     refuseIfReceiving(state, volume)
-    refuseLayered(state, volume, 'policy')
+    const mustWait = await this.#checkLayers(state, volume, 'policy', delete_snapshots)
     refuseUnhealthy(state, source, target, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, target)
     if (isDryRun) return { ...view, state: 'planned', space }
-    await this.#cluster.propose(command)
+    await (mustWait ? this.#enqueue(volume, target.id) : this.#cluster.propose(command))
     return { ...view, state: 'running', space }
   }
 
@@ -113,23 +130,49 @@ export class Conversions {
    * Starts to rewrite a volume with a new key, unless that is running, or the volume is encrypted and
    * `isRekey` is not set. Throws like `start`, and `refused` without a cluster key.
    */
-  async encrypt(name: string, isRekey: boolean, isDryRun: boolean): Promise<ConversionView> {
+  async encrypt(
+    name: string,
+    isRekey: boolean,
+    { dry_run: isDryRun, delete_snapshots }: ConversionOptions,
+  ): Promise<ConversionView> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     const policy = policyById(state, volume.policy)
     const view = { volume: name, from: schemeOf(policy), to: schemeOf(policy) }
     if (volume.conversion?.phase === 'reversing') refuseIfConverting(state, volume)
-    if (volume.rekey) return { ...view, state: 'running', space: null }
+    if (volume.rekey || pendingConversionOf(state, volume)?.policy === null)
+      return { ...view, state: 'running', space: null }
     if (isEncrypted(volume) && !isRekey) return { ...view, state: 'done', space: null }
     const { key } = await newKey(this.#cluster, true)
     refuseIfConverting(state, volume)
     refuseIfReceiving(state, volume)
-    refuseLayered(state, volume, 'key')
+    const mustWait = await this.#checkLayers(state, volume, 'key', delete_snapshots)
     refuseUnhealthy(state, policy, policy, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, policy)
     if (isDryRun) return { ...view, state: 'planned', space }
-    await this.#cluster.propose({ type: 'rekey_volume', volume: volume.id, key: key! })
+    if (mustWait) await this.#enqueue(volume, null)
+    else await this.#cluster.propose({ type: 'rekey_volume', volume: volume.id, key: key! })
     return { ...view, state: 'running', space }
+  }
+
+  /** Returns whether the change has to wait until the snapshots have been deleted and merged. */
+  async #checkLayers(
+    state: ClusterState,
+    volume: VolumeRecord,
+    what: 'policy' | 'key',
+    deletesSnapshots = false,
+  ): Promise<boolean> {
+    if (!deletesSnapshots || volume.parent || volume.tree.layers.length === 1) {
+      refuseLayered(state, volume, what)
+      return false
+    }
+    const obstacle = snapshotObstacle(state, volume, await this.#cluster.nowMs())
+    if (!obstacle) return true
+    throw new ShoalError('conflict', `the snapshots of ${volume.name} cannot be deleted`, obstacle)
+  }
+
+  async #enqueue({ id }: VolumeRecord, policy: number | null): Promise<void> {
+    await pendingConversions.update(this.#cluster, String(id), () => ({ policy }), id)
   }
 
   /** Returns whether `policy` survives the loss of fewer disks, peers, racks or zones than the volume's. */
@@ -218,7 +261,7 @@ function refuseLayered(state: ClusterState, volume: VolumeRecord, what: 'policy'
   if (snapshotsOf(volume).length > 0) {
     throw refusal(
       'it has snapshots',
-      `delete them first, or clone one: shoal volume clone ${name}@SNAPSHOT NEW ${option}, and flatten the clone`,
+      `add --delete-snapshots; or to keep them, clone one: shoal volume clone ${name}@SNAPSHOT NEW ${option}, and flatten the clone`,
     )
   }
   if (tree.snapshots.length > 0) {

@@ -104,6 +104,7 @@ export const endpoints = {
   'mirror.show': 'GET /v1/mirrors/:name',
   'mirror.set': 'POST /v1/mirrors/:name/settings',
   'mirror.sync': 'POST /v1/mirrors/:name/sync',
+  'mirror.new_point': 'POST /v1/mirrors/:name/new-point',
   'mirror.pause': 'POST /v1/mirrors/:name/pause',
   'mirror.resume': 'POST /v1/mirrors/:name/resume',
   'mirror.demote': 'POST /v1/mirrors/:name/demote',

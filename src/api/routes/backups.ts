@@ -106,6 +106,10 @@ const JobSchema = Type.Object({
 
 const RestoreSchema = Type.Object({
   volume: Type.String(),
+  into: Type.Enum(['new_volume', 'rollback', 'snapshot']),
+  snapshot: Nullable(
+    Type.String({ description: 'the snapshot of the backup, or of the content before a rollback' }),
+  ),
   backup: Type.String(),
   state: Type.Enum(['running', 'failed', 'incomplete'], {
     description: 'a restore that has succeeded completely is no longer listed',
@@ -362,9 +366,11 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backup-jobs/cancel',
       role: 'operator',
-      summary: 'Abandon the restore of a volume, which deletes it, or its running backups',
+      summary: 'Abandon the backups of a volume or its restore, which deletes a new volume',
       body: Type.Object({ volume: Name }),
-      reply: Type.Object({ cancelled: Type.Enum(['restore', 'notice', 'backup']) }),
+      reply: Type.Object({
+        cancelled: Type.Enum(['restore', 'restore_in_place', 'notice', 'backup']),
+      }),
     },
     ({ services, body }) => services.sites.backups.cancel(body.volume),
   ),
@@ -421,10 +427,16 @@ export const backupRoutes = {
       endpoint: 'POST /v1/backups/restore',
       role: 'operator',
       needsVoter: true,
-      summary: 'Start to restore a backup, by default the newest, into a new volume',
+      summary: 'Start to restore a backup, by default the newest, into a volume or a snapshot',
       body: Type.Object({
         ...selector,
-        name: Name,
+        name: Type.String({
+          maxLength: 255,
+          description: 'a new volume, or VOLUME@NAME for a new snapshot of a detached one',
+        }),
+        rollback: Type.Optional(
+          Type.Boolean({ description: 'replace the content of the detached volume of this name' }),
+        ),
         policy: OrNull(Name),
         encrypt: Type.Optional(
           Type.Boolean({ description: 'encrypt the new volume; by default, if the original was' }),

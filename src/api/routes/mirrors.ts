@@ -194,6 +194,15 @@ export const mirrorRoutes = {
     },
     ({ services, params }) => services.sites.mirrors.sync(params.name),
   ),
+  'mirror.new_point': define(
+    {
+      endpoint: 'POST /v1/mirrors/:name/new-point',
+      role: 'operator',
+      summary: 'Give up the recovery point that is being sent, and ask for a new one',
+      ...change,
+    },
+    ({ services, params }) => services.sites.mirrors.restartPoint(params.name),
+  ),
   'mirror.pause': define(
     {
       endpoint: 'POST /v1/mirrors/:name/pause',

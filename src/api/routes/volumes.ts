@@ -171,6 +171,13 @@ const SchemeSchema = Type.Object({
   tolerates: Type.Integer({ description: 'replicas or shards of a block that can be lost' }),
 })
 
+const DeleteSnapshots = Type.Optional(
+  Type.Boolean({
+    description:
+      'delete all snapshots first, also those of mirrors and backups; needs the role admin',
+  }),
+)
+
 const ConversionSchema = Type.Object({
   volume: Type.String(),
   from: SchemeSchema,
@@ -304,11 +311,14 @@ export const volumeRoutes = {
       body: Type.Object({
         rekey: Flag('replace the key of a volume that is encrypted already'),
         dry_run: Flag('only check the change'),
+        delete_snapshots: DeleteSnapshots,
       }),
       reply: ConversionSchema,
     },
-    ({ services, params, body }) =>
-      services.conversions.encrypt(params.name, body.rekey, body.dry_run),
+    ({ services, caller, params, body }) => {
+      if (body.delete_snapshots) requireRole(caller, 'admin', 'deleting all snapshots of a volume')
+      return services.conversions.encrypt(params.name, body.rekey, body)
+    },
   ),
   'volume.fence': define(
     {
@@ -390,13 +400,18 @@ export const volumeRoutes = {
       role: 'operator',
       summary: 'Start moving a volume in use to another policy; a weaker one requires an admin',
       params: ByName,
-      body: Type.Object({ policy: Type.String(), dry_run: Flag() }),
+      body: Type.Object({
+        policy: Type.String(),
+        dry_run: Flag(),
+        delete_snapshots: DeleteSnapshots,
+      }),
       reply: ConversionSchema,
     },
     async ({ services, caller, params, body }) => {
       if (await services.conversions.reducesRedundancy(params.name, body.policy))
         requireRole(caller, 'admin', 'moving a volume to a weaker policy')
-      return services.conversions.start(params.name, body.policy, body.dry_run)
+      if (body.delete_snapshots) requireRole(caller, 'admin', 'deleting all snapshots of a volume')
+      return services.conversions.start(params.name, body.policy, body)
     },
   ),
   'volume.recover': define(

@@ -3,6 +3,7 @@
 // state.
 import { reversalObstacle } from '../../data/conversion.ts'
 import { fullName, parentOf } from '../../data/lookups.ts'
+import { snapshotObstacle, waitingVolumes } from '../../data/pending-conversions.ts'
 import {
   type ClusterState,
   conversionOf,
@@ -29,7 +30,26 @@ export interface Sweep {
 
 /** Returns one task for each change of policy, each flatten, and each volume with layers to merge. */
 export function layerTasks(state: ClusterState): TaskView[] {
-  return allSweeps(state).map(sweep => taskOf(state, sweep))
+  const waiting = waitingVolumes(state).map(volume => waitingTask(state, volume))
+  return [...allSweeps(state).map(sweep => taskOf(state, sweep)), ...waiting]
+}
+
+/** A change of key or policy has its task from the request on, under the ID that its sweep will have. */
+function waitingTask(state: ClusterState, volume: VolumeRecord): TaskView {
+  const obstacle = snapshotObstacle(state, volume, state.time_ms)
+  const note = obstacle ? `; stalled because ${obstacle.why}; ${obstacle.next}` : ''
+  return {
+    id: `convert-${volume.name}`,
+    kind: 'convert',
+    state: obstacle ? 'blocked' : 'queued',
+    done: 0,
+    total: 100,
+    unit: 'percent',
+    message: `${volume.name}: deleting and merging its snapshots first${note}`,
+    rate: null,
+    eta_seconds: null,
+    members_left: null,
+  }
 }
 
 /** Returns the sweeps of all volumes, including retained ones. None runs in the recycle bin. */

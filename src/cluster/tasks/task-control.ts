@@ -4,6 +4,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { PausableTask } from '../../data/command.ts'
 import { cancelConversion, refuseIrreversible } from '../../data/conversion.ts'
+import { pendingConversions, waitingVolumes } from '../../data/pending-conversions.ts'
 import { type ClusterState, conversionOf, policyName, type VolumeRecord } from '../../data/state.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import { allSweeps } from './layer-tasks.ts'
@@ -81,6 +82,13 @@ export class TaskControl {
     if (task.kind === 'drain') return this.#planUndrain(task.id)
     if (task.kind === 'scrub') return this.#planEndOfScrub(task.id)
     const state = await this.#cluster.state()
+    const waiting = waitingVolumes(state).find(one => `convert-${one.name}` === task.id)
+    if (waiting) {
+      return {
+        effect: `${waiting.name} keeps its key and its policy, but not the snapshots that have been deleted`,
+        run: () => pendingConversions.update(this.#cluster, String(waiting.id), () => undefined),
+      }
+    }
     const sweep = allSweeps(state).find(one => one.id === task.id)
     if (!sweep) throw notCancellable(task)
     const { id: volume, name } = sweep.volume

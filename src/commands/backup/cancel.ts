@@ -4,9 +4,9 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 export default class BackupCancel extends ShoalCommand {
   static override summary = 'Abandon the running backup or restore of a volume'
   static override description =
-    'A cancelled restore deletes its incomplete volume. For a restore that has skipped ' +
-    'damaged ranges, the command only dismisses the warning. A schedule stays, and starts its ' +
-    'backup again.'
+    'A cancelled restore deletes its incomplete volume, or gives an existing one its content ' +
+    'back. For a restore that has skipped damaged ranges, the command only dismisses the ' +
+    'warning. A schedule stays, and starts its backup again.'
   static override examples = ['<%= config.bin %> backup cancel db0']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
 
@@ -16,6 +16,7 @@ export default class BackupCancel extends ShoalCommand {
     const texts = {
       backup: `cancelled the backup of ${args.volume}`,
       restore: `cancelled the restore, and deleted ${args.volume}`,
+      restore_in_place: `cancelled the restore; ${args.volume} has its earlier content`,
       notice: `dismissed the warning about ${args.volume}`,
     }
     this.print(flags.json, result, () => texts[result.cancelled])

@@ -7,7 +7,9 @@ import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { parseBackupName } from '../../cli/parse/site-flags.ts'
 import {
+  catchUp,
   followRestores,
+  hasSucceeded,
   startGroupRestore,
   startRestores,
   type VolumeRestore,
@@ -16,11 +18,14 @@ import { ShoalError } from '../../common/errors.ts'
 import { renderTable } from '../../common/text/table.ts'
 
 export default class BackupRestore extends ShoalCommand {
-  static override summary = 'Restore a backup into a new volume'
+  static override summary = 'Restore a backup into a new or an existing volume'
   static override description =
     'The volume cannot be used until the restore is complete. The restore continues in the ' +
     'background, and resumes after any failure. With --skip-damaged it passes over missing ' +
     'and damaged objects, and reports their ranges, which keep older data or zeros.\n\n' +
+    'An existing volume must be detached. With --rollback, it gets the content of the backup, ' +
+    'and its earlier content stays as a snapshot. VOLUME@NAME adds the backup as a new snapshot, ' +
+    'and leaves the content as it is.\n\n' +
     'With --all, the newest backup of every volume in a target is restored under its own name. ' +
     'Volumes that exist are left alone, so repeating the command continues it. With --group, all ' +
     'volumes that were backed up at one instant with the named one are restored, by default ' +
@@ -28,6 +33,8 @@ export default class BackupRestore extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> backup restore offsite/db0 db0-restored --wait',
     '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
+    '<%= config.bin %> backup restore offsite/db0 db0 --rollback --wait',
+    '<%= config.bin %> backup restore offsite/db0 db0@from-backup',
     '<%= config.bin %> backup restore offsite/data --group --suffix -restored --wait',
     '<%= config.bin %> backup restore offsite --all --with-settings --wait',
   ]
@@ -37,12 +44,16 @@ export default class BackupRestore extends ShoalCommand {
       description:
         'TARGET/VOLUME for its newest backup, TARGET/VOLUME@SNAPSHOT, or TARGET with --all',
     }),
-    name: Args.string({ description: 'name of the new volume' }),
+    name: Args.string({ description: 'name of the volume, or VOLUME@NAME for a new snapshot' }),
   }
   static override flags = {
     all: Flags.boolean({ description: 'restore every volume of the target', default: false }),
     group: Flags.boolean({
       description: 'restore every volume of the group backup',
+      exclusive: ['all'],
+    }),
+    rollback: Flags.boolean({
+      description: 'replace the content of an existing volume, and keep that as a snapshot',
       exclusive: ['all'],
     }),
     suffix: Flags.string({
@@ -86,6 +97,7 @@ export default class BackupRestore extends ShoalCommand {
       encrypt: flags.decrypt ? false : flags.encrypt,
       skip_damaged: flags['skip-damaged'],
       ...(flags['with-settings'] && { with_settings: true }),
+      ...(flags.rollback && { rollback: true }),
     }
     const cluster = flags['from-cluster'] ?? null
     const forEach = { ...options, suffix: flags.suffix ?? '' }
@@ -114,16 +126,15 @@ export default class BackupRestore extends ShoalCommand {
     body: Contract['backup.restore']['body'],
     flags: { wait: boolean; json: boolean },
   ): Promise<void> {
-    const { name } = body
     const begun = await api.call('backup.restore', { body })
+    const { volume: name, into, snapshot, backup } = begun
     if (!flags.wait)
       return this.print(
         flags.json,
         begun,
-        () => `restoring ${begun.backup} into ${name}: shoal backup status`,
+        () => `restoring ${begun.backup} into ${body.name}: shoal backup status`,
       )
-    // The request may have run on a voter, whose state can be ahead. A lookup that misses catches up.
-    await api.call('volume.show', { params: { name } })
+    await catchUp(api)
     const read = async () =>
       (await api.call('backup.status')).restores.find(one => one.volume === name)
     const left = await followJob(
@@ -140,12 +151,15 @@ export default class BackupRestore extends ShoalCommand {
           data: { missing: left.missing },
         },
       )
-    // A cancelled restore has deleted its volume.
-    await api.call('volume.show', { params: { name } })
+    if (!(await hasSucceeded(api, begun)))
+      throw new ShoalError('not_found', `the restore of ${name} was cancelled`, {
+        next: 'shoal history',
+      })
+    const note = into === 'rollback' ? `; its earlier content is ${snapshot}` : ''
     this.print(
       flags.json,
-      { volume: name, backup: begun.backup },
-      () => `restored ${begun.backup} into ${name}`,
+      { volume: name, backup, snapshot },
+      () => `restored ${backup} into ${body.name}${note}`,
     )
   }
 

@@ -9,6 +9,10 @@ export default class MirrorSync extends ShoalCommand {
   static override examples = ['<%= config.bin %> mirror sync shop --wait']
   static override args = mirrorArgs
   static override flags = {
+    'new-point': Flags.boolean({
+      description: 'give up a point that cannot be sent, such as one with a lost block',
+      default: false,
+    }),
     wait: Flags.boolean({
       char: 'w',
       description: 'wait until the other side has everything that was written before',
@@ -19,7 +23,9 @@ export default class MirrorSync extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(MirrorSync)
     const api = this.client(flags)
-    const asked = await api.call('mirror.sync', { params: args })
+    const asked = await api.call(flags['new-point'] ? 'mirror.new_point' : 'mirror.sync', {
+      params: args,
+    })
     const mirror = flags.wait
       ? await followMirror(api, args.name, flags.json, one => !one.sync_pending)
       : asked

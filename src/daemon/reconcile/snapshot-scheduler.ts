@@ -7,6 +7,7 @@ import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { pendingConversionOf } from '../../data/pending-conversions.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { describeDelay, newIdentity } from '../../volume/snapshots/cut.ts'
 import { type Housekeeping, planHousekeeping } from '../../volume/snapshots/housekeeping.ts'
@@ -95,8 +96,8 @@ export class SnapshotScheduler {
     if (ready.length === 0) return
     const usages = await readIndexUsage(this.#cluster)
     for (const { volume, name, every_ms, lock_ms } of ready.slice(0, volumesPerPassMax)) {
-      if (volume.conversion) {
-        await this.#report(volume, 'its policy is being changed')
+      if (volume.conversion || pendingConversionOf(state, volume)) {
+        await this.#report(volume, 'its policy or its key is being changed')
         continue
       }
       const snapshots = [{ volume: volume.id, name, identity: newIdentity(systemRandom) }]

@@ -26,6 +26,7 @@ import {
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { type TransferExport, unwrap } from '../../native.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
+import { refuseIfConverting } from '../../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 import { chainOf } from '../../volume/transfers/stream-ends.ts'
 import {
@@ -225,6 +226,7 @@ export class BackupWriter {
       return false
     }
     refuseIfReceiving(state, volume)
+    refuseIfConverting(state, volume)
     refuseFullIndex(state, volume.policy, await readIndexUsage(cluster))
     signal.throwIfAborted()
     const times = { keep_ms: null, lock_ms: null, schedule_ms: null }

@@ -3,7 +3,7 @@
 
 import { nextPeriodMs } from '../../common/calendar.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import { checkName, checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import { systemRandom } from '../../common/random.ts'
 import { backupJobs, queuedSnapshots, queueLabels } from '../../data/backup-queue.ts'
 import type { BackupStep } from '../../data/command.ts'
@@ -22,6 +22,7 @@ import type {
   BackupJobRecord,
   BackupSchedule,
   ClusterState,
+  InPlaceRestore,
   RestoreJobRecord,
   RestoreSource,
   VerifyJobRecord,
@@ -37,6 +38,7 @@ import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { ownBackups } from './expiry.ts'
+import { planInPlace } from './in-place.ts'
 import {
   type BackupId,
   backupName,
@@ -129,9 +131,16 @@ export interface BackupJobView extends JobView {
   next_at: string | null
 }
 
-/** A restore. One that is `incomplete` has ended, and has skipped the `missing` ranges. */
-export interface RestoreView extends JobView {
+/** Where a restore writes. */
+export interface RestoreDestination {
   volume: string
+  into: 'new_volume' | 'rollback' | 'snapshot'
+  /** As `VOLUME@NAME`, the snapshot that it leaves: of the backup, or of the content before a rollback. */
+  snapshot: string | null
+}
+
+/** A restore. One that is `incomplete` has ended, and has skipped the `missing` ranges. */
+export interface RestoreView extends JobView, RestoreDestination {
   backup: string
   state: 'running' | 'failed' | 'incomplete'
   missing: { offset: number; length: number }[]
@@ -156,7 +165,9 @@ export interface NewGroup {
 
 /** A restore to start. */
 export interface NewRestore extends BackupSelector {
+  /** A new volume; an existing one with `rollback`; or a new snapshot of one, as `VOLUME@NAME`. */
   name: string
+  rollback?: boolean
   policy: string | null
   skip_damaged: boolean
   /** By default, the new volume is encrypted if the original was. */
@@ -282,14 +293,17 @@ export class Backups {
   }
 
   /** Abandons the restore of a volume, or else its running backups. Returns what it has ended. */
-  async cancel(name: string): Promise<{ cancelled: 'restore' | 'notice' | 'backup' }> {
+  async cancel(
+    name: string,
+  ): Promise<{ cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }> {
     const { cluster } = this.#context
     const state = await cluster.state()
     const { id } = findJobOwner(state, name)
     const restore = state.sites.restores.find(one => one.volume === id)
     if (restore) {
       await cluster.propose(restoreStep(id, { step: 'cancel' }))
-      return { cancelled: restore.is_done ? 'notice' : 'restore' }
+      if (restore.is_done) return { cancelled: 'notice' }
+      return { cancelled: restore.in_place ? 'restore_in_place' : 'restore' }
     }
     const own = backupJobs(state).filter(one => one.volume === id)
     const jobs = own.filter(one => one.current || one.request)
@@ -384,41 +398,50 @@ export class Backups {
   }
 
   /**
-   * Creates a volume, which cannot be used until the backup has been restored into it.
+   * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
    * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped;
    *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
-   *   `refused` if the volume is to be encrypted, and the cluster has no key.
+   *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
    */
-  async restore({
-    name,
-    policy,
-    skip_damaged,
-    encrypt,
-    with_settings,
-    dry_run,
-    ...selector
-  }: NewRestore): Promise<RestoreView> {
-    const { cluster } = this.#context
-    const state = await cluster.state()
-    refuseTaken(state, checkNewVolumeName(name))
-    const { archive, all, id } = await this.#find(selector)
-    if (selector.snapshot === null && isNewestInDoubt(all, state.cluster_id)) {
-      const where = `${selector.target}/${selector.volume}`
+  async restore(wanted: NewRestore): Promise<RestoreView> {
+    const { target, volume, snapshot, name, skip_damaged } = wanted
+    const state = await this.#context.cluster.state()
+    const isInPlace = checkDestination(state, wanted)
+    const { archive, all, id } = await this.#find(wanted)
+    if (snapshot === null && isNewestInDoubt(all, state.cluster_id)) {
+      const where = `${target}/${volume}`
       throw new ShoalError('conflict', `the newest backup of ${where} is from another cluster`, {
         why: 'several clusters have backed up a volume of this name',
         next: `choose one from "shoal backup list ${where}", and name it: shoal backup restore ${where}@SNAPSHOT ${name}`,
       })
     }
     const chain = await archive.chain(id, all)
-    await new DamageLog(cluster, archive).addGaps(id, chain)
+    await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
-      throw damagedError(fullName(selector.target, id), describeDamage(chain))
-    const block_size = chain.links.findLast(link => link.manifest)?.manifest?.block_size ?? 512
-    const wasEncrypted = chain.links.some(link => link.manifest?.volume_encrypted)
-    if (wasEncrypted && encrypt === undefined && state.keys.current === null) {
-      throw new ShoalError('refused', `${id.volume} was encrypted, but this cluster has no key`, {
-        next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
-      })
+      throw damagedError(fullName(target, id), describeDamage(chain))
+    const source = { target, ...id, skips_damage: skip_damaged }
+    const destination = await (isInPlace
+      ? this.#restoreInPlace(wanted, source, chain)
+      : this.#restoreAsNew(wanted, source, chain))
+    const idle = { missing: [], peer: null, progress: null, error: null }
+    return { ...destination, backup: fullName(target, id), state: 'running', ...idle }
+  }
+
+  async #restoreAsNew(
+    { name, policy, encrypt, with_settings, dry_run }: NewRestore,
+    source: RestoreSource,
+    chain: Chain,
+  ): Promise<RestoreDestination> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    if (wasEncrypted(chain) && encrypt === undefined && state.keys.current === null) {
+      throw new ShoalError(
+        'refused',
+        `${source.volume} was encrypted, but this cluster has no key`,
+        {
+          next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
+        },
+      )
     }
     const saved = savedSettings(chain, with_settings === true)
     // Without compression, the volume may not fit where the original did.
@@ -427,26 +450,31 @@ export class Backups {
     const volume = {
       name,
       size_bytes: chain.size,
-      block_size,
+      block_size: blockSizeOf(chain) ?? 512,
       policy: choosePolicy(state, policy ?? settings.policy ?? null).id,
-      ...(await newKey(cluster, encrypt ?? wasEncrypted)),
+      ...(await newKey(cluster, encrypt ?? wasEncrypted(chain))),
     }
-    const source = { target: selector.target, ...id, skips_damage: skip_damaged }
     const applied = dry_run
       ? null
       : await cluster.propose({ type: 'start_restore', volume, source })
     if (applied?.type === 'volumes')
       await this.#applySettings(applied.volumes[0]!, source, settings)
-    const backup = fullName(selector.target, id)
-    return {
-      volume: name,
-      backup,
-      state: 'running',
-      missing: [],
-      peer: null,
-      progress: null,
-      error: null,
-    }
+    return destinationOf(name, null)
+  }
+
+  async #restoreInPlace(
+    { name, encrypt, dry_run }: NewRestore,
+    source: RestoreSource,
+    chain: Chain,
+  ): Promise<RestoreDestination> {
+    const { cluster } = this.#context
+    const needsKey = wasEncrypted(chain) && encrypt !== false
+    const content = { size: chain.size, block_size: blockSizeOf(chain), needsKey }
+    const now = { nowMs: await cluster.nowMs(), random: systemRandom }
+    const { volume, in_place } = planInPlace(await cluster.state(), name, content, now)
+    if (!dry_run)
+      await cluster.propose({ type: 'start_restore_in_place', volume: volume.id, source, in_place })
+    return destinationOf(volume.name, in_place)
   }
 
   /** A restore that cannot get its settings is cancelled, so that the command can be repeated. */
@@ -517,6 +545,42 @@ function isNewestInDoubt(all: BackupId[], clusterId: string): boolean {
   const byTime = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
   const isOwn = (ids: BackupId[]) => ids.at(-1)!.chain.includes(clusterTag(clusterId))
   return hasSeveralWriters(all) && !(isOwn(all) && isOwn(byTime))
+}
+
+/** Returns whether a restore is into an existing volume. */
+function checkDestination(state: ClusterState, wanted: NewRestore): boolean {
+  const { name, rollback, policy, encrypt, with_settings } = wanted
+  if (!rollback && !isSnapshotName(name)) {
+    refuseTaken(state, checkNewVolumeName(name))
+    return false
+  }
+  requireLevel2(state, 'restores into an existing volume')
+  if (policy === null && !encrypt && !with_settings && !(rollback && isSnapshotName(name)))
+    return true
+  throw new ShoalError('usage', 'an existing volume keeps its policy, its key and its settings', {
+    next: 'name either VOLUME with --rollback or VOLUME@SNAPSHOT, without --policy, --encrypt and --with-settings',
+  })
+}
+
+function destinationOf(
+  volume: string,
+  inPlace: InPlaceRestore | null | undefined,
+): RestoreDestination {
+  if (!inPlace) return { volume, into: 'new_volume', snapshot: null }
+  const { saved, result } = inPlace
+  return {
+    volume,
+    into: result ? 'snapshot' : 'rollback',
+    snapshot: `${volume}@${(result ?? saved).name}`,
+  }
+}
+
+function blockSizeOf({ links }: Chain): number | undefined {
+  return links.findLast(link => link.manifest)?.manifest?.block_size
+}
+
+function wasEncrypted({ links }: Chain): boolean {
+  return links.some(link => link.manifest?.volume_encrypted)
 }
 
 /** If the manifest of a backup is damaged, the settings are those of the newest readable one in its chain. */
@@ -635,7 +699,7 @@ function backupJobView(
 
 function restoreView(state: ClusterState, job: RestoreJobRecord): RestoreView {
   return {
-    volume: volumeById(state, job.volume).name,
+    ...destinationOf(volumeById(state, job.volume).name, job.in_place),
     backup: fullName(job.source.target, job.source),
     state: job.is_done ? 'incomplete' : job.status.error ? 'failed' : 'running',
     missing: job.missing.map(rangeView),

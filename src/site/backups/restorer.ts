@@ -1,15 +1,19 @@
-// The job that restores a backup into a new volume. It applies the parts of the chain in order, and
-// records its position in the cluster state, from which any peer can resume.
+// The job that restores a backup into a volume. It applies the parts of the chain in order, and records its
+// position in the cluster state, from which any peer can resume. An existing volume is saved in a snapshot
+// and cleared first (decision 0072).
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import type { Command, RestoreStep } from '../../data/command.ts'
 import { canonicalName } from '../../data/held-names.ts'
-import { restoreJobId, volumeById } from '../../data/sites.ts'
-import type { ClusterState, RestoreJobRecord } from '../../data/state.ts'
-import type { BackupObject } from '../../native.ts'
+import { restoreJobId, snapshotWith, volumeById } from '../../data/sites.ts'
+import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../data/state.ts'
+import { type BackupObject, unwrap } from '../../native.ts'
 import { Compression } from '../../volume/compression.ts'
+import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 import {
   type Attempt,
+  awaitSealed,
+  inBackground,
   type Job,
   jobExport,
   type SiteContext,
@@ -98,12 +102,29 @@ export class Restorer {
     await cluster.propose(restoreStep(volume, { step: 'cancel' }))
   }
 
-  async #restore({ volume, source }: RestoreJobRecord, attempt: Attempt): Promise<void> {
+  /** Takes a snapshot of a restore in place, unless an earlier attempt has. */
+  async #takeSnapshot(
+    volume: number,
+    { identity }: PlannedSnapshot,
+    step: RestoreStep,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    const state = await cluster.state()
+    const record = volumeById(state, volume)
+    if (snapshotWith(record, identity)) return
+    refuseFullIndex(state, record.policy, await readIndexUsage(cluster))
+    await awaitSealed(cluster, await cluster.propose(restoreStep(volume, step)), signal)
+  }
+
+  async #restore({ volume, source, in_place }: RestoreJobRecord, attempt: Attempt): Promise<void> {
     const { cluster, sessions, socketPath } = this.#context
     const archive = await this.#targets.open(source.target)
     const chain = await archive.chain(source, await archive.backups(source.volume))
     const damage = new DamageLog(cluster, archive)
     await damage.addGaps(source, chain)
+    if (in_place) await this.#takeSnapshot(volume, in_place.saved, { step: 'save' }, attempt.signal)
     await sessions.run(attempt.signal, async transfer => {
       await cluster.propose(
         restoreStep(volume, { step: 'open', export: jobExport(this.#context, transfer) }),
@@ -129,11 +150,26 @@ export class Restorer {
         restored.is_compressed || chain.links.some(one => one.manifest?.settings?.compressed)
       const parallelParts = isCompressed ? 1 : parallelPartsMax
       const target = { socket: socketPath, name, volume: restored.name, compress, parallelParts }
+      // A full backup has no records for its holes.
+      if (in_place && job.position.every(at => at === 0))
+        await inBackground(attempt.signal, null, async one =>
+          unwrap(await one.clear({ socket: socketPath, name })),
+        )
       await whileTicking(
         checkpointMs,
         () => advance(false),
         () => applyChain({ archive, chain, damage }, job, target, attempt),
       )
+      if (in_place?.result) {
+        // The next attempt must know the missing ranges of a snapshot that exists.
+        await advance(false)
+        await this.#takeSnapshot(
+          volume,
+          in_place.result,
+          { step: 'seal', transfer },
+          attempt.signal,
+        )
+      }
       await advance(!source.digest)
       if (!source.digest) return
       if ((await digestOf({ socket: socketPath, name }, attempt.signal)) !== source.digest) {

@@ -131,6 +131,25 @@ export class Mirrors {
     return this.#apply(mirror, { step: 'request' })
   }
 
+  /**
+   * Gives up the point that is being sent, if any, and asks for a new one, which is sent as the changes since
+   * the last complete one.
+   * @throws ShoalError `conflict` unless this side is the only primary.
+   */
+  async restartPoint(name: string): Promise<MirrorView> {
+    const { mirror } = await this.#find(name)
+    const { role, current, is_diverged } = mirror.state
+    if (role === 'demoting') {
+      throw new ShoalError('conflict', `mirror ${name} is sending its last point`, {
+        next: `to write to its volumes again: shoal mirror promote ${name} --force`,
+      })
+    }
+    refusePaused(mirror)
+    if (role === 'primary' && current && !is_diverged)
+      await this.#apply(mirror, { step: 'abandon', drops_base: false })
+    return this.sync(name)
+  }
+
   /** Idempotent. @throws ShoalError `busy` while a volume is attached; `conflict`. */
   async demote(name: string): Promise<MirrorView> {
     const { state, mirror } = await this.#find(name)

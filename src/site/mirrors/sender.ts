@@ -12,6 +12,7 @@ import { type ClusterState, isAttached, type MirrorRecord } from '../../data/sta
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { type TransferExport, unwrap } from '../../native.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
+import { refuseIfConverting } from '../../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 import { chainOf } from '../../volume/transfers/stream-ends.ts'
 import {
@@ -77,6 +78,7 @@ export class Sender {
         mirror.key,
         mirror.state.role,
         mirror.state.term,
+        mirror.state.revision,
         mirror.settings.limit,
         mirror.settings.auto_yield,
       ].join(),
@@ -127,6 +129,9 @@ export class Sender {
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
       refuseFullIndex(state, policy, usages)
     for (const id of mirror.volumes) refuseIfReceiving(state, { id })
+    // A side that no longer serves its volumes must finish its hand-over, which a waiting change does not prevent.
+    if (mirror.state.role === 'primary')
+      for (const id of mirror.volumes) refuseIfConverting(state, volumeById(state, id))
     const id = newIdentity(systemRandom)
     const name = nameOf({ id, taken_ms: await cluster.nowMs() })
     await awaitSealed(
@@ -159,7 +164,7 @@ export class Sender {
       await withSnapshot(this.#context, span, attempt.signal, source =>
         this.#sendVolume({ mirror, partner, begun, index, span, source, done }, attempt),
       ).catch(async thrown => {
-        const restart = `run "shoal mirror delete ${mirror.name}" here, and create the mirror again`
+        const restart = `send a new point instead: shoal mirror sync ${mirror.name} --new-point`
         throw await explainLostData(this.#context.cluster, span.volume, thrown, restart)
       })
     }

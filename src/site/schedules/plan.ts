@@ -13,6 +13,7 @@ import {
   snapshotsBy,
   unitsOf,
 } from '../../data/named-schedules.ts'
+import { waitingVolumes } from '../../data/pending-conversions.ts'
 import { backupJobId } from '../../data/sites.ts'
 import type {
   BackupJobRecord,
@@ -48,8 +49,12 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
   if (schedules.length === 0) return plan
   const jobs = new Map(backupJobs(state).map(job => [backupJobId(job), job]))
   const receiving = new Set(state.exports.filter(isTransferExport).map(one => one.volume))
+  const waiting = new Set(waitingVolumes(state).map(one => one.id))
   const isBusy = ({ id, conversion, tree }: VolumeRecord) =>
-    receiving.has(id) || conversion !== null || tree.snapshots.at(-1)?.state === 'pending'
+    receiving.has(id) ||
+    waiting.has(id) ||
+    conversion !== null ||
+    tree.snapshots.at(-1)?.state === 'pending'
   const attached = new Set(
     state.readers.filter(one => one.attachments.length > 0).map(one => one.parent?.snapshot),
   )

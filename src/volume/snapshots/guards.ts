@@ -6,6 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
 import { isLocked, lockedError } from '../../data/locks.ts'
 import { fullName, type OwnedSnapshot } from '../../data/lookups.ts'
+import { pendingConversionOf } from '../../data/pending-conversions.ts'
 import { isStrandedReader, readersOf } from '../../data/readers.ts'
 import {
   type ClusterState,
@@ -49,11 +50,19 @@ export function refuseLongLock({ settings }: ClusterState, lockMs: number | null
   })
 }
 
-/** @throws ShoalError `busy` while the volume's policy is being changed. */
+/** @throws ShoalError `busy` while the volume's policy or key is being changed, or is about to be. */
 export function refuseIfConverting(state: ClusterState, volume: VolumeRecord): void {
+  if (pendingConversionOf(state, volume)) {
+    throw new ShoalError('busy', `the key or the policy of ${volume.name} is about to be changed`, {
+      next: `wait until that has finished: shoal task show convert-${volume.name}`,
+    })
+  }
   const ids = conversionOf(volume)
   if (!ids) return
-  const message = `${volume.name} is being moved to policy ${policyName(state, ids.to)}`
+  const change = volume.rekey
+    ? 'is getting a new key'
+    : `is being moved to policy ${policyName(state, ids.to)}`
+  const message = `${volume.name} ${change}`
   throw new ShoalError('busy', message, {
     next: sweepAdvice(state, volume),
   })

@@ -156,6 +156,11 @@ export function unscheduleBackups({ volume, target }: Reply<'backup.schedule'>):
 const cancellations = {
   backup: ['Cancel', 'Cancel the backup of', 'A schedule stays, and starts its backup again.'],
   restore: ['Cancel', 'Cancel the restore of', 'The incomplete volume is deleted.'],
+  restore_in_place: [
+    'Cancel',
+    'Cancel the restore of',
+    'The volume gets its earlier content back.',
+  ],
   notice: ['Dismiss', 'Dismiss the warning about', 'The damaged ranges keep older data or zeros.'],
 } as const
 
@@ -165,14 +170,16 @@ export function cancelJob(volume: string, what: keyof typeof cancellations): Act
   return {
     label,
     title: `${title} ${volume}`,
-    submitLabel: what === 'notice' ? label : `Cancel ${what}`,
+    submitLabel: what === 'notice' ? label : `Cancel ${what.split('_')[0]}`,
     role: 'operator',
     isDestructive: what === 'restore',
     description,
     command: () => `shoal backup cancel ${volume}`,
     run: async client => {
       const { cancelled } = await client.call('backup.cancel', { body: { volume } })
-      return cancelled === 'notice' ? 'Dismissed the warning' : `Cancelled the ${cancelled}`
+      return cancelled === 'notice'
+        ? 'Dismissed the warning'
+        : `Cancelled the ${cancelled.split('_')[0]}`
     },
   }
 }

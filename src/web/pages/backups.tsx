@@ -47,6 +47,11 @@ const jobColumns: Column<Reply<'backup.create'>>[] = [
   },
 ]
 
+function cancellationOf({ state, into }: Reply<'backup.restore'>) {
+  if (state === 'incomplete') return 'notice'
+  return into === 'new_volume' ? 'restore' : 'restore_in_place'
+}
+
 const restoreColumns: Column<Reply<'backup.restore'>>[] = [
   { header: 'Volume', cell: row => row.volume },
   { header: 'Backup', class: 'wide', cell: row => row.backup },
@@ -54,10 +59,10 @@ const restoreColumns: Column<Reply<'backup.restore'>>[] = [
   {
     header: 'Actions',
     class: 'buttons',
-    cell: ({ volume, state }) => (
+    cell: row => (
       <ActionButtons
-        subject={`restore of ${volume}`}
-        actions={[actions.cancelJob(volume, state === 'incomplete' ? 'notice' : 'restore')]}
+        subject={`restore of ${row.volume}`}
+        actions={[actions.cancelJob(row.volume, cancellationOf(row))]}
       />
     ),
   },

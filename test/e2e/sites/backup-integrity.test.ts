@@ -327,6 +327,35 @@ test('the parts of a restore are applied in the order of their backups', async (
   await site.assertContent('joined', image)
 })
 
+test('a backup is restored into its volume as a snapshot or a rollback, and a cancel undoes that', async () => {
+  const old = Buffer.alloc(2 * MiB)
+  await createVolume(site.api, 'live', old.length)
+  await site.write('live', old, 0, noise(9, 64 * KiB))
+  const snapshot = await site.backUp('live', 'nas')
+  const now = Buffer.from(old)
+  await site.write('live', now, MiB, noise(10, 8 * KiB))
+  await startRestore('live', null, 'live@then')
+  await until('the restore', async () => !(await restoreOf('live')))
+  await site.assertContent('live@then', old)
+
+  await flipBit('live', snapshot)
+  const source = { target: 'nas', volume: 'live', snapshot }
+  const body = { ...source, name: 'live', rollback: true, policy: null, skip_damaged: false }
+  await site.withExport('live', () => failure(site.api.call('backup.restore', { body }), 'busy'))
+  await site.api.call('backup.restore', { body })
+  await until('the failure', async () => (await restoreOf('live'))?.state === 'failed')
+  await site.api.call('backup.cancel', { body: { volume: 'live' } })
+  await site.assertContent('live', now)
+
+  await flipBit('live', snapshot)
+  const [, saved] = /content is (\S+)/.exec(
+    await site.run('backup restore nas/live live --rollback --wait'),
+  )!
+  await site.assertContent('live', old)
+  await site.assertContent(saved!, now)
+  await site.api.call('backup.verify', { body: source })
+})
+
 test('a named schedule backs up a labelled group at one instant, and it is restored together', async () => {
   await addTarget('shop')
   const images = { data: Buffer.alloc(MiB), wal: Buffer.alloc(MiB) }

@@ -1,13 +1,17 @@
 // Tests that mirrors and backups get past a link that keeps breaking, and past a block that is lost.
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { exitCode } from '../../../src/common/exit-code.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
+import { askData } from '../../helpers/cluster/data-socket.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { cellsOf, flipAt } from '../../helpers/faults/disk-corruption.ts'
+import { goldenKey } from '../../helpers/fixtures/golden-backups.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('second site: interruptions')
@@ -46,8 +50,7 @@ test('the next steps lead a mirror and a backup past a lost block', async () => 
   await a.write('v', image, 0, noise(2, MiB))
   mkdirSync(join(a.dir, 'nas'))
   await a.run(`backup target add nas file://${a.dir}/nas`)
-  const create = 'mirror create m v --to far --every 1d --wait'
-  await a.run(create)
+  await a.run('mirror create m v --to far --every 1d --wait')
   const [good] = await b.snapshotsOf('v')
   await a.write('v', image, 2 * MiB, Buffer.alloc(4096, 0x5e))
   await a.waitForFold()
@@ -57,16 +60,82 @@ test('the next steps lead a mirror and a backup past a lost block', async () => 
   await a.run('backup create v --to nas')
   await until('both next steps', async () => {
     const status = await a.run('status')
-    return /shoal mirror delete m/.test(status) && /shoal backup cancel v/.test(status)
+    return /shoal mirror sync m --new-point/.test(status) && /shoal backup cancel v/.test(status)
   })
   await a.write('v', image, 2 * MiB, noise(3, 4096))
   await a.run('backup cancel v')
   await a.restore('nas', 'v', await a.backUp('v', 'nas'), 'restored')
   await a.assertContent('restored', image)
-  await a.run('mirror delete m --confirm m')
-  await a.run(create)
+  const sent = a.sentBytes
+  await a.run('mirror sync m --new-point --wait')
+  assert.ok(a.sentBytes - sent < MiB / 2, `${a.sentBytes - sent} bytes were sent`)
   await b.assertContent(`v@${await a.sync('m')}`, image)
   assert.ok((await b.snapshotsOf('v')).includes(good!))
+})
+
+test('a mirrored and scheduled volume gets a new key, and its protection continues', async () => {
+  const image = Buffer.alloc(4 * MiB)
+  for (const site of [a, b]) await site.run(`key create --recovery-file ${site.dir}/key`)
+  await a.run('volume create secret --size 4MiB --encrypt')
+  await a.write('secret', image, 0, noise(4, MiB))
+  await a.run('snapshot schedule add secret --every 2s --keep 10s')
+  mkdirSync(join(a.dir, 'vault'))
+  writeFileSync(join(a.dir, 'age'), goldenKey)
+  await a.run(`backup target add vault file://${a.dir}/vault --key-file ${a.dir}/age`)
+  await a.run('backup schedule add secret --to vault --every 52w --keep 104w')
+  await a.run('mirror create s secret --to far --every 52w --wait')
+  await a.backUp('secret', 'vault')
+  const [point] = await b.snapshotsOf('secret')
+  const keyOf = async () =>
+    (await askData<ClusterState>(a.peer('p1').dir, 'state.get')).volumes.find(
+      one => one.name === 'secret',
+    )!.encryption
+  const oldKey = await keyOf()
+  const rekey = 'volume set secret --rekey --delete-snapshots --confirm secret --wait'
+  assert.match(await a.run('volume set secret --rekey', exitCode.conflict), '--delete-snapshots')
+  assert.match(await b.run(rekey, exitCode.conflict), 'switch over first')
+  const kept = (await a.snapshotsOf('secret')).find(name => name.startsWith('backup'))
+  await a.withExport(`secret@${kept}`, async () =>
+    assert.match(await a.run(rekey, exitCode.conflict), 'attached or exported'),
+  )
+  await a.run(rekey)
+  assert.not.equal(await keyOf(), oldKey)
+  await a.assertContent('secret', image)
+  await a.write('secret', image, 2 * MiB, noise(5, 8192))
+  await b.assertContent(`secret@${await a.sync('s')}`, image)
+  assert.ok((await b.snapshotsOf('secret')).includes(point!))
+  await a.restore('vault', 'secret', await a.backUp('secret', 'vault'), 'rekeyed')
+  await a.assertContent('rekeyed', image)
+  await until('the schedule', async () =>
+    (await a.snapshotsOf('secret')).some(name => name.startsWith('auto')),
+  )
+})
+
+test('a change of policy that waits for a merge can be cancelled, and requested again', async () => {
+  await createVolume(a.api, 'moving', MiB)
+  const image = Buffer.alloc(MiB)
+  await a.write('moving', image, 0, noise(6, 8192))
+  await a.run('snapshot create moving@one moving@two')
+  await a.run('policy create other --copies 1')
+  await a.run('mirror create mv moving --to far --every 52w --wait')
+  // A send keeps its snapshot from being deleted, like a job that has not stopped yet.
+  const sending = await a.api.call('transfer.send', {
+    body: { volume: 'moving', from: null, to: 'one' },
+  })
+  const move = 'volume set moving --policy other --delete-snapshots --confirm moving'
+  await a.run(move)
+  assert.match(
+    await a.run('snapshot create moving@three', exitCode.conflict),
+    'about to be changed',
+  )
+  await a.api.call('task.cancel', { params: { id: 'convert-moving' } })
+  await a.run('snapshot create moving@three')
+  await a.api
+    .call('transfer.end', { params: { id: sending.id }, body: { complete: false } })
+    .catch(() => null)
+  await a.run(`${move} --wait`)
+  assert.is((await a.api.call('volume.show', { params: { name: 'moving' } })).policy, 'other')
+  await b.assertContent(`moving@${await a.sync('mv')}`, image)
 })
 
 test.run()

@@ -85,6 +85,8 @@ test('a manual group backup is restored together, or not at all', async () => {
   assert.not((await site.api.call('volume.list')).some(one => one.name === 'data-x'))
   await site.run('backup restore nas/wal --group --suffix -y --wait')
   await site.assertContent('wal-y', image)
+  await site.run('backup restore nas/wal --group --rollback --wait')
+  await site.assertContent('wal', image)
 })
 
 test('a failing target is reported, and its queue does not grow', async () => {

@@ -1,0 +1,69 @@
+// The changes of key or policy that wait until the snapshots of their volume are gone (decision 0072). While
+// one waits, no snapshot of the volume is taken. `ConversionStarter` does the work on the leader.
+import { Collection } from './documents.ts'
+import { isLocked } from './locks.ts'
+import { fullName } from './lookups.ts'
+import { readersOf } from './readers.ts'
+import { reservedVolumes } from './sites.ts'
+import { type ClusterState, expiryTimeMs, isActive, type VolumeRecord } from './state.ts'
+import { isTransferExport } from './transfer-exports.ts'
+
+/** A change to the policy with this ID, or else to a new key. */
+export interface PendingConversion {
+  policy: number | null
+}
+
+/** The changes, by the decimal ID of their volume. */
+export const pendingConversions = new Collection<PendingConversion>('pending-conversion')
+
+/** Returns the change that a volume waits for. Once it has started, the record no longer counts. */
+export function pendingConversionOf(
+  state: ClusterState,
+  volume: VolumeRecord,
+): PendingConversion | undefined {
+  return volume.conversion ? undefined : pendingConversions.get(state, String(volume.id))
+}
+
+/** Returns the volumes that wait for a change. None does in the recycle bin. */
+export function waitingVolumes(state: ClusterState): VolumeRecord[] {
+  const all = pendingConversions.all(state)
+  if (all.size === 0) return []
+  return state.volumes.filter(one => all.has(String(one.id)) && isActive(one) && !one.conversion)
+}
+
+/** Returns why the snapshots of a volume cannot all be deleted at the cluster time `nowMs`, or null. */
+export function snapshotObstacle(
+  state: ClusterState,
+  volume: VolumeRecord,
+  nowMs: number,
+): { why: string; next: string } | null {
+  const mirror = state.sites.mirrors.find(one => one.volumes.includes(volume.id))
+  if (mirror && (mirror.state.role !== 'primary' || mirror.state.is_diverged)) {
+    const why = `it is not the only primary of mirror ${mirror.name}`
+    return { why, next: `switch over first: shoal mirror show ${mirror.name}` }
+  }
+  if (reservedVolumes(state).has(volume.id))
+    return { why: 'it is being restored', next: 'wait for that: shoal backup status' }
+  const isRead = (id: number) =>
+    state.exports.some(one => one.volume === id && isTransferExport(one))
+  for (const snapshot of volume.tree.snapshots) {
+    const name = fullName({ volume, snapshot })
+    if (isLocked(snapshot, expiryTimeMs(state, nowMs)))
+      return {
+        why: `${name} is locked`,
+        next: `wait until the lock ends: shoal snapshot show ${name}`,
+      }
+    if (state.volumes.some(one => one.parent?.snapshot === snapshot.id))
+      return {
+        why: `${name} has clones`,
+        next: `flatten or delete them: shoal snapshot list ${volume.name} --all`,
+      }
+    // The reader of a mirror or a backup ends with its job.
+    if (readersOf(state, snapshot).some(reader => !isRead(reader.id)))
+      return {
+        why: `${name} is attached or exported`,
+        next: `release it: shoal snapshot show ${name}`,
+      }
+  }
+  return null
+}
