@@ -119,7 +119,9 @@ test('the golden backup is restored, and a new manifest has the golden layout', 
   const layoutOf = (text: string) =>
     text.replace(/: "[^"]*"/g, ': TEXT').replace(/: \d+/g, ': NUMBER')
   const text = readFileSync(join(b.dir, 'backups', manifestKey(written!)), 'utf8')
-  assert.is(layoutOf(text), layoutOf(golden))
+  // Release 1.0 ignores the fields that were added since.
+  const added = ',\n  "volume_id": NUMBER,\n  "snapshot_id": NUMBER'
+  assert.is(layoutOf(text), layoutOf(golden).replace('\n}', `${added}\n}`))
 })
 
 test('the backups of two clusters under one name are not confused', async () => {
