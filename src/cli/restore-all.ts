@@ -124,7 +124,7 @@ function rowOf({ volume, snapshot, backup, state, error }: Reply<'backup.restore
   return { volume, ...(snapshot && { snapshot }), backup, state, error: error?.message ?? null }
 }
 
-/** Whether a restore that is no longer listed has left its result. A cancelled one deletes or releases that. */
+/** Whether a restore that has ended has left its result. A cancelled one deletes or releases that. */
 export async function hasSucceeded(
   api: ApiClient,
   { volume, snapshot }: { volume: string; snapshot?: string | null },

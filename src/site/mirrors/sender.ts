@@ -129,7 +129,7 @@ export class Sender {
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
       refuseFullIndex(state, policy, usages)
     for (const id of mirror.volumes) refuseIfReceiving(state, { id })
-    // A side that no longer serves its volumes must finish its hand-over, which a waiting change does not prevent.
+    // A demoted side must finish its hand-over, although a change of key or policy is waiting.
     if (mirror.state.role === 'primary')
       for (const id of mirror.volumes) refuseIfConverting(state, volumeById(state, id))
     const id = newIdentity(systemRandom)
