@@ -214,6 +214,9 @@ export class PretendData {
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
     'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
     'net.check_mtu': () => [],
+    'net.paths': () => [],
+    'net.set_networks': () => ({}),
+    'net.ask_voters': () => [],
     'key.set': () => ({ id: '1'.repeat(16) }),
     'key.import': () => ({ id: '1'.repeat(16) }),
     'key.generate': () => ({

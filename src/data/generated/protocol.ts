@@ -408,6 +408,12 @@ export type DataMethods = {
   'status.get': { params: GetStatusParams; result: DataStatus }
   /** Exchanges frames of data size with the other peers, and lists the paths that drop them. */
   'net.check_mtu': { params: Empty; result: Array<NarrowPath> }
+  /** Describes the network paths that start at this peer or, with `elsewhere`, at any peer that replies. */
+  'net.paths': { params: ListPathsParams; result: Array<PathReport> }
+  /** Sets the networks that this peer dials, until the data process exits. */
+  'net.set_networks': { params: NetworksParams; result: Empty }
+  /** If this peer reaches no leader, asks the other voters for theirs. That takes up to a second. */
+  'net.ask_voters': { params: Empty; result: Array<VoterAnswer> }
   /** Returns the metrics of the data process. */
   'metrics.get': { params: Empty; result: Metrics }
   /** Returns the I/O counters of this peer's volumes and stores. */
@@ -697,6 +703,12 @@ export type ListHistoryParams = {
   before: number
 }
 
+/** The parameters of `net.paths`. */
+export type ListPathsParams = {
+  /** Whether to include the paths of other peers. Querying them takes up to a second. */
+  elsewhere: boolean
+}
+
 /** The parameters of `slow.list`. */
 export type ListSlowParams = {
   /** The maximum number of operations to return. */
@@ -797,6 +809,14 @@ export type NarrowPath = {
   mtu: number
 }
 
+/** The parameters of `net.set_networks`. Subnets are in CIDR notation. */
+export type NetworksParams = {
+  /** The subnets for all traffic between peers. If there is none, any subnet but a fallback is one. */
+  replication: Array<string>
+  /** The subnets that are used only while no replication network works. */
+  fallback: Array<string>
+}
+
 /** The parameters of `log.offer`. */
 export type OfferDeltaParams = {
   /** The bytes of the gossip message, in base64. */
@@ -838,6 +858,44 @@ export type OperatorEvent = {
   /** The object concerned, such as `disk:3`. */
   subject: string
 }
+
+/** A lasting fault of a direct path. */
+export type PathFault = 'down' | 'relayed' | 'lossy' | 'slow'
+
+/** One network path, as the peer at its start measures it. */
+export type PathReport = {
+  /** The peer that probes the path. */
+  from: PeerId
+  /** The peer at the other end. */
+  to: PeerId
+  /** The third peer that relays the path; `None` for a direct one. */
+  relay: PeerId | null
+  /** The IP address of `to`, or its registered address if that does not resolve; `None` for a relay. */
+  remote: string | null
+  /** The IP address of `from`, if it has a route. */
+  local: string | null
+  /** The interface that has that address. */
+  interface: string | null
+  /** The speed of the interface in Mbit/s, if it reports one. */
+  speed_mbit: number | null
+  /** Whether the path is in a fallback network. */
+  is_fallback: boolean
+  /** How the path is used. */
+  state: PathState
+  /** Its lasting fault, if it has one. */
+  fault: PathFault | null
+  /** The shortest round-trip time of the recent probes, in microseconds, while the path answers. */
+  rtt_us: number | null
+  /** How long ago the latest probe began, in milliseconds, if it was answered. */
+  answered_ago_ms: number | null
+  /** The recent packet loss, in segments per million. */
+  loss_ppm: number
+  /** The bytes that `from` has sent on the path since its data process started. */
+  sent_bytes: number
+}
+
+/** How a path is used. */
+export type PathState = 'active' | 'standby' | 'recovering' | 'down' | 'unknown' | 'unused'
 
 /** The lease session of a peer, as the leader sees it. */
 export type PeerSession = {
@@ -1727,4 +1785,12 @@ export type VolumeUsage = {
 export type VolumeUsageParams = {
   /** The volume to measure. */
   volume: VolumeRef
+}
+
+/** The answer of another voter to a peer that reaches no leader. */
+export type VoterAnswer = {
+  /** The voter. */
+  voter: PeerId
+  /** The leader from which it holds a lease, if any. */
+  leader: PeerId | null
 }

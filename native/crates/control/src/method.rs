@@ -145,6 +145,12 @@ methods! {
     "status.get" => GetStatus(GetStatusParams) -> DataStatus;
     /// Exchanges frames of data size with the other peers, and lists the paths that drop them.
     "net.check_mtu" => CheckMtu(Empty) -> Vec<NarrowPath>;
+    /// Describes the network paths that start at this peer or, with `elsewhere`, at any peer that replies.
+    "net.paths" => ListPaths(ListPathsParams) -> Vec<PathReport>;
+    /// Sets the networks that this peer dials, until the data process exits.
+    "net.set_networks" => SetNetworks(NetworksParams) -> Empty;
+    /// If this peer reaches no leader, asks the other voters for theirs. That takes up to a second.
+    "net.ask_voters" => AskVoters(Empty) -> Vec<VoterAnswer>;
     /// Returns the metrics of the data process.
     "metrics.get" => GetMetrics(Empty) -> Metrics;
     /// Returns the I/O counters of this peer's volumes and stores.

@@ -362,6 +362,24 @@ pub struct GetStatusParams {
     pub elsewhere: bool,
 }
 
+/// The parameters of `net.paths`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ListPathsParams {
+    /// Whether to include the paths of other peers. Querying them takes up to a second.
+    pub elsewhere: bool,
+}
+
+/// The parameters of `net.set_networks`. Subnets are in CIDR notation.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct NetworksParams {
+    /// The subnets for all traffic between peers. If there is none, any subnet but a fallback is one.
+    pub replication: Vec<String>,
+    /// The subnets that are used only while no replication network works.
+    pub fallback: Vec<String>,
+}
+
 /// The parameters of `history.list`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

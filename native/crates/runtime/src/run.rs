@@ -14,7 +14,8 @@ use shoal_wire::trust::MemberKeys;
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{
-    AddressBook, Dialer, KnownProcesses, LinkMessage, Links, Listener, ReplyPort, TrustRoot,
+    AddressBook, Dialer, KnownProcesses, LinkMessage, Links, Listener, Paths, ReplyPort, TrustRoot,
+    start_monitor,
 };
 use crate::os::error::cannot;
 use crate::os::{clock, machine, random, socket_file};
@@ -99,8 +100,11 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         install_credentials(&trust, file, process).map_err(io::Error::other)?;
     }
     let book = Arc::new(AddressBook::default());
-    let dialer = Arc::new(Dialer::with_fallback_addresses(trust.clone(), config.seek.clone()));
-    let processes = Arc::new(KnownProcesses::new(trust.clone(), book.clone(), config.lease_ms));
+    let (paths, monitor) = Paths::new()?;
+    let seek = config.seek.clone();
+    let dialer = Arc::new(Dialer::with_paths(trust.clone(), book.clone(), paths.clone(), seek));
+    start_monitor(dialer.clone(), monitor)?;
+    let processes = Arc::new(KnownProcesses::new(dialer.clone(), book.clone(), config.lease_ms));
     let open_stores = Arc::new(StoreDirectory::default());
     let (stores, notices) = (open_stores.clone(), events.clone());
     let meta = meta_thread::start(meta_thread::MetaStart {
@@ -115,7 +119,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         notify: Box::new(move |notice| notices.post(Event::Meta(notice))),
     })?;
     let router =
-        ConnectionRouter::new(open_stores.clone(), meta.clone(), processes, events.clone());
+        ConnectionRouter::new(open_stores.clone(), meta.clone(), processes, paths, events.clone());
     let listener = Listener::start(&config.listen, trust.clone(), Arc::new(router))?;
     let mut context = Context {
         files,

@@ -18,7 +18,7 @@
 //!     42    8  cluster incarnation             20    8  peer id of the accepting side
 //!     50    8  peer id (0: none yet)           28    8  process nonce of the accepting side
 //!     58    1  purpose                         36    2  bytes of credential
-//!     59    8  disk or volume id; else 0       38       credential, then extension as left
+//!     59    8  disk, volume, peer, or 0        38       credential, then extension as left
 //!     67    8  process nonce
 //!     75    2  bytes of extension
 //!     77       extension: 8 branch, if any
@@ -42,6 +42,9 @@ use crate::frame::Gate;
 pub const PROTOCOL_LOWEST: u16 = 3;
 /// The protocol version of the newest cluster level.
 pub const PROTOCOL_HIGHEST: u16 = 4;
+/// The first protocol version in which a peer relays connections, keeps those of probes open, and
+/// shortens TCP's timers.
+pub const PROTOCOL_PATHS: u16 = 4;
 /// The feature bits that this build supports.
 pub const FEATURES_KNOWN: u64 = 0;
 
@@ -73,6 +76,9 @@ pub enum Purpose {
     Identify,
     /// Requests from a forwarder to the head of this shared volume.
     Forwarding(VolumeId),
+    /// Asks the accepting side to connect to this peer, and to copy bytes in both directions. TLS ends
+    /// after the hello, and the socket then carries a new connection to that peer.
+    Relay(PeerId),
 }
 
 impl Purpose {
@@ -85,7 +91,7 @@ impl Purpose {
             Self::Api => Gate::API,
             Self::Join => Gate::JOIN,
             Self::Probe => Gate::PROBE,
-            Self::Identify => Gate::GOODBYE,
+            Self::Identify | Self::Relay(_) => Gate::GOODBYE,
             Self::Forwarding(_) => Gate::FORWARDS,
         }
     }
@@ -100,7 +106,7 @@ impl Purpose {
         }
     }
 
-    /// Returns the number of the purpose, and the ID of its disk or volume.
+    /// Returns the number of the purpose, and the ID of its disk, volume or peer.
     fn number(self) -> (u8, u64) {
         match self {
             Self::Replication(disk) => (1, disk.0),
@@ -111,6 +117,7 @@ impl Purpose {
             Self::Probe => (6, 0),
             Self::Identify => (7, 0),
             Self::Forwarding(volume) => (8, volume.0),
+            Self::Relay(peer) => (9, peer.0),
         }
     }
 
@@ -124,6 +131,7 @@ impl Purpose {
             6 => Self::Probe,
             7 => Self::Identify,
             8 => return Ok(Self::Forwarding(VolumeId(object))),
+            9 => return Ok(Self::Relay(PeerId(object))),
             value => return Err(Malformed::Value { field: "purpose", value: value.into() }),
         };
         if object != 0 {

@@ -1,5 +1,5 @@
-//! The peer-to-peer wire protocol: peer identities, mutual TLS, the hello exchange, frames and
-//! replication messages (docs/internals/formats/wire.md).
+//! The peer-to-peer wire protocol: peer identities, mutual TLS, the hello exchange, frames,
+//! replication messages and the choice of network paths (docs/internals/formats/wire.md).
 //!
 //! The crate is sans-IO, except for reading and writing key files. The runtime owns the sockets and
 //! the clock, and drives one [`link::Link`] per connection.
@@ -13,6 +13,8 @@ pub mod frame;
 pub mod hello;
 pub mod identity;
 pub mod link;
+mod mutants;
+pub mod paths;
 pub mod service;
 pub mod stream;
 #[cfg(test)]

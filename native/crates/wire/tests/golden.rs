@@ -16,7 +16,7 @@ use shoal_types::message::{
 use shoal_types::*;
 use shoal_wire::codec::{encode_reply, encode_request};
 use shoal_wire::frame::{Header, Kind, Outgoing};
-use shoal_wire::hello::{Greeter, HelloRefusal, HelloReply, Purpose};
+use shoal_wire::hello::{Greeter, Hello, HelloRefusal, HelloReply, Purpose};
 use shoal_wire::identity::file::{self, Role as KeyRole};
 use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use shoal_wire::identity::{JoinToken, Membership, SecretKey, TokenSecret, certificate};
@@ -259,6 +259,14 @@ fn refusals_of_protocol_4() {
 }
 
 const CLUSTER: [u8; 16] = *b"0123456789abcdef";
+
+#[test]
+fn relay_hello_of_protocol_4() {
+    let hello = Greeter::new(CLUSTER, 2, PeerId(3), 4).hello(Purpose::Relay(PeerId(5)));
+    let hello = Hello { protocol_highest: 4, ..hello };
+    assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+    check("wire-relay-4.txt", &[("hello-relay", hex(&hello.encode()))]);
+}
 
 #[test]
 fn hello() {

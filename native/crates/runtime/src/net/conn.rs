@@ -3,7 +3,7 @@
 //! sent together.
 
 use std::fmt::Display;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use io_uring::{opcode, types};
 use shoal_types::{DiskId, Reply, Request};
@@ -15,16 +15,22 @@ use shoal_wire::stream::SendBuf;
 use shoal_wire::{forward, service};
 use slab::Slab;
 
+use super::conn_health::ConnHealth;
 use super::conns::{ConnEvent, Forwarded};
 use super::established::{EarlyFrame, Established};
+use super::paths::{Observation, Origin};
 use super::protocol_levels::for_protocol;
 use super::send_queue::{Addressed, Message, SendQueue};
+use super::socket_options::{discard_on_close, tcp_info};
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
 
 /// At most this much is encrypted ahead of the send in flight. The ciphertext then stays in the
 /// processor's cache, and a burst of large writes does not delay the thread's other work.
 const SEAL_AHEAD_BYTES: usize = 48 << 10;
+/// The request IDs of the pings that only give TCP something to send, and of those that probe a path.
+const FILLER_PING: u64 = 0;
+const PROBE_PING: u64 = 1;
 
 /// An outstanding request: its originator, and the originator's ID for it.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +45,9 @@ pub struct PeerConn {
     socket: OwnedFd,
     link: Link,
     pub greeting: Greeting,
+    pub origin: Origin,
+    health: ConnHealth,
+    awaits_pong: bool,
     queue: SendQueue,
     outgoing: Outgoing,
     /// Earlier frames, of which the first `sealed_bytes` have been encrypted.
@@ -61,6 +70,9 @@ impl PeerConn {
             socket: established.socket,
             link: established.link,
             greeting: established.greeting,
+            origin: established.origin,
+            health: ConnHealth::default(),
+            awaits_pong: false,
             queue: SendQueue::default(),
             outgoing: Outgoing::new(),
             sealing: Outgoing::new(),
@@ -94,7 +106,54 @@ impl PeerConn {
 
     /// Returns the output queue, for frames other than store requests and replies.
     pub fn outgoing(&mut self) -> &mut Outgoing {
+        self.health.has_sent_message = true;
         &mut self.outgoing
+    }
+
+    /// Queues a ping whose pong is reported as an event.
+    pub fn probe(&mut self, padding: &[u8]) {
+        self.awaits_pong = true;
+        let header = Header::new(Kind::Ping, PROBE_PING);
+        self.outgoing.push(header, padding).expect("the padding of a probe fits a frame");
+    }
+
+    pub fn awaits_reply(&self) -> bool {
+        !self.outstanding.is_empty() || self.awaits_pong
+    }
+
+    pub fn has_undelivered(&self) -> bool {
+        let info = tcp_info(self.socket.as_fd());
+        info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0
+    }
+
+    /// Returns when [`Self::check`] has work.
+    pub fn due_us(&self) -> Option<u64> {
+        if self.dead { None } else { self.health.due_us() }
+    }
+
+    /// Updates the timer and samples the traffic, after an iteration in which the connection was used.
+    pub fn on_used(&mut self, key: usize, now_us: u64, events: &mut Vec<ConnEvent>) {
+        self.health.update(now_us, self.awaits_reply());
+        if let Some(traffic) = self.health.sample(now_us, self.socket.as_fd()) {
+            let (peer, origin) = (self.greeting.peer, self.origin.clone());
+            let observation = Observation::Traffic { peer, origin, traffic };
+            events.push(ConnEvent::Observed { conn: key, observation });
+        }
+    }
+
+    /// Runs the timer. Returns whether it has queued a ping.
+    pub fn check(&mut self, key: usize, now_us: u64, events: &mut Vec<ConnEvent>) -> bool {
+        let check = self.health.check(now_us, self.socket.as_fd(), self.awaits_reply());
+        if check.is_silent {
+            let observation = Observation::Silent { peer: self.greeting.peer };
+            events.push(ConnEvent::Observed { conn: key, observation });
+        }
+        // A backlog follows the late request anyway.
+        let pings = check.pings && !self.has_unsealed();
+        if pings {
+            service::ping(&mut self.outgoing, FILLER_PING);
+        }
+        pings
     }
 
     pub fn is_dead(&self) -> bool {
@@ -209,9 +268,11 @@ impl PeerConn {
 
     fn decode(&mut self, key: usize, count: usize, events: &mut Vec<ConnEvent>) {
         self.link.received(count);
-        let Self { link, filling, outstanding, outgoing, .. } = self;
-        let mut decoder = FrameDecoder { conn: key, outstanding, outgoing, events };
+        let awaited = (self.outstanding.len(), self.awaits_pong);
+        let Self { link, filling, outstanding, awaits_pong, outgoing, .. } = self;
+        let mut decoder = FrameDecoder { conn: key, outstanding, awaits_pong, outgoing, events };
         let advanced = link.advance(filling, &mut decoder);
+        self.health.was_answered |= awaited != (self.outstanding.len(), self.awaits_pong);
         match advanced {
             Ok(LinkStatus::Open) => {}
             Ok(_) => self.close(match self.link.goaway() {
@@ -232,12 +293,19 @@ impl PeerConn {
         for EarlyFrame { kind, wire_id, flags, meta, payload } in early {
             let header = Header { flags, ..Header::new(kind, wire_id) };
             let frame = Frame { header, meta: &meta, payload };
-            let Self { outstanding, outgoing, .. } = self;
-            let mut decoder = FrameDecoder { conn: key, outstanding, outgoing, events };
+            let Self { outstanding, awaits_pong, outgoing, .. } = self;
+            let mut decoder =
+                FrameDecoder { conn: key, outstanding, awaits_pong, outgoing, events };
             if let Err(error) = decoder.take(&frame) {
                 return self.close(error);
             }
         }
+    }
+
+    /// Closes the connection and discards its unsent data, which could otherwise arrive much later.
+    pub fn reset(&mut self) {
+        discard_on_close(self.socket.as_fd());
+        self.close("its path is no longer used");
     }
 
     /// Shuts the socket down in both directions, so that operations in flight complete soon.
@@ -255,6 +323,7 @@ impl PeerConn {
 struct FrameDecoder<'a> {
     conn: usize,
     outstanding: &'a mut Slab<Outstanding>,
+    awaits_pong: &'a mut bool,
     outgoing: &'a mut Outgoing,
     events: &'a mut Vec<ConnEvent>,
 }
@@ -295,7 +364,9 @@ impl FrameDecoder<'_> {
                 service::pong(self.outgoing, wire_id, frame.meta);
                 return Ok(());
             }
+            Kind::Pong if wire_id == FILLER_PING => return Ok(()),
             kind => {
+                *self.awaits_pong &= kind != Kind::Pong;
                 let flags = frame.header.flags;
                 let bytes = frame.meta.to_vec();
                 ConnEvent::Service { conn, kind, wire_id, flags, bytes }

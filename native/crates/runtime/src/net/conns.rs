@@ -2,12 +2,13 @@
 //! completions, and receives decoded frames as [`ConnEvent`]s.
 
 use shoal_engine::shared::{FromHead, ToHead};
-use shoal_types::{DiskId, Reply, Request};
+use shoal_types::{DiskId, PeerId, Reply, Request};
 use shoal_wire::frame::{Kind, Outgoing};
 use slab::Slab;
 
 use super::Established;
 use super::conn::PeerConn;
+use super::paths::{Observation, Origin};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 
@@ -22,6 +23,8 @@ pub enum ConnEvent {
     Service { conn: usize, kind: Kind, wire_id: u64, flags: u16, bytes: Vec<u8> },
     /// A message about a shared volume.
     Forwarded { conn: usize, message: Forwarded },
+    /// A finding about the connection's path, for [`Paths::observe`](super::Paths::observe).
+    Observed { conn: usize, observation: Observation },
     /// The connection has closed. Its key will be reused.
     Closed { conn: usize },
 }
@@ -39,6 +42,11 @@ pub struct PeerConns {
     conns: Slab<PeerConn>,
     /// The connections that the next `flush` must visit.
     touched: Vec<usize>,
+    /// The connections whose timer runs, and the earliest of those timers.
+    watched: Vec<usize>,
+    due_us: Option<u64>,
+    /// The time of the latest `tick`.
+    now_us: u64,
 }
 
 impl PeerConns {
@@ -109,6 +117,30 @@ impl PeerConns {
         self.conns.get_mut(conn).map(PeerConn::outgoing)
     }
 
+    /// Queues a ping with `padding`. Its pong is reported as [`ConnEvent::Service`].
+    pub fn send_probe(&mut self, conn: usize, padding: &[u8]) {
+        if let Some(to) = self.conns.get_mut(conn) {
+            to.probe(padding);
+            self.touched.push(conn);
+        }
+    }
+
+    /// Returns the peer and the origin of a connection, or `None` if it is closing or has closed.
+    pub fn origin(&self, conn: usize) -> Option<(PeerId, &Origin)> {
+        let open = self.conns.get(conn).filter(|conn| !conn.is_dead())?;
+        Some((open.greeting.peer, &open.origin))
+    }
+
+    /// Returns whether TCP has data of a connection that the other side has not acknowledged.
+    pub fn has_undelivered(&self, conn: usize) -> bool {
+        self.conns.get(conn).is_some_and(PeerConn::has_undelivered)
+    }
+
+    /// Returns whether a connection is open, and has received the replies to all of its requests.
+    pub fn is_drained(&self, conn: usize) -> bool {
+        self.conns.get(conn).is_some_and(|conn| !conn.is_dead() && !conn.awaits_reply())
+    }
+
     /// Handles the completion of a [`Tag::PeerRecv`].
     pub fn on_recv(&mut self, conn: usize, result: i32, events: &mut Vec<ConnEvent>) {
         self.conns[conn].on_recv(conn, result, events);
@@ -125,6 +157,14 @@ impl PeerConns {
     pub fn close(&mut self, conn: usize) {
         if let Some(to) = self.conns.get_mut(conn) {
             to.close("closed locally");
+            self.touched.push(conn);
+        }
+    }
+
+    /// Like [`Self::close`], but discards the data that has not been sent.
+    pub fn reset(&mut self, conn: usize) {
+        if let Some(to) = self.conns.get_mut(conn) {
+            to.reset();
             self.touched.push(conn);
         }
     }
@@ -146,6 +186,24 @@ impl PeerConns {
         }
     }
 
+    /// Runs the timers of the connections. Call it in each event-loop iteration, after the completions.
+    pub fn tick(&mut self, now_us: u64, events: &mut Vec<ConnEvent>) {
+        self.now_us = now_us;
+        if self.due_us.is_none_or(|due_us| now_us < due_us) {
+            return;
+        }
+        for &key in &self.watched {
+            if self.conns[key].check(key, now_us, events) {
+                self.touched.push(key);
+            }
+        }
+    }
+
+    /// Returns when `tick` has work, as of the latest `flush`.
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        self.due_us
+    }
+
     /// Sends the queued frames and reports closed connections. Call it at the end of each
     /// event-loop iteration.
     pub fn flush(&mut self, reactor: &mut Reactor<Tag>, events: &mut Vec<ConnEvent>) {
@@ -158,9 +216,24 @@ impl PeerConns {
             if conn.is_dead() && conn.is_idle() {
                 self.conns.remove(key);
                 events.push(ConnEvent::Closed { conn: key });
+            } else if !conn.is_dead() {
+                conn.on_used(key, self.now_us, events);
+                self.watched.extend(conn.due_us().map(|_| key));
             }
         }
         self.touched = touched;
+        self.update_deadline();
+    }
+
+    fn update_deadline(&mut self) {
+        self.watched.sort_unstable();
+        self.watched.dedup();
+        self.due_us = None;
+        self.watched.retain(|key| {
+            let due_us = self.conns.get(*key).and_then(PeerConn::due_us);
+            self.due_us = self.due_us.into_iter().chain(due_us).min();
+            due_us.is_some()
+        });
     }
 }
 

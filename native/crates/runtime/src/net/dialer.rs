@@ -1,20 +1,25 @@
 //! Opens connections to cluster members. Each dial runs on a short-lived thread that connects,
-//! performs the TLS handshake and the hello, and passes the result to a callback.
+//! performs the TLS handshake and the hello, and passes the result to a callback. The path table
+//! decides which of a peer's addresses are tried, and in which order.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use shoal_meta::codec::DecodeError;
+use shoal_types::PeerId;
 use shoal_wire::hello::{Duplicate, Purpose};
+use shoal_wire::paths::Path;
 use shoal_wire::trust::Dial;
 
+use super::connect_race::ConnectRace;
 use super::handshake::{Handshake, HandshakeError};
+use super::paths::{Observation, Origin, Paths};
 use super::socket_options::connect_with_mtu;
 use super::trust_root::TrustRoot;
-use super::{Established, PeerAddress};
+use super::{AddressBook, Established, PeerAddress};
 
 /// The TCP connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -29,24 +34,37 @@ pub struct DialTarget {
 }
 
 /// Dials peers asynchronously. All threads share one.
+#[derive(Clone)]
 pub struct Dialer {
     trust: Arc<TrustRoot>,
+    book: Arc<AddressBook>,
+    paths: Arc<Paths>,
     /// Addresses to try for any peer after its known addresses.
     fallbacks: Arc<[String]>,
 }
 
 impl Dialer {
-    /// Creates a dialer without fallback addresses.
+    /// Creates a dialer that knows no peer.
     #[cfg(test)]
     pub fn new(trust: Arc<TrustRoot>) -> Self {
-        Self::with_fallback_addresses(trust, Vec::new())
+        Self::with_paths(trust, Arc::default(), Paths::new().unwrap().0, Vec::new())
     }
 
     /// Creates a dialer that tries `fallbacks` for a peer that is unreachable at its known
     /// addresses, and identifies the peer by its key. This lets a cluster re-form after all peers
     /// have changed address, when no peer could announce the change.
-    pub fn with_fallback_addresses(trust: Arc<TrustRoot>, fallbacks: Vec<String>) -> Self {
-        Self { trust, fallbacks: fallbacks.into() }
+    pub fn with_paths(
+        trust: Arc<TrustRoot>,
+        book: Arc<AddressBook>,
+        paths: Arc<Paths>,
+        fallbacks: Vec<String>,
+    ) -> Self {
+        Self { trust, book, paths, fallbacks: fallbacks.into() }
+    }
+
+    /// Returns the table from which the dialer takes its paths.
+    pub fn paths(&self) -> &Arc<Paths> {
+        &self.paths
     }
 
     /// Returns whether this peer's incarnation has advanced since the connection's hello. The other
@@ -67,14 +85,50 @@ impl Dialer {
         target: DialTarget,
         done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
     ) {
-        let trust = self.trust.clone();
-        // Only cluster state connections use the fallbacks. The voters learn the new addresses that
-        // way, and distribute them to all other peers.
-        let fallbacks = match target.purpose {
-            Purpose::Meta => self.fallbacks.clone(),
-            _ => Arc::default(),
+        self.dial_in_slot(target, 0, done);
+    }
+
+    /// Like [`Self::dial`]. `slot` selects one of several equally good paths.
+    pub fn dial_in_slot(
+        &self,
+        target: DialTarget,
+        slot: usize,
+        done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
+    ) {
+        let dialer = self.clone();
+        spawn(move || dialer.dial_member(&target, slot).map(Box::new), done);
+    }
+
+    /// Like [`Self::dial`], on this path only.
+    pub fn dial_on(
+        &self,
+        target: DialTarget,
+        path: Path,
+        done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
+    ) {
+        let dialer = self.clone();
+        spawn(move || dialer.try_paths(&target, vec![path], None, establish).map(Box::new), done);
+    }
+
+    /// Like [`Self::dial_on`], for the monitor. `find_route` may block. It runs before the dial, and again
+    /// after a success, because a port that was down reports no speed.
+    pub(super) fn dial_for_probes(
+        &self,
+        peer: PeerId,
+        path: Path,
+        find_route: impl Fn() + Send + 'static,
+        done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
+    ) {
+        let dialer = self.clone();
+        let attempt = move || {
+            find_route();
+            let address = dialer.book.peer(peer).ok_or(DialError::other("no address is known"))?;
+            let target = DialTarget { address, purpose: Purpose::Probe };
+            let established = dialer.try_paths(&target, vec![path], None, establish)?;
+            find_route();
+            Ok(Box::new(established))
         };
-        spawn(move || dial_member(&trust, &target, &fallbacks).map(Box::new), done);
+        spawn(attempt, done);
     }
 
     /// Starts a probe: a dial, followed by frames of data size in both directions. `done` is called
@@ -84,22 +138,110 @@ impl Dialer {
         target: DialTarget,
         done: impl FnOnce(Result<(), DialError>) + Send + 'static,
     ) {
-        let trust = self.trust.clone();
-        spawn(move || try_addresses(&trust, &target, &[], None, Handshake::ping), done);
+        let dialer = self.clone();
+        spawn(move || dialer.try_paths(&target, dialer.order(&target, 0), None, ping), done);
     }
 
-    /// Returns a packet size in bytes that reaches the peer, if the path drops the larger ones that
-    /// TCP uses. Returns `None` if the path works, or fails with small packets too. Blocks.
-    pub fn find_smaller_mtu(&self, address: PeerAddress) -> Option<u16> {
-        let target = DialTarget { address, purpose: Purpose::Probe };
-        let probe = |mtu| try_addresses(&self.trust, &target, &[], mtu, Handshake::ping);
-        let times_out = || probe(None).is_err_and(|error| error.is_timeout);
+    /// Returns a packet size in bytes that reaches the peer at `address`, if that path drops the larger
+    /// ones that TCP uses. Returns `None` if the path works, or fails with small packets too. Blocks.
+    pub fn find_smaller_mtu(&self, peer: PeerAddress, address: &str) -> Option<u16> {
+        let target = DialTarget { address: peer, purpose: Purpose::Probe };
+        let probe = |mtu| self.try_paths(&target, vec![Path::Direct(address.into())], mtu, ping);
+        let times_out = || probe(None).is_err_and(|error| error.is_timeout && !error.is_silent);
         // The second timeout rules out a peer that was merely paused during the first.
         if !(times_out() && probe(Some(MTU_MIN)).is_ok() && times_out()) {
             return None;
         }
         Some(if probe(Some(MTU_ETHERNET)).is_ok() { MTU_ETHERNET } else { MTU_MIN })
     }
+
+    /// Dials the peer on the best path that works. Blocks.
+    ///
+    /// # Errors
+    /// [`DialError`] if no path yields an authenticated connection, or there is no membership.
+    pub fn dial_member(&self, target: &DialTarget, slot: usize) -> Result<Established, DialError> {
+        let dialled = self.try_paths(target, self.order(target, slot), None, establish);
+        if dialled.as_ref().is_err_and(|error| error.is_silent) {
+            self.paths.observe(Observation::Silent { peer: target.address.peer });
+        }
+        dialled
+    }
+
+    fn order(&self, target: &DialTarget, slot: usize) -> Vec<Path> {
+        let PeerAddress { peer, addresses, .. } = &target.address;
+        let direct = |address: &String| Path::Direct(address.as_str().into());
+        // The table is empty until this peer has a cluster state.
+        let known = self.paths.dial_order(*peer, slot);
+        let mut order = known.unwrap_or_else(|| addresses.iter().map(direct).collect());
+        // Only cluster state connections use the fallbacks. The voters learn the new addresses that
+        // way, and distribute them to all other peers.
+        if target.purpose == Purpose::Meta {
+            order.extend(self.fallbacks.iter().filter(|one| !addresses.contains(one)).map(direct));
+        }
+        order
+    }
+
+    /// Returns the first result of `then` on an authenticated connection. `mtu` limits its packets.
+    fn try_paths<T>(
+        &self,
+        target: &DialTarget,
+        paths: Vec<Path>,
+        mtu: Option<u16>,
+        then: fn(Handshake, &Path) -> Result<T, HandshakeError>,
+    ) -> Result<T, DialError> {
+        let membership =
+            self.trust.membership().ok_or(DialError::other("this peer is not in a cluster"))?;
+        let PeerAddress { peer, key, addresses } = &target.address;
+        let is_own = |path: &Path| matches!(path, Path::Direct(one) if addresses.iter().any(|own| **own == **one));
+        let own = paths.iter().filter(|path| is_own(path)).count();
+        let (mut failure, mut refusals) = (DialError::other("the peer has no address"), 0);
+        let (dialer, peer) = (self.clone(), *peer);
+        let connect = move |path: &Path| match path {
+            Path::Direct(address) => connect_any(address, mtu),
+            Path::Relay(relay) => dialer.connect_through(*relay, peer).map_err(io::Error::other),
+        };
+        for (path, connected) in ConnectRace::new(paths, connect) {
+            let kind = connected.as_ref().err().map(io::Error::kind);
+            refusals += usize::from(is_own(&path) && kind == Some(ErrorKind::ConnectionRefused));
+            failure.is_silent |= kind.is_some_and(is_silence);
+            let attempt = |socket: TcpStream| -> Result<T, HandshakeError> {
+                let dial = Dial::Member(*key);
+                then(
+                    Handshake::dial(socket, &self.trust, dial, &membership, target.purpose)?,
+                    &path,
+                )
+            };
+            match connected.map_err(HandshakeError::from).and_then(attempt) {
+                Ok(result) => return Ok(result),
+                Err(error) => failure.record(&path, &error),
+            }
+        }
+        failure.is_refused = refusals > 0 && refusals == own;
+        Err(failure)
+    }
+
+    /// Returns a socket whose bytes `relay` passes to and from `peer`. The relay is dialled directly.
+    fn connect_through(&self, relay: PeerId, peer: PeerId) -> Result<TcpStream, DialError> {
+        let address = self.book.peer(relay).ok_or(DialError::other("no address is known"))?;
+        let target = DialTarget { address, purpose: Purpose::Relay(peer) };
+        let mut paths = self.order(&target, 0);
+        paths.retain(|path| matches!(path, Path::Direct(_)));
+        self.try_paths(&target, paths, None, |handshake, _| Ok(handshake.into_relayed()))
+    }
+}
+
+fn establish(handshake: Handshake, path: &Path) -> Result<Established, HandshakeError> {
+    Ok(Established { origin: Origin::Dialled(path.clone()), ..handshake.finish()? })
+}
+
+fn ping(handshake: Handshake, _: &Path) -> Result<(), HandshakeError> {
+    handshake.ping()
+}
+
+/// Returns whether a failure to connect shows that no packet has come back from the host.
+fn is_silence(kind: ErrorKind) -> bool {
+    use ErrorKind::{HostUnreachable, NetworkDown, NetworkUnreachable, TimedOut};
+    matches!(kind, TimedOut | HostUnreachable | NetworkUnreachable | NetworkDown)
 }
 
 /// Runs `attempt` on a new thread, and calls `done` exactly once.
@@ -131,6 +273,8 @@ pub struct DialError {
     pub is_refused: bool,
     /// At some address, the connection or its handshake timed out.
     pub is_timeout: bool,
+    /// At some address, the host did not respond at all.
+    pub is_silent: bool,
     /// The peer's branch, if it descends from a different recovery of the cluster.
     pub branch: Option<u64>,
     /// A member reported that this peer has been removed from the cluster.
@@ -148,75 +292,26 @@ impl DialError {
             message: message.into(),
             is_refused: false,
             is_timeout: false,
+            is_silent: false,
             branch: None,
             is_removal: false,
             duplicate: None,
             outdated: None,
         }
     }
-}
 
-/// Tries the peer's addresses in order, and then `fallbacks`. Blocks.
-///
-/// # Errors
-/// [`DialError`] if no address yields an authenticated connection, or there is no membership.
-pub fn dial_member(
-    trust: &TrustRoot,
-    target: &DialTarget,
-    fallbacks: &[String],
-) -> Result<Established, DialError> {
-    try_addresses(trust, target, fallbacks, None, |handshake| Ok(handshake.finish()?))
-}
-
-/// Returns the first result of `then` on an authenticated connection. `mtu` limits its packets.
-fn try_addresses<T>(
-    trust: &TrustRoot,
-    target: &DialTarget,
-    fallbacks: &[String],
-    mtu: Option<u16>,
-    then: impl Fn(Handshake) -> Result<T, HandshakeError>,
-) -> Result<T, DialError> {
-    let membership =
-        trust.membership().ok_or_else(|| DialError::other("this peer is not in a cluster"))?;
-    let mut last = "the peer has no address".to_owned();
-    let mut refusals = 0;
-    let mut branch = None;
-    let mut is_removal = false;
-    let mut is_timeout = false;
-    let mut duplicate = None;
-    let mut outdated = None;
-    let own = &target.address.addresses;
-    let others = fallbacks.iter().filter(|address| !own.contains(address));
-    for (at, address) in own.iter().chain(others).enumerate() {
-        let attempt = |socket: TcpStream| -> Result<T, HandshakeError> {
-            let dial = Dial::Member(target.address.key);
-            then(Handshake::dial(socket, trust, dial, &membership, target.purpose)?)
+    /// Adds the failure of one attempt.
+    fn record(&mut self, path: &Path, error: &HandshakeError) {
+        self.branch = error.other_branch().or(self.branch);
+        self.is_removal |= error.is_removal();
+        self.is_timeout |= matches!(error, HandshakeError::TooSlow);
+        self.duplicate = error.duplicate().map(Box::new).or(self.duplicate.take());
+        self.outdated = error.outdated().map(Box::new).or(self.outdated.take());
+        self.message = match path {
+            Path::Direct(address) => format!("{address}: {error}"),
+            Path::Relay(relay) => format!("through {relay}: {error}"),
         };
-        let connected = connect_any(address, mtu);
-        let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-        refusals += usize::from(at < own.len() && connected.as_ref().is_err_and(is_refusal));
-        match connected.map_err(HandshakeError::from).and_then(attempt) {
-            Ok(result) => return Ok(result),
-            Err(error) => {
-                branch = error.other_branch().or(branch);
-                is_removal |= error.is_removal();
-                is_timeout |= matches!(error, HandshakeError::TooSlow);
-                duplicate = error.duplicate().map(Box::new).or(duplicate);
-                outdated = error.outdated().map(Box::new).or(outdated);
-                last = format!("{address}: {error}");
-            }
-        }
     }
-    let is_refused = refusals > 0 && refusals == own.len();
-    Err(DialError {
-        message: last,
-        is_refused,
-        is_timeout,
-        branch,
-        is_removal,
-        duplicate,
-        outdated,
-    })
 }
 
 /// Connects to `host:port`, trying each resolved address with a timeout. Blocks.

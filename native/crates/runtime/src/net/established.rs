@@ -8,11 +8,14 @@ use shoal_wire::hello::Greeting;
 use shoal_wire::link::Link;
 use shoal_wire::stream::SendBuf;
 
+use super::paths::Origin;
+
 /// A connection that has completed TLS and the hello, ready for `PeerConns::adopt`.
 pub struct Established {
     pub socket: OwnedFd,
     pub link: Link,
     pub greeting: Greeting,
+    pub origin: Origin,
     /// Encrypted bytes that have not been sent yet.
     pub unsent: SendBuf,
     /// Frames that arrived together with the end of the hello.

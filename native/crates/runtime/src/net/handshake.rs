@@ -3,21 +3,22 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use shoal_meta::codec::DecodeError;
 use shoal_wire::codec::CodecError;
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
-use shoal_wire::hello::{Duplicate, Greeting, HelloRefusal, Purpose};
+use shoal_wire::hello::{Duplicate, Greeting, HelloRefusal, PROTOCOL_PATHS, Purpose};
 use shoal_wire::link::{Link, LinkError, LinkHandler, LinkStatus};
 use shoal_wire::stream::SendBuf;
 use shoal_wire::trust::Dial;
 
 use super::established::{EarlyFrame, Established};
+use super::paths::Origin;
 use super::protocol_levels::outdated_by;
-use super::socket_options::{limit_unsent, set_options};
+use super::socket_options::{limit_unsent, set_options, shorten_timers};
 use super::trust_root::{Membership, TrustRoot};
 use crate::os::clock;
 
@@ -27,7 +28,7 @@ const IO_TIMEOUT: Duration = Duration::from_secs(3);
 /// handshake slot indefinitely by trickling bytes.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(5);
 /// The padding of a probe. It needs several packets of the largest size on a jumbo frame network.
-const PROBE_BYTES: usize = 24 << 10;
+pub(super) const PROBE_BYTES: usize = 24 << 10;
 
 /// The reason why a handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +86,8 @@ impl HandshakeError {
 /// A connection that has completed the hello and still uses blocking I/O.
 pub struct Handshake {
     socket: TcpStream,
+    /// The address of the other side, which the socket no longer reports after a reset.
+    source: IpAddr,
     pub link: Link,
     out: SendBuf,
     frames: VecDeque<EarlyFrame>,
@@ -151,7 +154,8 @@ impl Handshake {
         set_options(&socket)?;
         socket.set_read_timeout(Some(IO_TIMEOUT))?;
         socket.set_write_timeout(Some(IO_TIMEOUT))?;
-        Ok(Self { socket, link, out: SendBuf::new(), frames: VecDeque::new() })
+        let source = socket.peer_addr()?.ip();
+        Ok(Self { socket, source, link, out: SendBuf::new(), frames: VecDeque::new() })
     }
 
     fn open(mut self, admit: Admit<'_>) -> Result<Self, HandshakeError> {
@@ -223,10 +227,10 @@ impl Handshake {
         self.receive_within(Kind::Pong, IO_TIMEOUT).map(drop)
     }
 
-    /// Answers pings until the remote side closes the connection, for at most five seconds. Blocks.
-    pub fn answer_pings(mut self) {
-        // The link itself answers them. Only the remote side needs to know the outcome.
-        let _ = self.receive(Kind::Pong);
+    /// Returns the socket of a connection whose purpose is to be relayed. The relay sends nothing of its
+    /// own after its reply to the hello.
+    pub fn into_relayed(self) -> TcpStream {
+        self.socket
     }
 
     fn read(&mut self) -> Result<(), HandshakeError> {
@@ -255,7 +259,8 @@ impl Handshake {
         *self.link.greeting().expect("a handshake that is returned is open")
     }
 
-    /// Clears the socket's timeouts, so that a ring thread can adopt the connection.
+    /// Clears the socket's timeouts, so that a ring thread can adopt the connection. It counts as
+    /// accepted, until the dialer names its path.
     ///
     /// # Errors
     /// If the socket options cannot be set.
@@ -263,9 +268,20 @@ impl Handshake {
         self.socket.set_read_timeout(None)?;
         self.socket.set_write_timeout(None)?;
         let greeting = self.greeting();
-        let Self { socket, link, out, frames } = self;
+        if greeting.protocol >= PROTOCOL_PATHS {
+            shorten_timers(&self.socket);
+        }
+        let origin = Origin::Accepted(self.source);
+        let Self { socket, link, out, frames, .. } = self;
         let early = frames.into();
-        Ok(Established { socket: OwnedFd::from(socket), link, greeting, unsent: out, early })
+        Ok(Established {
+            socket: OwnedFd::from(socket),
+            link,
+            greeting,
+            origin,
+            unsent: out,
+            early,
+        })
     }
 }
 

@@ -3,20 +3,21 @@
 //! thread, and dials the addresses whose answers it needs.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use shoal_meta::local::{Admission, ProcessGate};
 use shoal_types::PeerId;
 use shoal_wire::hello::{Duplicate, Greeting, HelloRefusal, Purpose};
+use shoal_wire::paths::Path;
 
-use super::dialer::dial_member;
-use super::{AddressBook, DialTarget, TrustRoot};
+use super::paths::Origin;
+use super::{AddressBook, DialTarget, Dialer};
 use crate::os::clock;
 
 /// The current process of each peer.
 pub struct KnownProcesses {
-    trust: Arc<TrustRoot>,
+    dialer: Arc<Dialer>,
     book: Arc<AddressBook>,
     lease_ms: u64,
     gate: Mutex<ProcessGate>,
@@ -25,8 +26,8 @@ pub struct KnownProcesses {
 }
 
 impl KnownProcesses {
-    pub fn new(trust: Arc<TrustRoot>, book: Arc<AddressBook>, lease_ms: u64) -> Self {
-        Self { trust, book, lease_ms, gate: Mutex::default(), checks: Mutex::default() }
+    pub fn new(dialer: Arc<Dialer>, book: Arc<AddressBook>, lease_ms: u64) -> Self {
+        Self { dialer, book, lease_ms, gate: Mutex::default(), checks: Mutex::default() }
     }
 
     /// Decides on a member's connection from the host `from`. For a process that is not current, this
@@ -59,8 +60,14 @@ impl KnownProcesses {
     /// Returns the nonce and the address of the process that runs at a registered address of `peer`.
     fn identify(&self, peer: PeerId) -> Option<(u64, SocketAddr)> {
         let target = DialTarget { address: self.book.peer(peer)?, purpose: Purpose::Identify };
-        let answered = dial_member(&self.trust, &target, &[]).ok()?;
-        Some((answered.greeting.nonce, TcpStream::from(answered.socket).peer_addr().ok()?))
+        let answered = self.dialer.dial_member(&target, 0).ok()?;
+        let address = match answered.origin {
+            Origin::Dialled(Path::Relay(_)) => {
+                target.address.addresses.first()?.to_socket_addrs().ok()?.next()?
+            }
+            _ => TcpStream::from(answered.socket).peer_addr().ok()?,
+        };
+        Some((answered.greeting.nonce, address))
     }
 
     /// See [`ProcessGate::record_answer`].

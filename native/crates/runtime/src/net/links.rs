@@ -1,28 +1,45 @@
 //! Routes a thread's requests to stores: through a port if the store is in this process, and over
 //! one encrypted connection per disk otherwise. It dials on demand and redials with backoff. Heads
 //! on I/O threads and joining members on store threads both use it.
+//!
+//! It also moves a connection when the path table prefers another path (docs/internals/paths.md).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use shoal_types::fast_hash::FastMap;
 use shoal_types::{Backoff, DiskId, PeerId, Reply, Request};
 
 use super::conns::{ConnEvent, PeerConns};
 use super::dialer::{DialError, DialTarget, Dialer};
-use super::{AddressBook, DirectRead, Established, LocalReply, LocalRequest, StorePort};
+use super::{
+    AddressBook, DirectRead, Established, LocalReply, LocalRequest, StorePort, Subscription,
+};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 use shoal_wire::hello::Purpose;
+use shoal_wire::paths::Move;
 
 /// The backoff after a failed dial.
 const BACKOFF_US: Backoff = Backoff { first: 50_000, max: 2_000_000 };
 /// A store that has replied to any request within this time counts as responsive.
 const RESPONSIVE_US: u64 = 1_000_000;
+/// How long a move waits for the replies on a path that still works. The requests are then resent.
+const DRAIN_US_MAX: u64 = 500_000;
+/// The delay before a move is tried again.
+const MOVE_RETRY_US: u64 = 500_000;
+
+/// Makes the threads start with different paths.
+static FIRST_SLOT: AtomicUsize = AtomicUsize::new(0);
 
 /// A message from another thread to a thread's [`Links`].
 pub enum LinkMessage {
     /// A dial has finished.
     Dialled { disk: DiskId, result: Result<Box<Established>, DialError> },
+    /// The dial of a connection that is to replace a link's current one has finished.
+    Redialled { disk: DiskId, result: Result<Box<Established>, DialError> },
+    /// Connections may belong on other paths.
+    PathsChanged,
     /// A store of this process has opened, or has closed (`None`).
     Local { disk: DiskId, store: Option<StorePort> },
     /// Disks may have been removed from the address book.
@@ -57,6 +74,13 @@ enum State {
     Up {
         conn: usize,
     },
+    /// The link is about to move to `next`. Requests are queued until `conn` has no outstanding ones.
+    Draining {
+        conn: usize,
+        next: Box<Established>,
+        waiting: Vec<(u64, u64, Request)>,
+        until_us: u64,
+    },
     Down {
         since_us: u64,
         retry_at_us: u64,
@@ -69,6 +93,23 @@ struct Link {
     failures: u32,
     /// The time of the store's latest reply to this thread.
     last_reply_us: u64,
+    /// Selects one of several equally good paths.
+    slot: usize,
+    /// A connection on a better path is being dialled.
+    is_redialling: bool,
+}
+
+impl Link {
+    fn new(state: State, slot: usize) -> Self {
+        Self { state, failures: 0, last_reply_us: 0, slot, is_redialling: false }
+    }
+
+    fn conn(&self) -> Option<usize> {
+        match self.state {
+            State::Up { conn } | State::Draining { conn, .. } => Some(conn),
+            State::Local { .. } | State::Dialling { .. } | State::Down { .. } => None,
+        }
+    }
 }
 
 /// One thread's links to stores, by disk.
@@ -82,12 +123,20 @@ pub struct Links {
     by_conn: FastMap<usize, DiskId>,
     /// The local stores for which requests are queued.
     unflushed: Vec<DiskId>,
+    next_slot: usize,
+    /// When to compare the connections with the path table.
+    review_at_us: Option<u64>,
+    _subscription: Subscription,
 }
 
 impl Links {
     /// Creates an empty set of links. `port` must deliver to the calling thread's `on_message`.
     pub fn new(port: ReplyPort, book: Arc<AddressBook>, dialer: Arc<Dialer>) -> Self {
+        let notify = port.clone();
         Self {
+            _subscription: dialer.paths().subscribe(move || notify(LinkMessage::PathsChanged)),
+            next_slot: FIRST_SLOT.fetch_add(1, Ordering::Relaxed),
+            review_at_us: None,
             port,
             book,
             dialer,
@@ -118,7 +167,9 @@ impl Links {
                 self.unflushed.extend(queued.is_empty().then_some(disk));
                 queued.push(LocalRequest { owner, request_id, request });
             }
-            State::Dialling { waiting } => waiting.push((owner, request_id, request)),
+            State::Dialling { waiting } | State::Draining { waiting, .. } => {
+                waiting.push((owner, request_id, request));
+            }
             State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, request),
             State::Down { .. } => events.push(LinkEvent::Disconnected { disk }),
         }
@@ -178,6 +229,12 @@ impl Links {
         link.is_some_and(|link| now_us.saturating_sub(link.last_reply_us) < RESPONSIVE_US)
     }
 
+    /// Returns whether the store is remote and connected. A link that has just moved is, although it has
+    /// reported `Disconnected` in order to have its requests resent.
+    pub fn is_connected(&self, disk: DiskId) -> bool {
+        self.links.get(&disk).and_then(Link::conn).is_some()
+    }
+
     fn record_reply(&mut self, disk: DiskId, now_us: u64) {
         if let Some(link) = self.links.get_mut(&disk) {
             link.last_reply_us = now_us;
@@ -185,14 +242,14 @@ impl Links {
     }
 
     fn open(&mut self, disk: DiskId) {
-        let state = match self.locals.get(&disk) {
-            Some(store) => State::Local { store: store.clone(), queued: Vec::new() },
-            None => {
-                self.dial(disk);
-                State::Dialling { waiting: Vec::new() }
-            }
-        };
-        self.links.insert(disk, Link { state, failures: 0, last_reply_us: 0 });
+        if let Some(store) = self.locals.get(&disk) {
+            let state = State::Local { store: store.clone(), queued: Vec::new() };
+            self.links.insert(disk, Link::new(state, self.next_slot));
+            return;
+        }
+        self.next_slot += 1;
+        self.links.insert(disk, Link::new(State::Dialling { waiting: Vec::new() }, self.next_slot));
+        self.dial(disk);
     }
 
     fn dial(&self, disk: DiskId) {
@@ -200,8 +257,8 @@ impl Links {
         let done = move |result| port(LinkMessage::Dialled { disk, result });
         match self.book.owner(disk) {
             Some(address) => {
-                let purpose = Purpose::Replication(disk);
-                self.dialer.dial(DialTarget { address, purpose }, done);
+                let target = DialTarget { address, purpose: Purpose::Replication(disk) };
+                self.dialer.dial_in_slot(target, self.links[&disk].slot, done);
             }
             None => done(Err(DialError::other(format!("the owner of {disk} is unknown")))),
         }
@@ -244,6 +301,12 @@ impl Links {
                 // early frames.
                 let conn = conns.adopt(*established, reactor, &mut Vec::new());
                 self.on_up(disk, conn, conns, events);
+                // The table may have changed during the dial.
+                self.review_at_us = Some(now_us);
+            }
+            LinkMessage::PathsChanged => self.review_at_us = Some(now_us),
+            LinkMessage::Redialled { disk, result } => {
+                self.on_redialled(now_us, disk, result.ok(), conns);
             }
             LinkMessage::Dialled { disk, result: Err(_) } => {
                 // Ignore a stale failure. If the store has opened locally meanwhile, no further
@@ -335,35 +398,133 @@ impl Links {
             }
             ConnEvent::Closed { conn, .. } if self.by_conn.contains_key(&conn) => {
                 let disk = self.by_conn.remove(&conn)?;
-                self.on_down(now_us, disk, events);
+                // Otherwise the link has moved away from this connection.
+                if self.links.get(&disk)?.conn() == Some(conn) {
+                    self.on_down(now_us, disk, events);
+                }
+                None
+            }
+            ConnEvent::Observed { observation, .. } => {
+                self.dialer.paths().observe(observation);
                 None
             }
             other => Some(other),
         }
     }
 
-    /// Redials the links whose backoff has expired.
-    pub fn tick(&mut self, now_us: u64) {
+    /// Redials the links whose backoff has expired, and advances the moves.
+    pub fn tick(
+        &mut self,
+        now_us: u64,
+        conns: &mut PeerConns,
+        reactor: &mut Reactor<Tag>,
+        events: &mut Vec<LinkEvent>,
+    ) {
         let is_due = |link: &Link| match link.state {
             State::Down { retry_at_us, .. } => retry_at_us <= now_us,
+            State::Draining { conn, until_us, .. } => until_us <= now_us || conns.is_drained(conn),
             _ => false,
         };
         let due: Vec<DiskId> =
             self.links.iter().filter(|(_, link)| is_due(link)).map(|(disk, _)| *disk).collect();
         for disk in due {
             let link = self.links.get_mut(&disk).expect("listed above");
-            link.state = State::Dialling { waiting: Vec::new() };
-            self.dial(disk);
+            match std::mem::replace(&mut link.state, State::Dialling { waiting: Vec::new() }) {
+                State::Draining { conn: old, next, waiting, .. } => {
+                    let conn = conns.adopt(*next, reactor, &mut Vec::new());
+                    link.state = State::Up { conn };
+                    self.by_conn.insert(conn, disk);
+                    self.leave(disk, old, waiting, conns, events);
+                    self.review_at_us = Some(now_us);
+                }
+                _ => self.dial(disk),
+            }
+        }
+        if self.review_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
+            self.review(conns);
         }
     }
 
-    /// Returns the time of the next redial, if any.
+    /// Returns when `tick` may have work.
     pub fn next_deadline_us(&self) -> Option<u64> {
         let due = |link: &Link| match link.state {
-            State::Down { retry_at_us, .. } => Some(retry_at_us),
+            State::Down { retry_at_us: at_us, .. } | State::Draining { until_us: at_us, .. } => {
+                Some(at_us)
+            }
             _ => None,
         };
-        self.links.values().filter_map(due).min()
+        self.links.values().filter_map(due).chain(self.review_at_us).min()
+    }
+
+    // Moving to another path.
+
+    /// Returns where a connection of this thread should move, if anywhere. See [`Paths::placement`].
+    ///
+    /// [`Paths::placement`]: super::Paths::placement
+    pub fn placement(&self, conn: usize, slot: Option<usize>, conns: &PeerConns) -> Option<Move> {
+        let (peer, origin) = conns.origin(conn)?;
+        self.dialer.paths().placement(peer, origin, slot)
+    }
+
+    /// Dials a new connection for each link that belongs on another path.
+    fn review(&mut self, conns: &PeerConns) {
+        let misplaced = self.links.iter().filter_map(|(disk, link)| match link.state {
+            State::Up { conn } if !link.is_redialling => {
+                let wanted = self.placement(conn, Some(link.slot), conns)?;
+                Some((*disk, self.book.owner(*disk)?, wanted.to))
+            }
+            _ => None,
+        });
+        for (disk, address, path) in misplaced.collect::<Vec<_>>() {
+            self.links.get_mut(&disk).expect("listed above").is_redialling = true;
+            let port = self.port.clone();
+            let done = move |result| port(LinkMessage::Redialled { disk, result });
+            let target = DialTarget { address, purpose: Purpose::Replication(disk) };
+            self.dialer.dial_on(target, path, done);
+        }
+    }
+
+    fn on_redialled(
+        &mut self,
+        now_us: u64,
+        disk: DiskId,
+        next: Option<Box<Established>>,
+        conns: &PeerConns,
+    ) {
+        self.review_at_us.get_or_insert(now_us + MOVE_RETRY_US);
+        // The link may have been removed or disconnected during the dial, or its path may have recovered.
+        let Some(link) = self.links.get_mut(&disk) else { return };
+        link.is_redialling = false;
+        let (&State::Up { conn }, slot, Some(next)) = (&link.state, link.slot, next) else {
+            return;
+        };
+        let Some(wanted) = self.placement(conn, Some(slot), conns) else { return };
+        let until_us = if wanted.is_urgent { now_us } else { now_us + DRAIN_US_MAX };
+        let link = self.links.get_mut(&disk).expect("found above");
+        link.state = State::Draining { conn, next, waiting: Vec::new(), until_us };
+    }
+
+    /// Closes the connection from which a link has moved. If requests are unanswered there, their owners
+    /// see an ordinary reconnection and resend them, together with those in `waiting`.
+    fn leave(
+        &mut self,
+        disk: DiskId,
+        old: usize,
+        waiting: Vec<(u64, u64, Request)>,
+        conns: &mut PeerConns,
+        events: &mut Vec<LinkEvent>,
+    ) {
+        if conns.is_drained(old) {
+            // Its last replies may still be queued as events, so it stays in `by_conn` until it has closed.
+            conns.close(old);
+            for (owner, request_id, request) in waiting {
+                self.send(disk, owner, request_id, request, conns, events);
+            }
+        } else {
+            self.by_conn.remove(&old);
+            conns.reset(old);
+            events.extend([LinkEvent::Disconnected { disk }, LinkEvent::Connected { disk }]);
+        }
     }
 
     /// Drops the links to disks that have left the map, which would otherwise be redialled forever.
@@ -377,7 +538,7 @@ impl Links {
 
     /// Closes and removes a link.
     fn forget(&mut self, disk: DiskId, conns: &mut PeerConns) {
-        if let Some(Link { state: State::Up { conn }, .. }) = self.links.remove(&disk) {
+        if let Some(conn) = self.links.remove(&disk).and_then(|link| link.conn()) {
             self.by_conn.remove(&conn);
             conns.close(conn);
         }
@@ -430,7 +591,7 @@ mod tests {
         let stays = DiskId(2);
         for disk in [removed, stays] {
             let state = State::Down { since_us: 1, retry_at_us: 2 };
-            links.links.insert(disk, Link { state, failures: u32::MAX, last_reply_us: 0 });
+            links.links.insert(disk, Link { failures: u32::MAX, ..Link::new(state, 0) });
         }
         book.replace([], [(stays, PeerId(1))]);
         links.on_message(1, LinkMessage::DisksChanged, &mut conns, &mut reactor, &mut events);

@@ -110,10 +110,6 @@ fn serve(
     match handshake.greeting().purpose {
         // A member may also ask to join, if it never learned that it was admitted.
         Purpose::Join => admit(handshake, &peer.key, handler, slot),
-        Purpose::Probe => {
-            handshake.answer_pings();
-            Ok(())
-        }
         purpose => {
             handler.receive(purpose, handshake.finish()?);
             Ok(())

@@ -2,9 +2,12 @@
 //!
 //! [`Dialer`] and [`Listener`] authenticate connections on short-lived threads. A ring thread then
 //! drives them through its [`PeerConns`], and reaches stores by disk ID through its [`Links`].
+//! [`Paths`] decides over which network each connection runs.
 
 mod address_book;
 mod conn;
+mod conn_health;
+mod connect_race;
 mod conns;
 mod dialer;
 mod established;
@@ -14,6 +17,7 @@ mod known_processes;
 mod links;
 mod listener;
 mod local_store;
+mod paths;
 mod protocol_levels;
 mod send_queue;
 mod socket_options;
@@ -30,6 +34,7 @@ pub use listener::{AcceptHandler, Listener};
 pub use local_store::{
     DirectRead, DiskRead, LocalReply, LocalRequest, LocalStore, StorePort, read_reply,
 };
+pub use paths::{Paths, Relay, Subscription, start_monitor};
 pub use protocol_levels::at_cluster_level;
 pub use socket_options::{set_client_options, set_options};
 pub use trust_root::{Membership, TrustRoot};

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
 use std::time::Duration;
 
 /// Data that stays unacknowledged for this long closes the connection. Otherwise the retransmission
@@ -14,6 +14,13 @@ const KEEPALIVE_INTERVAL_S: libc::c_int = 2;
 const KEEPALIVE_TRIES: libc::c_int = 3;
 /// With [`limit_unsent`], the kernel accepts no more data while this much is unsent.
 const UNSENT_BYTES_MAX: libc::c_int = 128 << 10;
+/// The options of Linux 6.15 that bound TCP's timers, from include/uapi/linux/tcp.h.
+const TCP_RTO_MIN_US: libc::c_int = 45;
+const TCP_DELACK_MAX_US: libc::c_int = 46;
+/// The kernel rejects less than two timer ticks, which are 20 ms at the lowest tick rate.
+const DELAYED_ACK_US_MAX: libc::c_int = 20_000;
+/// The shortest retransmission timeout, instead of 200 ms. It must exceed the other side's delay.
+const RETRANSMIT_US_MIN: libc::c_int = 30_000;
 
 /// Disables Nagle's algorithm, and enables the detection of a dead host.
 ///
@@ -27,6 +34,35 @@ pub fn set_options(socket: &TcpStream) -> io::Result<()> {
     tcp(libc::TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)?;
     tcp(libc::TCP_KEEPCNT, KEEPALIVE_TRIES)?;
     tcp(libc::TCP_USER_TIMEOUT, UNACKNOWLEDGED_MAX_MS)
+}
+
+/// Lets TCP retransmit sooner, if the kernel can. Use it only if the other side does the same.
+pub fn shorten_timers(socket: &TcpStream) {
+    let tcp = |option, value| set(socket, libc::IPPROTO_TCP, option, value);
+    let _unsupported = tcp(TCP_DELACK_MAX_US, DELAYED_ACK_US_MAX)
+        .and_then(|()| tcp(TCP_RTO_MIN_US, RETRANSMIT_US_MIN));
+}
+
+/// Makes closing the socket discard its unsent data, and reset the connection.
+pub fn discard_on_close(socket: BorrowedFd<'_>) {
+    let linger = libc::linger { l_onoff: 1, l_linger: 0 };
+    let (value, length) = ((&raw const linger).cast(), size_of_val(&linger) as libc::socklen_t);
+    // SAFETY: the kernel reads `length` bytes of `linger`. After a failure, the close is an orderly one.
+    unsafe {
+        libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_LINGER, value, length)
+    };
+}
+
+/// Returns TCP's statistics of a socket. The fields that the kernel does not provide are zero.
+pub fn tcp_info(socket: BorrowedFd<'_>) -> libc::tcp_info {
+    let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: all fields are integers, and the kernel writes at most `length` bytes.
+    unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        let value = (&raw mut info).cast();
+        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, value, &mut length);
+        info
+    }
 }
 
 /// Keeps a backlog out of the socket's buffer, where a light volume could not overtake it. This is for the

@@ -3,6 +3,7 @@
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use shoal_control::reply::VoterAnswer;
 use shoal_control::{ControlError, Event as ControlEvent, PreparedReply, Responder};
 use shoal_types::DiskId;
 
@@ -18,6 +19,9 @@ use crate::control::Call;
 use crate::threads::io::volumes::HeadNotice;
 use crate::threads::meta::MetaNotice;
 use crate::threads::store::StoreNotice;
+
+/// Receives the answers of the voters that this peer reaches.
+pub type OnVoters = Box<dyn FnOnce(Vec<VoterAnswer>) + Send>;
 
 /// A request, a notice from another thread, or the result of work that a component started.
 pub enum Event {
@@ -39,6 +43,8 @@ pub enum Event {
     Recovery(RecoveryEvent),
     Integrity(IntegrityEvent),
     Shutdown(ShutdownEvent),
+    /// Asks the other voters for their leader, unless this peer reaches one.
+    AskVoters(OnVoters),
     /// Sends a reply once all earlier events have been handled.
     Reply(PreparedReply),
     /// Sends an event to the control process.

@@ -189,6 +189,11 @@ impl Supervisor {
                 let followup = recovery::handle(context, event, heads, devices, disks);
                 self.follow_up(followup);
             }
+            Event::AskVoters(done) => {
+                let reporter =
+                    Reporter::new(&self.context, &self.disks, &self.heads, &self.integrity);
+                self.peer_queries.ask_voters(done, &reporter);
+            }
             Event::Reply(reply) => reply.send(),
             Event::Broadcast(event) => self.context.broadcast(&event),
             Event::Followup(followup) => self.follow_up(followup),

@@ -13,9 +13,8 @@ use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::{Dial, MemberKeys};
 
 use super::*;
-use crate::net::dialer::dial_member;
 use crate::net::established::EarlyFrame;
-use crate::net::{ConnEvent, DialTarget, Dialer, Membership, PeerAddress, PeerConns};
+use crate::net::{ConnEvent, DialTarget, Dialer, Membership, Paths, PeerAddress, PeerConns};
 use crate::ring::{Reactor, mailbox};
 
 const CLUSTER: [u8; 16] = [7; 16];
@@ -127,7 +126,10 @@ fn a_member_is_found_at_a_fallback_address_and_reports_a_removal() {
     let address = PeerAddress { peer: PeerId(2), key: key(2).public(), addresses: vec![dead] };
     let target = DialTarget { address, purpose: Purpose::Meta };
     let fallbacks = [one, two].map(|address| address.to_string());
-    let dial = |fallbacks: &[String]| dial_member(&trust_of_one, &target, fallbacks);
+    let dial = |fallbacks: &[String]| {
+        let (trust, paths) = (trust_of_one.clone(), Paths::new().unwrap().0);
+        Dialer::with_paths(trust, Arc::default(), paths, fallbacks.to_vec()).dial_member(&target, 0)
+    };
     let refused = |fallbacks: &[String]| dial(fallbacks).err().expect("the dial fails");
     assert!(refused(&[]).is_refused);
     assert!(refused(&fallbacks[..1]).is_refused, "only its own addresses count");
@@ -148,8 +150,8 @@ fn a_connection_from_an_earlier_incarnation_is_outdated() {
     let addresses = vec![address.to_string()];
     let address = PeerAddress { peer: PeerId(2), key: key(2).public(), addresses };
     let target = DialTarget { address, purpose: Purpose::Meta };
-    let dialled = dial_member(&trust, &target, &[]).unwrap();
     let dialer = Dialer::new(trust.clone());
+    let dialled = dialer.dial_member(&target, 0).unwrap();
     assert!(!dialer.is_outdated(&dialled));
     membership.greeter.incarnation += 1;
     trust.set_membership(Some(membership));

@@ -1,6 +1,6 @@
 //! Routes the connections that the listener accepts: replication goes to a store, consensus and
-//! queries go to the metadata thread, and forwarders and join requests go to the supervisor. It runs on the
-//! listener's threads.
+//! queries go to the metadata thread, probes to the path monitor, and forwarders and join requests to the
+//! supervisor. It runs on the listener's threads.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -15,7 +15,7 @@ use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use tracing::warn;
 
 use super::MembershipEvent;
-use crate::net::{AcceptHandler, Established, HandshakeError, KnownProcesses};
+use crate::net::{AcceptHandler, Established, HandshakeError, KnownProcesses, Paths, Relay};
 use crate::supervisor::volumes::VolumeEvent;
 use crate::supervisor::{EventSender, StoreDirectory};
 use crate::threads::meta::{MetaHandle, MetaMessage};
@@ -31,6 +31,8 @@ pub struct ConnectionRouter {
     stores: Arc<StoreDirectory>,
     meta: MetaHandle,
     processes: Arc<KnownProcesses>,
+    paths: Arc<Paths>,
+    relay: Relay,
     events: EventSender,
     logged_refusals: Mutex<HashSet<String>>,
 }
@@ -40,9 +42,11 @@ impl ConnectionRouter {
         stores: Arc<StoreDirectory>,
         meta: MetaHandle,
         processes: Arc<KnownProcesses>,
+        paths: Arc<Paths>,
         events: EventSender,
     ) -> Self {
-        Self { stores, meta, processes, events, logged_refusals: Mutex::default() }
+        let relay = Relay::new(paths.clone());
+        Self { stores, meta, processes, paths, relay, events, logged_refusals: Mutex::default() }
     }
 
     /// Logs each caller and reason once, so that a non-member cannot fill the log by redialing.
@@ -62,6 +66,7 @@ impl AcceptHandler for ConnectionRouter {
                 true
             }
             Purpose::Forwarding(_) => true,
+            Purpose::Relay(_) => self.relay.has_room(),
             Purpose::Join => false,
         };
         if !is_served || self.meta.shared().duplicate().is_some() {
@@ -94,7 +99,9 @@ impl AcceptHandler for ConnectionRouter {
             Purpose::Forwarding(volume) => {
                 self.events.post(VolumeEvent::ForwarderConnected { volume, established });
             }
-            Purpose::Join | Purpose::Probe | Purpose::Identify => {}
+            Purpose::Probe => self.paths.answer_probes(established),
+            Purpose::Relay(target) => self.relay.start(*established, target),
+            Purpose::Join | Purpose::Identify => {}
         }
     }
 

@@ -238,10 +238,26 @@ impl Membership {
             book.replace(peers.map(address_of), owners);
             me.is_none_or(|me| state.peers().contains_key(&me))
         });
+        self.update_paths();
         self.update_join_gate();
         stores.send_to_all(|| StoreMessage::MembersChanged);
         self.context.meta.send(MetaMessage::MembersChanged);
         is_member != Some(false)
+    }
+
+    /// Passes the other peers to the path table. A process that was removed or refused has none.
+    fn update_paths(&self) {
+        let me = self.context.peer_id();
+        let members = self.context.meta.read(|state| {
+            let others = state.peers().values().filter(|peer| Some(peer.id) != me);
+            let member = |peer: &Peer| shoal_wire::paths::Member {
+                peer: peer.id,
+                addresses: data_addresses(peer),
+                may_relay: !peer.witness && !peer.client,
+            };
+            others.map(member).collect()
+        });
+        self.context.dialer.paths().set_members(members.unwrap_or_default());
     }
 
     /// This also runs on every tick, because a token expires without a change of the state.
@@ -308,6 +324,7 @@ impl Membership {
         let Duplicate { running, refused } = addresses;
         tracing::error!(%running, %refused, "this process is a clone of a running peer, and stops serving");
         self.context.meta.shared().mark_duplicate(addresses);
+        self.update_paths();
         self.context.meta.send(MetaMessage::Removed);
     }
 
@@ -316,6 +333,7 @@ impl Membership {
     /// Stops the metadata service and persists that the cluster has removed this peer.
     pub fn record_removal(&self) {
         self.context.meta.shared().mark_removed();
+        self.update_paths();
         self.context.meta.send(MetaMessage::Removed);
         if let Err(error) = self.persist_removal() {
             warn!(%error, "failed to persist this peer's removal; a restart will detect it again");
@@ -351,6 +369,7 @@ impl Membership {
         deleted.map_err(|error| ControlError::io("deleting the cluster's files", &error))?;
         self.context.trust.set_membership(None);
         self.context.meta.shared().set_final_state(None);
+        self.update_paths();
         Ok(())
     }
 }

@@ -17,11 +17,12 @@ use crate::threads::meta::MetaError;
 
 /// The results of the steps of a recovery.
 pub enum RecoveryEvent {
-    /// Quorum loss: the read barrier that tests for a quorum has completed.
+    /// Quorum loss: the read barrier that tests for a quorum has completed, and the voters were asked.
     QuorumTested {
         responder: Responder<reply::RecoveredCluster>,
         has_rival: bool,
         result: Result<(), MetaError>,
+        voters: Vec<reply::VoterAnswer>,
     },
     /// From disks: the disks have been read.
     DisksRead {
@@ -52,8 +53,8 @@ pub fn handle(
     disks: &mut Disks,
 ) -> Followup {
     match event {
-        RecoveryEvent::QuorumTested { responder, has_rival, result } => {
-            if let Err(error) = quorum_loss::check(context, has_rival, &result) {
+        RecoveryEvent::QuorumTested { responder, has_rival, result, voters } => {
+            if let Err(error) = quorum_loss::check(context, has_rival, &result, &voters) {
                 responder.answer(Err(error));
                 return Followup::None;
             }

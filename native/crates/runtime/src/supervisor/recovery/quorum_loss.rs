@@ -19,11 +19,11 @@ use tracing::error;
 
 use super::RecoveryEvent;
 use crate::os::clock;
-use crate::supervisor::Context;
 use crate::supervisor::disks::Disks;
 use crate::supervisor::errors::{io_error, meta_error, no_cluster};
 use crate::supervisor::membership::credentials;
 use crate::supervisor::peer_files::{FileError, generate_key};
+use crate::supervisor::{Context, Event};
 use crate::threads::meta::{MetaError, MetaMessage};
 
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,13 @@ pub fn start(
         return responder.answer(Err(ControlError::bad_request(message)));
     }
     let has_rival = context.meta.shared().rival().is_some();
-    context.barrier(move |result| RecoveryEvent::QuorumTested { responder, has_rival, result });
+    let events = context.events.clone();
+    // The voters are asked last, so that the leases of a leader that has just died have expired.
+    context.barrier(move |result| {
+        Event::AskVoters(Box::new(move |voters| {
+            events.post(RecoveryEvent::QuorumTested { responder, has_rival, result, voters });
+        }))
+    });
 }
 
 /// Decides whether the recovery may proceed. With a rival, it proceeds even if there is a quorum:
@@ -64,7 +70,23 @@ pub(super) fn check(
     context: &Context,
     has_rival: bool,
     barrier: &Result<(), MetaError>,
+    voters: &[reply::VoterAnswer],
 ) -> Result<(), ControlError> {
+    let led = voters.iter().find_map(|answer| Some((answer.voter, answer.leader?)));
+    if let Some((voter, leader)) = led
+        && !has_rival
+    {
+        let name = |peer| {
+            let name = context.meta.read(|state| Some(state.peers().get(&peer)?.name.clone()));
+            name.flatten().unwrap_or_else(|| peer.to_string())
+        };
+        let (voter, leader) = (name(voter), name(leader));
+        let message = format!(
+            "{voter} reports that the cluster is running and {leader} leads it: there is nothing to \
+             recover; repair the network between this peer and {leader}"
+        );
+        return Err(ControlError::new(ErrorCode::Conflict, message));
+    }
     match barrier {
         Ok(()) if !has_rival => {
             let message = "a majority of the voters answers: there is nothing to recover";

@@ -7,6 +7,7 @@ mod bench;
 mod golden_tests;
 mod liveness_events;
 mod log_deltas;
+mod network;
 mod path_mtu;
 mod peer_queries;
 mod secrets;
@@ -94,9 +95,10 @@ impl Supervisor {
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),
-            Request::GetMetrics(_, to) => {
-                to.answer(Ok(reply::Metrics { text: reporter.metrics_text() }))
-            }
+            Request::ListPaths(params, to) => self.peer_queries.paths(&params, to, &reporter),
+            Request::SetNetworks(params, to) => to.answer(network::set_networks(context, &params)),
+            Request::AskVoters(_, to) => self.peer_queries.voters(to, &reporter),
+            Request::GetMetrics(_, to) => to.answer(Ok(metrics(&reporter))),
             Request::GetCounters(_, to) => to.answer(Ok(reporter.io_counters())),
             Request::ListSlow(params, to) => to.answer(Ok(context.slow_log.slowest(params.limit))),
             Request::Shutdown(params, to) => {
@@ -129,6 +131,10 @@ fn hello(context: &Context, request: &params::HelloParams) -> Result<reply::Hell
         peer_id: context.peer_id(),
         cluster_id: context.trust.membership().map(|m| Hex(m.greeter.cluster)),
     })
+}
+
+fn metrics(reporter: &Reporter) -> reply::Metrics {
+    reply::Metrics { text: reporter.metrics_text() }
 }
 
 fn propose(

@@ -1,4 +1,4 @@
-//! Serves `net.check_mtu` for `shoal doctor`. Worker threads probe the network path to each other
+//! Serves `net.check_mtu` for `shoal doctor`. Worker threads probe every address of each other
 //! peer, which takes several seconds if it is faulty.
 
 use std::thread;
@@ -18,15 +18,22 @@ pub(super) fn check(context: &Context, responder: Responder<Vec<reply::NarrowPat
         let others = members.filter(|peer| Some(peer.id) != me);
         others.filter_map(|peer| context.book.peer(peer.id)).take(PEERS_MAX).collect()
     });
-    let start = |address: crate::net::PeerAddress| {
-        let dialer = context.dialer.clone();
-        let peer = address.peer;
-        thread::spawn(move || {
-            dialer.find_smaller_mtu(address).map(|mtu| reply::NarrowPath { peer, mtu })
-        })
-    };
-    let probes: Vec<_> = addresses.into_iter().flatten().map(start).collect();
+    let mut probes = Vec::new();
+    for peer in addresses.into_iter().flatten() {
+        for address in peer.addresses.clone() {
+            let (dialer, peer) = (context.dialer.clone(), peer.clone());
+            probes.push(thread::spawn(move || {
+                let id = peer.peer;
+                dialer
+                    .find_smaller_mtu(peer, &address)
+                    .map(|mtu| reply::NarrowPath { peer: id, mtu })
+            }));
+        }
+    }
     thread::spawn(move || {
-        responder.answer(Ok(probes.into_iter().filter_map(|probe| probe.join().ok()?).collect()));
+        let mut narrow: Vec<_> =
+            probes.into_iter().filter_map(|probe| probe.join().ok()?).collect();
+        narrow.dedup_by_key(|path| path.peer);
+        responder.answer(Ok(narrow));
     });
 }

@@ -1,6 +1,6 @@
 //! Queries to the data processes of other peers, for `volume.usage`, `volume.rows`, `policy.usage`,
-//! `store.usage`, `iscsi.status` and `status.get`. The replies only inform the control process, and the
-//! protocol does not depend on them. A peer that does not reply in time is left out.
+//! `store.usage`, `iscsi.status`, `status.get`, `net.paths` and `net.ask_voters`. The replies only inform the
+//! operator, and the protocol does not depend on them. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -8,12 +8,14 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_control::{ControlError, Empty, Responder, params, reply};
-use shoal_meta::state::ClusterState;
+use shoal_meta::state::{ClusterState, MemberState};
 use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
 
+use super::network::local_paths;
 use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
+use crate::supervisor::event::OnVoters;
 use crate::supervisor::gateways::requests::{self as gateway, local_status, target_status};
 use crate::threads::meta::{MetaMessage, PeerMessage};
 
@@ -42,6 +44,10 @@ enum Query {
     Clear(VolumeId, u32),
     /// The rows that a sample of the volume would occupy under the policy.
     Rows(VolumeId, PolicyId),
+    /// The network paths that start at the peer.
+    Paths,
+    /// The leader from which the peer holds a lease.
+    Leader,
 }
 
 /// A control request that waits for the replies to a query.
@@ -52,6 +58,8 @@ enum Waiter {
     Policies(Responder<reply::PolicyUsage>),
     Status(Responder<reply::DataStatus>),
     Target(VolumeId, Responder<reply::TargetStatus>),
+    Paths(Responder<Vec<reply::PathReport>>),
+    Voters(OnVoters),
 }
 
 /// Joins the pairs of the local and the remote disks, and returns one map for each half.
@@ -140,6 +148,43 @@ impl PeerQueries {
         self.send(peers, Query::Target(volume), Waiter::Target(volume, responder), reporter);
     }
 
+    /// Handles `net.paths`.
+    pub fn paths(
+        &mut self,
+        request: &params::ListPathsParams,
+        responder: Responder<Vec<reply::PathReport>>,
+        reporter: &Reporter,
+    ) {
+        if !request.elsewhere {
+            return responder.answer(Ok(local_paths(&self.context)));
+        }
+        let peers = self.others(|state| {
+            let peers = state.peers().values();
+            peers.filter(|peer| peer.state != MemberState::Down).map(|peer| peer.id).collect()
+        });
+        self.send(peers, Query::Paths, Waiter::Paths(responder), reporter);
+    }
+
+    /// Handles `net.ask_voters`.
+    pub fn voters(&mut self, responder: Responder<Vec<reply::VoterAnswer>>, reporter: &Reporter) {
+        self.ask_voters(Box::new(move |answers| responder.answer(Ok(answers))), reporter);
+    }
+
+    /// Asks the other voters for their leader, unless this peer reaches one itself.
+    pub fn ask_voters(&mut self, done: OnVoters, reporter: &Reporter) {
+        if self.context.meta.shared().is_reachable() {
+            return done(Vec::new());
+        }
+        let voters = self.others(|state| state.voters().voters.iter().copied().collect());
+        self.send(voters, Query::Leader, Waiter::Voters(done), reporter);
+    }
+
+    fn own_leader(&self) -> Option<reply::VoterAnswer> {
+        let shared = self.context.meta.shared();
+        let leader = if shared.is_reachable() { shared.leader() } else { None };
+        Some(reply::VoterAnswer { voter: self.context.peer_id()?, leader })
+    }
+
     /// Handles `iscsi.clear`. It asks every gateway, because any of them may be down.
     pub fn clear(&self, volume: VolumeId, responder: Responder<Empty>) {
         let Some(generation) = gateway::clear(&self.context, volume, responder) else { return };
@@ -193,6 +238,8 @@ impl PeerQueries {
             Ok(Query::Target(volume)) => {
                 PeerMessage::reply(message.id, &local_status(&self.context, volume))
             }
+            Ok(Query::Paths) => PeerMessage::reply(message.id, &local_paths(&self.context)),
+            Ok(Query::Leader) => PeerMessage::reply(message.id, &self.own_leader()),
             Ok(Query::Clear(volume, generation)) => {
                 return gateway::clear_locally(&self.context, volume, generation);
             }
@@ -229,6 +276,12 @@ impl PeerQueries {
                 Waiter::Target(volume, responder) => {
                     responder.answer(target_status(&self.context, volume, parse_replies(replies)));
                 }
+                Waiter::Paths(responder) => {
+                    let mut paths = local_paths(&self.context);
+                    paths.extend(parse_replies::<Vec<reply::PathReport>>(replies).flatten());
+                    responder.answer(Ok(paths));
+                }
+                Waiter::Voters(done) => done(parse_replies(replies).collect()),
                 Waiter::Status(responder) => {
                     let mut status = reporter.status();
                     status
@@ -260,14 +313,17 @@ impl PeerQueries {
 
     /// Returns the other peers that own those of `disks` that are up.
     fn owners(&self, disks: impl FnOnce(&ClusterState) -> BTreeSet<DiskId>) -> BTreeSet<PeerId> {
-        let me = self.context.peer_id();
-        let owners = self.context.meta.read(|state| {
+        self.others(|state| {
             let up = disks(state).into_iter().filter(|disk| state.is_disk_available(*disk));
-            let owners = up.filter_map(|disk| state.disks().get(&disk).map(|disk| disk.peer));
-            let others: BTreeSet<PeerId> = owners.filter(|peer| Some(*peer) != me).collect();
-            others.into_iter().take(PEERS_MAX).collect()
-        });
-        owners.unwrap_or_default()
+            up.filter_map(|disk| state.disks().get(&disk).map(|disk| disk.peer)).collect()
+        })
+    }
+
+    /// Returns `peers` without this one, up to the limit.
+    fn others(&self, peers: impl FnOnce(&ClusterState) -> BTreeSet<PeerId>) -> BTreeSet<PeerId> {
+        let me = self.context.peer_id();
+        let all = self.context.meta.read(peers).unwrap_or_default();
+        all.into_iter().filter(|peer| Some(*peer) != me).take(PEERS_MAX).collect()
     }
 }
 

@@ -245,6 +245,7 @@ impl<'a> Reporter<'a> {
                 compression_metrics(&mut out, disk, &report.stats);
             }
         }
+        super::network::render_metrics(self.context, &mut out);
         self.context.targets.render(&mut out);
         self.context.exports.tls.render(&mut out);
         let traffic = self.context.meta.shared().log_traffic();

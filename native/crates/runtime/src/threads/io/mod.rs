@@ -94,7 +94,7 @@ impl IoThread {
                 self.on_completion(tag, result);
             }
             self.take_messages();
-            self.volumes.tick(self.context.now_us);
+            self.volumes.tick(&mut self.context);
         }
     }
 

@@ -44,6 +44,8 @@ pub enum MetaMessage {
     Probed { disk: DiskId, started_ms: u64, result: Result<(), DialError> },
     /// The leader's probe of another voter has finished.
     VoterProbed { round: u64, is_timeout: bool },
+    /// Connections may belong on other paths.
+    PathsChanged,
     /// Closes the connections to peers that have left the cluster.
     MembersChanged,
     /// Closes all connections, because the identity that this peer presents has changed.

@@ -1,8 +1,11 @@
 //! The meta thread's connections to other peers, one per peer and purpose. A connection is dialled
 //! on demand or accepted, and the newest one is used for sending. This module also splits and
 //! reassembles messages that exceed one frame.
+//!
+//! A connection moves to another path by dialling a newer one, which both sides then prefer. Each
+//! side repeats its latest messages there if the old path has not delivered them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use shoal_types::PeerId;
@@ -14,6 +17,7 @@ use super::{MetaMessage, MetaStart};
 use crate::net::{
     AddressBook, ConnEvent, DialError, DialTarget, Dialer, Established, KnownProcesses, PeerConns,
 };
+use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Reactor, Sender};
 
@@ -23,6 +27,13 @@ const WAITING_MAX: usize = 256;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The backoff after a failed dial.
 const REDIAL_BACKOFF_US: u64 = 300_000;
+/// A replaced connection stays open for this long, so that the other side adopts the new one first.
+const REPLACED_FOR_US: u64 = 2_000_000;
+/// The limits on the messages that are repeated after a move. Their senders would retry as well, but a
+/// lease lasts for only two such retries.
+const REPEATED_MAX: usize = 32;
+const REPEATED_BYTES_MAX: usize = 4 << 10;
+const REPEATED_AGE_US_MAX: u64 = 2_000_000;
 
 enum LinkState {
     Dialling { waiting: Vec<PeerMessage> },
@@ -39,6 +50,16 @@ pub struct MetaPeers {
     processes: Arc<KnownProcesses>,
     links: HashMap<PeerId, LinkState>,
     by_conn: HashMap<usize, ConnState>,
+    /// When to compare the connections with the path table, and to close the replaced ones.
+    review_at_us: Option<u64>,
+}
+
+/// The progress of a connection's move to another path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replacement {
+    None,
+    Dialling,
+    Done { close_at_us: u64 },
 }
 
 /// The receive state of one connection.
@@ -50,6 +71,20 @@ struct ConnState {
     partial: Vec<u8>,
     /// The incarnation in the remote side's hello.
     incarnation: u64,
+    replacement: Replacement,
+    /// The latest small messages, and when each was sent.
+    sent: VecDeque<(u64, PeerMessage)>,
+}
+
+impl ConnState {
+    fn record_sent(&mut self, now_us: u64, message: PeerMessage) {
+        if message.bytes.len() <= REPEATED_BYTES_MAX {
+            if self.sent.len() == REPEATED_MAX {
+                self.sent.pop_front();
+            }
+            self.sent.push_back((now_us, message));
+        }
+    }
 }
 
 /// A complete message or a disconnect.
@@ -75,6 +110,7 @@ impl MetaPeers {
             processes,
             links: HashMap::new(),
             by_conn: HashMap::new(),
+            review_at_us: None,
         }
     }
 
@@ -92,7 +128,10 @@ impl MetaPeers {
     /// full, which the service tolerates.
     pub fn send(&mut self, now_us: u64, to: PeerId, message: PeerMessage, conns: &mut PeerConns) {
         match self.links.get_mut(&to) {
-            Some(LinkState::Up { conn }) => push(conns, *conn, &message),
+            Some(LinkState::Up { conn }) => {
+                push(conns, *conn, &message);
+                self.by_conn.get_mut(conn).expect("a link is listed").record_sent(now_us, message);
+            }
             Some(LinkState::Dialling { waiting }) => {
                 if waiting.len() < WAITING_MAX {
                     waiting.push(message);
@@ -116,6 +155,65 @@ impl MetaPeers {
         }
     }
 
+    /// Schedules a comparison of the connections with the path table.
+    pub fn review_at(&mut self, at_us: u64) {
+        self.review_at_us = self.review_at_us.into_iter().chain([at_us]).min();
+    }
+
+    /// Returns when `tick` has work.
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        self.review_at_us
+    }
+
+    /// Replaces the connections that belong on another path, and closes those that were replaced.
+    pub fn tick(&mut self, now_us: u64, conns: &mut PeerConns) {
+        if self.review_at_us.take_if(|at_us| *at_us <= now_us).is_none() {
+            return;
+        }
+        for conn in self.by_conn.keys().copied().collect::<Vec<_>>() {
+            match self.by_conn[&conn].replacement {
+                Replacement::None => self.replace_if_misplaced(conn, conns),
+                Replacement::Dialling => {}
+                Replacement::Done { close_at_us } if close_at_us <= now_us => conns.reset(conn),
+                Replacement::Done { close_at_us } => self.review_at(close_at_us),
+            }
+        }
+    }
+
+    fn replace_if_misplaced(&mut self, conn: usize, conns: &PeerConns) {
+        // The connection may be closing, and its peer may have left the cluster.
+        let Some((peer, origin)) = conns.origin(conn) else { return };
+        let Some(wanted) = self.dialer.paths().placement(peer, origin, None) else { return };
+        let Some(address) = self.book.peer(peer) else { return };
+        let is_dialling =
+            |other: &ConnState| other.peer == peer && other.replacement == Replacement::Dialling;
+        if !self.by_conn.values().any(is_dialling) {
+            let (inbox, purpose) = (self.inbox.clone(), self.purpose);
+            let done = move |result| inbox.send(MetaMessage::Dialled { peer, purpose, result });
+            self.dialer.dial_on(DialTarget { address, purpose }, wanted.to, done);
+        }
+        self.by_conn.get_mut(&conn).expect("a listed connection").replacement =
+            Replacement::Dialling;
+    }
+
+    /// Records the end of a dial in the connections that it was to replace.
+    fn finish_replacements(&mut self, now_us: u64, peer: PeerId, has_succeeded: bool) {
+        let done = Replacement::Done { close_at_us: now_us + REPLACED_FOR_US };
+        let mut has_failed = false;
+        for state in self.by_conn.values_mut().filter(|state| state.peer == peer) {
+            if state.replacement == Replacement::Dialling {
+                state.replacement = if has_succeeded { done } else { Replacement::None };
+                has_failed = !has_succeeded;
+            }
+        }
+        if has_failed {
+            self.review_at(now_us + REDIAL_BACKOFF_US);
+        } else if has_succeeded {
+            // The table may have changed during the dial.
+            self.review_at(now_us);
+        }
+    }
+
     /// Adopts a dialled connection, or starts the backoff if the dial failed.
     pub fn on_dialled(
         &mut self,
@@ -126,7 +224,9 @@ impl MetaPeers {
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<ConnEvent>,
     ) {
-        match result.ok().filter(|established| !self.dialer.is_outdated(established)) {
+        let usable = result.ok().filter(|established| !self.dialer.is_outdated(established));
+        self.finish_replacements(now_us, peer, usable.is_some());
+        match usable {
             Some(established) => {
                 self.processes.record_answer(peer, established.greeting.nonce);
                 self.up(peer, *established, conns, reactor, events);
@@ -163,11 +263,24 @@ impl MetaPeers {
         let incarnation = established.greeting.incarnation;
         let nonce = established.greeting.nonce;
         let conn = conns.adopt(established, reactor, events);
-        self.by_conn.insert(conn, ConnState { peer, nonce, partial: Vec::new(), incarnation });
-        if let Some(LinkState::Dialling { waiting }) =
-            self.links.insert(peer, LinkState::Up { conn })
-        {
-            waiting.iter().for_each(|message| push(conns, conn, message));
+        let (partial, replacement, sent) = (Vec::new(), Replacement::None, VecDeque::new());
+        self.by_conn
+            .insert(conn, ConnState { peer, nonce, partial, incarnation, replacement, sent });
+        match self.links.insert(peer, LinkState::Up { conn }) {
+            Some(LinkState::Dialling { waiting }) => {
+                waiting.iter().for_each(|message| push(conns, conn, message));
+            }
+            // The network may duplicate a message, so the receiver tolerates those that did arrive.
+            Some(LinkState::Up { conn: old }) if conns.has_undelivered(old) => {
+                let (old, now_us) = (&self.by_conn[&old], clock::now_us());
+                let is_same_process = (old.nonce, old.incarnation) == (nonce, incarnation);
+                for (sent_us, message) in &old.sent {
+                    if is_same_process && now_us < sent_us + REPEATED_AGE_US_MAX {
+                        push(conns, conn, message);
+                    }
+                }
+            }
+            Some(LinkState::Up { .. } | LinkState::Down { .. }) | None => {}
         }
     }
 

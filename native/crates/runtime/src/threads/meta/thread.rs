@@ -24,7 +24,9 @@ use super::peers::{Incoming, MetaPeers};
 use super::state_cache::{StateCache, load_cached};
 use super::unreachable_disks::UnreachableDisks;
 use super::{ClusterFile, Contact, MetaMessage, MetaNotice, MetaStart, OpenError};
-use crate::net::{ConnEvent, DialError, DialTarget, Established, PeerAddress, PeerConns};
+use crate::net::{
+    ConnEvent, DialError, DialTarget, Established, PeerAddress, PeerConns, Subscription,
+};
 use crate::os::{clock, random};
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor, Sender};
@@ -60,6 +62,7 @@ pub struct MetaThread {
     contact_at_ms: u64,
     stop_request: Option<SyncSender<()>>,
     stopping: Option<SyncSender<()>>,
+    _subscription: Subscription,
 }
 
 impl MetaThread {
@@ -72,7 +75,12 @@ impl MetaThread {
         let cache = StateCache::start(start.dir.clone());
         let links = |purpose| MetaPeers::new(purpose, inbox.sender(), &start);
         let (peers, queries) = (links(Purpose::Meta), links(Purpose::Api));
+        let sender = inbox.sender();
         Self {
+            _subscription: start
+                .dialer
+                .paths()
+                .subscribe(move || sender.send(MetaMessage::PathsChanged)),
             start,
             shared,
             reactor,
@@ -149,7 +157,10 @@ impl MetaThread {
     /// Waits for events, at most until the next tick, and handles them.
     fn run_once(&mut self) {
         let mut done = Vec::new();
-        let wait = Duration::from_millis(self.pace.at_ms.saturating_sub(clock::now_ms()));
+        let timers = [&self.peers, &self.queries].map(MetaPeers::next_deadline_us);
+        let timers = timers.into_iter().chain([self.conns.next_deadline_us()]).flatten();
+        let due_us = timers.fold(self.pace.at_ms.saturating_mul(1_000), u64::min);
+        let wait = Duration::from_micros(due_us.saturating_sub(clock::now_us()));
         self.reactor.wait_with(&self.inbox, Some(wait), &mut done).expect("io_uring failed");
         for Completion { tag, result } in done {
             match tag {
@@ -159,6 +170,10 @@ impl MetaThread {
             }
         }
         self.take_messages();
+        let now_us = clock::now_us();
+        self.conns.tick(now_us, &mut self.events);
+        self.peers.tick(now_us, &mut self.conns);
+        self.queries.tick(now_us, &mut self.conns);
         if self.pace.is_due(clock::now_ms()) {
             self.drive(|service| service.tick(now()));
             self.call_absent();
@@ -259,6 +274,10 @@ impl MetaThread {
             MetaMessage::Accepted(established) => self.on_accepted(*established),
             MetaMessage::Dialled { peer, purpose, result } => {
                 self.on_dialled(peer, purpose, result);
+            }
+            MetaMessage::PathsChanged => {
+                self.peers.review_at(0);
+                self.queries.review_at(0);
             }
             MetaMessage::MembersChanged => self.conns.close_revoked(),
             MetaMessage::Reconnect => self.conns.close_all(),
@@ -415,6 +434,9 @@ impl MetaThread {
     }
 
     fn on_event(&mut self, event: ConnEvent) {
+        if let ConnEvent::Observed { observation, .. } = event {
+            return self.start.dialer.paths().observe(observation);
+        }
         if self.queries.is_own(&event) {
             return self.on_query_event(event);
         }

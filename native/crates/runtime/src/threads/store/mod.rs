@@ -235,6 +235,7 @@ impl StoreThread {
             .links
             .next_deadline_us()
             .into_iter()
+            .chain(self.conns.next_deadline_us())
             .chain(self.scrubs.wake_us())
             .chain(self.devices.iter().filter_map(DeviceHealth::due_us))
             .chain(self.verification.due_us())
@@ -250,7 +251,8 @@ impl StoreThread {
 
     fn tick(&mut self) {
         self.store.tick(self.now_us / 1_000);
-        self.links.tick(self.now_us);
+        self.conns.tick(self.now_us, &mut self.conn_events);
+        self.links.tick(self.now_us, &mut self.conns, &mut self.reactor, &mut self.link_events);
         self.check_disk();
         self.report_damage();
         if let Some(id) = self.discards.take_finished() {
@@ -481,7 +483,8 @@ impl StoreThread {
                 Some(
                     ConnEvent::Reply { .. }
                     | ConnEvent::Service { .. }
-                    | ConnEvent::Forwarded { .. },
+                    | ConnEvent::Forwarded { .. }
+                    | ConnEvent::Observed { .. },
                 )
                 | None => {}
             }

@@ -219,6 +219,8 @@ impl Volumes {
             },
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
                 if self.network.links.is_responsive(disk, now_us) => {}
+            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Disconnected }
+                if self.network.links.is_connected(disk) => {}
             command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
         }
         None
@@ -339,6 +341,9 @@ impl Volumes {
     }
 
     pub fn on_link_message(&mut self, message: LinkMessage, context: &mut IoContext) {
+        if matches!(message, LinkMessage::PathsChanged) {
+            self.shared.review_paths(&mut self.network);
+        }
         self.network.on_link_message(message, context);
     }
 
@@ -362,10 +367,10 @@ impl Volumes {
     }
 
     /// Fires the expired timers.
-    pub fn tick(&mut self, now_us: u64) {
-        self.network.links.tick(now_us);
-        self.heads.tick(now_us);
-        self.shared.tick(now_us);
+    pub fn tick(&mut self, context: &mut IoContext) {
+        self.network.tick(context);
+        self.heads.tick(context.now_us);
+        self.shared.tick(context.now_us);
     }
 
     /// Sends what is queued for stores and peers. Returns the time at which `tick` may have work.
@@ -375,6 +380,7 @@ impl Volumes {
             self.heads.next_deadline_us(),
             self.shared.next_deadline_us(),
             self.network.links.next_deadline_us(),
+            self.network.conns.next_deadline_us(),
         ];
         deadlines.into_iter().flatten().min()
     }

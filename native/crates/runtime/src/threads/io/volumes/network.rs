@@ -91,6 +91,13 @@ impl Network {
         self.link_events.drain(..)
     }
 
+    /// Runs the timers of the connections and of the links.
+    pub fn tick(&mut self, context: &mut IoContext) {
+        let IoContext { now_us, reactor, .. } = context;
+        self.conns.tick(*now_us, &mut self.conn_events);
+        self.links.tick(*now_us, &mut self.conns, reactor, &mut self.link_events);
+    }
+
     /// Submits the queued requests to local stores, and starts the I/O of the connections.
     pub fn flush(&mut self, reactor: &mut Reactor<Tag>) {
         self.links.flush();

@@ -209,6 +209,15 @@ impl SharedVolumes {
         self.dispatch(context.now_us, key, SharedEvent::Connected { attempt });
     }
 
+    /// Closes the forwarders' connections that belong on another path. They redial on the best one.
+    pub fn review_paths(&self, network: &mut Network) {
+        for conn in self.volumes.values().filter_map(|hosted| hosted.outbound) {
+            if network.links.placement(conn, None, &network.conns).is_some() {
+                network.conns.reset(conn);
+            }
+        }
+    }
+
     /// Handles an event of a connection that is not a link to a store.
     pub fn on_conn(&mut self, now_us: u64, event: ConnEvent) {
         let found = match event {

@@ -1,0 +1,119 @@
+//! The measurements from which a path counts as lossy or slow.
+
+use std::collections::VecDeque;
+
+use super::{Answer, Traffic};
+
+const PERIOD_US: u64 = 10_000_000;
+/// Periods count for a minute. On a path with few segments they count longer, so that a lossy path is
+/// not cleared merely because the connections have left it.
+const WINDOW_US: u64 = 60_000_000;
+const WINDOW_US_MAX: u64 = 300_000_000;
+const WINDOW_SEGMENTS_MIN: u64 = 2_000;
+/// A saturated link loses some packets by design, but fewer than this share.
+const LOSSY_SHARE: f64 = 0.003;
+/// One burst of losses, which can span two periods, does not make a path lossy.
+const LOSSY_PERIODS_MIN: usize = 3;
+const LOST_MIN: u64 = 5;
+
+/// The recent packet loss of one path.
+#[derive(Debug, Default)]
+pub(super) struct LossMeter {
+    /// The start and the traffic of each period, oldest first.
+    periods: VecDeque<(u64, Traffic)>,
+}
+
+impl Traffic {
+    pub(super) fn add(&mut self, more: Self) {
+        self.segments += more.segments;
+        self.lost += more.lost;
+        self.bytes += more.bytes;
+    }
+
+    fn loss(&self) -> f64 {
+        (self.lost as f64 / self.segments.max(1) as f64).min(1.0)
+    }
+}
+
+impl LossMeter {
+    pub fn record(&mut self, now_us: u64, traffic: Traffic) {
+        match self.periods.back_mut() {
+            Some((start_us, sum)) if now_us < *start_us + PERIOD_US => sum.add(traffic),
+            _ => self.periods.push_back((now_us, traffic)),
+        }
+        while let Some(&(start_us, oldest)) = self.periods.front() {
+            let has_enough = self.total().segments - oldest.segments >= WINDOW_SEGMENTS_MIN;
+            if now_us < start_us + if has_enough { WINDOW_US } else { WINDOW_US_MAX } {
+                break;
+            }
+            self.periods.pop_front();
+        }
+    }
+
+    /// Forgets the losses of the current period, because they may be the start of an outage.
+    pub fn excuse_outage(&mut self) {
+        if let Some((_, sum)) = self.periods.back_mut() {
+            sum.lost = 0;
+        }
+    }
+
+    fn total(&self) -> Traffic {
+        let mut total = Traffic::default();
+        self.periods.iter().for_each(|(_, traffic)| total.add(*traffic));
+        total
+    }
+
+    /// Returns the share of the recent segments that were lost.
+    pub fn loss(&self) -> f64 {
+        self.total().loss()
+    }
+
+    pub fn is_lossy(&self) -> bool {
+        let lossy = self.periods.iter().filter(|(_, traffic)| traffic.loss() >= LOSSY_SHARE);
+        let total = self.total();
+        lossy.count() >= LOSSY_PERIODS_MIN && total.lost >= LOST_MIN && total.loss() >= LOSSY_SHARE
+    }
+}
+
+/// The number of probes whose shortest times count. Load on either peer only lengthens a probe.
+const PROBES: usize = 10;
+/// The large ping and its pong take 3.9 ms at 100 Mbit/s, and 0.4 ms at 1 Gbit/s.
+const NARROW_US: u64 = 3_000;
+/// Distance and busy processors delay both pings. With slow start, the large one takes three round trips.
+const NARROW_FACTOR: u64 = 8;
+
+/// The round-trip times of the recent probes of one path.
+#[derive(Debug, Default)]
+pub(super) struct ProbeTimes {
+    recent: VecDeque<Answer>,
+    is_narrow: bool,
+}
+
+impl ProbeTimes {
+    pub fn record(&mut self, answer: Answer) {
+        if self.recent.len() == PROBES {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(answer);
+        let (small_us, large_us) = self.rtt_us().zip(self.large_us()).expect("just recorded");
+        // A queue on a saturated link delays the empty ping too, so only a fast probe clears the flag.
+        if large_us < NARROW_US {
+            self.is_narrow = false;
+        } else if self.recent.len() == PROBES && large_us >= NARROW_FACTOR * small_us {
+            self.is_narrow = true;
+        }
+    }
+
+    pub fn rtt_us(&self) -> Option<u64> {
+        self.recent.iter().map(|answer| answer.small_us).min()
+    }
+
+    pub fn large_us(&self) -> Option<u64> {
+        self.recent.iter().map(|answer| answer.large_us).min()
+    }
+
+    /// Returns whether the path carries less than about 130 Mbit/s.
+    pub fn is_narrow(&self) -> bool {
+        self.is_narrow
+    }
+}
