@@ -104,9 +104,19 @@ export class GossipNode {
     await this.#libp2p.services.gossip.publish(topicOf(this.#init.clusterId, topic), bytes, options)
   }
 
+  /**
+   * Dials the addresses in order, and rejects if none works. Given the whole list, libp2p would sort it,
+   * and spend the timeout of the dial on a first address that does not respond.
+   */
   async dial(peerId: string, multiaddrs: readonly string[]): Promise<void> {
-    const targets = multiaddrs.map(address => multiaddr(`${address}/p2p/${peerId}`))
-    await this.#libp2p.dial(targets)
+    for (const [index, address] of multiaddrs.entries()) {
+      try {
+        await this.#libp2p.dial(multiaddr(`${address}/p2p/${peerId}`))
+        return
+      } catch (thrown) {
+        if (index === multiaddrs.length - 1 || this.#libp2p.status !== 'started') throw thrown
+      }
+    }
   }
 
   /** Pings a connected but silent peer, and aborts its connections if it does not reply. */
