@@ -87,6 +87,15 @@ groups:
           summary: The p99 {{ $labels.op }} latency of volume {{ $labels.volume }} exceeds 0.5 s.
           description: Run "shoal top disk --sort latency" to find the disk.
 
+      - alert: ShoalPathFlapping
+        # The health codes cover lasting faults. Short ones would never outlast their delay.
+        expr: changes(shoal_path_up[1h]) >= 10
+        labels:
+          severity: warning
+        annotations:
+          summary: The path from {{ $labels.instance }} to {{ $labels.address }} keeps failing.
+          description: Run "shoal peer links", and check the cables and ports of that network.
+
       - alert: ShoalPolicyFillingUp
         expr: max without (instance) (predict_linear(shoal_policy_available_bytes[6h], 3 * 86400)) < 0
         for: 1h

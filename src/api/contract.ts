@@ -20,6 +20,7 @@ import { iscsiRoutes } from './routes/iscsi.ts'
 import { keyRoutes } from './routes/keys.ts'
 import { mirrorRoutes } from './routes/mirrors.ts'
 import { nbdRoutes } from './routes/nbd.ts'
+import { networkRoutes } from './routes/networks.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
@@ -70,6 +71,7 @@ export const routes = {
   ...doctorRoutes,
   ...taskRoutes,
   ...timeRoutes,
+  ...networkRoutes,
   ...accessRoutes,
   ...historyRoutes,
 } satisfies Record<EndpointName, unknown>

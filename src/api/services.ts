@@ -10,6 +10,7 @@ import type { ClusterTime } from '../cluster/membership/cluster-time.ts'
 import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
+import type { Networks } from '../cluster/network/networks.ts'
 import type { PlacementService } from '../cluster/planning/placement-service.ts'
 import type { Policies } from '../cluster/policies/policies.ts'
 import type { Stats } from '../cluster/stats/stats.ts'
@@ -66,6 +67,7 @@ export interface Services extends FloatingOperations {
   time: ClusterTime
   keys: Keys
   peers: Peers
+  networks: Networks
   disks: Disks
   diskHealth: DiskHealthMonitor
   policies: Policies

@@ -101,8 +101,8 @@ export function worstState(states: readonly PolicyState[]): PolicyState {
 
 /**
  * Combines a peer's committed state with its gossip presence. While there is a leader, a peer that
- * is `in` is at worst `suspect`: the leader would have marked it down if its data process had
- * failed. Without a leader, gossip is the only source.
+ * is `in` holds a lease, so it is `suspect` only once gossip has given it up, which the status reports
+ * as `peer_silent`. Without a leader, the presence is the only source.
  */
 export function displayState(
   state: ClusterState,
@@ -110,8 +110,8 @@ export function displayState(
   presence: Presence | undefined,
 ): DisplayState {
   if (peer.state !== 'in') return peer.state
-  if (presence === 'down') return state.reachable ? 'suspect' : 'down'
-  return presence === 'suspect' ? 'suspect' : 'up'
+  if (state.reachable) return presence === 'down' ? 'suspect' : 'up'
+  return presence === 'down' || presence === 'suspect' ? presence : 'up'
 }
 
 /**
@@ -190,14 +190,17 @@ function localizeText(state: ClusterState, localize: PolicyRecord['localize']): 
   return `peer:${peerName(state, localize.peer)}`
 }
 
-/** Returns a phrase such as "3 volumes of policy NAME". */
+/** Returns a phrase such as "3 volumes of policy NAME". Like the status, it counts recycled ones apart. */
 export function volumesText(
   state: ClusterState,
   { id, name }: PolicyRecord,
   volumes = volumesOf(state, id),
 ): string {
-  const count = volumes.length
-  return `${count} volume${count === 1 ? '' : 's'} of policy ${name}`
+  const count = volumes.filter(volume => !volume.recycled).length
+  const recycled = volumes.length - count
+  if (count === 0) return `policy ${name}${recycled > 0 ? ` (${recycled} in the recycle bin)` : ''}`
+  const more = recycled > 0 ? ` and ${recycled} in the recycle bin` : ''
+  return `${count} volume${count === 1 ? '' : 's'} of policy ${name}${more}`
 }
 
 /**

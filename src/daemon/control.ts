@@ -50,7 +50,7 @@ import { LocalMaintenance } from './reconcile/local-maintenance.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
 import { tableLimits } from './reconcile/tables.ts'
-import { addressesOf, selfOf, watchAddresses } from './self.ts'
+import { addressesOf, selfOf, watchAddresses, withUnpluggedHosts } from './self.ts'
 import { StoppedMounts } from './stopped-mounts.ts'
 
 /** Configuration and injected dependencies of `Control`. */
@@ -299,14 +299,13 @@ export class Control {
   #makeMaintenance(cluster: ClusterPort, services: Services): Loop {
     const { config, paths, clock, log, loops } = this.#init
     const { devices } = services
-    const addresses = () => addressesOf(config)
     const diskList = new DiskListRepair({ dir: paths.dir, cluster, clock, log })
     const maintenance = new LocalMaintenance({
       cluster,
       devices,
       peer: this.peer,
       log,
-      addresses,
+      addresses: registered => addressesOf(config, withUnpluggedHosts(registered)),
       diskList,
     })
     const pass = async () => {

@@ -5,6 +5,7 @@ import { type DiskSpace, reportedSpace } from '../cluster/capacity/disk-space.ts
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
 import type { LoopFailure } from '../common/loop.ts'
+import type { FaultyPath } from '../common/path-faults.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
 import type { DigestScrub, Fullness } from '../gossip/records/types.ts'
@@ -156,6 +157,11 @@ export class PeerState {
   /** Yields the ID of each other peer and its failing background tasks, from gossip. */
   *remoteLoopFailures(): Iterable<[number, LoopFailure[]]> {
     for (const [peer, digest] of this.#digests) yield [peer, digest.failures ?? []]
+  }
+
+  /** Yields the ID of each other peer and its faulty network paths, from gossip. */
+  *remotePathFaults(): Iterable<[number, FaultyPath[]]> {
+    for (const [peer, digest] of this.#digests) yield [peer, digest.path_faults ?? []]
   }
 
   /** Yields the scrubs that run on other peers, from gossip. */

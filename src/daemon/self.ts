@@ -1,12 +1,14 @@
 // Derives the local peer's name and network addresses from its configuration and the host's
 // interfaces, and watches the addresses for changes. The daemon registers the result with the
 // cluster.
+import { existsSync, readFileSync } from 'node:fs'
+import { SocketAddress } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import type { Self } from '../cluster/membership/membership.ts'
 import type { Config } from '../common/config.ts'
 import { floatingAddressLabel } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
-import { isWildcard, parseHostPort } from '../common/host-port.ts'
+import { isLoopback, isWildcard, parseHostPort } from '../common/host-port.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import { isName } from '../common/names.ts'
 import type { Address } from '../data/state.ts'
@@ -138,6 +140,35 @@ export function ownHosts(interfaces = networkInterfaces()): string[] {
     .flatMap(([label, list = []]) => (label === floatingAddressLabel ? [] : list))
     .filter(one => !one.internal && !one.address.startsWith('fe80:'))
     .map(one => (one.family === 'IPv6' ? `[${one.address}]` : one.address))
+}
+
+/**
+ * Returns `hosts`, followed by those of the `registered` addresses whose interface has merely lost its
+ * carrier. If they were withdrawn, no peer would report the failed cable or switch.
+ */
+export function withUnpluggedHosts(
+  registered: readonly Address[],
+  hosts: readonly string[] = ownHosts(),
+  configured: () => ReadonlySet<string> = configuredHosts,
+): string[] {
+  const missing = new Set(registered.map(one => splitPort(one.address).host))
+  for (const host of hosts) missing.delete(host)
+  const lost = [...missing].filter(host => !isLoopback(`${host}:0`))
+  // Without any network, the caller must keep the registered addresses as they are.
+  if (lost.length === 0 || hosts.length === 0) return [...hosts]
+  const all = configured()
+  return [...hosts, ...lost.filter(host => all.has(host))]
+}
+
+/** Returns the addresses of all interfaces. `networkInterfaces` omits those without a carrier. */
+function configuredHosts(): Set<string> {
+  const read = (path: string) => (existsSync(path) ? readFileSync(path, 'utf8') : '')
+  const ipv4 = read('/proc/net/fib_trie').match(/[\d.]+(?=\n\s+\/32 host LOCAL)/g) ?? []
+  const ipv6 = (read('/proc/net/if_inet6').match(/^\w{32}/gm) ?? []).map(hex => {
+    const address = hex.match(/.{4}/g)!.join(':')
+    return `[${new SocketAddress({ address, family: 'ipv6' }).address}]`
+  })
+  return new Set([...ipv4, ...ipv6])
 }
 
 /** Dependencies of `watchAddresses`. */

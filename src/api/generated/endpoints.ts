@@ -206,6 +206,8 @@ export const endpoints = {
   'task.set': 'POST /v1/tasks/:id/limits',
   'time.show': 'GET /v1/cluster/time',
   'time.step': 'POST /v1/cluster/time',
+  'network.set': 'POST /v1/cluster/networks',
+  'network.links': 'GET /v1/cluster/links',
   'token.create': 'POST /v1/tokens',
   'token.list': 'GET /v1/tokens',
   'token.revoke': 'DELETE /v1/tokens/:name',

@@ -6,6 +6,7 @@ import { parseDuration } from '../../common/duration.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { KeyText } from './keys.ts'
+import { NetworksSchema } from './networks.ts'
 import { Default, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const AddressWarning = Type.Optional(
@@ -67,6 +68,7 @@ const ClusterSchema = Type.Object({
   peers: Type.Integer(),
   disks: Type.Integer(),
   safety: Type.String(),
+  networks: NetworksSchema,
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
   volume_retention_ms: Type.Integer(),

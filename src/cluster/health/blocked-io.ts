@@ -3,6 +3,7 @@
 // can evict one. The status, policy and volume views use this module.
 import type { ClusterState, PeerRecord, PolicyRecord } from '../../data/state.ts'
 import { type PolicyState, type PresenceOf, policyState, volumesOf, volumesText } from '../views.ts'
+import { type Liveness, reachAdvice } from './liveness.ts'
 import type { Finding } from './status.ts'
 
 /**
@@ -49,9 +50,14 @@ export function isIoBlocked(state: ClusterState, presenceOf: PresenceOf): boolea
 }
 
 /** Returns one `io_waits` error for each policy that has volumes and a blocking peer. */
-export function blockedIoFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
+export function blockedIoFindings(
+  state: ClusterState,
+  presenceOf: PresenceOf,
+  isRunning: Liveness['isRunning'] = () => false,
+): Finding[] {
   return state.policies.flatMap(policy => {
-    const names = blockingPeers(state, policy, presenceOf).join(', ')
+    const blocking = blockingPeers(state, policy, presenceOf)
+    const names = blocking.join(', ')
     // No client waits for a volume in the recycle bin.
     const usable = volumesOf(state, policy.id).filter(volume => !volume.recycled)
     if (names === '' || usable.length === 0) return []
@@ -62,7 +68,10 @@ export function blockedIoFindings(state: ClusterState, presenceOf: PresenceOf): 
         message:
           `${volumesText(state, policy, usable)}: reads and writes are blocked by ${names}: the replicas there ` +
           'are unreachable, and too few voters remain to evict them',
-        next: `start shoal on ${names}`,
+        next: reachAdvice(
+          state.peers.filter(peer => blocking.includes(peer.name)),
+          isRunning,
+        ),
       },
     ]
   })

@@ -11,7 +11,9 @@ import {
   type ClusterState,
   dataShards,
   hasMissingDisks,
+  headPeer,
   isActive,
+  isAttached,
   memberNoun,
   type PeerRecord,
   type PolicyRecord,
@@ -20,6 +22,7 @@ import {
 } from '../../data/state.ts'
 import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
+import { maxReplicasWithout } from '../planning/placement-input.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
 import { layerTasks } from '../tasks/layer-tasks.ts'
 import { bytesPerMember, rebuildId } from '../tasks/movement.ts'
@@ -30,7 +33,6 @@ import {
   availabilityOf,
   displayState,
   type PolicyState,
-  type PresenceOf,
   volumesText,
   worstState,
 } from '../views.ts'
@@ -52,6 +54,14 @@ import {
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { iscsiFindings } from './iscsi-findings.ts'
 import { labelFindings } from './label-findings.ts'
+import { linkFindings, type PathFaults } from './link-findings.ts'
+import {
+  type Liveness,
+  livenessOf,
+  reachAdvice,
+  type Sightings,
+  withReturnedPeers,
+} from './liveness.ts'
 import { type LoopFailures, loopFindings } from './loop-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
@@ -116,7 +126,7 @@ export interface StatusView {
  * The input of `clusterStatus`. Maps are keyed by disk ID and contain only the disks whose peer has
  * reported a value.
  */
-export interface StatusInput {
+export interface StatusInput extends Sightings {
   state: ClusterState
   spaces: DiskSpaces
   /** Median latency of small writes, in microseconds. */
@@ -138,14 +148,12 @@ export interface StatusInput {
   damagedIndexes?: ReadonlySet<number>
   /** The IDs of the disks whose drive or log device was removed. */
   removedDrives?: ReadonlySet<number>
-  /** ID of the local peer. */
-  self: number | null
   /** Current addresses of the local peer, if they could be determined. */
   addresses?: readonly Address[]
   /** Findings about the local peer that do not derive from the cluster state. */
   ownFindings?: readonly Finding[]
   loopFailures?: LoopFailures
-  presenceOf: PresenceOf
+  pathFaults?: PathFaults
   tasks: readonly TaskProgress[]
   /** Scrubs that are reported as running anywhere in the cluster. */
   scrubs: readonly RunningScrub[]
@@ -155,6 +163,9 @@ export interface StatusInput {
   movement: readonly TaskView[]
   data: DataStatus
 }
+
+/** The input with the reconciled view of the peers, which replaces that of gossip. */
+type View = StatusInput & Liveness
 
 /** A reason together with its effect on the cluster's health. */
 export interface Finding extends Reason {
@@ -191,9 +202,23 @@ function dataFindings(state: ClusterState): Finding[] {
   ]
 }
 
+/** Returns the findings about peers and the network. `current` includes the peers that have returned. */
+function reachabilityFindings(current: ClusterState, view: View): Finding[] {
+  const { state } = view
+  return [
+    ...peerFindings(current, view),
+    ...blockedIoFindings(state, view.presenceOf, view.isRunning),
+    ...cutOffFindings(state),
+    ...linkFindings(state, view.pathFaults ?? new Map()),
+    ...silentPeerFindings(view),
+  ]
+}
+
 /** Computes the cluster's health, its reasons, summary counts and running tasks. */
-export function clusterStatus(input: StatusInput): StatusView {
+export function clusterStatus(reported: StatusInput): StatusView {
+  const input: View = { ...reported, ...livenessOf(reported.state, reported) }
   const { state, spaces } = input
+  const current = withReturnedPeers(state, input)
   const capacity = capacityView(state, spaces, {
     self: input.self,
     isPeerUnreachable: id => input.presenceOf(id) === 'down',
@@ -201,14 +226,11 @@ export function clusterStatus(input: StatusInput): StatusView {
   })
   const away = downDisks(state)
   const availabilities = state.policies.map(policy => availabilityOf(policy, away))
-  const consensus = voterFindings(state, input.self, input.presenceOf, input.addresses)
+  const consensus = voterFindings(current, input.self, input, input.addresses)
   const others = [
     ...(input.ownFindings ?? []),
     ...recoveryFindings(state),
-    ...peerFindings(state, input.self),
-    ...blockedIoFindings(state, input.presenceOf),
-    ...cutOffFindings(state),
-    ...silentPeerFindings(input),
+    ...reachabilityFindings(current, input),
     ...loopFindings(state, input.loopFailures ?? new Map(), input.presenceOf),
     ...commandFindings(state, input.time?.time_ms ?? state.time_ms),
     ...clockFindings(state, input.time),
@@ -239,7 +261,7 @@ export function clusterStatus(input: StatusInput): StatusView {
       map_epoch: state.map_epoch,
       leader: state.peers.find(peer => peer.id === state.leader)?.name ?? null,
     },
-    peers: state.peers.map(peer => ({
+    peers: current.peers.map(peer => ({
       name: peer.name,
       state: displayState(state, peer, input.presenceOf(peer.id)),
     })),
@@ -289,10 +311,14 @@ function allTasks(input: StatusInput, memberBytes: number): TaskView[] {
 }
 
 function volumeCounts(
-  { state, presenceOf }: StatusInput,
+  { state, presenceOf, isRunning }: View,
   availabilities: Availability[],
 ): StatusView['volumes'] {
   const cutOff = cutOffVolumes(state)
+  // A peer that runs although it is down has clients, but reaches no leader and not all replicas.
+  const isolated = state.peers.filter(peer => peer.state === 'down' && isRunning(peer.id))
+  for (const volume of state.reachable ? state.volumes.filter(isAttached) : [])
+    if (isolated.some(peer => peer.id === headPeer(volume))) cutOff.add(volume.id)
   const ofPolicy = new Map(
     state.policies.map((policy, i) => [
       policy.id,
@@ -315,20 +341,26 @@ function worst(healths: Health[]): Health {
   return healths.includes('warn') ? 'warn' : 'ok'
 }
 
-function peerFindings(state: ClusterState, self: number | null): Finding[] {
+function peerFindings(state: ClusterState, { self, isRunning }: View): Finding[] {
   return state.peers
     .filter(peer => peer.state === 'down')
     .filter(peer => !hasMissingDisks(state, peer.id))
     .filter(peer => !state.recovery?.newer.some(one => one.peer === peer.id))
-    .map(peer => (peer.id === self ? ownDownFinding(peer) : downFinding(state, peer)))
+    .map(peer => (isRunning(peer.id) ? isolatedFinding(peer, self) : downFinding(state, peer)))
 }
 
 /** The local peer is evidently running, so starting it is not the advice. */
 const checkOwnNetwork = "if this persists, check this peer's network: shoal doctor"
 
-function ownDownFinding({ name }: PeerRecord): Finding {
+function isolatedFinding({ id, name }: PeerRecord, self: number | null): Finding {
   const message = `peer ${name} is running, but the cluster considers it down`
-  return { health: 'warn', code: 'peer_down', message, next: checkOwnNetwork }
+  const repair = `if this persists, repair the network between ${name} and the leader: shoal peer links ${name}`
+  return {
+    health: 'warn',
+    code: 'peer_down',
+    message,
+    next: id === self ? checkOwnNetwork : repair,
+  }
 }
 
 /** Once a peer's replicas are being rebuilt elsewhere, starting it is no longer the advice. */
@@ -350,6 +382,8 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
 
 /** Reports peers that are `in` although no gossip has arrived from them for a long time. */
 function silentPeerFindings({ state, presenceOf }: StatusInput): Finding[] {
+  // Without a leader, such a peer is shown as down, and the lack of a leader is the finding.
+  if (!state.reachable) return []
   return state.peers
     .filter(peer => peer.state === 'in' && presenceOf(peer.id) === 'down')
     .map(peer => ({
@@ -402,14 +436,12 @@ function diskFindings(state: ClusterState): Finding[] {
     }))
 }
 
-function policyFindings(
-  { state, presenceOf, movement, self }: StatusInput,
-  availabilities: readonly Availability[],
-): Finding[] {
+function policyFindings(view: View, availabilities: readonly Availability[]): Finding[] {
+  const { state, presenceOf, movement } = view
   const lacksSpace = movement.some(task => task.id === rebuildId && task.state === 'no_space')
   return state.policies.flatMap((policy, i) => {
     const availability = availabilities[i]!
-    const advice = () => adviceFor(state, policy, lacksSpace, self)
+    const advice = () => adviceFor(view, policy, lacksSpace)
     if (availability.state === 'blocked') {
       const lost = lostWritesFinding(state, policy)
       if (lost) return [lost]
@@ -489,28 +521,31 @@ function emptyFinding(policy: PolicyRecord): Finding {
  * `lacksSpace` means that the rebuild has stopped, so waiting would not help.
  */
 function adviceFor(
-  state: ClusterState,
+  { state, self, isRunning }: View,
   policy: PolicyRecord,
   lacksSpace: boolean,
-  self: number | null,
 ): string {
   const away = downDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {
     for (const disk of members) if (!in_sync.includes(disk) || away.has(disk)) missing.add(disk)
   }
-  const names = new Set<string>()
+  const peers = new Map<number | null, PeerRecord>()
   const down: number[] = []
   let isRebuilding = false
   for (const disk of state.disks) {
     const peer = state.peers.find(one => one.id === disk.peer)
     if (!missing.has(disk.id)) continue
     if (disk.state === 'out' || peer?.state === 'out') isRebuilding = true
-    else if (peer && peer.state !== 'in') names.add(peer.name)
+    else if (peer && peer.state !== 'in') peers.set(peer.id, peer)
     else if (disk.state === 'down') down.push(disk.id)
   }
-  const isSelfDown = names.delete(peerName(state, self))
-  if (names.size > 0) return `start shoal on ${[...names].sort().join(', ')}`
+  const isSelfDown = peers.delete(self)
+  const others = [...peers.values()]
+  const areBack = peers.size + Number(isSelfDown) > 0 && others.every(peer => isRunning(peer.id))
+  if (areBack && !state.reachable)
+    return 'the replicas are resynced once this peer reaches a leader'
+  if (others.length > 0) return reachAdvice(others, isRunning)
   if (isSelfDown) return checkOwnNetwork
   if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
   if (lacksSpace) return makeRoomAdvice
@@ -518,7 +553,9 @@ function adviceFor(
   if (isRebuilding) return `wait for the ${memberNoun(policy)}s to be rebuilt on other disks`
   // Every PG has all its members, and none of them is down.
   if (policy.pgs.every(pg => countPositions(pg, pg.members) >= width(policy))) return waitForResync
-  return `add disks on more peers, or wait for the ${memberNoun(policy)}s to be created: shoal status`
+  if (maxReplicasWithout(state, away)(policy) >= width(policy))
+    return `wait for the ${memberNoun(policy)}s to be created`
+  return 'add disks on more peers: shoal disk add DEV'
 }
 
 /** Converts a task that the data process reported. Such tasks have no rate or time estimate. */

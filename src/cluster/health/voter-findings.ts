@@ -4,7 +4,7 @@
 import type { Address } from '../../data/state.ts'
 import { type ClusterState, hasMissingDisks, peerName } from '../../data/state.ts'
 import { canVote, describeFaultTolerance, votersView, votersWanted } from '../membership/voters.ts'
-import type { PresenceOf } from '../views.ts'
+import { type Liveness, reachAdvice } from './liveness.ts'
 import type { Finding } from './status.ts'
 
 /**
@@ -14,7 +14,7 @@ import type { Finding } from './status.ts'
 export function voterFindings(
   state: ClusterState,
   self: number | null,
-  presenceOf: PresenceOf,
+  liveness: Liveness,
   addresses: readonly Address[] = [],
 ): Finding[] {
   if (state.duplicate) return [cloneFinding(state, self, addresses)]
@@ -26,7 +26,7 @@ export function voterFindings(
     ...doubleRecoveryFindings(state),
     // After an address change the other peers are still running. Suggesting a recovery would create
     // a second cluster.
-    ...(moved.length > 0 ? moved : leaderFindings(state, presenceOf)),
+    ...(moved.length > 0 ? moved : leaderFindings(state, liveness)),
     ...logFindings(state),
     ...lostLogFindings(state),
     ...singleVoterFindings(state),
@@ -112,18 +112,23 @@ const onlyLogLost: Finding = {
     'epoch in shoal cluster show',
 }
 
-function leaderFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
-  const { down } = votersView(state, presenceOf)
+function leaderFindings(state: ClusterState, liveness: Liveness): Finding[] {
+  const { presenceOf, isRunning, elsewhere } = liveness
+  if (elsewhere) return [unreachableLeaderFinding(state, elsewhere.leader, elsewhere.voter)]
+  const names = votersView(state, presenceOf).down
+  const down = state.peers.filter(peer => names.includes(peer.name))
   if (!state.reachable && state.lost_log && state.voters.length === 1) return [onlyLogLost]
   if (!state.reachable) {
+    const areAllRunning = state.voters.every(isRunning)
+    const start = down.length > 0 ? reachAdvice(down, isRunning) : 'start the voters'
     return [
       {
         health: 'error',
         code: 'no_leader',
         message: describeFaultTolerance(state, presenceOf),
-        next:
-          `start ${down.length > 0 ? `shoal on ${down.join(', ')}` : 'the voters'}; ` +
-          'if they are permanently lost: shoal cluster recover --help',
+        next: areAllRunning
+          ? 'all voters are running; if they elect no leader within seconds, check their network: shoal peer links'
+          : `${start}; if they are permanently lost: shoal cluster recover --help`,
       },
     ]
   }
@@ -133,9 +138,21 @@ function leaderFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] 
       health: 'warn',
       code: 'voter_down',
       message: describeFaultTolerance(state),
-      next: `start shoal on ${down.join(', ')}; a voter that stays down is replaced if another peer is available`,
+      next: `${reachAdvice(down, isRunning)}; a voter that stays down is replaced if another peer is available`,
     },
   ]
+}
+
+/** This finding must not suggest a recovery: the cluster is running and would be split. */
+function unreachableLeaderFinding(state: ClusterState, leader: number, voter: number): Finding {
+  const name = peerName(state, leader)
+  const witness = voter === leader ? '' : `, although ${peerName(state, voter)} does`
+  return {
+    health: 'error',
+    code: 'leader_unreachable',
+    message: `this peer holds no lease from the leader ${name}${witness}; the cluster runs without it`,
+    next: `if this persists, repair the network between this peer and ${name}: shoal peer links`,
+  }
 }
 
 /** Two sides of a partition were each recovered on the assumption that the other was lost. */

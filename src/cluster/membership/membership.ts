@@ -7,6 +7,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { RestoredCluster } from '../../data/protocol.ts'
 import type { Address } from '../../data/state.ts'
 import { peerName, type SettingsRecord } from '../../data/state.ts'
+import { type NetworkChoice, networksOf } from '../network/networks.ts'
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
@@ -48,6 +49,7 @@ export interface ClusterView {
   disks: number
   /** One sentence that describes which voter failures the cluster tolerates. */
   safety: string
+  networks: NetworkChoice
   rebuild_after_ms: number
   replace_voter_after_ms: number
   volume_retention_ms: number
@@ -164,6 +166,7 @@ export class Membership {
       peers: state.peers.length,
       disks: state.disks.length,
       safety: describeFaultTolerance(state, this.#presenceOf),
+      networks: networksOf(state),
       ...state.settings,
     }
   }

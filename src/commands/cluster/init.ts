@@ -9,6 +9,7 @@ import {
   membershipFlags,
   otherClusterError,
 } from '../../cli/first-membership.ts'
+import { describeDefaultNetworks } from '../../cli/format/networks.ts'
 import { defaults } from '../../common/defaults.ts'
 
 export default class ClusterInit extends ShoalCommand {
@@ -45,6 +46,9 @@ export default class ClusterInit extends ShoalCommand {
     this.print(flags.json, { ...created, disks, changed }, () => '')
     if (member) return
     this.note((await api.call('cluster.show')).safety)
+    const { addresses } = await api.call('peer.show', { params: { name: created.peer } })
+    const networks = describeDefaultNetworks(addresses)
+    if (networks) this.note(networks)
     const first = disks.length > 0 ? await stepAfterDisk(api) : 'add a disk: shoal disk add DEV'
     this.note(`next: ${first}; to invite other peers: shoal cluster token`)
   }

@@ -1,5 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { networkFields } from '../../cli/format/networks.ts'
 import { renderFields } from '../../cli/format/output.ts'
 import { formatDuration, parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -8,7 +9,10 @@ export default class ClusterSet extends ShoalCommand {
   static override summary = 'Change cluster-wide settings'
   static override description =
     'The timeouts do not apply to a peer in maintenance (shoal peer maintenance).'
-  static override examples = ['<%= config.bin %> cluster set --rebuild-after 30m']
+  static override examples = [
+    '<%= config.bin %> cluster set --rebuild-after 30m',
+    '<%= config.bin %> cluster set --networks 10.0.1.0/24,10.0.2.0/24 --fallback-networks 192.168.0.0/24',
+  ]
   static override flags = {
     'rebuild-after': Flags.string({
       description:
@@ -28,6 +32,14 @@ export default class ClusterSet extends ShoalCommand {
       description: 'refuse longer locks on new snapshots; 0s forbids them (initially 365d)',
       helpValue: 'DURATION',
     }),
+    networks: Flags.string({
+      description: 'the subnets for the traffic between peers, separated by commas (initially all)',
+      helpValue: 'SUBNETS|all',
+    }),
+    'fallback-networks': Flags.string({
+      description: 'the subnets that peers use only while no other one works (initially none)',
+      helpValue: 'SUBNETS|none',
+    }),
   }
 
   async run(): Promise<void> {
@@ -38,20 +50,28 @@ export default class ClusterSet extends ShoalCommand {
       volume_retention_ms: parseOptionalDuration(flags['volume-retention']),
       longest_lock_ms: parseOptionalDuration(flags['longest-lock']),
     }
-    if (Object.values(settings).every(value => value === null))
+    const wanted = {
+      replication: parseSubnets(flags.networks, 'all'),
+      fallback: parseSubnets(flags['fallback-networks'], 'none'),
+    }
+    const isGiven = (values: object) => Object.values(values).some(value => value !== null)
+    if (!isGiven(settings) && !isGiven(wanted))
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
     await this.observe(async () => {
       const { leader, voters, voters_down, may_fail, map_epoch, safety, ...settings } =
         await this.client(flags).call('cluster.show')
       return settings
     })
-    const set = await this.client(flags).call('cluster.set', { body: settings })
-    this.print(flags.json, set, () =>
+    const api = this.client(flags)
+    const networks = isGiven(wanted) ? await api.call('network.set', { body: wanted }) : undefined
+    const set = await api.call('cluster.set', { body: settings })
+    this.print(flags.json, { ...set, ...(networks && { networks }) }, () =>
       renderFields([
         ['rebuild after', formatDuration(set.rebuild_after_ms)],
         ['replace voter after', formatDuration(set.replace_voter_after_ms)],
         ['volume retention', formatDuration(set.volume_retention_ms)],
         ['longest lock', formatDuration(set.longest_lock_ms)],
+        ...(networks ? networkFields(networks) : []),
       ]),
     )
   }
@@ -59,4 +79,10 @@ export default class ClusterSet extends ShoalCommand {
 
 function parseOptionalDuration(text: string | undefined): number | null {
   return text === undefined ? null : parseDuration(text)
+}
+
+/** The word `empty` stands for an empty list. */
+function parseSubnets(text: string | undefined, empty: string): string[] | null {
+  if (text === undefined) return null
+  return text === empty ? [] : text.split(',').map(subnet => subnet.trim())
 }

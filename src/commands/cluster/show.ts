@@ -1,4 +1,5 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { networkFields } from '../../cli/format/networks.ts'
 import { renderFields } from '../../cli/format/output.ts'
 import { formatDuration } from '../../common/duration.ts'
 
@@ -25,6 +26,7 @@ export default class ClusterShow extends ShoalCommand {
         ['replace voter after', formatDuration(cluster.replace_voter_after_ms)],
         ['volume retention', formatDuration(cluster.volume_retention_ms)],
         ['longest lock', formatDuration(cluster.longest_lock_ms)],
+        ...networkFields(cluster.networks),
         ['safety', cluster.safety],
       ]),
     )

@@ -19,6 +19,7 @@ import { ClusterTime } from '../../cluster/membership/cluster-time.ts'
 import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
+import { Networks } from '../../cluster/network/networks.ts'
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
 import { PlacementService } from '../../cluster/planning/placement-service.ts'
 import { Policies } from '../../cluster/policies/policies.ts'
@@ -34,6 +35,7 @@ import type { Clock } from '../../common/clock.ts'
 import type { Config } from '../../common/config.ts'
 import type { ConfigReport } from '../../common/config-report.ts'
 import type { Loops } from '../../common/loop.ts'
+import { faultyPaths } from '../../common/path-faults.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
 import { programVersion } from '../../common/version.ts'
@@ -135,6 +137,7 @@ export function buildServices(init: ServicesInit): Services {
     ...access,
     ...memberServices(init),
     keys: new Keys(cluster),
+    networks: new Networks(cluster),
     disks: diskService(init, diskHealth),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
@@ -369,12 +372,13 @@ async function readStatus(
   backoffs: (state: ClusterState, nowMs: number) => FlapBackoff[],
   own: ReturnType<typeof localFacts>,
 ) {
-  const [state, time, data, local, moving] = await Promise.all([
+  const [state, time, data, local, moving, network] = await Promise.all([
     cluster.state(),
     cluster.time(),
     cluster.data.request('status.get', { elsewhere: true }),
     cluster.data.request('disk.list', {}),
     movement.tasks(),
+    readNetwork(cluster, peer),
   ])
   return clusterStatus({
     state,
@@ -410,12 +414,28 @@ async function readStatus(
     queues: queuesOf(peer, local),
     self: peer.peerId,
     ...own,
+    ...network,
     presenceOf: id => peer.presenceOf(id),
     tasks: peer.tasks.list(),
     scrubs: runningScrubs(peer, local),
     movement: moving,
     backoffs: backoffs(state, time.time_ms),
   })
+}
+
+/** Gathers what the data processes know about the paths, and about the peers at their ends. */
+async function readNetwork(cluster: ClusterPort, peer: PeerState) {
+  const state = await cluster.state()
+  // Another peer may still reach one that is marked down.
+  const elsewhere = state.reachable && state.peers.some(one => one.state === 'down')
+  const [paths, voterAnswers] = await Promise.all([
+    cluster.data.request('net.paths', { elsewhere }),
+    state.reachable ? [] : cluster.data.request('net.ask_voters', {}),
+  ])
+  const own = faultyPaths(paths.filter(path => path.from === peer.peerId))
+  const pathFaults = new Map(peer.remotePathFaults())
+  if (peer.peerId !== null) pathFaults.set(peer.peerId, own)
+  return { paths, voterAnswers, pathFaults }
 }
 
 /** Returns the space of the local disks and of the remote ones that were reported. */

@@ -6,10 +6,12 @@ import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
+import { parseHostPort } from '../../common/host-port.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
+import { faultyPaths } from '../../common/path-faults.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { LocalDisk } from '../../data/protocol.ts'
+import type { LocalDisk, PathReport, PathState } from '../../data/protocol.ts'
 import { takenBytes } from '../../data/reservations.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { digestIntervalMs } from '../../gossip/membership/failure-detector.ts'
@@ -47,6 +49,7 @@ export class GossipFeed {
   #publishedMs = Number.NEGATIVE_INFINITY
   #updatedMs = Number.NEGATIVE_INFINITY
   #publishedKey = ''
+  #pathStates = ''
 
   constructor(init: GossipFeedInit) {
     this.#init = init
@@ -80,14 +83,18 @@ export class GossipFeed {
     }
     const state = await cluster.state(stateAgeMsMax)
     const intervalMs = digestIntervalMs(state.peers.length, digestMs)
-    // The other passes only sample the disks, so that their cost does not grow with the cluster.
-    if (wasWoken || clock.monotonicMs() - this.#updatedMs >= intervalMs) {
+    const paths = await cluster.data.request('net.paths', { elsewhere: false })
+    const pathStates = paths.map(path => path.state).join()
+    const hasChanged = wasWoken || pathStates !== this.#pathStates
+    this.#pathStates = pathStates
+    // The other passes only take samples, and leave the table of members alone.
+    if (hasChanged || clock.monotonicMs() - this.#updatedMs >= intervalMs) {
       this.#updatedMs = clock.monotonicMs()
-      gossip.update(gossipViewOf(state, self))
+      gossip.update(gossipViewOf(state, self, paths))
       peer.retainDigests(new Set(state.peers.map(one => one.id)))
     }
     const disks = await cluster.data.request('disk.list', {})
-    this.#publishIfDue(this.#digestOf(state, disks), intervalMs)
+    this.#publishIfDue(this.#digestOf(state, disks, paths), intervalMs)
     // The samples divide the interval evenly, so that one falls on the time of the next digest.
     return intervalMs / Math.ceil(intervalMs / sampleIntervalMs)
   }
@@ -102,9 +109,14 @@ export class GossipFeed {
     this.#init.gossip.publishDigest(digest)
   }
 
-  #digestOf(state: ClusterState, disks: readonly LocalDisk[]): Digest {
+  #digestOf(
+    state: ClusterState,
+    disks: readonly LocalDisk[],
+    paths: readonly PathReport[],
+  ): Digest {
     const { clock, peer, loops } = this.#init
     const failures = loops.failures()
+    const path_faults = faultyPaths(paths)
     const sizes = new Map(state.disks.map(disk => [disk.id, disk.size_bytes]))
     const health = [...(this.#init.health?.() ?? [])].filter(([, one]) => one.verdict !== 'unknown')
     return {
@@ -132,24 +144,42 @@ export class GossipFeed {
       scrubs: disks.flatMap(runningScrubOf),
       ...(health.length > 0 && { health }),
       ...(failures.length > 0 && { failures }),
+      ...(path_faults.length > 0 && { path_faults }),
     }
   }
 }
 
-/** Returns the membership as gossip needs it, or null if peer `self` is no longer a member. */
-export function gossipViewOf(state: ClusterState, self: number) {
+/**
+ * Returns the membership as gossip needs it, or null if peer `self` is no longer a member. Each
+ * member's addresses are in the order in which the data process prefers their `paths`.
+ */
+export function gossipViewOf(state: ClusterState, self: number, paths: readonly PathReport[] = []) {
+  const pathsTo = Map.groupBy(paths, path => path.to)
   const members = state.peers
     .filter(peer => peer.state !== 'out')
     .map(peer => ({
       peer: peer.id,
       publicKey: peer.public_key,
-      addresses: peer.addresses.filter(one => one.role === 'gossip').map(one => one.address),
+      addresses: bestFirst(
+        peer.addresses.filter(one => one.role === 'gossip').map(one => one.address),
+        pathsTo.get(peer.id) ?? [],
+      ),
     }))
   const isMember = members.some(member => member.peer === self)
   // The digests of a clone would replace those of the original.
   if (!isMember || state.duplicate) return null
   const { cluster_id: clusterId, is_leader: isLeader } = state
   return { clusterId, self, isLeader, members }
+}
+
+const preference: PathState[] = ['active', 'standby', 'recovering', 'unknown', 'down', 'unused']
+
+function bestFirst(addresses: string[], paths: readonly PathReport[]): string[] {
+  const rankOf = (address: string) => {
+    const host = parseHostPort(address)?.host
+    return preference.indexOf(paths.find(path => path.remote === host)?.state ?? 'unknown')
+  }
+  return addresses.toSorted((a, b) => rankOf(a) - rankOf(b))
 }
 
 /**
@@ -166,5 +196,14 @@ function changeKeyOf(digest: Digest): string {
   })
   const verdicts = (digest.health ?? []).map(([disk, { verdict }]) => `${disk} ${verdict}`)
   const failures = (digest.failures ?? []).map(one => one.task)
-  return [digest.data_version, ...disks, ...verdicts, ...failures, 'scrubs', ...scrubs].join('|')
+  const paths = (digest.path_faults ?? []).map(one => `${one.remote} ${one.fault}`)
+  return [
+    digest.data_version,
+    ...disks,
+    ...verdicts,
+    ...failures,
+    ...paths,
+    'scrubs',
+    ...scrubs,
+  ].join('|')
 }

@@ -1,7 +1,8 @@
 // The part of reconciliation that every peer performs for itself after a change of the cluster
-// state. It updates the device links and the registered addresses, repairs the disk list, and
+// state. It updates the device links, the networks and the registered addresses, repairs the disk list, and
 // releases removed disks. `Control` runs it in a loop.
 
+import { networksOf } from '../../cluster/network/networks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -18,8 +19,8 @@ export interface LocalMaintenanceInit {
   devices: Devices
   peer: PeerState
   log: Log
-  /** Returns the current addresses of the local peer. */
-  addresses: () => readonly Address[]
+  /** Returns the current addresses of the local peer, given those in the cluster state. */
+  addresses: (registered: readonly Address[]) => readonly Address[]
   diskList: Pick<DiskListRepair, 'run'>
 }
 
@@ -29,7 +30,7 @@ export class LocalMaintenance {
   readonly #devices: Devices
   readonly #peer: PeerState
   readonly #log: Log
-  readonly #addresses: () => readonly Address[]
+  readonly #addresses: LocalMaintenanceInit['addresses']
   readonly #diskList: Pick<DiskListRepair, 'run'>
 
   constructor(init: LocalMaintenanceInit) {
@@ -45,8 +46,9 @@ export class LocalMaintenance {
   async run(): Promise<void> {
     if (this.#peer.peerId === null) return
     await this.#devices.syncLinks()
-    const { removed, duplicate } = await this.#cluster.state()
-    if (removed || duplicate) return
+    const state = await this.#cluster.state()
+    if (state.removed || state.duplicate) return
+    await this.#cluster.data.request('net.set_networks', networksOf(state))
     await this.#updateAddresses()
     // The list comes first: without it, the data process has no disks that it could release.
     await this.#diskList.run(this.#peer.peerId)
@@ -55,12 +57,12 @@ export class LocalMaintenance {
 
   /** Registers changed addresses, since other peers would keep dialing the old ones. */
   async #updateAddresses(): Promise<void> {
-    const addresses = this.#addresses()
+    const state = await this.#cluster.state()
+    const own = state.peers.find(peer => peer.id === this.#peer.peerId)
+    const addresses = this.#addresses(own?.addresses ?? [])
     // The network is not up yet. The registered addresses are either still right or will be
     // replaced once it is.
     if (!addresses.some(one => one.role === 'data')) return
-    const state = await this.#cluster.state()
-    const own = state.peers.find(peer => peer.id === this.#peer.peerId)
     if (!own || isSame(own.addresses, addresses)) return
     await this.#cluster.propose(updatePeer(own.id, { addresses: [...addresses] }))
     this.#log.info({ addresses }, 'registered the new addresses of this peer')

@@ -4,6 +4,7 @@
 
 import { type DiskHealth, verdicts } from '../../common/disk-health.ts'
 import type { LoopFailure } from '../../common/loop.ts'
+import { type FaultyPath, pathFaultKinds } from '../../common/path-faults.ts'
 import {
   codeBytesMax,
   disksPerDigestMax,
@@ -58,6 +59,11 @@ const noFigure = 2 ** 32 - 1
 const taskBytesMax = 64
 const failureTextBytesMax = 255
 const failureBytesMax = 2 + taskBytesMax + failureTextBytesMax
+const addressBytesMax = 64
+const interfaceBytesMax = 16
+/** Encoded size of a faulty path: the peer, the kind, the loss and three texts. */
+const pathFaultBytesMax = 8 + 1 + 4 + 3 + 2 * addressBytesMax + interfaceBytesMax
+const pathFaultsMax = 64
 const severities = ['info', 'warn', 'error'] as const
 
 /** Returns the wire number of a record kind. */
@@ -114,9 +120,37 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks) out.u64(disk.free_bytes)
   for (const disk of disks) out.u8(disk.queue ?? 0)
   writeScrubs(out, body.scrubs)
-  const { health = [], failures = [] } = body
-  if (health.length + failures.length > 0) writeHealth(out, health)
-  if (failures.length > 0) writeFailures(out, failures)
+  const { health = [], failures = [], path_faults = [] } = body
+  if (health.length + failures.length + path_faults.length > 0) writeHealth(out, health)
+  if (failures.length + path_faults.length > 0) writeFailures(out, failures)
+  if (path_faults.length > 0) writePathFaults(out, path_faults)
+}
+
+/** Writes as many faulty paths as fit in the record. */
+function writePathFaults(out: ByteWriter, all: readonly FaultyPath[]): void {
+  const left = recordBytesMax - envelopeBytes - out.length - 1
+  // With less room, the list of failures that precedes this one may have been left out.
+  if (left < failureBytesMax) return
+  const paths = all.slice(0, Math.min(pathFaultsMax, Math.floor(left / pathFaultBytesMax)))
+  out.u8(paths.length)
+  for (const path of paths) {
+    out.u64(path.to).u8(pathFaultKinds.indexOf(path.fault)).u32(path.loss_ppm)
+    out.text(path.remote, addressBytesMax).text(path.local, addressBytesMax)
+    out.text(path.interface, interfaceBytesMax)
+  }
+}
+
+function readPathFaults(from: ByteReader): FaultyPath[] {
+  return Array.from({ length: from.u8() }).flatMap(() => {
+    const to = from.u64()
+    // A later version may define more kinds of fault.
+    const fault = pathFaultKinds[from.u8()]
+    const loss_ppm = from.u32()
+    const remote = from.text(addressBytesMax)
+    const local = from.text(addressBytesMax)
+    const name = from.text(interfaceBytesMax)
+    return fault ? [{ to, fault, remote, local, interface: name, loss_ppm }] : []
+  })
 }
 
 /** Writes as many failures as fit in the record. */
@@ -202,6 +236,7 @@ function readDigest(from: ByteReader): DigestBody {
   const scrubs = readScrubs(from)
   const health = from.left > 0 ? readHealth(from) : []
   const failures = from.left > 0 ? readFailures(from) : []
+  const path_faults = from.left > 0 ? readPathFaults(from) : []
   const times = { sent_at_ms, map_epoch, load_percent }
   return {
     kind: 'digest',
@@ -213,6 +248,7 @@ function readDigest(from: ByteReader): DigestBody {
     scrubs,
     ...(health.length > 0 && { health }),
     ...(failures.length > 0 && { failures }),
+    ...(path_faults.length > 0 && { path_faults }),
   }
 }
 

@@ -2,6 +2,7 @@
 // is specified in docs/internals/formats/gossip.md, section 2.
 import type { DiskHealth } from '../../common/disk-health.ts'
 import type { LoopFailure } from '../../common/loop.ts'
+import type { FaultyPath } from '../../common/path-faults.ts'
 
 /** The publisher of a record, and the record's version. */
 export interface Origin {
@@ -82,6 +83,8 @@ export interface DigestBody {
   health?: [number, DiskHealth][]
   /** The background tasks that are failing; absent if there is none. */
   failures?: LoopFailure[]
+  /** The faulty network paths that start at the peer; absent if there is none. */
+  path_faults?: FaultyPath[]
 }
 
 /** A cluster event. `time_ms` is Unix time. */

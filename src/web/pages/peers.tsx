@@ -2,6 +2,7 @@
 import type { Reply } from '../../api/contract.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { addDisk, toggleDrain, toggleMaintenance } from '../actions/hardware.tsx'
+import { LinkMatrix } from '../components/link-matrix.tsx'
 import {
   BackLink,
   Card,
@@ -51,6 +52,7 @@ export function PeersPage() {
           </div>
         </section>
       ))}
+      {peers.data.length > 1 && <LinkMatrix names={peers.data.map(peer => peer.name)} />}
     </>
   )
 }

@@ -12,7 +12,7 @@ import * as assert from 'uvu/assert'
 import { loadCommands } from '../../../src/cli/main.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
-import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import {
   addPeer,
   makePg,
@@ -37,6 +37,21 @@ cli('the fence agent connects to the daemon in SHOAL_SERVER', async ({ fixture }
   const env = { SHOAL_SERVER: `unix:${fixture.api.socketPath}` }
   const ran = await runShoal(['fence-agent'], { env, input: 'action=list\nvolumes=any\n' })
   assert.is(ran.stdout, 'p1\np2\np3\n', ran.stderr)
+})
+
+cli('networks are chosen only if every peer has an address in them', async ({ fixture }) => {
+  const env = { SHOAL_SERVER: `unix:${fixture.api.socketPath}` }
+  const choose = (subnet: string) =>
+    fixture.api.call('network.set', { body: { replication: [subnet], fallback: null } })
+  await failure(choose('10.0.0.0'), 'bad_request')
+  assert.match((await failure(choose('10.0.0.0/31'), 'conflict')).message, 'peer p2 has no address')
+  const flags = ['--networks', '10.0.0.0/24,fd00::/64', '--fallback-networks', 'none']
+  const ran = await runShoal(['cluster', 'set', ...flags], { env })
+  assert.match(
+    ran.stdout,
+    /networks +10.0.0.0\/24, fd00::\/64\nfallback networks +none/,
+    ran.stderr,
+  )
 })
 
 cli('a join token is read from stdin', async () => {

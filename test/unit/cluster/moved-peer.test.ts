@@ -5,6 +5,7 @@ import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
 import type { Address } from '../../../src/data/state.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
+const unseen = { presenceOf: () => undefined, isRunning: () => false }
 const moved = suite('a peer whose address changed')
 
 const at = (address: string): Address[] => [{ role: 'data', address }]
@@ -13,7 +14,7 @@ function findings(addresses: Address[], reachable = false) {
   const state = threePeers()
   state.reachable = reachable
   state.peers[0]!.addresses = [...at('10.0.0.1:7440'), ...at('172.17.0.1:7440')]
-  return voterFindings(state, 1, () => undefined, addresses)
+  return voterFindings(state, 1, unseen, addresses)
 }
 
 moved('reports the change when no leader is reachable, and does not suggest a recovery', () => {

@@ -7,12 +7,13 @@ import type { ClusterState } from '../../../src/data/state.ts'
 
 import { addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
+const unseen = { presenceOf: () => undefined, isRunning: () => false }
 const voters = suite('voter findings')
 
 function of(change: (state: ClusterState) => void) {
   const state = threePeers()
   change(state)
-  return voterFindings(state, null, () => undefined)
+  return voterFindings(state, null, unseen)
 }
 
 voters('a draining peer does not become a voter, so the single voter is reported', () => {
@@ -69,7 +70,7 @@ voters('a removed peer gets advice to rejoin, and to confirm an unconfirmed remo
   const cutOff = (removed: boolean) => {
     const state = { ...threePeers(), reachable: false, removed }
     state.peers[2]!.state = 'out'
-    const [found, ...others] = voterFindings(state, 3, () => undefined)
+    const [found, ...others] = voterFindings(state, 3, unseen)
     assert.equal([found!.code, others], ['not_a_member', []])
     return found!.next
   }

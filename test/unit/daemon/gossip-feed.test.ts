@@ -22,6 +22,7 @@ function makeFeed(used: { bytes: number; scrub?: LocalDisk['scrub'] }) {
   const stats = () => ({ used_bytes: used.bytes, write_us: 321, writable_bytes: 512 })
   const answers: Record<string, () => unknown> = {
     'state.get': () => state,
+    'net.paths': () => [],
     'disk.list': () => [
       { disk_id: 1, path: '/srv/disk1', state: 'open', stats: stats(), scrub: used.scrub ?? null },
     ],

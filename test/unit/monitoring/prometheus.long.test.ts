@@ -111,6 +111,10 @@ const scenarios: Record<string, Scenario> = {
       '50m': ['ShoalBackupFailing', 'ShoalMirrorDiverged', 'ShoalMirrorLate'],
     },
   },
+  'a path fails every other minute': {
+    series: { 'shoal_path_up{to="p2",address="10.0.1.2:7440"}': '1 0 '.repeat(10).trim() },
+    firing: { '5m': [], '15m': ['ShoalPathFlapping'] },
+  },
   'a disk fails': {
     series: { ...diskErrors('0 0 1x60'), 'shoal_store_fenced{disk="1"}': '0 0 1x60' },
     firing: { '1m': [], '3m': ['ShoalDiskErrors', 'ShoalStoreFenced'] },
