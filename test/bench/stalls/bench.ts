@@ -2,8 +2,10 @@
 // `cases.ts` combines them into scenarios.
 import { exportAt, retry } from '../../helpers/cluster/api.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
+import { LinkFaults } from '../../helpers/faults/links.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { until } from '../../helpers/until.ts'
 import type { Sample } from './cases.ts'
 import { fio, readBlock, writeBlock } from './client.ts'
 
@@ -17,17 +19,29 @@ const steadyMs = 3_000
 const witness = 'p1'
 const storing = ['p2', 'p3', 'p4']
 
+/** The options of a load. */
+interface Load {
+  user?: string
+  away?: string
+  seconds?: number
+  depth?: number
+  verifies?: boolean
+}
+
 export class StallBench {
   readonly #explainMs: number
-  readonly #net = new NetCluster({ peers: 4, diskless: [witness], groups: 32 })
+  readonly net: NetCluster
+  readonly faults: LinkFaults
 
   /** Trials that stall for `explainMs` or longer print diagnostics to stderr. */
-  constructor({ explainMs = Number.POSITIVE_INFINITY } = {}) {
+  constructor({ explainMs = Number.POSITIVE_INFINITY, networks = 1 } = {}) {
+    this.net = new NetCluster({ peers: 4, diskless: [witness], groups: 32, networks })
+    this.faults = new LinkFaults(this.net)
     this.#explainMs = explainMs
   }
 
   async up(): Promise<void> {
-    await this.#net.up()
+    await this.net.up()
     const body = { name: volume, size: 2 ** 28, policy: 'default', block_size: 4096 } as const
     await retry(limitMs, () => this.#api(witness).call('volume.create', { body }))
     await this.#waitHealthy()
@@ -36,7 +50,7 @@ export class StallBench {
   }
 
   down(): Promise<void> {
-    return this.#net.down()
+    return this.net.down()
   }
 
   /** Returns a peer that has a disk and is neither the leader nor `other`. */
@@ -60,30 +74,48 @@ export class StallBench {
     for (;;) {
       const leader = await this.#waitHealthy()
       if (isWanted(leader)) return leader
-      await this.#net.stop(leader)
-      await this.#net.start(leader)
+      await this.net.stop(leader)
+      await this.net.start(leader)
     }
   }
 
   kill(name: string, part?: 'control'): Promise<void> {
-    return this.#net.kill(name, part)
+    return this.net.kill(name, part)
   }
 
   /**
    * Partitions the peer silently, so that the others receive neither packets nor resets from it.
    */
   async vanish(name: string): Promise<void> {
-    const others = this.#net.names.filter(other => other !== name)
-    this.#net.split([name], others)
+    const others = this.net.names.filter(other => other !== name)
+    this.net.split([name], others)
   }
 
   async restart(name: string): Promise<void> {
-    await this.#net.stop(name)
-    await this.#net.start(name)
+    await this.net.stop(name)
+    await this.net.start(name)
+  }
+
+  /** Restarts each peer in turn, which forgets the faults of its paths. */
+  async restartAll(): Promise<void> {
+    for (const name of this.net.names) await this.restart(name)
+    await this.#waitHealthy()
+  }
+
+  /** Chooses the networks, and waits until exactly the paths in `replication` are active. */
+  async useNetworks(replication: string[], fallback: string[]): Promise<void> {
+    const api = this.#api(witness)
+    await retry(limitMs, () => api.call('network.set', { body: { replication, fallback } }))
+    const prefixes = replication.map(subnet => subnet.replace(/0\/24$/, ''))
+    const isChosen = (remote: string | null) => prefixes.some(prefix => remote?.startsWith(prefix))
+    await until('the chosen paths are active', async () => {
+      const links = await api.call('network.links')
+      return links.every(link => (link.state === 'active') === isChosen(link.remote))
+    })
   }
 
   async freezeControl(name: string, ms: number): Promise<void> {
-    const { control } = this.#net.pids(name)
+    const { control } = this.net.pids(name)
     await pause([control!])
     await sleep(ms)
     resume([control!])
@@ -92,13 +124,13 @@ export class StallBench {
   /**
    * Measures the slowest write during `act`. The head is on `user`, or on a peer other than `away`.
    */
-  async loaded(
-    act: () => Promise<unknown>,
-    more: { user?: string; away?: string; seconds?: number } = {},
-  ): Promise<Sample> {
+  async loaded(act: () => Promise<unknown>, more: Load = {}): Promise<Sample> {
     const user = more.user ?? (await this.member(more.away))
     const settings = [
-      ...['--rw=randwrite', '--bs=4k', '--iodepth=4', '--size=64M'],
+      ...['--rw=randwrite', '--bs=4k', `--iodepth=${more.depth ?? 4}`, '--size=64M'],
+      ...(more.verifies
+        ? ['--verify=crc32c', '--verify_backlog=256', '--verify_state_save=0']
+        : []),
       ...['--time_based=1', `--runtime=${more.seconds ?? secondsDefault}`],
     ]
     return this.#fio(user, settings, async () => {
@@ -107,18 +139,33 @@ export class StallBench {
     })
   }
 
+  /** Like `loaded`, with a load that verifies its writes. It counts the changes of the topology map. */
+  async verified(act: () => Promise<unknown>, more: Load = {}): Promise<Sample> {
+    await this.#waitHealthy()
+    const epoch = async () => (await this.#api(witness).call('cluster.show')).map_epoch
+    const before = await epoch()
+    const sample = await this.loaded(act, { ...more, verifies: true })
+    return { ...sample, parts: { 'evictions and resyncs': (await epoch()) - before } }
+  }
+
+  /** Measures large sequential writes on `user`. */
+  streamed(user: string): Promise<Sample> {
+    const settings = ['--rw=write', '--bs=256k', '--iodepth=8', '--size=64M', '--time_based=1']
+    return this.#fio(user, [...settings, `--runtime=${secondsDefault}`])
+  }
+
   async takeOver(trial: number): Promise<Sample> {
     await this.#waitHealthy()
     const [from, to] = peerPairOf(trial)
     const old = await this.#serve(from)
     await writeBlock(old.uri)
     const begun = performance.now()
-    await this.#net.kill(from)
+    await this.net.kill(from)
     const next = await exportAt(this.#api(to), volume, { limitMs })
     await writeBlock(next.uri)
     const longestMs = performance.now() - begun
     await this.#release(to, next.id)
-    await this.#net.start(from)
+    await this.net.start(from)
     return { longestMs }
   }
 
@@ -150,7 +197,7 @@ export class StallBench {
     await readBlock(uri)
     await sleep(steadyMs)
     const begun = performance.now()
-    await this.#net.kill(name, 'data')
+    await this.net.kill(name, 'data')
     await readBlock(uri)
     const longestMs = performance.now() - begun
     await this.#release(name, id)
@@ -160,10 +207,10 @@ export class StallBench {
   /** Waits until the cluster is healthy and can tolerate a voter failure. Returns the leader. */
   async #waitHealthy(): Promise<string> {
     const end = Date.now() + limitMs
-    await this.#net.waitHealthy(limitMs)
+    await this.net.waitHealthy(limitMs)
     for (;;) {
       const cluster = await retry(limitMs, () => this.#api(witness).call('cluster.show'))
-      if (cluster.may_fail > 0) return this.#net.leader()
+      if (cluster.may_fail > 0) return this.net.leader()
       if (Date.now() > end)
         throw new Error(`the cluster still tolerates no voter failure after ${limitMs} ms`)
       await sleep(200)
@@ -171,7 +218,7 @@ export class StallBench {
   }
 
   #api(name: string) {
-    return this.#net.peer(name).api
+    return this.net.peer(name).api
   }
 
   #serve(name: string): Promise<{ id: number; uri: string }> {
@@ -196,9 +243,9 @@ export class StallBench {
 
   /** Heals all partitions and restarts the peers that were killed. */
   async #restore(): Promise<void> {
-    this.#net.heal()
-    for (const name of this.#net.names)
-      if (this.#net.pids(name).control === null) await this.#net.start(name)
+    this.faults.repair()
+    for (const name of this.net.names)
+      if (this.net.pids(name).control === null) await this.net.start(name)
   }
 
   /** Prints the head's slowest operations and the cluster's events since the time `since`. */

@@ -1,20 +1,26 @@
 // The scenarios of the stall benchmark. Each injects one fault and has a target (`aim`, in
 // milliseconds) for the stall that a client sees.
 import type { StallBench } from './bench.ts'
+import { networkCases } from './network-cases.ts'
 
 /** The result of one trial. */
 export interface Sample {
   longestMs: number
   /** The p99.9 latency of the trial's writes. Only scenarios that run a load have it. */
   p999Ms?: number
-  /** A breakdown of the stall, in milliseconds. */
+  p99Ms?: number
+  bytesPerSecond?: number
+  /** A breakdown of the stall in milliseconds, and other figures of the scenario. */
   parts?: Record<string, number>
 }
 
-interface Case {
+/** One scenario. */
+export interface Case {
   key: string
   name: string
   aim: string
+  /** The number of switches of the cluster; one by default. */
+  networks?: number
   measure: (bench: StallBench, trial: number) => Promise<Sample>
 }
 
@@ -107,6 +113,7 @@ export const cases: Case[] = [
     aim: '20',
     measure: (bench, trial) => bench.moveHead(trial),
   },
+  ...networkCases,
 ]
 
 /** Chooses the peer for the head. In every other trial it is the leader. */

@@ -24,7 +24,8 @@ export async function fio(uri: string, more: readonly string[]): Promise<Sample>
   const [job] = JSON.parse(out.slice(out.indexOf('{'))).jobs
   if (job.error !== 0) throw new Error('fio saw an error')
   const { max, percentile } = job.write.clat_ns
-  return { longestMs: max / 1e6, p999Ms: percentile['99.900000'] / 1e6 }
+  const tails = { p99Ms: percentile['99.000000'] / 1e6, p999Ms: percentile['99.900000'] / 1e6 }
+  return { longestMs: max / 1e6, ...tails, bytesPerSecond: job.write.bw_bytes }
 }
 
 export function readBlock(uri: string): Promise<void> {

@@ -3,7 +3,7 @@
 // 50 [--case NAME,...] [--explain MS]`
 import { parseArgs } from 'node:util'
 import { StallBench } from './bench.ts'
-import { cases, type Sample } from './cases.ts'
+import { type Case, cases, type Sample } from './cases.ts'
 
 const { values } = parseArgs({
   options: {
@@ -23,19 +23,25 @@ async function main(): Promise<void> {
     process.exit(2)
   }
   const chosen = wanted.map(key => cases.find(one => one.key === key)!)
-  const bench = new StallBench({ explainMs: Number(values.explain ?? Number.POSITIVE_INFINITY) })
+  const rows = chosen.map(one => ({ ...one, samples: [] as Sample[] }))
+  for (const [networks, group] of Map.groupBy(rows, row => row.networks ?? 1))
+    await measureAll(group, networks)
+  console.log('| | trials | p50 | p99 | max | p99.9 of all writes | aim |')
+  console.log('|---|---|---|---|---|---|---|')
+  for (const { name, aim, samples } of rows)
+    console.log(`| ${name}${partsOf(samples)} | ${trials} | ${figures(samples)} | ${aim} |`)
+}
+
+/** Runs the trials of `rows` on one cluster with this number of switches. */
+async function measureAll(rows: (Case & { samples: Sample[] })[], networks: number): Promise<void> {
+  const explainMs = Number(values.explain ?? Number.POSITIVE_INFINITY)
+  const bench = new StallBench({ explainMs, networks })
   try {
     await bench.up()
-    const rows = chosen.map(one => ({ ...one, samples: [] as Sample[] }))
     // Interleave the cases, because they are compared and the machine's speed drifts.
     for (let trial = 0; trial < trials; trial++) {
       console.error(`trial ${trial + 1} of ${trials}`)
       for (const { measure, samples } of rows) samples.push(await measure(bench, trial))
-    }
-    console.log('| | trials | p50 | p99 | max | p99.9 of all writes | aim |')
-    console.log('|---|---|---|---|---|---|---|')
-    for (const { name, aim, samples } of rows) {
-      console.log(`| ${name}${partsOf(samples)} | ${trials} | ${figures(samples)} | ${aim} |`)
     }
   } finally {
     await bench.down()

@@ -1,5 +1,5 @@
-// The link between two peers fails permanently, while the leader still reaches both
-// (docs/decisions/0011).
+// The link between two peers fails permanently, while the leader still reaches both. The leader is a
+// witness, so no peer can relay the link (docs/decisions/0011).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -18,7 +18,7 @@ const failoverMs = 600_000
 
 requireRoot('a network namespace for each peer')
 const test = suite('broken link')
-const net = new NetCluster({ peers: 3 })
+const net = new NetCluster({ peers: 3, diskless: ['p2'], witness: 'p2' })
 const harness = new PartitionHarness(net)
 /** Where each volume is used. */
 const usedAt: string[] = []
@@ -79,9 +79,15 @@ async function waitUntilStable(leader: string): Promise<void> {
   await harness.waitForReplies(100)
 }
 
-/** Returns the leader, followed by the other two peers. */
+/** Makes the witness the leader. Returns it, followed by the other two peers. */
 async function roles(): Promise<[string, string, string]> {
-  const leader = await net.leader()
+  // A leader that stops hands over to the voter with the lowest ID.
+  for (let leader = await net.leader(); leader !== 'p2'; leader = await net.leader()) {
+    await net.stop(leader)
+    await net.start(leader)
+    await net.waitHealthy(limitMs)
+  }
+  const leader = 'p2'
   const [one, other] = net.names.filter(name => name !== leader)
   return [leader, one!, other!]
 }

@@ -1,4 +1,4 @@
-// Runs a cluster whose peers each have a network namespace, connected by a bridge. Tests partition
+// Runs a cluster whose peers each have a network namespace, connected by bridges. Tests partition
 // it with iptables rules, in one direction or both. It needs root, and cleans up when the test
 // process exits.
 
@@ -23,7 +23,7 @@ import { shoalPath } from '../run-shoal.ts'
 import { sleep } from '../sleep.ts'
 import { apiOf, retry } from './api.ts'
 import { isHealthy } from './health.ts'
-import { clearStaleRuns, tagOf } from './stale-runs.ts'
+import { bridgesOf, clearStaleRuns, tagOf } from './stale-runs.ts'
 
 const defaultDiskBytes = 512 * 2 ** 20
 const dataPort = 7440
@@ -55,6 +55,12 @@ export interface NetOptions {
   resyncBackoff?: boolean
   /** A wrapper command for each peer, such as `faketime`. */
   prefix?: string[]
+  /** The number of switches, 1 to 3. Interface ethN is in the subnet 10.(77 + N).0.0/24. */
+  networks?: number
+  /** Peer pN lacks network N - 1, so that three networks are the cables between three peers. */
+  isMesh?: boolean
+  /** The setting `data.lease`. */
+  lease?: string
 }
 
 /** A cluster whose network a test can partition. */
@@ -76,8 +82,10 @@ export class NetCluster {
   /** Creates the cluster with its disks and the policy "default", and waits for all voters. */
   async up(): Promise<void> {
     clearStaleRuns()
-    ip('link', 'add', this.#tag, 'type', 'bridge')
-    ip('link', 'set', this.#tag, 'up')
+    for (const bridge of this.#bridges) {
+      ip('link', 'add', bridge, 'type', 'bridge')
+      ip('link', 'set', bridge, 'up')
+    }
     const names = Array.from({ length: this.#options.peers }, (_, at) => `p${at + 1}`)
     await Promise.all(names.map(name => this.addPeer(name)))
     const [first, ...others] = this.peers as [NetPeer, ...NetPeer[]]
@@ -98,10 +106,10 @@ export class NetCluster {
     const api = apiOf(peerPaths(dir).apiSocket)
     const peer = { name, dir, namespace, address, api }
     this.peers.push(peer)
-    this.#connect(peer, `${this.#tag}v${number}`)
+    this.#connect(peer)
     mkdirSync(peerPaths(dir).logDir, { recursive: true })
     mkdirSync(peerPaths(dir).diskDir, { recursive: true })
-    writeFileSync(peerPaths(dir).config, settings(peer))
+    writeFileSync(peerPaths(dir).config, settings(peer, this.#options))
     await this.start(name)
     return peer
   }
@@ -133,7 +141,7 @@ export class NetCluster {
     ip('-n', peer.namespace, 'address', 'flush', 'dev', 'eth0')
     ip('-n', peer.namespace, 'address', 'add', `${address}/24`, 'dev', 'eth0')
     peer.address = address
-    writeFileSync(peerPaths(peer.dir).config, settings(peer, seek))
+    writeFileSync(peerPaths(peer.dir).config, settings(peer, this.#options, seek))
     await this.start(name)
   }
 
@@ -218,7 +226,8 @@ export class NetCluster {
 
   /** Drops all packets that `from` sends to `to`. */
   cut(from: string, to: string): void {
-    const rule = ['-s', `${this.peer(from).address}/32`, '-j', 'DROP']
+    const sources = this.#bridges.map((_, network) => addressIn(network, this.peer(from)))
+    const rule = ['-s', sources.join(), '-j', 'DROP']
     inside(this.peer(to), 'iptables', '-w', '-A', 'INPUT', ...rule)
   }
 
@@ -237,7 +246,18 @@ export class NetCluster {
     const { namespace } = this.peer(name)
     // Segmentation offload would let oversized frames pass.
     ip('-n', namespace, 'link', 'set', 'eth0', 'mtu', `${own}`, 'gso_max_segs', '1')
-    ip('link', 'set', `${this.#tag}v${name.slice(1)}`, 'mtu', `${port}`)
+    ip('link', 'set', this.switchPort(name), 'mtu', `${port}`)
+  }
+
+  /** Returns the name of the bridge port to which a peer is connected. */
+  switchPort(name: string, network = 0): string {
+    return `${this.#bridges[network]}v${name.slice(1)}`
+  }
+
+  /** Returns the bytes that a peer has sent into a network. */
+  sentBytes(name: string, network: number): number {
+    const counter = `/sys/class/net/eth${network}/statistics/tx_bytes`
+    return Number(execFileSync('ip', ['netns', 'exec', this.peer(name).namespace, 'cat', counter]))
   }
 
   /** Restores all links. */
@@ -294,13 +314,23 @@ export class NetCluster {
     this.#clean()
   }
 
-  #connect({ namespace, address }: NetPeer, veth: string): void {
+  get #bridges(): string[] {
+    return bridgesOf(this.#tag).slice(0, this.#options.networks ?? 1)
+  }
+
+  #connect(peer: NetPeer): void {
+    const { name, namespace } = peer
     ip('netns', 'add', namespace)
-    ip('link', 'add', veth, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', namespace)
-    ip('link', 'set', veth, 'master', this.#tag, 'up')
-    ip('-n', namespace, 'address', 'add', `${address}/24`, 'dev', 'eth0')
-    ip('-n', namespace, 'link', 'set', 'eth0', 'up')
     ip('-n', namespace, 'link', 'set', 'lo', 'up')
+    for (const [network, bridge] of this.#bridges.entries()) {
+      if (this.#options.isMesh && name === `p${network + 1}`) continue
+      const [port, device] = [this.switchPort(name, network), `eth${network}`]
+      ip('link', 'add', port, 'type', 'veth', 'peer', 'name', device, 'netns', namespace)
+      ip('link', 'set', port, 'master', bridge, 'up')
+      ip('-n', namespace, 'address', 'add', `${addressIn(network, peer)}/24`, 'dev', device)
+      ip('-n', namespace, 'link', 'set', device, 'up')
+      if (this.#options.isMesh) routeToNowhere(namespace, network)
+    }
   }
 
   #clean(): void {
@@ -310,12 +340,26 @@ export class NetCluster {
     }
     for (const { namespace } of this.peers.splice(0))
       ignoreErrors(() => ip('netns', 'del', namespace))
-    for (const link of [...this.#taps, this.#tag]) ignoreErrors(() => ip('link', 'del', link))
+    for (const link of [...this.#taps, ...this.#bridges])
+      ignoreErrors(() => ip('link', 'del', link))
     rmSync(this.dir, { recursive: true, force: true })
   }
 }
 
-function settings({ name, address }: NetPeer, seek: readonly string[] = []): string {
+function addressIn(network: number, { name, address }: NetPeer): string {
+  return network === 0 ? address : `10.${77 + network}.0.${name.slice(1)}`
+}
+
+/** Sets a default route whose gateway drops everything. */
+function routeToNowhere(namespace: string, network: number): void {
+  const gateway = [`10.${77 + network}.0.254`, 'dev', `eth${network}`]
+  ip('-n', namespace, 'neighbour', 'add', ...gateway, 'lladdr', '02:00:00:00:00:fe')
+  ip('-n', namespace, 'route', 'replace', 'default', 'via', ...gateway)
+}
+
+function settings(peer: NetPeer, options: NetOptions, seek: readonly string[] = []): string {
+  const { name } = peer
+  const address = (options.networks ?? 1) > 1 ? '0.0.0.0' : peer.address
   return [
     '[peer]',
     `name = "${name}"`,
@@ -327,6 +371,7 @@ function settings({ name, address }: NetPeer, seek: readonly string[] = []): str
     '[data]',
     'io_threads = 1',
     'memory = "128MiB"',
+    ...(options.lease ? [`lease = "${options.lease}"`] : []),
     '',
   ].join('\n')
 }

@@ -14,6 +14,11 @@ export function tagOf(pid: number): string {
   return `sh${pid}`
 }
 
+/** Returns the names of the bridges that a test with this tag may have. */
+export function bridgesOf(tag: string): string[] {
+  return [tag, `${tag}b`, `${tag}c`]
+}
+
 /** Removes the resources of all test processes that no longer exist. */
 export function clearStaleRuns(): void {
   const names = run('ip', 'netns', 'list')
@@ -27,7 +32,7 @@ export function clearStaleRuns(): void {
     for (const inside of run('ip', 'netns', 'pids', name).split('\n')) kill(Number(inside))
     run('ip', 'netns', 'del', name)
   }
-  for (const tag of tags) run('ip', 'link', 'del', tag)
+  for (const bridge of [...tags].flatMap(bridgesOf)) run('ip', 'link', 'del', bridge)
   for (const name of readdirSync(tmpdir())) {
     const pid = Number(directoryName.exec(name)?.[1] ?? 0)
     if (pid > 0 && !isTesting(pid)) rmSync(join(tmpdir(), name), { recursive: true, force: true })

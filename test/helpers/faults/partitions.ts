@@ -38,7 +38,8 @@ export const partitions: Partition[] = [
     name: 'link between head and one member cut',
     cut: (net, head, [member]) => net.cutBoth(head, member!),
     headLeads: true,
-    out: (_, [member]) => [member!],
+    // Another peer relays the link.
+    out: () => [],
   },
   {
     name: 'all packets to head dropped',
