@@ -50,8 +50,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The billions of a seed select its scenario, and ten more add the liveness check (docs/internals/simulator.md).
-        scenario: [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]
+        # See docs/internals/simulator.md, "Features".
+        workload: [plain, snapshots, erasure, reversals, shared, recovery, compression, splits, keys, thick, options]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -61,10 +61,10 @@ jobs:
           cache: simulator
       - name: Run seeds that no earlier night has run
         run: |
-          first=$((SCENARIO * 1000000000 + 100000000 + GITHUB_RUN_NUMBER % 8000 * 100000))
-          scripts/sim --seeds "$first..$((first + 99999))" --for 30m --keep-going
+          first=$((100000000 + GITHUB_RUN_NUMBER * 100000))
+          scripts/sim --with "$WORKLOAD,calm,liveness" --seeds "$first..$((first + 99999))" --for 30m --keep-going
         env:
-          SCENARIO: ${{ matrix.scenario }}
+          WORKLOAD: ${{ matrix.workload }}
 
   advisories:
     runs-on: ubuntu-24.04

@@ -16,6 +16,8 @@ pub enum Mutant {
     OldMappingAccepted,
     /// A member splits a replica while its store works on it.
     SplitWithoutDrain,
+    /// The first head after a recovery that has lost some writes zeroes its volume.
+    RecoveryZeroesVolume,
     /// A recovered cluster ignores the splits that its stores have applied.
     SplitNotAdopted,
     /// Zeros leave no tombstone in a layer that lies above another.
@@ -390,11 +392,12 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 164] = [
+    pub const ALL: [Self; 165] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
         Self::SplitWithoutDrain,
+        Self::RecoveryZeroesVolume,
         Self::SplitNotAdopted,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,

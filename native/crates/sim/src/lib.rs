@@ -14,7 +14,9 @@ mod checks;
 mod cluster;
 mod context;
 mod control_plane;
+mod exemptions;
 mod faults;
+mod features;
 mod history;
 mod operator;
 mod oracle;
@@ -34,15 +36,14 @@ use run::Simulation;
 use shoal_engine::{cover, mutants};
 
 pub use context::Counts;
-pub use plan::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_PACKING_SEED, FIRST_QOS_SEED,
-    FIRST_RECOVERY_SEED, FIRST_REVERSAL_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED,
-    FIRST_SPLIT_SEED,
-};
+pub use exemptions::Exemption;
+pub use features::{FeatureError, Features};
 
 /// The result of simulating one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
+    /// The features of the run, with the workload that its seed selected.
+    pub features: Features,
     /// The seed that determined the plan and every random choice.
     pub seed: u64,
     /// Hash of the whole trace. Equal seeds give equal hashes.
@@ -60,6 +61,11 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Returns the options of `scripts/sim` that replay the run.
+    pub fn replay_options(&self) -> String {
+        format!("--with {} --seed {}", self.features, self.seed)
+    }
+
     /// Returns whether the run was long and eventful enough to count as a meaningful test: at least
     /// 60 simulated seconds, [`OPS_COUNTED`] requests, ten faults of three kinds, and one restart
     /// of a member.
@@ -80,42 +86,15 @@ pub const OPS_COUNTED: u64 = 1_000;
 ///
 /// A panic, such as a failed assertion in production code, is caught and returned in
 /// [`Outcome::failure`].
-pub fn run(seed: u64, verbose: bool) -> Outcome {
-    run_plan(seed, Plan::from_seed(base_of(seed)), verbose)
-}
-
-/// Like [`run`], but members do not verify their replicas after a start (rule 34).
-///
-/// This is not what production does, and serves only to detect mutants. The resync that rule 34
-/// adds to most restarts repairs much of what the omission of other rules leaves behind.
-pub fn run_without_verification(seed: u64, verbose: bool) -> Outcome {
-    run_plan(seed, Plan::from_seed(seed).without_verification(), verbose)
-}
-
-/// Like [`run`], but the clients also query block status. Every hole must read as zeros.
-pub fn run_with_block_status(seed: u64) -> Outcome {
-    run_plan(seed, Plan { allocations: true, ..Plan::from_seed(seed) }, false)
-}
-
-/// Like [`run`], but the members also compare chunks as a scrub does, and finally have to restore one
-/// that a replica has silently lost.
-pub fn run_with_audits(seed: u64, verbose: bool) -> Outcome {
-    run_plan(seed, Plan { audits: true, ..Plan::from_seed(seed) }, verbose)
-}
-
-/// This plus any seed below it repeats that seed, and then runs the liveness check.
-pub const FIRST_LIVENESS_SEED: u64 = 10_000_000_000;
-
-fn base_of(seed: u64) -> u64 {
-    if seed / FIRST_LIVENESS_SEED == 1 { seed - FIRST_LIVENESS_SEED } else { seed }
-}
-
-fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
+pub fn run(features: Features, seed: u64, verbose: bool) -> Outcome {
+    let features = features.of_seed(seed);
     let simulate = || {
-        let mut cx = Context::new(base_of(seed), plan, verbose);
-        Simulation::new(base_of(seed), &cx).run(base_of(seed) != seed, &mut cx);
+        let generator_seed = features.workload().generator_seed(seed);
+        let mut cx = Context::new(generator_seed, Plan::with_features(features, seed), verbose);
+        Simulation::new(generator_seed, &cx).run(features, &mut cx);
         let packed_bytes = cx.disks.values().map(|disk| disk.store.packed_bytes()).sum();
         Outcome {
+            features,
             seed,
             hash: cx.trace.hash(),
             events: cx.trace.events(),
@@ -127,6 +106,7 @@ fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
     };
     drop(cover::take());
     let outcome = std::panic::catch_unwind(simulate).unwrap_or_else(|panic| Outcome {
+        features,
         seed,
         hash: 0,
         events: 0,

@@ -12,11 +12,11 @@ use std::time::Instant;
 
 use mimalloc::MiMalloc;
 use options::{Options, Task, USAGE};
-use shoal_sim::Outcome;
 use shoal_sim::report::Report;
 use shoal_sim::search::{
     PREPARED, STARTS, explore, large_configurations, small_configurations, walk, walk_from,
 };
+use shoal_sim::{Outcome, run};
 
 /// The simulator allocates mostly small objects, for which mimalloc is fast.
 #[global_allocator]
@@ -49,7 +49,7 @@ fn print_line(text: &str) {
 
 fn run_seed(seed: u64, options: &Options) -> ExitCode {
     options.enable_mutant();
-    let outcome = (options.run)(seed, true);
+    let outcome = run(options.features, seed, true);
     print_line(&format!("{outcome:#?}"));
     if outcome.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
@@ -72,7 +72,7 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
                 options.enable_mutant();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(options.every, Ordering::Relaxed);
-                    if seed >= to || send.send((options.run)(seed, false)).is_err() {
+                    if seed >= to || send.send(run(options.features, seed, false)).is_err() {
                         return;
                     }
                 }
@@ -84,7 +84,7 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
             let timed_out = options.limit.is_some_and(|limit| now() - started > limit);
             if let Some(failure) = &outcome.failure {
                 if options.keep_going {
-                    print_line(&format!("seed {}: {failure}", outcome.seed));
+                    print_line(&format!("{}: {failure}", outcome.replay_options()));
                 }
                 failed.push(outcome);
             }
@@ -100,7 +100,7 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
         }
         Some(first) => {
             print_line(&format!("{report}\n{}", first.failure.clone().unwrap_or_default()));
-            print_line(&format!("failing seed {}", first.seed));
+            print_line(&format!("failing seed: {}", first.replay_options()));
             ExitCode::FAILURE
         }
     }

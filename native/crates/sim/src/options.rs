@@ -4,7 +4,7 @@ use std::time::Duration;
 
 #[cfg(feature = "mutants")]
 use shoal_engine::mutants::Mutant;
-use shoal_sim::Outcome;
+use shoal_sim::{FeatureError, Features};
 
 pub const USAGE: &str = "\
 usage: shoal-sim --seed N                              replay one seed and print its trace
@@ -13,6 +13,11 @@ usage: shoal-sim --seed N                              replay one seed and print
        shoal-sim --walks A..B [--from N]               run random walks over one PG
        shoal-sim --all N [--states M]                  search all interleavings from start N
 
+  --with    features, separated by commas (default: plain)
+              one workload: plain, snapshots, erasure, reversals, shared, recovery,
+                compression, splits, keys, thick, options, or mixed (each in turn)
+              additions: calm, liveness, audits, block-status, no-verification
+              all is short for mixed,calm,liveness
   --jobs    number of threads (default: all cores)
   --for     start no further seed after this time, such as 40s, 10m or 2h
   --keep-going
@@ -20,10 +25,7 @@ usage: shoal-sim --seed N                              replay one seed and print
   --every   run every Kth seed; with 32, all seeds have the same scenario
   --from    start state of the walks (default: each basic start in turn)
   --states  maximum number of states per search (default: 2000000)
-  --mutant  enable the named mutant (requires the `mutants` feature)
-  --audits  also compare the replicas as a scrub does, and erase a chunk for it to repair
-  --no-verification
-            omit rule 34 of the protocol, which hides some mutants of other rules";
+  --mutant  enable the named mutant (requires the `mutants` feature)";
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +48,8 @@ pub enum UsageError {
     Jobs,
     #[error("{0}: expected a duration such as 40s, 10m or 2h")]
     Duration(String),
+    #[error(transparent)]
+    Feature(#[from] FeatureError),
     #[cfg(feature = "mutants")]
     #[error("{0}: unknown mutant; expected one of {all:?}", all = Mutant::ALL)]
     UnknownMutant(String),
@@ -60,8 +64,7 @@ pub struct Options {
     pub keep_going: bool,
     pub start: Option<u64>,
     pub states_max: usize,
-    /// The function that simulates one seed.
-    pub run: fn(u64, bool) -> Outcome,
+    pub features: Features,
     #[cfg(feature = "mutants")]
     mutant: Option<Mutant>,
 }
@@ -88,7 +91,7 @@ impl Options {
             keep_going: false,
             start: None,
             states_max: 2_000_000,
-            run: shoal_sim::run,
+            features: Features::default(),
             #[cfg(feature = "mutants")]
             mutant: None,
         };
@@ -111,8 +114,7 @@ impl Options {
                 "--from" => options.start = Some(parse_number(&value()?)?),
                 "--states" => options.states_max = parse_number(&value()?)? as usize,
                 "--for" => options.limit = Some(parse_duration(&value()?)?),
-                "--audits" => options.run = shoal_sim::run_with_audits,
-                "--no-verification" => options.run = shoal_sim::run_without_verification,
+                "--with" => options.features = value()?.parse()?,
                 #[cfg(feature = "mutants")]
                 "--mutant" => options.mutant = Some(parse_mutant(&value()?)?),
                 other => return Err(UsageError::UnknownOption(other.to_owned())),
@@ -216,6 +218,7 @@ mod tests {
             "--seeds 1..2 --for s",
             "--seeds 1..2 --for 99999999999999999999h",
             "--seeds 1..2 --fast",
+            "--seeds 1..2 --with speed",
         ] {
             assert!(parse(line).is_err(), "{line}");
         }

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::Outcome;
+use crate::{Exemption, Outcome};
+
+/// The runs by which a small sample may exceed the bound of an exemption.
+const SAMPLE_SLACK: u64 = 2;
 
 /// Totals over the added outcomes. `Display` prints them with histograms of faults and requests.
 #[derive(Default)]
@@ -17,6 +20,12 @@ pub struct Report {
     pub simulated_us: u64,
     faults: BTreeMap<&'static str, u64>,
     ops: BTreeMap<&'static str, u64>,
+    /// The number of runs that used each exemption.
+    exemptions: BTreeMap<Exemption, u64>,
+    calm_periods: u64,
+    /// Calm periods throughout which some peer was isolated.
+    pub calm_periods_with_isolation: u64,
+    no_space: u64,
     ops_failed: u64,
     recoveries: u64,
     takeovers: u64,
@@ -49,6 +58,10 @@ impl Report {
         add_all(&mut self.faults, &counts.faults);
         add_all(&mut self.ops, &counts.op_kinds);
         add_all(&mut self.cover, &outcome.cover);
+        counts.exemptions.iter().for_each(|used| *self.exemptions.entry(*used).or_default() += 1);
+        self.calm_periods += counts.calm_periods;
+        self.calm_periods_with_isolation += counts.calm_periods_with_isolation;
+        self.no_space += counts.no_space;
         self.ops_failed += counts.ops_failed;
         self.recoveries += counts.recoveries;
         self.takeovers += counts.takeovers;
@@ -65,6 +78,25 @@ impl Report {
         self.packed_bytes += counts.packed_bytes;
         self.reserved_writes += counts.reserved_writes;
         self.ops_in_meta_outage += counts.ops_in_meta_outage;
+    }
+
+    /// Returns the exemptions that more runs have used than [`Exemption::percent_max`] allows.
+    pub fn excessive_exemptions(&self) -> Vec<Exemption> {
+        let is_excessive = |(exemption, runs): &(&Exemption, &u64)| {
+            **runs > self.seeds * exemption.percent_max() / 100 + SAMPLE_SLACK
+        };
+        self.exemptions.iter().filter(is_excessive).map(|(exemption, _)| *exemption).collect()
+    }
+
+    fn write_exemptions(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:<32} {:>6} {:>8} {:>7}", "exemptions", "runs", "rate", "bound")?;
+        for exemption in Exemption::ALL {
+            let runs = self.exemptions.get(exemption).copied().unwrap_or(0);
+            let percent = 100.0 * runs as f64 / self.seeds.max(1) as f64;
+            let (name, bound) = (exemption.name(), exemption.percent_max());
+            writeln!(f, "  {name:<30} {runs:>6} {percent:>6.1} % {bound:>5} %")?;
+        }
+        Ok(())
     }
 
     /// Returns the total number of injected faults.
@@ -100,6 +132,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         histogram(f, "faults", &self.faults)?;
         histogram(f, "requests", &self.ops)?;
+        self.write_exemptions(f)?;
         let all = shoal_engine::cover::POINTS;
         let hit = all.iter().filter(|point| self.cover.contains_key(**point)).count();
         writeln!(f, "engine coverage points: {hit} of {} hit", all.len())?;
@@ -108,14 +141,24 @@ impl fmt::Display for Report {
         }
         writeln!(
             f,
-            "{} failed requests, {} recoveries, {} takeovers, {} removals, {} joins",
-            self.ops_failed, self.recoveries, self.takeovers, self.removals, self.joins
+            "{} failed requests ({} for lack of space), {} recoveries, {} takeovers, {} removals, \
+             {} joins",
+            self.ops_failed,
+            self.no_space,
+            self.recoveries,
+            self.takeovers,
+            self.removals,
+            self.joins
         )?;
         writeln!(
             f,
             "{} disks restored with their peer, {} clones refused, {} erased chunks repaired",
             self.restored_disks, self.refused_clones, self.repaired_chunks
         )?;
+        if self.calm_periods > 0 {
+            let (all, isolating) = (self.calm_periods, self.calm_periods_with_isolation);
+            writeln!(f, "{all} calm periods, {isolating} of them with isolated peers")?;
+        }
         if self.reserved_writes > 0 {
             writeln!(f, "{} writes had a reservation", self.reserved_writes)?;
         }
@@ -138,5 +181,20 @@ impl fmt::Display for Report {
             self.simulated_us as f64 / 60e6,
             self.faults()
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exemption_above_its_bound_is_excessive() {
+        let exemption = Exemption::LastReplicaLost;
+        let mut report = Report { seeds: 100, ..Report::default() };
+        report.exemptions.insert(exemption, exemption.percent_max() + SAMPLE_SLACK);
+        assert_eq!(report.excessive_exemptions(), []);
+        report.exemptions.insert(exemption, exemption.percent_max() + SAMPLE_SLACK + 1);
+        assert_eq!(report.excessive_exemptions(), [exemption]);
     }
 }

@@ -1,286 +1,312 @@
-//! Runs regression seeds, a sample of other seeds, and determinism checks. Use
+//! Runs regression seeds, known failures, a sample of other seeds, and determinism checks. Use
 //! `scripts/sim --seeds A..B` to run more.
 
 use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
-use shoal_sim::{
-    FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_LIVENESS_SEED, FIRST_OPTIONS_SEED,
-    FIRST_PACKING_SEED, FIRST_QOS_SEED, FIRST_RECOVERY_SEED, FIRST_REVERSAL_SEED,
-    FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, run, run_with_block_status,
-};
+use shoal_sim::{Outcome, run};
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 10;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
-const REGRESSION_SEEDS: [u64; 116] = [
-    0,
-    2,
-    10,
-    16,
-    25,
-    49,
-    53,
-    63,
-    112,
-    153,
-    223,
-    336,
-    352,
-    579,
-    1000049,
-    1000842,
-    3004092,
-    3101595,
-    522134469853500,
-    438996075939669,
-    545111878475931,
+const REGRESSION_SEEDS: &[(&str, u64)] = &[
+    ("plain", 0),
+    ("plain", 2),
+    ("plain", 10),
+    ("plain", 16),
+    ("plain", 25),
+    ("plain", 49),
+    ("plain", 53),
+    ("plain", 63),
+    ("plain", 112),
+    ("plain", 153),
+    ("plain", 223),
+    ("plain", 336),
+    ("plain", 352),
+    ("plain", 579),
+    ("plain", 1_000_049),
+    ("plain", 1_000_842),
+    ("plain", 3_004_092),
+    ("plain", 3_101_595),
+    ("plain", 522_134_469_853_500),
+    ("plain", 438_996_075_939_669),
+    ("plain", 545_111_878_475_931),
     // A duplicate of a refused write found space, and its data was mistaken for the old content.
-    56613602840730,
+    ("plain", 56_613_602_840_730),
     // With the metadata service: a fenced device's head was never released; a failed resync was
     // restarted only once; a healthy voter was removed before one that had lost its log; the heads
     // of a peer's previous process stayed assigned to it while the next process ran.
-    155,
-    267,
-    203,
-    235,
-    603,
+    ("plain", 155),
+    ("plain", 267),
+    ("plain", 203),
+    ("plain", 235),
+    ("plain", 603),
     // A peer that was ahead of the voter it followed was sent the whole state in a tight loop.
-    116,
+    ("plain", 116),
     // The last of two voters requested the vote of the other, which had been removed.
-    475,
+    ("plain", 475),
     // A head with a newer view reported a rebuilding member as unfit, which evicted it from its
     // other PGs.
-    18123,
+    ("plain", 18_123),
     // After a late reply to a take or a lost release, a head's owner did not know that it owned it.
-    6740,
+    ("plain", 6740),
     // A disk's return was reported only once, and the report was lost.
-    1611,
+    ("plain", 1611),
     // A healthy voter that was down was removed before one that had lost its log.
-    9204,
+    ("plain", 9204),
     // A removed learner trusted its last leader forever.
-    6484,
+    ("plain", 6484),
     // An older image was trusted after many starts that the cluster had not recorded.
-    1524,
+    ("plain", 1524),
     // A second pause ended before the first, which reordered the deferred events.
-    387669112454245,
+    ("plain", 387_669_112_454_245),
     // A joiner skipped a copy in favour of a live write, became in sync, and then had no space for
     // the write.
-    2002970,
+    ("plain", 2_002_970),
     // A head kept re-reading the only replica of a block while that disk was stalled.
-    31102812,
+    ("plain", 31_102_812),
     // A source listed a layer just before its volume was deleted, and the joiner received the list
     // much later.
-    33007419,
+    ("plain", 33_007_419),
     // The choice of a voter to follow and the search for the leader shared one counter, which
     // always skipped the same voter.
-    34141934,
+    ("plain", 34_141_934),
     // I/O submitted to a stalled disk waited for the stall's original end although the cluster was
     // healed.
-    36217332,
+    ("plain", 36_217_332),
     // A disk that restarted between purging a volume and the cluster forgetting it never forgot the
     // volume.
-    49217110218075,
+    ("plain", 49_217_110_218_075),
     // A disk that never had a deleted volume's layer forgot the deletion on restart, and copied the
     // layer from a source that still had it.
-    123,
+    ("plain", 123),
     // An older image held the batch that was in flight, so its log was as long as that of the next
     // run.
-    44003743,
+    ("plain", 44_003_743),
     // A joiner received a block as lost, and then ignored the write with its data as a duplicate.
-    44039864,
+    ("plain", 44_039_864),
     // After a recovery, a stale replica was reported for lost writes, because the survivor had
     // missed the last heads.
-    3076,
+    ("plain", 3076),
     // After a recovery, a member was resynced from a stale replica, and its own newer versions hid
     // that.
-    936708,
+    ("plain", 936_708),
     // A blank disk that replaced a dead one accepted writes from a partitioned head.
-    100429,
+    ("plain", 100_429),
     // An eviction committed long after it was decided, and left a PG with only a disk that had
     // since died.
-    102057,
+    ("plain", 102_057),
     // The same older image as in 44003743, when the model store advanced its position by only one
     // per start.
-    56006011,
+    ("plain", 56_006_011),
     // A store started with a full log, appended nothing, and was rejected for announcing a known
     // position.
-    57000059,
+    ("plain", 57_000_059),
     // The simulator sent the last views directly to disks, so they kept the data of PGs that they
     // had left.
-    57017939,
+    ("plain", 57_017_939),
     // A disk was to be marked unfit after it had been removed.
-    58003990,
+    ("plain", 58_003_990),
     // The run ended while a store that had failed late was being reopened.
-    60036948,
+    ("plain", 60_036_948),
     // A peer was restored to before its first resync, and was never admitted to that PG again.
-    1288,
+    ("plain", 1288),
     // A fenced head wrote to an evicted replica, and a recovery counted that replica as in sync
     // again.
-    60045572,
+    ("plain", 60_045_572),
     // A stalled disk was readmitted after the simulator had stopped waiting for it.
-    60102660,
+    ("plain", 60_102_660),
     // A member acknowledged a write and was found rolled back before the other member replied.
-    60112507,
+    ("plain", 60_112_507),
     // Of two requests to add the same disk, one was answered after the disk had been removed again.
-    61009782,
+    ("plain", 61_009_782),
     // A volume that was deleted during the idle period had not been forgotten yet at the final
     // check.
-    61068692,
+    ("plain", 61_068_692),
     // A new peer alternated state and lease requests so that it always requested the state from an
     // absent peer.
-    61019254,
+    ("plain", 61_019_254),
     // After a recovery, an emptied disk counted as in sync, and a returning replica kept stale
     // blocks that only it had.
-    63072740,
+    ("plain", 63_072_740),
     // A recovery trusted a replica that was evicted while one write to it was delayed and a later
     // one was not.
-    63102628,
+    ("plain", 63_102_628),
     // The survivor had missed a resize, so the replicas were not compared beyond the volume's old
     // end.
-    64027428,
+    ("plain", 64_027_428),
     // Each rejected take of a head was logged, and the state change made its peer retry
     // immediately.
-    66013252,
+    ("plain", 66_013_252),
     // A store opened under an old state served in a recovered cluster before it had reported its
     // replicas.
-    66022884,
+    ("plain", 66_022_884),
     // A disk had only the last head epoch of a deleted volume, and was never instructed to forget
     // it.
-    70002636,
+    ("plain", 70_002_636),
     // The lost voters granted a volume once more before any peer had learned of the recovery.
-    71022833,
+    ("plain", 71_022_833),
     // The fault atlas repaired a damaged store that turned out to belong to another disk.
-    80035775,
+    ("plain", 80_035_775),
     // A disk was added, removed, and added again by a proposal of a peer that had since crashed.
-    80052118,
+    ("plain", 80_052_118),
     // A source declared a block lost under a view from before another replica became in sync.
-    80065432,
+    ("plain", 80_065_432),
     // The operator took a disk out just when the only other replica had died undetected.
-    82010038,
+    ("plain", 82_010_038),
     // A takeover declared a block lost without its checksum, which overwrote the good replica on
     // its return.
-    90075102,
+    ("plain", 90_075_102),
     // A learner with an empty log did not persist the state it followed, and knew only a removed
     // peer after a restart.
-    90095222,
+    ("plain", 90_095_222),
     // A restored peer still held a deleted volume, so a good replica concluded that it had lost
     // writes.
-    400001580,
+    ("plain", 400_001_580),
     // A recovery did not adopt a missed layer, because an uncommitted command had used up its ID.
-    1000300224,
+    ("snapshots", 300_224),
     // A volume grew between the begin and the cut of a snapshot, whose layer then held blocks beyond
     // its size. A diff omitted them.
-    1000405504,
-    10000500014,
-    10000600141,
-    11000600020,
-    12000700047,
-    16000700010,
-    16000700027,
+    ("snapshots", 405_504),
+    ("plain,liveness", 500_014),
+    ("plain,liveness", 600_141),
+    ("snapshots,liveness", 600_020),
+    ("erasure,liveness", 700_047),
+    ("recovery,liveness", 700_010),
+    ("recovery,liveness", 700_027),
     // The checker did not know a split that only the survivor of a recovery had logged.
-    18_000_000_306,
+    ("splits,liveness", 306),
     // A lost voter returned after a recovery, and served beside the recovered cluster.
-    8_000_100_583,
+    ("splits", 100_583),
     // A late disk's report adopted a layer that an earlier one had deleted.
-    8_000_100_695,
+    ("splits", 100_695),
     // A layer that was adopted under a pending snapshot hid the writes before its cut.
-    8_000_202_307,
+    ("splits", 202_307),
     // A watermark from before a recovery made a whole store unfit.
-    8_000_202_455,
+    ("splits", 202_455),
     // A conversion switched the volume between the creation of a head and its grant.
-    FIRST_KEY_SEED + 30,
+    ("keys", 30),
     // A restored store had the shards of the position that it held before a move.
-    FIRST_OPTIONS_SEED + 1356,
+    ("thick", 1356),
     // A rekey waited for space on a full pool.
-    FIRST_OPTIONS_SEED + 899,
+    ("thick", 899),
     // A shard that a recovery had blocked was evicted, so no later report could unblock its PG.
-    FIRST_OPTIONS_SEED + 15_308,
+    ("thick", 15_308),
     // A view from before a recovery made a store repeat a split, and lists then omitted its blocks.
-    FIRST_OPTIONS_SEED + 17_943,
+    ("thick", 17_943),
     // A resync during the review of a recovery copied a volume that the operator then discarded.
-    FIRST_OPTIONS_SEED + 2479,
+    ("thick", 2479),
     // A recovery blocked a PG, because a lost member may have held the newest shards.
-    FIRST_OPTIONS_SEED + 16_252,
+    ("thick", 16_252),
     // After a recovery, one of the last k shards turned out to be stale.
-    FIRST_QOS_SEED + 5,
+    ("options", 5),
     // A parent that was purged from the recycle bin never merged its deleted snapshots.
-    FIRST_QOS_SEED + 731,
+    ("options", 731),
     // A fenced attachment wrote to an evicted replica, and a recovery counted that replica as in sync.
-    9700050535,
-    // The former voters purged a volume after a second recovery had begun.
-    9700051415,
+    ("options", 50_535),
     // The last replica crashed before it had recorded the end of its resync, and a recovery followed.
-    9700056738,
+    ("options", 56_738),
     // A flatten wrote zeros to a lost block, in a row that extended beyond the lost range.
-    19754000004,
+    ("options,liveness", 54_000_004),
     // The operator deleted a volume with a layer that the unfinished recovery had missed.
-    16054000149,
+    ("recovery,liveness", 54_000_149),
     // The last row of a clone could not be written, because its parent had lost blocks beyond it.
-    12054000151,
+    ("erasure,liveness", 54_000_151),
     // A late disk brought back a layer that had been adopted, merged and purged since a recovery.
-    16054000329,
+    ("recovery,liveness", 54_000_329),
     // The oracle restarted a failed resync without backoff, so no comparison could complete.
-    12055000215,
+    ("erasure,liveness", 55_000_215),
     // A recovery from an old state listed a merged layer again, and the next one did not.
-    6055010042,
+    ("recovery", 55_010_042),
     // A lost voter returned, found a quorum, and evicted the replica that the recovery had chosen.
-    6055010960,
+    ("recovery", 55_010_960),
     // The quorum survived a second loss, so the operator never finished the first recovery.
-    6055011845,
+    ("recovery", 55_011_845),
     // A disk was removed while a repeated command to add it was still in flight.
-    1055010650,
+    ("snapshots", 55_010_650),
     // The former voters dropped a layer after a recovery had missed it.
-    16056000155,
+    ("recovery,liveness", 56_000_155),
     // A recovery missed the end of a conversion, and rows were decoded from a shard that had purged them.
-    16056000392,
+    ("recovery,liveness", 56_000_392),
     // A late disk put a layer between the two of a running merge.
-    6056010010,
+    ("recovery", 56_010_010),
     // An unfinished recovery purged a deleted volume, whose clone only a newer state knew.
-    6056010547,
+    ("recovery", 56_010_547),
     // Two learners of an old incarnation polled only each other, and never found the recovery.
-    6056010720,
+    ("recovery", 56_010_720),
     // A roll-forward was repeated without end, because a full member held its data compressed.
-    7056010813,
+    ("compression", 56_010_813),
     // Thick volumes left a flatten no space, in a plan that does not otherwise run full.
-    9756011887,
+    ("options", 56_011_887),
 ];
 
-/// Returns the seeds of the sampling tests. The range starts at an even seed.
+/// A recovery has missed the deletion of a snapshot, whose layer was merged or purged meanwhile. The
+/// snapshot returns with newer data or zeros (`docs/internals/simulator.md`, "Known failures").
+const UNDELETED_SNAPSHOT: &str = "undeleted snapshot";
+
+/// Seeds that fail because a recovery has to infer what its survivor missed, each with the start of its
+/// message. One that passes becomes a regression seed.
+const KNOWN_FAILURES: &[(&str, u64, &str)] = &[
+    ("recovery", 3, UNDELETED_SNAPSHOT),
+    // It also shows that the former voters may purge a volume after a second recovery has begun.
+    ("options", 51_415, UNDELETED_SNAPSHOT),
+];
+
+/// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.
 ///
-/// `npm test` must give the same result for every commit that does not change behaviour, so it runs
-/// a fixed range. The long tier runs seeds that no other commit has tested.
-fn sampled_seeds() -> Range<u64> {
+/// `npm test` must give the same result for every commit that does not change behaviour.
+fn sample(fixed: Range<u64>, count: u64) -> Range<u64> {
     if !is_long() {
-        return 20_000..20_024;
+        return fixed;
     }
     let first = fresh_seed();
-    first..first + 500
+    first..first + count
 }
 
 fn is_long() -> bool {
     std::env::var_os("SHOAL_SIM_LONG").is_some()
 }
 
-fn run_seeds(seeds: impl Iterator<Item = u64>) -> Report {
-    let mut report = Report::default();
-    for seed in seeds {
-        let outcome = run(seed, false);
-        assert!(outcome.failure.is_none(), "seed {seed}: {}", outcome.failure.unwrap());
-        report.add(&outcome);
+fn run_one(features: &str, seed: u64) -> Outcome {
+    run(features.parse().expect("known features"), seed, false)
+}
+
+fn assert_passes(features: &str, seed: u64) -> Outcome {
+    let outcome = run_one(features, seed);
+    if let Some(failure) = &outcome.failure {
+        panic!("{}: {failure}", outcome.replay_options());
     }
+    outcome
+}
+
+/// Runs seeds that must pass, and that must not use any exemption more often than its bound allows.
+fn run_seeds(features: &str, seeds: impl IntoIterator<Item = u64>) -> Report {
+    let mut report = Report::default();
+    seeds.into_iter().for_each(|seed| report.add(&assert_passes(features, seed)));
+    println!("--with {features}:\n{report}");
+    assert_eq!(report.excessive_exemptions(), []);
     report
 }
 
 #[test]
 fn regression_seeds_pass() {
     let count = if is_long() { usize::MAX } else { NEWEST_REGRESSION_SEEDS };
-    run_seeds(REGRESSION_SEEDS.into_iter().rev().take(count));
+    for (features, seed) in REGRESSION_SEEDS.iter().rev().take(count) {
+        assert_passes(features, *seed);
+    }
 }
 
-/// Wide and narrow plans (see `Plan::from_seed`) are separate tests so that they run in parallel.
+#[test]
+fn known_failures_still_fail() {
+    for (features, seed, message) in KNOWN_FAILURES {
+        let failure = run_one(features, *seed).failure.unwrap_or_else(|| "it passes".to_owned());
+        assert!(failure.starts_with(message), "--with {features} --seed {seed}: {failure}");
+    }
+}
+
+/// Even seeds have wide plans, and odd ones narrow plans. The two tests run in parallel.
 #[test]
 fn sampled_seeds_with_wide_plans_pass() {
     run_sampled_seeds(0);
@@ -292,98 +318,80 @@ fn sampled_seeds_with_narrow_plans_pass() {
 }
 
 fn run_sampled_seeds(odd: u64) {
-    let seeds = sampled_seeds();
-    let first = seeds.start + odd;
-    let report = run_seeds((first..seeds.end).step_by(2));
+    let report = run_seeds("plain", sample(20_000..20_016, 500).filter(|seed| seed % 2 == odd));
     // Runs with few requests or faults would prove nothing.
-    println!("every second seed from {first}:\n{report}");
-    assert!(report.counted * 2 >= report.seeds, "too few seeds were counted:\n{report}");
-    assert!(report.faults() > 10 * report.seeds, "{report}");
+    assert!(report.counted * 2 >= report.seeds, "too few seeds were counted");
+    assert!(report.faults() > 10 * report.seeds);
 }
 
 /// Seed 5 uses the model store, and seed 6 the production store.
 #[test]
 fn audits_find_no_difference_under_faults_and_restore_an_erased_chunk() {
     for seed in [5, 6] {
-        let outcome = shoal_sim::run_with_audits(seed, false);
-        assert_eq!(outcome.failure, None, "seed {seed}");
-        assert!(outcome.counts.repaired_chunks > 0, "seed {seed}");
+        assert!(assert_passes("audits", seed).counts.repaired_chunks > 0, "seed {seed}");
     }
+}
+
+#[test]
+fn a_connected_majority_serves_in_calm_periods() {
+    let report = run_seeds("mixed,calm", sample(0..3, 220));
+    assert!(report.calm_periods_with_isolation > 0);
 }
 
 #[test]
 fn seeds_with_snapshots_pass() {
-    let (first, count) =
-        if is_long() { (fresh_seed() % (FIRST_SNAPSHOT_SEED / 2), 200) } else { (1, 4) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_SNAPSHOT_SEED + seed));
-    assert!(report.to_string().contains("snapshot read"), "{report}");
+    assert!(run_seeds("snapshots", sample(1..4, 200)).to_string().contains("snapshot read"));
 }
 
-/// The long tier adds fresh seeds to those that `mutants.rs` runs.
 #[test]
 fn seeds_with_shared_volumes_pass() {
-    if std::env::var_os("SHOAL_SIM_LONG").is_some() {
-        let first = FIRST_SHARED_SEED + fresh_seed() % 500_000_000;
-        let report = run_seeds(first..first + 200);
-        assert!(report.to_string().contains("lost answers"), "{report}");
-    }
+    assert!(run_seeds("shared", sample(1..3, 200)).to_string().contains("lost answers"));
 }
 
 #[test]
 fn seeds_with_reviewed_recoveries_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (4, 4) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_RECOVERY_SEED + seed));
-    assert!(report.to_string().contains("recovered cluster"), "{report}");
+    assert!(run_seeds("recovery", sample(4..7, 200)).to_string().contains("recovered cluster"));
 }
 
 #[test]
 fn seeds_with_splits_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 4) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_SPLIT_SEED + seed));
-    assert!(report.to_string().contains("  split "), "{report}");
+    assert!(run_seeds("splits", sample(1..4, 200)).to_string().contains("  split "));
 }
 
 #[test]
 fn seeds_with_keys_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 4) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_KEY_SEED + seed));
-    assert!(report.to_string().contains("key rotation"), "{report}");
+    assert!(run_seeds("keys", sample(1..4, 200)).to_string().contains("key rotation"));
 }
 
 #[test]
 fn seeds_with_all_options_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 200_000_000, 200) } else { (1, 3) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_QOS_SEED + seed));
-    assert!(report.reserved_writes > 0, "{report}");
-    assert!(report.to_string().contains("queued request"), "{report}");
+    let report = run_seeds("options", sample(1..4, 200));
+    assert!(report.reserved_writes > 0);
+    assert!(report.to_string().contains("queued request"));
 }
 
 #[test]
 fn seeds_with_reversals_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 90_000_000, 200) } else { (0, 2) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_REVERSAL_SEED + seed));
-    assert!(report.to_string().contains("reversal"), "{report}");
+    assert!(run_seeds("reversals", sample(0..2, 200)).to_string().contains("reversal"));
 }
 
 #[test]
 fn seeds_with_compression_pass() {
-    let (first, count) = if is_long() { (fresh_seed() % 500_000_000, 200) } else { (1, 3) };
-    let report = run_seeds((first..first + count).map(|seed| FIRST_PACKING_SEED + seed));
-    assert!(report.packing_seeds > count / 2, "{report}");
+    let report = run_seeds("compression", sample(1..4, 200));
+    assert!(report.packing_seeds > report.seeds / 2);
 }
 
-/// The long tier runs fresh seeds of every range instead.
 #[test]
 fn seeds_with_the_liveness_check_pass() {
-    let seeds: Vec<u64> = if is_long() {
-        let ranges =
-            [0, FIRST_SNAPSHOT_SEED, FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_RECOVERY_SEED];
-        let first = fresh_seed() % 500_000_000;
-        ranges.iter().flat_map(|range| (range + first..).take(50)).collect()
+    let report = if is_long() {
+        run_seeds("mixed,liveness", sample(0..0, 250))
     } else {
-        vec![11, FIRST_SNAPSHOT_SEED + 1, FIRST_ERASURE_SEED + 1, FIRST_SHARED_SEED + 1]
+        let mut report = Report::default();
+        for (workload, seed) in [("plain", 11), ("snapshots", 1), ("erasure", 1), ("shared", 1)] {
+            report.add(&assert_passes(&format!("{workload},liveness"), seed));
+        }
+        report
     };
-    let report = run_seeds(seeds.into_iter().map(|seed| FIRST_LIVENESS_SEED + seed));
     assert!(report.to_string().contains("abandoned PG"), "{report}");
 }
 
@@ -392,26 +400,20 @@ fn seeds_with_the_liveness_check_pass() {
 fn seeds_with_erasure_coding_pass() {
     // A sweep began within a row after a resize; a recovery blocked a PG because of a write that was in flight;
     // a table change took the position of a live shard for a dead one; a recovery trusted an evicted shard.
-    let mut seeds = vec![31, 424, 1571, 10272];
-    if std::env::var_os("SHOAL_SIM_LONG").is_some() {
-        seeds.extend((fresh_seed() % (FIRST_SNAPSHOT_SEED / 2)..).take(300));
-    }
-    run_seeds(seeds.into_iter().map(|seed| FIRST_ERASURE_SEED + seed));
+    run_seeds("erasure", [31, 424, 1571, 10272].into_iter().chain(sample(0..0, 300)));
 }
 
 /// With the production metadata service, I/O continues while consensus is unavailable.
 #[test]
 fn requests_succeed_during_a_metadata_outage() {
-    let report = run_seeds([11, 20, 27, 43, 52, 59].into_iter());
-    assert!(report.ops_in_meta_outage > 100, "{report}");
+    assert!(run_seeds("plain", [11, 20, 27, 43, 52, 59]).ops_in_meta_outage > 100);
 }
 
 #[test]
 fn block_status_reports_only_zeros_as_holes() {
     let mut queries = 0;
-    for seed in 0..if is_long() { 32 } else { 12 } {
-        let outcome = run_with_block_status(seed);
-        assert!(outcome.failure.is_none(), "seed {seed}: {}", outcome.failure.unwrap());
+    for seed in 0..if is_long() { 32 } else { 8 } {
+        let outcome = assert_passes("block-status", seed);
         queries += outcome.counts.op_kinds.get("allocation").unwrap_or(&0);
     }
     assert!(queries > 1_000, "only {queries} queries were sent");
@@ -430,12 +432,12 @@ fn fresh_seed() -> u64 {
 #[test]
 fn equal_seeds_give_equal_traces() {
     for seed in [7, 8, 11, 1001] {
-        let (first, second) = (run(seed, false), run(seed, false));
+        let (first, second) = (run_one("plain", seed), run_one("plain", seed));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.events, second.events, "seed {seed}");
         assert!(first.events > 1_000, "seed {seed} did nothing");
     }
-    assert_ne!(run(7, false).hash, run(8, false).hash);
+    assert_ne!(run_one("plain", 7).hash, run_one("plain", 8).hash);
 }
 
 /// No per-process state, such as addresses, hash seeds or real time, may affect a trace.

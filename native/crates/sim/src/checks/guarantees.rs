@@ -4,18 +4,24 @@
 //! - If a replica that really was in sync reports to the recovered cluster, and stays in sync until
 //!   each volume has a new head, no acknowledged write may be lost and no stale data read. This
 //!   holds even if the survivor did not count that replica.
-//! - Otherwise the PG may continue from a stale replica, as `cluster recover` warns. The checkers
-//!   then only require that every value that is read was once written.
+//! - Otherwise the PG may continue from a stale replica, as `cluster recover` warns. That is
+//!   one loss in the history of each of its sectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{PgRecord, RECOVERY_JUMP, ReplicaState};
 use shoal_meta::state::ClusterState;
+use shoal_types::placement_hash::pg_index;
 use shoal_types::{DiskId, HeadEpoch, PgId, PolicyId, VolumeId};
 
+use super::losses::{Dependencies, Loss, Losses};
 use super::review::Review;
+use crate::Exemption;
 use crate::context::{Context, Node};
 use crate::history::value::SECTORS;
+
+/// The number of volume IDs that a recovery skips.
+const ID_JUMP: u64 = 1 << 32;
 
 #[derive(Debug, Default)]
 pub struct Guarantees {
@@ -27,13 +33,14 @@ pub struct Guarantees {
     unresolved: BTreeMap<PgId, AtRiskPg>,
     /// Every PG that has ever been at risk.
     ever_at_risk: BTreeSet<PgId>,
-    /// PGs that may have continued from a stale replica.
-    possibly_stale: BTreeSet<PgId>,
+    /// The heads from before this many recoveries have served beside the recovered cluster.
+    old_cluster_before: u32,
     /// Each policy that a volume has had. A conversion carries stale data into other PGs.
     policies: BTreeSet<(VolumeId, PolicyId)>,
     /// The voters are about to be lost, or have been lost and not recovered yet.
     is_loss_under_way: bool,
     pub review: Review,
+    pub losses: Losses,
 }
 
 #[derive(Clone, Debug)]
@@ -42,6 +49,8 @@ struct AtRiskPg {
     complete: BTreeSet<DiskId>,
     /// Volumes that have had no new head since the recovery.
     waiting: BTreeSet<VolumeId>,
+    /// The logical time before which every member has all acknowledged writes.
+    since: u64,
 }
 
 impl Guarantees {
@@ -65,21 +74,14 @@ impl Guarantees {
         self.policies.extend(state.volumes().values().map(|volume| (volume.id, volume.policy)));
     }
 
-    /// Returns whether `pg`, or a PG of another policy that the volume has had, may be stale.
-    fn is_possibly_stale(&self, volume: VolumeId, pg: PgId) -> bool {
-        self.possibly_stale.iter().any(|stale| {
-            let is_former = stale.policy != pg.policy;
-            *stale == pg || (is_former && self.policies.contains(&(volume, stale.policy)))
-        })
-    }
-
     /// Gives the half of a split the guarantees of its parent.
     pub fn inherit(&mut self, parent: PgId, half: PgId) {
         let at_risk = self.unresolved.get(&parent).cloned();
         self.unresolved.extend(at_risk.map(|at_risk| (half, at_risk)));
-        for set in [&mut self.ever_at_risk, &mut self.possibly_stale] {
-            set.extend(set.contains(&parent).then_some(half));
+        if self.ever_at_risk.contains(&parent) {
+            self.ever_at_risk.insert(half);
         }
+        self.losses.inherit(parent, half);
     }
 
     /// Re-evaluates all PGs once the cluster has chosen the replicas that they continue from.
@@ -90,12 +92,18 @@ impl Guarantees {
     }
 
     fn mark_possibly_stale(&mut self, pg: PgId) {
-        self.unresolved.remove(&pg);
-        self.possibly_stale.insert(pg);
+        let at_risk = self.unresolved.remove(&pg).expect("the PG is at risk");
+        self.losses.add_stale_pg(pg, at_risk.since);
     }
 
     /// Compares the newest committed record of a PG with the record that the survivor knows.
-    fn compare(&mut self, newest: &PgRecord, known: &PgRecord, volumes: &BTreeSet<VolumeId>) {
+    fn compare(
+        &mut self,
+        newest: &PgRecord,
+        known: &PgRecord,
+        volumes: &BTreeSet<VolumeId>,
+        now: u64,
+    ) {
         let pg = known.pg;
         let in_sync = newest.in_sync.iter().copied();
         let complete: BTreeSet<DiskId> =
@@ -112,8 +120,8 @@ impl Guarantees {
             at_risk.complete.retain(|disk| complete.contains(disk));
         }
         self.ever_at_risk.insert(pg);
-        let waiting = volumes.clone();
-        let at_risk = self.unresolved.entry(pg).or_insert(AtRiskPg { complete, waiting });
+        let (waiting, since) = (volumes.clone(), self.losses.complete_until(pg, now));
+        let at_risk = self.unresolved.entry(pg).or_insert(AtRiskPg { complete, waiting, since });
         at_risk.waiting.clone_from(volumes);
         if at_risk.complete.len() < known.needed() {
             self.mark_possibly_stale(pg);
@@ -121,8 +129,9 @@ impl Guarantees {
     }
 
     /// Records that a head became active, which means that it has compared all in-sync members.
-    pub fn note_head(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
-        if self.is_old(head_epoch) {
+    pub fn note_head(&mut self, volume: VolumeId, head_epoch: HeadEpoch, now: u64) {
+        self.losses.note_head(volume, recoveries_before(volume, head_epoch), now);
+        if self.is_old(volume, head_epoch) {
             return;
         }
         self.unresolved
@@ -132,27 +141,32 @@ impl Guarantees {
     }
 
     /// Returns whether the head was granted before the last recovery.
-    fn is_old(&self, head_epoch: HeadEpoch) -> bool {
-        head_epoch.0 / RECOVERY_JUMP < self.recoveries
+    pub fn is_old(&self, volume: VolumeId, head_epoch: HeadEpoch) -> bool {
+        recoveries_before(volume, head_epoch) < self.recoveries
     }
 
     /// Determines the at-risk PGs of a recovery, given the survivor's records.
-    pub fn assess_recovery(&mut self, known: &[PgRecord], recoveries: u32, cx: &mut Context) {
+    pub fn assess_recovery(
+        &mut self,
+        known: &[PgRecord],
+        recoveries: u32,
+        now: u64,
+        cx: &mut Context,
+    ) {
         let volumes: BTreeSet<VolumeId> = cx.committed.volumes.keys().copied().collect();
         let records = &cx.committed.records;
         self.recoveries = recoveries;
-        known.iter().for_each(|record| self.compare(&records[&record.pg], record, &volumes));
+        self.losses.begin_recovery(recoveries, self.review.missed_since().unwrap_or(now), now);
+        known.iter().for_each(|record| self.compare(&records[&record.pg], record, &volumes, now));
         self.is_inventory_open = true;
-        let (unresolved, stale) = (&self.unresolved, &self.possibly_stale);
-        cx.note(|| format!("PGs at risk: {unresolved:?}, possibly stale: {stale:?}"));
+        cx.note(|| format!("PGs at risk: {:?}, {:?}", self.unresolved, self.losses));
     }
 
-    /// Ends the run if a recovery has left an erasure-coded PG blocked, as it must in two cases. The
-    /// liveness check then shows that the operator can continue from there.
+    /// Records that a recovery has left an erasure-coded PG blocked, as it must in two cases.
     ///
     /// - A member that has lost its data may have held a shard of the newest writes (rule 32).
     /// - The PG has continued from k shards, of which one turns out to be stale (rule 34).
-    pub fn end_if_shards_are_in_doubt(&self, record: &PgRecord, cx: &mut Context) {
+    pub fn note_shards_in_doubt(&self, record: &PgRecord, cx: &mut Context) {
         if record.layout.is_none() || record.is_served_by(|_| true) {
             return;
         }
@@ -165,24 +179,27 @@ impl Guarantees {
             record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
         let stays_blocked = if is_undecided { has_lost_member } else { is_at_risk };
         if stays_blocked {
-            cx.needs_operator = true;
-            cx.end_early(0);
+            cx.beyond_redundancy.insert(record.pg, Exemption::ShardsInDoubt);
         }
     }
 
-    /// Ends the run if a head serves under a lost voter that has returned and has found a quorum.
-    /// Two clusters then serve the volume, which is why the operator must keep lost voters off.
-    /// Returns whether that is the case.
-    pub fn end_if_old_cluster_serves(&self, head_epoch: HeadEpoch, cx: &mut Context) -> bool {
+    /// Detects that a head serves under a lost voter that has returned and has found a quorum. Two
+    /// clusters then serve the volume, which is why the operator must keep lost voters off.
+    pub fn note_serving(&mut self, volume: VolumeId, head_epoch: HeadEpoch, cx: &mut Context) {
         let leads_old = |peer: &Node| {
             let is_old = |state: &ClusterState| state.incarnation() <= self.recoveries;
             peer.is_leader() && peer.state().is_some_and(is_old)
         };
-        let serves = self.is_old(head_epoch) && cx.nodes.iter().any(leads_old);
-        if serves {
-            cx.end_early(0);
+        if self.is_old(volume, head_epoch) && cx.nodes.iter().any(leads_old) {
+            self.old_cluster_before = self.recoveries;
+            cx.exempt(Exemption::OldClusterServed);
         }
-        serves
+    }
+
+    /// Returns whether a head that was granted after this many recoveries belongs to a cluster that
+    /// has served beside the recovered one. Its results have no meaning.
+    pub fn is_in_old_cluster(&self, recoveries: u32) -> bool {
+        recoveries < self.old_cluster_before
     }
 
     /// Returns whether the newest recovery, if there was one, has chosen its replicas.
@@ -195,11 +212,18 @@ impl Guarantees {
         !self.unresolved.is_empty() || self.is_loss_under_way
     }
 
-    /// Returns whether the sector's PG may have continued from a stale replica, or its volume is
-    /// forfeited.
-    pub fn may_be_stale(&self, volume: VolumeId, sector: u64, cx: &Context) -> bool {
-        let pg = cx.pg_of(volume, sector / SECTORS);
-        self.review.is_forfeited(volume, cx) || self.is_possibly_stale(volume, pg)
+    /// Returns the losses that may affect a sector of the volume, oldest first.
+    pub fn losses_of(&self, volume: VolumeId, sector: u64, cx: &Context) -> Vec<Loss> {
+        let sources: Vec<VolumeId> = self.review.sources(volume).collect();
+        let extent = sector / SECTORS / u64::from(cx.plan.blocks_per_extent);
+        let placements = self.policies.iter().filter(|(of, _)| sources.contains(of));
+        let pg_in = |&(of, policy): &(VolumeId, PolicyId)| PgId {
+            policy,
+            index: pg_index(of, extent, cx.pg_count(policy)),
+        };
+        let pgs = placements.map(pg_in).chain([cx.pg_of(volume, sector / SECTORS)]).collect();
+        let is_missed = self.review.missed_by_each_recovery(volume, cx);
+        self.losses.of(&Dependencies { volume, sources, pgs, is_missed })
     }
 
     /// Returns whether the head predates the last recovery and the sector's PG has been at risk, so
@@ -212,13 +236,19 @@ impl Guarantees {
         cx: &Context,
     ) -> bool {
         let pg = cx.pg_of(volume, sector / SECTORS);
-        self.is_old(head) && self.ever_at_risk.contains(&pg)
+        self.is_old(volume, head) && self.ever_at_risk.contains(&pg)
     }
 }
 
-/// Ends the run if a recovery has blocked a replicated PG because its last in-sync member crashed
+/// Returns the number of cluster recoveries that preceded the grant of a head.
+/// Those before the volume's creation show in its ID, and the later ones in the epoch.
+pub fn recoveries_before(volume: VolumeId, head_epoch: HeadEpoch) -> u32 {
+    (volume.0 / ID_JUMP) as u32 + head_epoch.0 / RECOVERY_JUMP
+}
+
+/// Records that a recovery has blocked a replicated PG because its last in-sync member crashed
 /// before it had recorded the end of its resync. A later resync would look the same (rule 32).
-pub fn end_if_last_replica_is_partial(record: &PgRecord, cx: &mut Context) {
+pub fn note_partial_last_replica(record: &PgRecord, cx: &mut Context) {
     if record.layout.is_some() || record.is_served_by(|_| true) {
         return;
     }
@@ -227,8 +257,7 @@ pub fn end_if_last_replica_is_partial(record: &PgRecord, cx: &mut Context) {
         record.in_sync.iter().map(of).all(|replica| replica == ReplicaState::Partial)
     };
     if cx.newest(is_partial) == Some(true) {
-        cx.needs_operator = true;
-        cx.end_early(0);
+        cx.beyond_redundancy.insert(record.pg, Exemption::LastReplicaPartial);
     }
 }
 

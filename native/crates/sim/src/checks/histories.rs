@@ -1,11 +1,13 @@
 //! The history of each sampled sector, and the check that it is linearizable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::Segment;
 use shoal_types::{HeadEpoch, VolumeId};
 
 use super::guarantees::Guarantees;
+use super::losses::Loss;
+use crate::Exemption;
 use crate::context::Context;
 use crate::history::value::{SECTOR_BYTES, SECTORS, value_of};
 use crate::history::{Action, Register, is_linearizable};
@@ -18,6 +20,8 @@ pub struct Histories {
     registers: BTreeMap<(Timeline, u64), Register>,
     /// For each rollback of a volume, the newest head epoch before it.
     rollbacks: BTreeMap<VolumeId, Vec<HeadEpoch>>,
+    /// The timelines that began with the content of a snapshot.
+    origins: BTreeMap<Timeline, Origin>,
     /// The logical time at which each value was submitted.
     write_starts: BTreeMap<u64, u64>,
     /// The newest head of each volume that became active, and the logical time at which it did.
@@ -27,6 +31,15 @@ pub struct Histories {
 /// A volume between two rollbacks: its ID, and the number of earlier rollbacks.
 pub type Timeline = (VolumeId, usize);
 
+/// The snapshot from which a clone or a rollback starts.
+#[derive(Clone, Copy, Debug)]
+struct Origin {
+    timeline: Timeline,
+    /// The logical times at which the snapshot was sealed, and at which the new timeline began.
+    sealed_at: u64,
+    began_at: u64,
+}
+
 #[derive(Clone, Debug)]
 pub struct PendingOp {
     pub volume: VolumeId,
@@ -34,7 +47,11 @@ pub struct PendingOp {
     pub client: Option<u64>,
     pub head: u64,
     pub head_epoch: HeadEpoch,
+    /// The number of cluster recoveries that the head or the endpoint knows of.
+    pub recoveries: u32,
     pub start: u64,
+    /// The virtual time of `start`.
+    pub start_us: u64,
     pub kind: OpKind,
     /// The first sector; `count` is in sectors too.
     pub from: u64,
@@ -71,6 +88,11 @@ impl Histories {
         self.clock + 1
     }
 
+    /// Returns the logical time of the last start or end.
+    pub fn now(&self) -> u64 {
+        self.clock + 1
+    }
+
     /// Returns the current timeline of the volume.
     pub fn timeline(&self, volume: VolumeId) -> Timeline {
         (volume, self.rollbacks.get(&volume).map_or(0, Vec::len))
@@ -81,9 +103,16 @@ impl Histories {
         self.rollbacks.entry(volume).or_default().push(head_epoch);
     }
 
-    /// Sets the initial value of each sector in the volume's current timeline.
-    pub fn start_from(&mut self, volume: VolumeId, content: &BTreeMap<u64, u64>) {
+    /// Sets the initial value of each sector in the volume's current timeline, from a snapshot of the
+    /// timeline `of`.
+    pub fn start_from(
+        &mut self,
+        volume: VolumeId,
+        (of, sealed_at): (Timeline, u64),
+        content: &BTreeMap<u64, u64>,
+    ) {
         let timeline = self.timeline(volume);
+        self.origins.insert(timeline, Origin { timeline: of, sealed_at, began_at: self.now() });
         let registers = content
             .iter()
             .map(|(sector, value)| ((timeline, *sector), Register::starting_with(*value)));
@@ -148,35 +177,84 @@ impl Histories {
     pub fn add(&mut self, pending: &PendingOp, end: Option<u64>, action: impl Fn(u64) -> Action) {
         for sector in (pending.from..pending.from + pending.count).filter(|s| is_sampled(*s)) {
             let register = self.register(self.timeline_of(pending), sector);
-            register.add(pending.start, end, action(sector));
+            register.add_after(pending.recoveries, pending.start, end, action(sector));
         }
     }
 
-    /// Checks and ends every history.
-    pub fn check_linearizable(&mut self, guarantees: &Guarantees, cx: &mut Context) {
-        let histories = std::mem::take(&mut self.registers);
-        for (((volume, _), sector), register) in &histories {
+    /// Returns the history of a sector, with a fallback for each of its losses.
+    fn with_losses(&self, timeline: Timeline, sector: u64, losses: &[Loss]) -> Register {
+        let mut register = self.registers.get(&(timeline, sector)).cloned().unwrap_or_default();
+        for loss in losses {
+            register.ignore_old_heads(loss.recovery, loss.start);
+            let mut values = register.held_between(loss.since, loss.start);
+            values.extend(self.held_earlier(timeline, sector, loss));
+            register.add_fallback(loss.start, loss.end, values);
+        }
+        register
+    }
+
+    /// Returns the values of other timelines to which a loss may return a sector: those that the
+    /// replica had instead of its snapshot, and those from before a rollback that was missed.
+    fn held_earlier(&self, timeline: Timeline, sector: u64, loss: &Loss) -> BTreeSet<u64> {
+        let mut values = BTreeSet::new();
+        let Some(origin) = self.origins.get(&timeline) else { return values };
+        let mut add = |earlier: Timeline, until: u64| {
+            if loss.since <= until {
+                let register = self.registers.get(&(earlier, sector));
+                values
+                    .extend(register.map_or([0].into(), |one| one.held_between(loss.since, until)));
+                values.extend(self.held_earlier(earlier, sector, loss));
+            }
+        };
+        add(origin.timeline, origin.sealed_at);
+        if let (volume, rollbacks @ 1..) = timeline
+            && loss.cause != Exemption::StaleReplica
+        {
+            add((volume, rollbacks - 1), origin.began_at);
+        }
+        values
+    }
+
+    /// Returns the loss that explains why a snapshot, which was taken during `span`, holds `value`.
+    pub fn find_loss_of_snapshot(
+        &self,
+        (timeline, sector): (Timeline, u64),
+        span: (u64, u64),
+        value: u64,
+        losses: &[Loss],
+    ) -> Option<Loss> {
+        let explains = |loss: &&Loss| {
+            let held = self.with_losses(timeline, sector, losses);
+            held.held_between(loss.since.min(span.0), span.1).contains(&value)
+                || self.held_earlier(timeline, sector, loss).contains(&value)
+        };
+        let overlaps = |loss: &&Loss| loss.since <= span.1 && span.0 <= loss.start;
+        losses.iter().filter(overlaps).find(explains).copied()
+    }
+
+    /// Checks every history. It relaxes a check only as far as that history needs, and records it.
+    pub fn check_linearizable(&self, guarantees: &Guarantees, cx: &mut Context) {
+        for (&(timeline, sector), register) in &self.registers {
+            if is_linearizable(register) {
+                continue;
+            }
             // A fenced head's write to an evicted replica may become visible after a recovery that
             // counts this replica as in sync and does not know of the newer head.
-            let forgotten = |head| guarantees.predates_risky_recovery(*volume, *sector, head, cx);
-            let is_valid = if guarantees.review.is_forfeited(*volume, cx) {
-                // Its layers may be combined in any way, but no block may come from elsewhere.
-                let related = histories.iter().filter(|(((other, _), at), _)| {
-                    at == sector && guarantees.review.may_inherit_from(*volume, *other)
-                });
-                register
-                    .has_only_read(&related.flat_map(|(_, register)| register.written()).collect())
-            } else if guarantees.may_be_stale(*volume, *sector, cx) {
-                register.has_only_written()
-            } else {
-                is_linearizable(&register.with_refused(forgotten))
-            };
-            if !is_valid {
+            let volume = timeline.0;
+            let forgotten = |head| guarantees.predates_risky_recovery(volume, sector, head, cx);
+            if is_linearizable(&register.with_refused(forgotten)) {
+                cx.exempt(Exemption::FencedWriteAppeared);
+                continue;
+            }
+            let losses = guarantees.losses_of(volume, sector, cx);
+            let register = self.with_losses(timeline, sector, &losses).with_refused(forgotten);
+            if !is_linearizable(&register) {
                 let lines = register.lines().join("\n  ");
                 return cx.fail(format!(
                     "volume {volume} sector {sector} is not linearizable:\n  {lines}"
                 ));
             }
+            losses.iter().for_each(|loss| cx.exempt(loss.cause));
         }
     }
 }

@@ -80,7 +80,7 @@ impl Keys {
         let holders = self.held.iter().filter(|(_, held)| held.contains(&id));
         let holders: Vec<u64> = holders.map(|(peer, _)| *peer).collect();
         let is_offered = holders.iter().any(|holder| cx.peers[*holder].alive);
-        if cx.healing || (is_offered && cx.rng.percent(30)) {
+        if cx.is_calm() || (is_offered && cx.rng.percent(30)) {
             self.add_key(peer, id, cx);
         }
     }

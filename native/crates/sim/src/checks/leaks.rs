@@ -34,7 +34,7 @@ pub fn check_nothing_leaks(cx: &mut Context) {
     for head in cx.heads.values() {
         let status = head.head.status();
         // On a full disk, a flatten may retry forever.
-        let may_sweep = cx.plan.snapshots.is_some() && cx.plan.can_run_full();
+        let may_sweep = cx.plan.snapshots.is_some() && cx.may_lack_space;
         if status.ops_in_flight > 0 || (status.sub_requests_in_flight > 0 && !may_sweep) {
             return cx.fail(format!("an idle head has requests in flight: {status:?}"));
         }
@@ -64,7 +64,7 @@ fn find_disk_leak(id: DiskId, cx: &mut Context) -> Option<String> {
     });
     let mut live: Vec<LayerId> = old.unwrap_or_default();
     live.extend(cx.live_layers().into_iter().map(|(_, layer)| layer));
-    let can_run_full = cx.plan.can_run_full();
+    let may_lack_space = cx.may_lack_space;
     let all_gone = cx.committed.deleted.all_forgotten();
     if let Some(left) = find_stray_block(id, cx) {
         return Some(format!("holds {left:?} of a PG that it left"));
@@ -73,7 +73,7 @@ fn find_disk_leak(id: DiskId, cx: &mut Context) -> Option<String> {
     let member = disk.member.as_ref()?;
     // A full disk may retry its resync forever.
     let running = member.progress().into_iter().find(|p| p.phase != JoinPhase::Done);
-    if !can_run_full && let Some(progress) = running {
+    if !may_lack_space && let Some(progress) = running {
         return Some(format!("still resyncs: {progress:?}"));
     }
     if let Some(image) = disk.store.durable() {

@@ -8,6 +8,7 @@ mod guarantees;
 mod histories;
 mod keys;
 mod leaks;
+mod losses;
 mod observer;
 mod replicas;
 mod reservations;
@@ -16,9 +17,10 @@ mod shared;
 mod snapshots;
 mod time;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_types::{DiskId, MapEpoch};
+use shoal_engine::insync::PgRecord;
+use shoal_types::{DiskId, MapEpoch, PgId};
 
 use crate::context::Context;
 use audits::Audits;
@@ -29,15 +31,15 @@ use reservations::Reservations;
 use shared::Ledger;
 use time::TimeOrigin;
 
-pub use atlas::{Atlas, end_if_damaged_replica_is_needed};
+pub use atlas::{Atlas, needs_damaged_replica, unreadable_blocks};
 pub use audits::audit_random_chunk;
-pub use guarantees::check_epochs_are_new;
+pub use guarantees::{check_epochs_are_new, recoveries_before};
 pub use histories::{Histories, OpKind, PendingOp, Timeline, sector_values};
 pub use leaks::{check_bounds, check_nothing_leaks, find_stray_block};
 pub use replicas::{check_members_agree, check_states_agree, read_stored, stored_blocks};
 pub use review::Review;
 pub use snapshots::reads::is_snapshot_read;
-pub use snapshots::{Snapshots, end_if_reservations_stall_a_flatten, is_open_reader};
+pub use snapshots::{Snapshots, is_open_reader};
 
 #[derive(Default)]
 pub struct Checks {
@@ -54,6 +56,8 @@ pub struct Checks {
     /// The map epoch and the disks of the newest state that was observed.
     map_epoch: Option<MapEpoch>,
     known_disks: BTreeSet<DiskId>,
+    /// The records of the oracle when they were last observed.
+    oracle_records: BTreeMap<PgId, PgRecord>,
 }
 
 impl Checks {

@@ -10,7 +10,7 @@ use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgId, PolicyId, VolumeId}
 
 use super::Checks;
 use super::grants::Grant;
-use super::guarantees::end_if_last_replica_is_partial;
+use super::guarantees::note_partial_last_replica;
 use crate::context::{Context, UNUSED, VolumeRecord, number_of};
 
 /// A larger step in the log index between two observed states is the jump of a cluster recovery.
@@ -63,6 +63,7 @@ impl StateSummary {
 impl Checks {
     /// Updates the committed state if `peer` has applied a newer one.
     pub fn observe_state(&mut self, peer: u64, cx: &mut Context) {
+        self.guarantees.review.check_may_follow(peer, cx);
         let index = cx.committed.index;
         let state = cx.nodes[peer].state();
         let Some(state) = state.filter(|state| state.index() != index) else { return };
@@ -71,7 +72,8 @@ impl Checks {
         }
         let summary = StateSummary::of(state, self.map_epoch);
         let is_recovery = summary.index - index > INDEX_STEP_MAX;
-        self.guarantees.review.observe(state, is_recovery);
+        self.guarantees.review.observe(state, is_recovery, self.histories.now());
+        self.guarantees.review.check_held_volumes(peer, is_recovery, cx);
         cx.committed.index = summary.index;
         self.map_epoch = Some(summary.map_epoch);
         if is_recovery {
@@ -103,14 +105,27 @@ impl Checks {
         observe_volumes(&summary.volumes, &summary.deleting, cx);
     }
 
+    /// Notes the changes that the oracle has made to the PGs. It is called after each event.
+    pub fn observe_oracle(&mut self, cx: &Context) {
+        for record in cx.committed.records.values() {
+            if self.oracle_records.get(&record.pg).is_some_and(|old| old.epoch == record.epoch) {
+                continue;
+            }
+            if let Some(old) = self.oracle_records.insert(record.pg, record.clone()) {
+                self.guarantees.losses.note_record(&old, record, self.histories.now());
+            }
+        }
+    }
+
     fn observe_record(&mut self, record: PgRecord, cx: &mut Context) {
         let pg = record.pg;
         cx.note(|| format!("view {:?}", record.view()));
         self.guarantees.note_record(&record);
-        self.guarantees.end_if_shards_are_in_doubt(&record, cx);
-        end_if_last_replica_is_partial(&record, cx);
+        self.guarantees.note_shards_in_doubt(&record, cx);
+        note_partial_last_replica(&record, cx);
         if let Some(old) = cx.committed.records.insert(pg, record) {
             let new = &cx.committed.records[&pg];
+            self.guarantees.losses.note_record(&old, new, self.histories.now());
             let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();
             let joined = new.in_sync.iter().filter(|d| !old.is_in_sync(**d)).count();
             cx.counts.removals += left as u64;
@@ -126,6 +141,9 @@ impl Checks {
             let (parent, half) = (PgId { policy, index: index % before }, PgId { policy, index });
             if let Some(record) = cx.committed.records.get(&parent).cloned() {
                 cx.committed.records.insert(half, PgRecord { pg: half, ..record });
+            }
+            if let Some(cause) = cx.beyond_redundancy.get(&parent).copied() {
+                cx.beyond_redundancy.insert(half, cause);
             }
             self.guarantees.inherit(parent, half);
             self.atlas.inherit(parent, half);

@@ -8,6 +8,7 @@ use shoal_types::{BlockState, DiskId, HeadEpoch, LayerId, Layout, StoreError, Vo
 
 use super::keys::held_value;
 use super::{Checks, PendingOp};
+use crate::Exemption;
 use crate::context::Context;
 use crate::history::value::SECTORS;
 use crate::store::image::BlockKey;
@@ -83,6 +84,10 @@ impl Checks {
             }
             let block = sector / SECTORS;
             let pg = cx.pg_of(volume, block);
+            // A request to several PGs may have been waiting for another one.
+            if self.guarantees.losses.is_promoted_since(pg, write.start) {
+                continue;
+            }
             // Skip members that are marked as having lost writes. They stay in the in-sync set only
             // until another member serves.
             let record = &cx.committed.records[&pg];
@@ -135,7 +140,7 @@ fn check_row(layout: Layout, volume: VolumeId, key: BlockKey, cx: &mut Context) 
     let is_bottom = cx.is_bottom(volume, layer);
     // A merge may have been interrupted by a deletion, or may retry forever on a full disk. The upper
     // layer hides its writes.
-    let may_retry = cx.plan.snapshots.is_some() && cx.plan.can_run_full();
+    let may_retry = cx.plan.snapshots.is_some() && cx.may_lack_space;
     let may_be_in_doubt = may_retry || !cx.committed.volumes.contains_key(&volume);
     for disk in cx.committed.records[&pg].in_sync.clone() {
         let mut read = |address| read_stored(disk, (pg, layer, address), cx);
@@ -143,13 +148,17 @@ fn check_row(layout: Layout, volume: VolumeId, key: BlockKey, cx: &mut Context) 
             !matches!(read(area.address(row)), Ok(BlockState::Absent | BlockState::Pass))
         };
         if may_be_in_doubt && (has_entry(Area::Pending) || has_entry(Area::PendingPass)) {
-            return;
+            return cx.exempt(if may_retry {
+                Exemption::StoreStayedFull
+            } else {
+                Exemption::UnsettledParent
+            });
         }
         match current_shard(row, read) {
             Ok(state) => held.push((disk, state)),
             // The final scrub does not repair a pending shard, which the member also has in memory.
             Err(StoreError::BadBlock { block }) if block == Area::Pending.address(row) => {
-                return;
+                return cx.exempt(Exemption::CorruptPendingShard);
             }
             Err(error) => {
                 return cx.fail(format!("{disk} cannot read {layer} row {row}: {error:?}"));
@@ -223,7 +232,7 @@ fn check_block(volume: VolumeId, layer: LayerId, block: u64, cx: &mut Context) {
     let is_unsettled = |disk: &DiskId| cx.disks[disk].store.has_unsettled_writes(pg, volume);
     let is_deleted = !cx.committed.volumes.contains_key(&volume);
     if is_deleted && cx.committed.records[&pg].in_sync.iter().any(is_unsettled) {
-        return;
+        return cx.exempt(Exemption::UnsettledParent);
     }
     let mut first = None;
     for disk in cx.committed.records[&pg].in_sync.clone() {

@@ -3,18 +3,23 @@
 //! check.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use shoal_engine::client::OpResult;
 use shoal_engine::head::{ClientError, ClientOp, ClientReply, Segment};
 use shoal_types::{BLOCK_BYTES, HeadEpoch, VolumeId};
 
-use crate::checks::{Checks, Histories, OpKind, PendingOp, Timeline, sector_values};
+use crate::checks::{
+    Checks, Histories, OpKind, PendingOp, Timeline, recoveries_before, sector_values,
+};
 use crate::context::{Context, Event};
 use crate::history::Action;
 use crate::history::value::{SECTOR_BYTES, SECTORS, fill};
 
 /// Maximum number of abandoned requests. At the limit, clients keep waiting.
 const ABANDONED_MAX: usize = 12;
+/// Time for which heads and members may remember that a store was full.
+const FULL_GRACE_US: u64 = 10_000_000;
 /// Marks the IDs of the liveness check's requests, which share the heads with those of the clients.
 const PROBE_ID_BIT: u64 = 1 << 61;
 
@@ -37,6 +42,9 @@ pub struct Clients {
     stopped: bool,
     /// For each timeline whose final read was issued, whether it has succeeded.
     final_reads: BTreeMap<Timeline, bool>,
+    /// The requests that have had a final answer since this was last cleared, as the volume, the first
+    /// block, and whether it was a write. An error counts if the data or the space was lacking.
+    pub answered: BTreeSet<(VolumeId, u64, bool)>,
     /// The newest request of the liveness check, and its reply.
     last_probe: u64,
     probe_reply: Option<OpResult>,
@@ -53,6 +61,11 @@ impl Clients {
 
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    /// Returns whether the operator waits for the read of a single block.
+    pub fn is_operator_reading(&self) -> bool {
+        self.in_flight.values().any(|pending| pending.client.is_none() && pending.count == SECTORS)
     }
 
     /// Returns whether no request in flight can change this block.
@@ -96,7 +109,8 @@ impl Clients {
         if self.stopped || !cx.committed.volumes.contains_key(&volume) {
             return None;
         }
-        let heads = cx.targets_of(volume);
+        let mut heads = cx.targets_of(volume);
+        heads.retain(|id| !is_isolated(*id, cx));
         // Clients usually pick the newest head, and sometimes one that may already be deposed.
         let newest = cx.plan.shared.is_none() && cx.rng.percent(70);
         let chosen = if newest { heads.last().copied() } else { cx.rng.pick(&heads).copied() };
@@ -165,11 +179,25 @@ impl Clients {
         if let (OpKind::Write(value @ 1..), Some(_)) = (kind, cx.plan.snapshots) {
             histories.record_write_start(value, start);
         }
-        let abandoned = false;
         // The endpoint of a shared volume outlives every head.
         let head_epoch = cx.heads.get(&head).map_or(HeadEpoch(u32::MAX), |head| head.head_epoch);
-        let pending =
-            PendingOp { volume, client, head, head_epoch, start, kind, from, count, abandoned };
+        let recoveries = match cx.endpoints.get(&head) {
+            Some(endpoint) => cx.nodes[endpoint.peer].handshake.incarnation - 1,
+            None => recoveries_before(volume, head_epoch),
+        };
+        let pending = PendingOp {
+            volume,
+            client,
+            head,
+            head_epoch,
+            recoveries,
+            start,
+            start_us: cx.now_us,
+            kind,
+            from,
+            count,
+            abandoned: false,
+        };
         cx.note(|| format!("op {op_id}: {pending:?}"));
         self.in_flight.insert(op_id, pending);
         cx.counts.ops += 1;
@@ -183,7 +211,9 @@ impl Clients {
 
     /// Lets the client issue its next request while this one stays in flight.
     pub fn on_timeout(&mut self, op_id: u64, cx: &mut Context) {
-        let abandoned = self.in_flight.values().filter(|d| d.abandoned).count();
+        // An isolated head answers nothing, and must not keep the clients from the others.
+        let counts = |one: &&PendingOp| one.abandoned && !is_isolated(one.head, cx);
+        let abandoned = self.in_flight.values().filter(counts).count();
         let Some(pending) = self.in_flight.get_mut(&op_id) else { return };
         if abandoned >= ABANDONED_MAX {
             return cx.schedule(500_000, Event::ClientTimeout { op_id });
@@ -224,9 +254,15 @@ impl Clients {
         if result.is_ok()
             && pending.kind != OpKind::Flush
             && (is_fenced(&pending, checks, cx) || checks.guarantees.is_inventory_closed())
-            && checks.guarantees.end_if_old_cluster_serves(pending.head_epoch, cx)
         {
-            return;
+            checks.guarantees.note_serving(pending.volume, pending.head_epoch, cx);
+        }
+        if matches!(result, Ok(_) | Err(ClientError::BadBlock { .. } | ClientError::NoSpace))
+            && (cx.core.is_some() || pending.client.is_none())
+            && pending.kind != OpKind::Flush
+        {
+            let is_write = matches!(pending.kind, OpKind::Write(_));
+            self.answered.insert((pending.volume, pending.from / SECTORS, is_write));
         }
         self.check_result(&pending, end, result, checks, cx);
         self.schedule_next_request(&pending, &checks.histories, cx);
@@ -240,10 +276,11 @@ impl Clients {
         checks: &mut Checks,
         cx: &mut Context,
     ) {
-        let head = pending.head;
+        let is_ignored = checks.histories.is_rolled_back(pending)
+            || checks.guarantees.is_in_old_cluster(pending.recoveries);
         match (pending.kind, result) {
             (OpKind::Flush, Ok(ClientReply::Flushed)) => {}
-            (kind, _) if checks.histories.is_rolled_back(pending) => match kind {
+            (kind, _) if is_ignored => match kind {
                 OpKind::Write(value) => end_unknown(pending, value, false, checks, cx),
                 _ => self.on_read_failed(pending, &checks.histories, cx),
             },
@@ -256,46 +293,25 @@ impl Clients {
             }
             (OpKind::Read, Ok(ClientReply::Read(segments))) => {
                 add_read(pending, end, segments, &mut checks.histories, cx);
-                if pending.client.is_none() {
+                if pending.client.is_none()
+                    && pending.count == cx.volume_blocks(pending.volume) * SECTORS
+                {
                     self.final_reads.insert(checks.histories.timeline(pending.volume), true);
                 }
             }
             (OpKind::Allocation, Ok(ClientReply::Read(segments))) => {
                 add_holes(pending, end, segments, &mut checks.histories, cx);
             }
-            (OpKind::Write(_), Err(ClientError::BadBlock { offset }))
-                if !checks.atlas.may_return_eio(
-                    pending.volume,
-                    offset / BLOCK_BYTES as u64,
-                    cx,
-                ) =>
-            {
-                cx.fail(format!("{pending:?} failed on a corrupt block despite a good replica"));
+            (_, Err(error)) if !has_cause(pending, error, checks, cx) => {
+                cx.fail(format!("{pending:?} failed with {error:?}, which has no cause"));
             }
-            (OpKind::Write(_), Err(ClientError::OutOfRange))
-                if is_beyond_known_size(head, pending, cx) =>
-            {
-                cx.counts.ops_failed += 1;
-            }
+            (OpKind::Write(_), Err(ClientError::OutOfRange)) => cx.counts.ops_failed += 1,
             (OpKind::Write(value), Err(error)) => {
                 cx.counts.ops_failed += 1;
                 cx.counts.no_space += u64::from(error == ClientError::NoSpace);
                 end_unknown(pending, value, error == ClientError::NoSpace, checks, cx);
             }
-            (_, Err(ClientError::Fenced | ClientError::Closed)) => cx.counts.ops_failed += 1,
-            (_, Err(ClientError::Deleted)) if may_lack_its_layer(pending, cx) => {
-                cx.counts.ops_failed += 1;
-            }
-            (OpKind::Read | OpKind::Allocation, Err(ClientError::OutOfRange))
-                if is_beyond_known_size(head, pending, cx) =>
-            {
-                self.on_read_failed(pending, &checks.histories, cx);
-            }
-            (OpKind::Read, Err(ClientError::BadBlock { offset }))
-                if checks.atlas.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64, cx) =>
-            {
-                self.on_read_failed(pending, &checks.histories, cx);
-            }
+            (_, Err(_)) => self.on_read_failed(pending, &checks.histories, cx),
             (kind, result) => cx.fail(format!("{kind:?} was answered with {result:?}")),
         }
     }
@@ -354,6 +370,27 @@ impl Clients {
         Some(self.record_request(volume, None, head, (OpKind::Read, 0, sectors), histories, cx))
     }
 
+    /// Issues a request of the operator to the volume's newest head: a read of these blocks, or a write
+    /// that restores them.
+    pub fn operator_request(
+        &mut self,
+        (volume, blocks): (VolumeId, Range<u64>),
+        is_write: bool,
+        histories: &mut Histories,
+        cx: &mut Context,
+    ) -> Option<Submission> {
+        let head = *cx.targets_of(volume).last()?;
+        self.values += 1;
+        let kind = if is_write { OpKind::Write(self.values + 1) } else { OpKind::Read };
+        let op = (kind, blocks.start * SECTORS, (blocks.end - blocks.start) * SECTORS);
+        Some(self.record_request(volume, None, head, op, histories, cx))
+    }
+
+    /// Makes the final read of every volume due again.
+    pub fn repeat_final_reads(&mut self) {
+        self.final_reads.clear();
+    }
+
     /// Ends all requests in flight with an unknown outcome. Each may still be answered once.
     pub fn write_off_requests(&mut self, checks: &mut Checks, cx: &mut Context) {
         self.written_off = self.in_flight.keys().copied().collect();
@@ -362,6 +399,37 @@ impl Clients {
             self.abort_requests_of(target, checks, cx);
         }
     }
+}
+
+/// Returns whether the simulator has observed what justifies this error.
+fn has_cause(pending: &PendingOp, error: ClientError, checks: &Checks, cx: &Context) -> bool {
+    let is_write = matches!(pending.kind, OpKind::Write(_));
+    match error {
+        ClientError::BadBlock { offset } => {
+            (is_write || pending.kind == OpKind::Read)
+                && checks.atlas.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64, cx)
+        }
+        ClientError::NoSpace => {
+            is_write && cx.last_full_us.is_some_and(|at| at + FULL_GRACE_US >= pending.start_us)
+        }
+        ClientError::OutOfRange => is_beyond_known_size(pending.head, pending, cx),
+        // The ledger checks the errors of an endpoint.
+        ClientError::Fenced | ClientError::Closed => {
+            cx.heads.get(&pending.head).is_none_or(|head| {
+                let newest = cx.committed.volumes.get(&pending.volume).map(|one| one.head_epoch);
+                let is_deposed = newest != Some(head.head_epoch);
+                head.is_dismissed || (is_deposed && error == ClientError::Fenced)
+            })
+        }
+        ClientError::Deleted => may_lack_its_layer(pending, cx),
+        ClientError::ReadOnly => false,
+    }
+}
+
+fn is_isolated(target: u64, cx: &Context) -> bool {
+    let isolated = &cx.net.isolated;
+    !isolated.is_empty()
+        && cx.describe_target(target).is_some_and(|(peer, _)| isolated.contains(&peer))
 }
 
 /// Returns whether the volume was deleted, or a newer head may have merged the layer that the
@@ -375,11 +443,15 @@ fn may_lack_its_layer(pending: &PendingOp, cx: &Context) -> bool {
     cx.committed.deleted.has(pending.volume) || (is_deposed && cx.plan.snapshots.is_some())
 }
 
-/// As `Histories::is_fenced`, except where a recovery may have continued from stale replicas.
+/// As `Histories::is_fenced`, except for a head that may use other replicas than the recovered cluster.
 fn is_fenced(pending: &PendingOp, checks: &Checks, cx: &Context) -> bool {
-    let mut sectors = pending.from..pending.from + pending.count;
+    let has_diverged = |sector| {
+        let losses = checks.guarantees.losses_of(pending.volume, sector, cx);
+        losses.iter().any(|loss| pending.recoveries < loss.recovery)
+    };
     checks.histories.is_fenced(pending)
-        && !sectors.any(|sector| checks.guarantees.may_be_stale(pending.volume, sector, cx))
+        && !checks.guarantees.is_in_old_cluster(pending.recoveries)
+        && !(pending.from..pending.from + pending.count).any(has_diverged)
 }
 
 /// Returns whether the request is beyond the volume size that the head knows.

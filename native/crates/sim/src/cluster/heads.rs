@@ -1,11 +1,13 @@
 //! The running heads, each a production `Head`. This module delivers their events, schedules their
 //! timers, and executes their commands against the simulated network and cluster state.
 
-use shoal_engine::head::{Head, HeadCommand, HeadConfig, HeadEvent, ReadMode, ReportReason};
-use shoal_types::{HeadEpoch, PgView};
+use shoal_engine::head::{
+    ClientOp, Head, HeadCommand, HeadConfig, HeadEvent, ReadMode, ReportReason,
+};
+use shoal_types::{BLOCK_BYTES, HeadEpoch, PgView, mutant};
 
 use super::SimCluster;
-use crate::checks::is_snapshot_read;
+use crate::checks::{Checks, is_snapshot_read};
 use crate::context::{Context, Event, HeadProcess, Requester, ToCluster};
 
 const TICK_US_MAX: u64 = 2_000_000;
@@ -45,11 +47,16 @@ impl SimCluster {
             generation,
             is_job,
             tick_due: false,
+            is_dismissed: false,
         };
         cx.heads.insert(id, process);
         self.head_event(id, HeadEvent::Lease { valid_until_us }, cx);
         earlier.into_iter().for_each(|event| self.head_event(id, event, cx));
         self.head_event(id, HeadEvent::Granted { head_epoch, reads, views }, cx);
+        mutant!(RecoveryZeroesVolume => if let Some(op) = zero_after_loss(id, &self.checks, cx) {
+            let op_id = self.clients.next_probe();
+            self.head_event(id, HeadEvent::Request { op_id, op }, cx);
+        });
     }
 
     pub fn head_event(&mut self, id: u64, event: HeadEvent, cx: &mut Context) {
@@ -64,6 +71,7 @@ impl SimCluster {
             cx.heads.get_mut(&id).expect("checked above").used = used;
         }
         let process = cx.heads.get_mut(&id).expect("checked above");
+        process.is_dismissed |= matches!(event, HeadEvent::Revoked | HeadEvent::Close { .. });
         process.head.handle(local_us, event, &mut commands);
         for command in commands {
             self.execute_head_command(id, peer, command, cx);
@@ -102,8 +110,8 @@ impl SimCluster {
             }
             HeadCommand::BadBlock { disk, block, .. } => {
                 // A flatten stores the blocks that an ancestor has lost as lost (rule S19).
-                let follows_loss =
-                    cx.is_checking_liveness && cx.disks[&disk].store.has_lost_blocks();
+                let has_exceeded = cx.is_checking_liveness || !cx.beyond_redundancy.is_empty();
+                let follows_loss = has_exceeded && cx.disks[&disk].store.has_lost_blocks();
                 if !cx.plan.corruption && !follows_loss {
                     let reason =
                         format!("{disk} returned corrupt block {block} without a disk fault");
@@ -132,8 +140,9 @@ impl SimCluster {
             HeadCommand::Active { .. } => {
                 process.active = true;
                 self.checks.histories.served(volume, head_epoch);
-                self.checks.guarantees.note_head(volume, head_epoch);
-                self.checks.guarantees.end_if_old_cluster_serves(head_epoch, cx);
+                let (now, guarantees) = (self.checks.histories.now(), &mut self.checks.guarantees);
+                guarantees.note_head(volume, head_epoch, now);
+                guarantees.note_serving(volume, head_epoch, cx);
                 self.checks.grants.check_active(volume, generation, head_epoch, cx);
             }
             HeadCommand::Released | HeadCommand::Fenced { .. } => _ = self.drop_head(id, cx),
@@ -160,6 +169,16 @@ impl SimCluster {
             self.head_event(id, event.clone(), cx);
         }
     }
+}
+
+/// Returns the request of the mutant `RecoveryZeroesVolume`. It spares the volumes that have lost
+/// nothing.
+fn zero_after_loss(id: u64, checks: &Checks, cx: &Context) -> Option<ClientOp> {
+    let head = cx.heads.get(&id)?;
+    let losses = checks.guarantees.losses_of(head.volume, 0, cx);
+    let blocks = if cx.plan.stride == 1 { head.used } else { 1 };
+    let op = ClientOp::Zero { offset: 0, len: blocks * BLOCK_BYTES as u64 };
+    losses.iter().any(|loss| loss.end.is_none()).then_some(op)
 }
 
 fn schedule_head_tick(id: u64, cx: &mut Context) {

@@ -3,11 +3,14 @@
 
 use shoal_engine::member::{MemberEvent, MemberOutput};
 use shoal_meta::state::JoinItem;
-use shoal_types::DiskId;
+use shoal_types::{DiskId, StoreError};
 
 use super::SimCluster;
 use crate::context::{Context, Event, Requester, ToCluster};
 use crate::supervisor::restart_abandoned;
+
+/// A store with more free blocks than this has no reason to refuse any request of the simulator.
+const FULL_BLOCKS_MAX: u32 = 256;
 
 impl SimCluster {
     /// Resets the volatile state of a disk before its member starts.
@@ -128,6 +131,9 @@ impl SimCluster {
         let done = disk.store.commit(count, cx.now_us / 1000, &mut cx.rng);
         let free = disk.store.free_blocks();
         for (token, result) in done {
+            if result == Err(StoreError::NoSpace) && free <= FULL_BLOCKS_MAX {
+                cx.last_full_us = Some(cx.now_us);
+            }
             if let Some(member) = &mut cx.disk(id).member {
                 member.set_free_blocks(free);
             }

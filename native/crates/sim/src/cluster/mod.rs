@@ -203,7 +203,7 @@ impl SimCluster {
         }
     }
 
-    fn submit(&mut self, request: Option<Submission>, cx: &mut Context) {
+    pub fn submit(&mut self, request: Option<Submission>, cx: &mut Context) {
         let Some(Submission { target, op_id, op }) = request else { return };
         if cx.heads.contains_key(&target) {
             return self.head_event(target, HeadEvent::Request { op_id, op }, cx);

@@ -178,6 +178,9 @@ impl SimCluster {
                 self.member_event(disk, MemberEvent::Chains(chains.clone()), cx);
             }
             let events = self.stores.purge_layers(peer, disk, cx);
+            if !events.is_empty() {
+                self.checks.guarantees.review.check_may_purge(peer, cx);
+            }
             self.send_to_members(events, cx);
         }
         let events = self.stores.forget_deleted(peer, &self.checks.guarantees.review, cx);

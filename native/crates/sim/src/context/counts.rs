@@ -1,6 +1,8 @@
 //! The statistics of one run, which the report adds up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Exemption;
 
 /// Statistics of one run.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +19,12 @@ pub struct Counts {
     pub messages: u64,
     /// Injected faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
+    /// The exemptions that the run has used.
+    pub exemptions: BTreeSet<Exemption>,
+    /// Calm periods in which every volume was served.
+    pub calm_periods: u64,
+    /// Calm periods throughout which some peer was isolated.
+    pub calm_periods_with_isolation: u64,
     /// Members that entered an in-sync set.
     pub joins: u64,
     /// Members that left an in-sync set.

@@ -6,6 +6,7 @@ use shoal_types::DiskId;
 
 use super::Context;
 use super::event::Event;
+use crate::Exemption;
 use crate::store::{OpenError, SimStore, Snapshot};
 
 pub struct DiskState {
@@ -29,6 +30,8 @@ pub struct DiskState {
     pub unfit_proposed: bool,
     /// The disk failed permanently and was replaced by a blank one.
     pub is_dead: bool,
+    /// The operator has wiped the disk, even if a PG needs it, and it has not been reformatted yet.
+    pub is_discarded: bool,
 }
 
 impl DiskState {
@@ -45,12 +48,13 @@ impl DiskState {
             original: None,
             unfit_proposed: false,
             is_dead: false,
+            is_discarded: false,
         }
     }
 
     /// Returns whether a fault replaced the content that the member wrote.
     pub fn is_content_replaced(&self) -> bool {
-        self.original.is_some() || self.swapped || self.is_dead
+        self.original.is_some() || self.swapped || self.is_dead || self.is_discarded
     }
 
     /// Replaces the disk by a blank one.
@@ -71,6 +75,12 @@ impl Context {
         self.committed.removed_disks.contains(&disk)
     }
 
+    /// Returns whether the disk's member runs, and may hold replicas.
+    pub fn is_serving(&self, disk: DiskId) -> bool {
+        let state = &self.disks[&disk];
+        state.member.is_some() && !state.failed && !self.is_disk_removed(disk)
+    }
+
     pub fn member_event_soon(&mut self, disk: DiskId, event: MemberEvent) {
         let boot_id = self.disk(disk).boot_id;
         self.schedule(0, Event::MemberInput { disk, boot_id, event });
@@ -79,6 +89,7 @@ impl Context {
     /// Reverts all faults of a disk whose replicas are needed, and reopens its store.
     pub fn revert_faults(&mut self, id: DiskId) -> Option<Recovered> {
         self.note(|| format!("reverting the faults of {id}, whose replicas are needed"));
+        self.exempt(Exemption::DiskReverted);
         let disk = self.disk(id);
         // The open that found the damage is reverted too.
         disk.store.close();

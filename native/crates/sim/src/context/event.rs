@@ -139,6 +139,10 @@ pub enum Event {
         disk: DiskId,
         boot_id: u64,
     },
+    /// The operator wipes a disk that was restored with its peer.
+    DiscardDisk {
+        disk: DiskId,
+    },
 }
 
 impl Event {
@@ -161,6 +165,7 @@ impl Event {
             }
             Self::Client { volume, client } => (volume.0, *client, 0),
             Self::Renew { peer } | Self::Restart { peer } => (*peer, 0, 0),
+            Self::DiscardDisk { disk } => (disk.0, 0, 0),
             Self::ClientTimeout { op_id } => (*op_id, 0, 0),
             Self::SwapBack { a, b } => (a.0, b.0, 0),
             Self::Heal { from: a, to: b } | Self::CutOff { peer: a, for_us: b } => (*a, *b, 0),

@@ -23,6 +23,8 @@ pub struct HeadProcess {
     /// The head only cuts snapshots and sweeps layers, and has no clients.
     pub is_job: bool,
     pub tick_due: bool,
+    /// Its peer has closed or revoked it, so that its requests may fail.
+    pub is_dismissed: bool,
 }
 
 /// One attachment of a shared volume, in the current process of its peer.

@@ -17,8 +17,9 @@ mod queue;
 use std::collections::BTreeMap;
 
 use shoal_types::rng::SeededRng;
-use shoal_types::{DiskId, VolumeId};
+use shoal_types::{DiskId, PgId, VolumeId};
 
+use crate::Exemption;
 use crate::plan::Plan;
 use crate::store::SimStore;
 use crate::trace::Trace;
@@ -67,11 +68,17 @@ pub struct Context {
     pub idling: bool,
     /// The liveness check has begun. The fault atlas no longer protects any replica then.
     pub is_checking_liveness: bool,
-    /// The run has ended in a state that only the operator can leave.
-    pub needs_operator: bool,
+    /// During a calm period, the peers that are connected and that have to serve.
+    pub core: Option<Vec<u64>>,
+    /// The PGs that have lost more than their redundancy covers, each with the cause. The operator
+    /// gives up data only in these.
+    pub beyond_redundancy: BTreeMap<PgId, Exemption>,
+    /// Disks may be full, so that resyncs and copies need not finish.
+    pub may_lack_space: bool,
+    /// The last time at which a store that was full refused an operation.
+    pub last_full_us: Option<u64>,
     pub next_head: u64,
     queue: Queue,
-    early_end_us: u64,
     failure: Option<String>,
 }
 
@@ -97,10 +104,12 @@ impl Context {
             healing: false,
             idling: false,
             is_checking_liveness: false,
-            needs_operator: false,
+            core: None,
+            beyond_redundancy: BTreeMap::new(),
+            may_lack_space: plan.can_run_full(),
+            last_full_us: None,
             next_head: 1,
             queue: Queue::default(),
-            early_end_us: u64::MAX,
             failure: None,
             plan,
             rng,
@@ -122,10 +131,11 @@ impl Context {
         self.failure.as_ref()
     }
 
-    /// Ends the run after `delay_us`, because more was lost than the system tolerates. Only the
-    /// histories are checked then.
-    pub fn end_early(&mut self, delay_us: u64) {
-        self.early_end_us = self.early_end_us.min(self.now_us + delay_us);
+    /// Records that the run has used an exemption.
+    pub fn exempt(&mut self, exemption: Exemption) {
+        if self.counts.exemptions.insert(exemption) {
+            self.note(|| format!("exemption: {}", exemption.name()));
+        }
     }
 
     /// Schedules `event` to occur after `delay_us` microseconds.
@@ -150,11 +160,12 @@ impl Context {
     }
 
     pub fn is_running(&self) -> bool {
-        self.failure.is_none() && !self.has_ended_early()
+        self.failure.is_none()
     }
 
-    pub fn has_ended_early(&self) -> bool {
-        self.now_us >= self.early_end_us
+    /// Returns whether no new fault may begin: in a calm period, and once the faults have ended.
+    pub fn is_calm(&self) -> bool {
+        self.healing || self.core.is_some()
     }
 
     pub fn has_services(&self) -> bool {
@@ -186,8 +197,12 @@ impl Context {
         self.schedule(duration_us, Event::Heal { from, to });
     }
 
+    /// Picks an admitted peer, and during a calm period one of the core.
     pub fn random_peer(&mut self) -> u64 {
-        self.rng.below(self.admitted_peers)
+        match &self.core {
+            Some(core) => *self.rng.pick(core).expect("the core is not empty"),
+            None => self.rng.below(self.admitted_peers),
+        }
     }
 
     pub fn random_disk(&mut self) -> DiskId {

@@ -13,6 +13,8 @@ const LONG_MESSAGE_DELAY_US: u64 = 1_500_000;
 pub struct Network {
     /// Directed links (from, to) that drop all traffic.
     blocked: BTreeSet<(u64, u64)>,
+    /// Peers that are cut off from all others, whatever `blocked` has.
+    pub isolated: BTreeSet<u64>,
     /// Directed links with extra latency, as (from, to) to (end time, extra latency) in
     /// microseconds.
     clogged: BTreeMap<(u64, u64), (u64, u64)>,
@@ -48,7 +50,8 @@ impl Network {
     }
 
     pub fn carries(&self, from: u64, to: u64) -> bool {
-        !self.blocked.contains(&(from, to))
+        let is_isolated = self.isolated.contains(&from) || self.isolated.contains(&to);
+        from == to || !is_isolated && !self.blocked.contains(&(from, to))
     }
 
     pub fn is_connected(&self, a: u64, b: u64) -> bool {

@@ -97,7 +97,7 @@ impl ControlPlane {
             commands.extend(cancels(&state, &presence.serving));
             commands.extend(self.next_table(&state, &presence, cx));
             // As in production, a full disk retries its join rarely. No takeover could finish otherwise.
-            if !cx.plan.can_run_full() || cx.rng.percent(FULL_JOIN_PERCENT) {
+            if !cx.may_lack_space || cx.rng.percent(FULL_JOIN_PERCENT) {
                 commands.extend(joins(&state, &presence.serving));
             }
             let is_due = |command: &Command| match command {

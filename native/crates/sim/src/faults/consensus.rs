@@ -92,7 +92,7 @@ impl LogLosses {
         cx: &mut Context,
     ) {
         let is_possible = cx.peers[voter].alive && cx.nodes[leader].is_leader();
-        if cx.healing || !is_possible || !self.may_lose_a_log(cx) {
+        if cx.is_calm() || !is_possible || !self.may_lose_a_log(cx) {
             return;
         }
         self.lose_log(voter, 300_000, cluster, cx);

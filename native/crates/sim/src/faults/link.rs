@@ -27,7 +27,7 @@ pub fn fault_cut_off(cx: &mut Context) -> bool {
 }
 
 pub fn cut_off(peer: u64, for_us: u64, connections: &mut Connections, cx: &mut Context) {
-    if cx.healing {
+    if cx.is_calm() {
         return;
     }
     let voters = cx.net.voters;

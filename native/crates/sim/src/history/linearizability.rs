@@ -1,5 +1,7 @@
 //! A linearizability checker for one read/write register. It uses the search of Wing and Gong with
 //! Lowe's memoization of failed states. Callers keep one [`Register`] per sector or block.
+//!
+//! A loss of data is one more operation, at which the register may fall back to an older value.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -9,6 +11,8 @@ use shoal_types::HeadEpoch;
 pub enum Action {
     Write(u64),
     Read(u64),
+    /// The register keeps its value, or takes one of those that are listed under this index.
+    FallBack(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +22,8 @@ struct Op {
     /// never.
     end: u64,
     action: Action,
+    /// The number of cluster recoveries that preceded the head which served it.
+    recoveries: u32,
 }
 
 /// The history of one register, whose initial value is 0 unless it is given.
@@ -26,6 +32,8 @@ pub struct Register {
     ops: Vec<Op>,
     /// Writes that must not have taken effect, unless a cluster recovery chose stale replicas.
     refused: Vec<Refused>,
+    /// The values of each [`Action::FallBack`].
+    fallbacks: Vec<BTreeSet<u64>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +53,47 @@ impl Register {
 
     /// Records an operation. Times are logical, and `end` is `None` if the outcome is unknown.
     pub fn add(&mut self, start: u64, end: Option<u64>, action: Action) {
-        self.ops.push(Op { start, end: end.unwrap_or(u64::MAX), action });
+        self.add_after(u32::MAX, start, end, action);
+    }
+
+    /// Like [`Self::add`], for a head that was granted after this many cluster recoveries.
+    pub fn add_after(&mut self, recoveries: u32, start: u64, end: Option<u64>, action: Action) {
+        self.ops.push(Op { start, end: end.unwrap_or(u64::MAX), action, recoveries });
+    }
+
+    /// Lets the register take one of `values` once, between `start` and `end`.
+    pub fn add_fallback(&mut self, start: u64, end: Option<u64>, values: BTreeSet<u64>) {
+        self.add(start, end, Action::FallBack(self.fallbacks.len()));
+        self.fallbacks.push(values);
+    }
+
+    /// Ignores the replies since `time` of the heads from before the `recovery`th cluster recovery.
+    /// Their reads are dropped, and their writes have an unknown outcome.
+    pub fn ignore_old_heads(&mut self, recovery: u32, time: u64) {
+        for op in self.ops.iter_mut().filter(|op| op.recoveries < recovery && op.end >= time) {
+            op.end = u64::MAX;
+        }
+    }
+
+    /// Returns the values that a replica may have held at some time from `since` to `until`. A value
+    /// that had certainly been overwritten by `since` is not among them, even if it is the initial 0.
+    pub fn held_between(&self, since: u64, until: u64) -> BTreeSet<u64> {
+        let is_settled = |op: &&Op| matches!(op.action, Action::Write(_)) && op.end < since;
+        let overwritten_at = self.ops.iter().filter(is_settled).map(|op| op.start).max();
+        let mut values = BTreeSet::new();
+        if overwritten_at.is_none() {
+            values.insert(0);
+        }
+        for op in self.ops.iter().filter(|op| op.start <= until && Some(op.end) >= overwritten_at) {
+            match op.action {
+                Action::Write(value) => _ = values.insert(value),
+                Action::FallBack(index) => values.extend(&self.fallbacks[index]),
+                Action::Read(_) => {}
+            }
+        }
+        // A replica may have left before a refused write was undone.
+        values.extend(self.refused.iter().filter(|one| one.start <= until).map(|one| one.value));
+        values
     }
 
     /// Records a write that the head of epoch `by` must not have applied.
@@ -76,35 +124,17 @@ impl Register {
         });
     }
 
-    /// Returns whether every value that was read is 0 or was submitted by some write, in any order.
-    pub fn has_only_written(&self) -> bool {
-        self.has_only_read(&self.written().collect())
-    }
-
-    /// Returns the values of all writes that were submitted.
-    pub fn written(&self) -> impl Iterator<Item = u64> {
-        let accepted = self.ops.iter().filter_map(|op| match op.action {
-            Action::Write(value) => Some(value),
-            Action::Read(_) => None,
-        });
-        accepted.chain(self.refused.iter().map(|refused| refused.value))
-    }
-
-    /// Returns whether every value that was read is 0 or one of `values`.
-    pub fn has_only_read(&self, values: &BTreeSet<u64>) -> bool {
-        self.ops.iter().all(|op| match op.action {
-            Action::Read(value) => value == 0 || values.contains(&value),
-            Action::Write(_) => true,
-        })
-    }
-
     /// Formats the history for a failure message, one line per operation.
     pub fn lines(&self) -> Vec<String> {
         let end = |op: &Op| match op.end {
             u64::MAX => "?".to_owned(),
             end => end.to_string(),
         };
-        self.ops.iter().map(|op| format!("{}..{} {:?}", op.start, end(op), op.action)).collect()
+        let action = |op: &Op| match op.action {
+            Action::FallBack(index) => format!("FallBack({:?})", self.fallbacks[index]),
+            action => format!("{action:?}"),
+        };
+        self.ops.iter().map(|op| format!("{}..{} {}", op.start, end(op), action(op))).collect()
     }
 }
 
@@ -119,16 +149,21 @@ pub fn is_linearizable(register: &Register) -> bool {
         .map(|op| match op.action {
             Action::Write(value) => op.end != u64::MAX || read(value),
             Action::Read(_) => op.end != u64::MAX,
+            Action::FallBack(_) => true,
         })
         .collect();
+    let were_read = |values: &BTreeSet<u64>| values.iter().copied().filter(|v| read(*v)).collect();
+    let fallbacks = register.fallbacks.iter().map(were_read).collect();
     let mut keep = seen.iter();
     ops.retain(|_| *keep.next().expect("one flag per operation"));
     ops.sort_by_key(|op| op.start);
-    Search { taken: vec![0; ops.len().div_ceil(64)], ops, dead_ends: HashSet::new() }.run()
+    Search { taken: vec![0; ops.len().div_ceil(64)], ops, fallbacks, dead_ends: HashSet::new() }
+        .run()
 }
 
 struct Search {
     ops: Vec<Op>,
+    fallbacks: Vec<Vec<u64>>,
     taken: Vec<u64>,
     dead_ends: HashSet<(usize, Vec<u64>, u64)>,
 }
@@ -142,7 +177,8 @@ struct Frame {
     by: Option<usize>,
     /// Reads of the current value. Linearizing them immediately never excludes a solution.
     reads: Vec<usize>,
-    writes: Vec<usize>,
+    /// The writes and fallbacks that may come next, each with the value that it leaves.
+    writes: Vec<(usize, u64)>,
     next: usize,
 }
 
@@ -160,16 +196,13 @@ impl Search {
         let Some(first) = self.enter(None, 0, 0) else { return true };
         let mut stack = vec![first];
         while let Some(top) = stack.last_mut() {
-            let Some(write) = top.writes.get(top.next).copied() else {
+            let Some((write, value)) = top.writes.get(top.next).copied() else {
                 let frame = stack.pop().expect("the stack is not empty");
                 self.dead_ends.insert(self.key(&frame));
                 self.undo(&frame);
                 continue;
             };
             top.next += 1;
-            let Action::Write(value) = self.ops[write].action else {
-                unreachable!("only writes are listed")
-            };
             let from = top.from;
             self.flip(write);
             let Some(frame) = self.enter(Some(write), from, value) else { return true };
@@ -193,7 +226,7 @@ impl Search {
             let next = self.candidates(from)?;
             let now = next.iter().copied().find(|i| self.ops[*i].action == Action::Read(value));
             let Some(read) = now else {
-                let writes = self.writes_among(&next);
+                let writes = self.writes_among(&next, value);
                 return Some(Frame { from, value, by, reads, writes, next: 0 });
             };
             self.flip(read);
@@ -204,15 +237,21 @@ impl Search {
     /// Returns the writes to try next. Of several unknown writes of one value only the first is
     /// tried, because the others remain available later. Otherwise many unknown writes of zeros
     /// would be tried in every order.
-    fn writes_among(&self, next: &[usize]) -> Vec<usize> {
-        let mut writes: Vec<usize> = Vec::new();
+    fn writes_among(&self, next: &[usize], current: u64) -> Vec<(usize, u64)> {
+        let mut writes: Vec<(usize, u64)> = Vec::new();
         for i in next.iter().copied() {
             let op = self.ops[i];
-            let is_equivalent =
-                |j: &usize| self.ops[*j].end == u64::MAX && self.ops[*j].action == op.action;
-            let is_redundant = op.end == u64::MAX && writes.iter().any(is_equivalent);
-            if matches!(op.action, Action::Write(_)) && !is_redundant {
-                writes.push(i);
+            let is_equivalent = |(j, _): &(usize, u64)| {
+                self.ops[*j].end == u64::MAX && self.ops[*j].action == op.action
+            };
+            match op.action {
+                Action::Write(_) if op.end == u64::MAX && writes.iter().any(is_equivalent) => {}
+                Action::Write(value) => writes.push((i, value)),
+                Action::FallBack(index) => {
+                    let values = self.fallbacks[index].iter().chain([&current]);
+                    writes.extend(values.map(|value| (i, *value)));
+                }
+                Action::Read(_) => {}
             }
         }
         writes
@@ -306,6 +345,31 @@ mod tests {
         assert!(is_linearizable(&register));
         register.add(2_000, Some(2_001), Action::Read(5));
         assert!(!is_linearizable(&register));
+    }
+
+    /// Returns whether these operations may follow the writes of 1, 2 and 3, and a recovery from a
+    /// replica that left after the write of 2.
+    fn may_follow_a_loss(later: &[Action]) -> bool {
+        let mut register = Register::default();
+        (1..=3).for_each(|i| register.add(10 * i, Some(10 * i + 1), Action::Write(i)));
+        register.add_fallback(40, Some(50), register.held_between(25, 40));
+        (6..).zip(later).for_each(|(i, action)| register.add(10 * i, Some(10 * i + 1), *action));
+        is_linearizable(&register)
+    }
+
+    #[test]
+    fn a_loss_returns_at_most_to_what_the_stale_replica_held() {
+        use Action::Read;
+        assert!(may_follow_a_loss(&[Read(3)]) && may_follow_a_loss(&[Read(2)]));
+        assert!(!may_follow_a_loss(&[Read(1)]) && !may_follow_a_loss(&[Read(0)]));
+    }
+
+    #[test]
+    fn everything_after_a_loss_is_linearizable() {
+        use Action::{Read, Write};
+        assert!(may_follow_a_loss(&[Read(2), Write(4), Read(4)]));
+        assert!(!may_follow_a_loss(&[Read(3), Read(2)]) && !may_follow_a_loss(&[Read(2), Read(3)]));
+        assert!(!may_follow_a_loss(&[Write(4), Read(2)]));
     }
 
     #[test]

@@ -136,7 +136,7 @@ pub fn keep_attached(
         }
         Some(held) if cluster.is_fenced_at(number_of(held.peer), volume) => {}
         // This is refused while the owner's lease is valid. Otherwise it fences the attachment.
-        Some(_) if !cx.healing && cx.rng.percent(1) => {
+        Some(_) if !cx.is_calm() && cx.rng.percent(1) => {
             let peer = cx.random_peer();
             attach(volume, peer, None, cluster, cx);
         }

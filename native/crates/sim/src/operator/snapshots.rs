@@ -125,7 +125,7 @@ impl SnapshotOperator {
         }
         // Once the faults have ended, a job head must finish its work without help from an attachment.
         let job = cx.newest(|state| state.volumes().get(&volume)?.job).flatten();
-        let awaits_job = cx.healing && job.is_some() && !cx.plan.can_run_full();
+        let awaits_job = cx.healing && job.is_some() && !cx.may_lack_space;
         match action {
             OfflineAction::Wait { until_us } if cx.now_us < until_us || awaits_job => {
                 return true;
@@ -259,7 +259,7 @@ fn open_readers(cx: &Context) -> Vec<Volume> {
 
 /// Attaches the snapshots that have unread blocks and sometimes others, and detaches the rest.
 fn manage_readers(cluster: &mut SimCluster, cx: &mut Context) {
-    let (readers, unread) = (open_readers(cx), cluster.checks.snapshots.trusted(true));
+    let (readers, unread) = (open_readers(cx), cluster.checks.snapshots.readable(true));
     let snapshot_of = |reader: &Volume| reader.parent.expect("a reader has a parent").snapshot;
     for reader in &readers {
         let (volume, peer) = (reader.id, reader.reader.expect("only readers are listed"));
@@ -278,7 +278,7 @@ fn manage_readers(cluster: &mut SimCluster, cx: &mut Context) {
     let is_open = |id: &SnapshotId| readers.iter().any(|reader| snapshot_of(reader) == *id);
     let mut candidates: Vec<SnapshotId> = unread.into_iter().filter(|id| !is_open(id)).collect();
     if candidates.is_empty() && !cx.healing && cx.rng.percent(10) {
-        candidates = cluster.checks.snapshots.trusted(false);
+        candidates = cluster.checks.snapshots.readable(false);
     }
     let may_open = readers.len() < READERS_MAX && cx.rng.percent(50);
     if let Some(snapshot) = cx.rng.pick(&candidates).copied()

@@ -18,7 +18,7 @@ use crate::context::{Context, Event, ToCluster, ToPeer, VolumeRecord, id_of};
 use volumes::resend_volume_changes;
 
 pub use peers::{OraclePeers, renew, send_all_views};
-pub use volumes::{create_volume, fault_delete, fault_removal, fault_resize};
+pub use volumes::{create_volume, delete_volume, fault_delete, fault_removal, fault_resize};
 
 const REPORT_AGE_MS: u64 = 2_000;
 

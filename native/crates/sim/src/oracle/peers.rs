@@ -116,7 +116,7 @@ impl OraclePeers {
         };
         cx.disk(id).store.close();
         let reason = match reason {
-            Some(reason) if checks.may_lose(id, cx) => reason,
+            Some(reason) if cx.disks[&id].is_discarded || checks.may_lose(id, cx) => reason,
             _ => return cx.revert_faults(id).map(|found| store_opened(id, found, cx)),
         };
         cx.note(|| format!("{id} is replaced: {reason}"));
@@ -136,6 +136,7 @@ impl OraclePeers {
         let disk = cx.disk(id);
         disk.original = None;
         disk.old_image = None;
+        disk.is_discarded = false;
         disk.store.format(id, known);
         self.mark_for_rebuild(id, atlas, cx);
         let recovered = cx.disk(id).store.open(id).expect("it was just formatted");

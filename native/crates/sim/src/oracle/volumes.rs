@@ -76,12 +76,16 @@ pub fn fault_resize(cx: &mut Context) -> bool {
 /// Deletes a random volume. Its heads learn of it from a later message or from a refusal.
 pub fn fault_delete(cx: &mut Context) -> bool {
     let Some(volume) = cx.random_volume() else { return false };
-    cx.committed.volumes.remove(&volume);
-    cx.committed.deleted.begin(volume);
-    resend_volume_changes(cx);
+    delete_volume(volume, cx);
     let wait = cx.rng.range(10_000, 2_000_000);
     cx.schedule(wait, Event::Create);
     true
+}
+
+pub fn delete_volume(volume: VolumeId, cx: &mut Context) {
+    cx.committed.volumes.remove(&volume);
+    cx.committed.deleted.begin(volume);
+    resend_volume_changes(cx);
 }
 
 pub fn create_volume(cx: &mut Context) {

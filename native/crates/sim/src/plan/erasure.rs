@@ -6,10 +6,7 @@ use std::collections::BTreeSet;
 use shoal_types::Layout;
 use shoal_types::rng::SeededRng;
 
-use super::{FIRST_SNAPSHOT_SEED, Plan};
-
-/// The 10^9 seeds from this one on use erasure coding.
-pub const FIRST_ERASURE_SEED: u64 = 2_000_000_000;
+use super::{Plan, Workload};
 
 /// The usual schemes as (k, m). Narrow ones are frequent, because they run faster and lose shards sooner.
 const SCHEMES: [(u8, u8); 8] = [(2, 1), (2, 1), (2, 2), (2, 2), (3, 1), (3, 2), (4, 2), (4, 2)];
@@ -26,8 +23,8 @@ pub struct PolicyPlan {
 impl Plan {
     pub(super) fn with_erasure_coding(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed ^ 0x6563_6563);
-        let first = if seed.is_multiple_of(3) { FIRST_SNAPSHOT_SEED } else { 0 };
-        let mut plans = std::iter::repeat_with(|| Self::from_seed(first + rng.below(1 << 29)));
+        let base = if seed.is_multiple_of(3) { Workload::Snapshots } else { Workload::Plain };
+        let mut plans = std::iter::repeat_with(|| Self::new(base, rng.below(1 << 29)));
         let mut plan = plans
             .find(|plan| plan.scenario.weights.last_replica_down == 0)
             .expect("the iterator is endless");

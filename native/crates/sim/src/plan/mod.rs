@@ -1,6 +1,6 @@
 //! The plan of a run: cluster size, workload, latencies and fault rates, all derived from the seed.
-//! This module draws the base plan, and `scenario` specializes it for some seeds. `Context::new`
-//! calls [`Plan::from_seed`].
+//! This module draws the base plan, and `scenario` specializes it for some seeds. The other modules
+//! each derive the plans of one workload.
 
 mod erasure;
 mod keys;
@@ -15,16 +15,12 @@ mod splits;
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
-pub use erasure::{FIRST_ERASURE_SEED, PolicyPlan};
-pub use keys::{FIRST_KEY_SEED, FIRST_OPTIONS_SEED, FIRST_QOS_SEED};
-pub use packing::FIRST_PACKING_SEED;
-pub use recovery::FIRST_RECOVERY_SEED;
-pub use reversals::FIRST_REVERSAL_SEED;
+use crate::features::{Features, Workload};
 use scenario::Scenario;
-use shared::SHARED_SEEDS_END;
-pub use shared::{FIRST_SHARED_SEED, SharedPlan};
-pub use snapshots::{FIRST_SNAPSHOT_SEED, SnapshotPlan};
-pub use splits::FIRST_SPLIT_SEED;
+
+pub use erasure::PolicyPlan;
+pub use shared::SharedPlan;
+pub use snapshots::SnapshotPlan;
 
 /// The parameters of one run.
 #[derive(Clone, Debug)]
@@ -75,10 +71,10 @@ pub struct Plan {
     pub production_store: bool,
     /// Whether disks may corrupt data or fail reads.
     pub corruption: bool,
-    /// Whether members compare their replicas after a start (rule 34). Only
-    /// [`Plan::without_verification`] clears it.
+    /// Whether members compare their replicas after a start (rule 34). Only the feature
+    /// `no-verification` clears it.
     pub verify_replicas: bool,
-    /// Whether members compare chunks as a scrub does. Only [`crate::run_with_audits`] sets it.
+    /// Whether members compare chunks as a scrub does. Only the feature `audits` sets it.
     pub audits: bool,
     /// Relative weight of the fault that restores a whole peer from a snapshot.
     pub peer_rollback_weight: u64,
@@ -133,36 +129,37 @@ pub struct Weights {
 }
 
 impl Plan {
-    /// Derives the plan of `seed`. Even seeds start from a wide plan with many blocks and PGs. Odd
-    /// seeds start from a narrow plan, in which requests and faults concentrate on a few blocks.
-    pub fn from_seed(seed: u64) -> Self {
-        if (FIRST_SNAPSHOT_SEED..2 * FIRST_SNAPSHOT_SEED).contains(&seed) {
-            return Self::with_snapshots(seed);
+    /// Derives the plan of `seed`.
+    pub fn with_features(features: Features, seed: u64) -> Self {
+        let mut plan = Self::new(features.workload(), seed);
+        plan.audits = features.audits;
+        plan.allocations |= features.block_status;
+        if features.no_verification {
+            plan.verify_replicas = false;
+            plan.peer_rollback_weight = 0;
         }
-        if (FIRST_REVERSAL_SEED..FIRST_SHARED_SEED).contains(&seed) {
-            return Self::with_reversals(seed);
-        }
-        if (FIRST_ERASURE_SEED..FIRST_ERASURE_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
-            return Self::with_erasure_coding(seed);
-        }
-        if (FIRST_SHARED_SEED..SHARED_SEEDS_END).contains(&seed) {
-            return Self::with_shared_volumes(seed);
-        }
-        if (FIRST_RECOVERY_SEED..FIRST_RECOVERY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
-            return Self::with_reviewed_recoveries(seed);
-        }
-        if (FIRST_PACKING_SEED..FIRST_PACKING_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
-            return Self::with_packing(seed);
-        }
-        if (FIRST_SPLIT_SEED..FIRST_SPLIT_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
-            return Self::with_splits(seed);
-        }
-        if (FIRST_KEY_SEED..FIRST_KEY_SEED + FIRST_SNAPSHOT_SEED).contains(&seed) {
-            return Self::with_keys(seed);
-        }
-        Self::without_snapshots(seed)
+        plan
     }
 
+    fn new(workload: Workload, seed: u64) -> Self {
+        let seed = workload.generator_seed(seed);
+        match workload {
+            Workload::Plain => Self::without_snapshots(seed),
+            Workload::Snapshots => Self::with_snapshots(seed),
+            Workload::Erasure => Self::with_erasure_coding(seed),
+            Workload::Reversals => Self::with_reversals(seed),
+            Workload::Shared => Self::with_shared_volumes(seed),
+            Workload::Recovery => Self::with_reviewed_recoveries(seed),
+            Workload::Compression => Self::with_packing(seed),
+            Workload::Splits => Self::with_splits(seed),
+            Workload::Keys => Self::with_keys(seed),
+            Workload::Thick => Self::with_thick_volumes(seed),
+            Workload::Options => Self::with_all_options(seed),
+        }
+    }
+
+    /// Even seeds start from a wide plan with many blocks and PGs. Odd seeds start from a narrow
+    /// plan, in which requests and faults concentrate on a few blocks.
     fn without_snapshots(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed);
         let wide = Self::wide(&mut rng);
@@ -187,11 +184,6 @@ impl Plan {
         .with_scenario(seed)
         .with_peer_rollback(seed)
         .normalize()
-    }
-
-    /// Disables rule 34 and the fault that needs it. See [`crate::run_without_verification`].
-    pub fn without_verification(self) -> Self {
-        Self { verify_replicas: false, peer_rollback_weight: 0, ..self }
     }
 
     /// Enables the restore of whole peers in a third of the runs. A cluster recovery trusts what

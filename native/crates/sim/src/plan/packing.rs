@@ -3,18 +3,15 @@
 
 use shoal_types::rng::SeededRng;
 
-use super::{FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SNAPSHOT_SEED, FIRST_SPLIT_SEED, Plan};
+use super::{Plan, Workload};
 
-/// The 10^9 seeds from this one on pack their data.
-pub const FIRST_PACKING_SEED: u64 = 7_000_000_000;
-
-const BASES: [u64; 5] =
-    [0, FIRST_SNAPSHOT_SEED, FIRST_ERASURE_SEED, FIRST_SHARED_SEED, FIRST_SPLIT_SEED];
+const BASES: [Workload; 5] =
+    [Workload::Plain, Workload::Snapshots, Workload::Erasure, Workload::Shared, Workload::Splits];
 
 impl Plan {
     pub(super) fn with_packing(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed ^ 0x7061_636b);
-        let draw = || Self::from_seed(BASES[rng.below(5) as usize] + rng.below(1 << 29));
+        let draw = || Self::new(BASES[rng.below(5) as usize], rng.below(1 << 29));
         let is_suitable =
             |plan: &Self| plan.production_store && plan.stride == 1 && plan.blocks > 3;
         let plan = std::iter::repeat_with(draw).find(is_suitable).expect("the iterator is endless");

@@ -4,16 +4,13 @@
 
 use shoal_types::rng::SeededRng;
 
-use super::{FIRST_SNAPSHOT_SEED, Plan};
-
-/// The 10^9 seeds from this one on review their cluster recoveries.
-pub const FIRST_RECOVERY_SEED: u64 = 6_000_000_000;
+use super::{Plan, Workload};
 
 impl Plan {
     pub(super) fn with_reviewed_recoveries(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed ^ 0x7265_7669);
         let mut plans =
-            std::iter::repeat_with(|| Self::from_seed(FIRST_SNAPSHOT_SEED + rng.below(1 << 29)));
+            std::iter::repeat_with(|| Self::new(Workload::Snapshots, rng.below(1 << 29)));
         if seed % 8 == 7 {
             // No recovery: shared volumes on full disks.
             let is_suitable = |plan: &Self| plan.can_run_full() && plan.peers > 1;

@@ -3,18 +3,16 @@
 
 use shoal_types::rng::SeededRng;
 
-use super::{FIRST_ERASURE_SEED, FIRST_KEY_SEED, FIRST_QOS_SEED, FIRST_SPLIT_SEED, Plan};
+use super::{Plan, Workload};
 
-/// The 10^8 seeds from this one on reverse conversions. They are the last of the erasure-coded range.
-pub const FIRST_REVERSAL_SEED: u64 = 2_900_000_000;
-
-const BASES: [u64; 4] = [FIRST_ERASURE_SEED, FIRST_SPLIT_SEED, FIRST_KEY_SEED, FIRST_QOS_SEED];
+const BASES: [Workload; 4] =
+    [Workload::Erasure, Workload::Splits, Workload::Keys, Workload::Options];
 
 impl Plan {
     pub(super) fn with_reversals(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed ^ 0x7265_7672);
-        let first = BASES[seed as usize % BASES.len()];
-        let mut plans = std::iter::repeat_with(|| Self::from_seed(first + rng.below(1 << 26)));
+        let base = BASES[seed as usize % BASES.len()];
+        let mut plans = std::iter::repeat_with(|| Self::new(base, rng.below(1 << 26)));
         // A recovery may miss the end of a reversal (docs/internals/erasure-coding.md, "Limits").
         let converts = |plan: &Self| plan.second_policy.is_some() && !plan.scenario.recovers;
         let mut plan = plans.find(converts).expect("the iterator is endless");

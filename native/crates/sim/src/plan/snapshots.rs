@@ -5,9 +5,6 @@ use shoal_types::rng::SeededRng;
 
 use super::Plan;
 
-/// The seeds from this one up to twice this one use snapshots.
-pub const FIRST_SNAPSHOT_SEED: u64 = 1_000_000_000;
-
 /// How the operator uses snapshots in one run.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPlan {

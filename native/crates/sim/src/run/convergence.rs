@@ -80,6 +80,7 @@ impl Simulation {
     }
 
     pub fn check_end(&mut self, cx: &mut Context) {
+        let changed_snapshot = self.cluster.checks.find_changed_snapshot(cx);
         self.check_histories(cx);
         if cx.failure().is_some() {
             return;
@@ -92,10 +93,14 @@ impl Simulation {
         if cx.failure().is_none() {
             check_nothing_leaks(cx);
         }
+        // It may be a known failure, which must not hide another.
+        if let Some(violation) = changed_snapshot {
+            cx.fail(violation);
+        }
     }
 
     /// Checks every history. Requests that are still in flight count as having an unknown outcome.
-    pub fn check_histories(&mut self, cx: &mut Context) {
+    fn check_histories(&mut self, cx: &mut Context) {
         let SimCluster { clients, checks, .. } = &mut self.cluster;
         clients.write_off_requests(checks, cx);
         checks.add_snapshots_to_histories(cx);
@@ -117,12 +122,12 @@ fn find_deleted_volume_metadata(cx: &Context) -> Option<(DiskId, VolumeId)> {
 
 fn is_in_sync(control: &ControlPlane, cx: &Context) -> bool {
     // A full disk may never finish its resync.
-    let can_run_full = cx.plan.can_run_full();
-    let is_full = |r: &PgRecord| r.in_sync.len() == r.members.len();
+    let may_lack_space = cx.may_lack_space;
+    let is_full = |r: &PgRecord| r.in_sync.len() == r.members.len() && r.is_served_by(|_| true);
     // A store that failed late is about to be reopened.
     let is_open = |disk: &DiskId| cx.disks[disk].member.is_some();
     let mut in_sync = cx.committed.records.values().flat_map(|record| &record.in_sync);
-    let is_full = can_run_full || cx.committed.records.values().all(is_full);
+    let is_full = may_lack_space || cx.committed.records.values().all(is_full);
     is_full && in_sync.all(is_open) && control.is_placed(cx)
 }
 
@@ -142,9 +147,9 @@ pub fn is_quiescent(snapshots: &Snapshots, control: &ControlPlane, cx: &Context)
         && find_deleted_volume_metadata(cx).is_none();
     // On a full disk, a merge may continue at any time, and its writes must reach all replicas.
     let is_sweeping = cx.plan.snapshots.is_some()
-        && cx.plan.can_run_full()
+        && cx.may_lack_space
         && cx.heads.values().any(|head| head.head.status().sub_requests_in_flight > 0);
-    is_served && is_tidy && !is_sweeping && (cx.plan.can_run_full() || is_settled)
+    is_served && is_tidy && !is_sweeping && (cx.may_lack_space || is_settled)
 }
 
 fn has_heads(cx: &Context) -> bool {

@@ -36,6 +36,9 @@ impl Simulation {
         }
         let wait = cx.rng.below(cx.plan.fault_every_us * 2) + 1;
         cx.schedule(wait, Event::Fault);
+        if cx.is_calm() {
+            return;
+        }
         self.clones.maybe_clone_peer(cx);
         if cx.plan.audits {
             audit_random_chunk(cx);

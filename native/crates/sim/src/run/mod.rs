@@ -3,16 +3,15 @@
 //! takes the run through its phases.
 
 mod bootstrap;
+mod calm;
 mod convergence;
 mod fault_table;
 mod liveness;
+mod way_out;
 
 use shoal_types::VolumeId;
 
-use crate::OPS_COUNTED;
-use crate::checks::{
-    check_bounds, end_if_damaged_replica_is_needed, end_if_reservations_stall_a_flatten,
-};
+use crate::checks::check_bounds;
 use crate::cluster::SimCluster;
 use crate::context::{Context, Event, ServiceEvent};
 use crate::control_plane::ControlPlane;
@@ -23,11 +22,15 @@ use crate::operator::{
     repeat_lost_splits,
 };
 use crate::oracle::{Oracle, OraclePeers, create_volume, renew, send_all_views};
+use crate::{Exemption, Features, OPS_COUNTED};
 use convergence::{Convergence, is_quiescent, scrub};
 use liveness::Liveness;
+use way_out::{WayOut, discard_disk, set_extra_space};
 
 /// Time within which the healed cluster must converge and answer all requests.
 const HEAL_US: u64 = 60_000_000;
+/// Time of faults before each calm period.
+const CALM_EVERY_US: u64 = 20_000_000;
 /// Length of one idle period after convergence, in which the cluster cleans up.
 const IDLE_US: u64 = 3_000_000;
 /// Maximum number of idle periods.
@@ -46,6 +49,7 @@ pub struct Simulation {
     log_losses: LogLosses,
     clones: Clones,
     convergence: Convergence,
+    way_out: WayOut,
 }
 
 impl Simulation {
@@ -63,6 +67,7 @@ impl Simulation {
             log_losses: LogLosses::default(),
             clones: Clones::new(seed),
             convergence: Convergence::default(),
+            way_out: WayOut::default(),
             cluster: SimCluster::new(cx),
         }
     }
@@ -84,10 +89,15 @@ impl Simulation {
     }
 
     /// Creates the cluster, injects faults, heals it, waits for convergence and runs the final checks.
-    pub fn run(&mut self, checks_liveness: bool, cx: &mut Context) {
+    pub fn run(&mut self, features: Features, cx: &mut Context) {
         self.start(cx);
-        self.run_and_check(cx);
-        if (checks_liveness || cx.needs_operator) && cx.failure().is_none() && cx.has_services() {
+        self.run_faults(features.calm, cx);
+        if cx.is_running() {
+            self.heal(cx);
+            self.converge_and_check(cx);
+        }
+        if features.liveness && cx.is_running() && cx.has_services() {
+            set_extra_space(false, cx);
             Liveness::default().check(self, cx);
         }
     }
@@ -100,38 +110,51 @@ impl Simulation {
         }
     }
 
-    fn run_and_check(&mut self, cx: &mut Context) {
+    fn run_faults(&mut self, has_calm_periods: bool, cx: &mut Context) {
+        let mut until_us = cx.plan.faults_until_us;
+        let mut calm_at_us = if has_calm_periods { CALM_EVERY_US } else { u64::MAX };
         // A run in which few requests get through is extended, up to three times its length.
-        let max_us = cx.plan.faults_until_us * 3;
+        let max_us = until_us * 3;
         while cx.is_running()
-            && (cx.now_us < cx.plan.faults_until_us
-                || (cx.counts.ops < OPS_COUNTED && cx.now_us < max_us))
+            && (cx.now_us < until_us || (cx.counts.ops < OPS_COUNTED && cx.now_us < max_us))
         {
+            if cx.now_us >= calm_at_us {
+                let before_us = cx.now_us;
+                let wait_us = if self.try_calm_period(cx) { CALM_EVERY_US } else { 500_000 };
+                calm_at_us = cx.now_us + wait_us;
+                until_us += cx.now_us - before_us;
+            }
             self.step(cx);
         }
-        if cx.is_running() {
-            self.heal(cx);
+        if has_calm_periods && cx.counts.calm_periods == 0 {
+            cx.exempt(Exemption::NoCalmPeriod);
         }
-        let deadline = cx.now_us + HEAL_US;
+    }
+
+    /// Waits until the healed cluster has converged. The operator intervenes where it has to.
+    fn converge(&mut self, cx: &mut Context) {
+        let mut deadline_us = cx.now_us + HEAL_US;
         while cx.is_running()
             && !self.convergence.poll_converged(&self.control, &mut self.cluster, cx)
         {
-            if cx.now_us > deadline {
-                self.cluster.checks.atlas.end_if_reverted_too_late(cx);
-                end_if_damaged_replica_is_needed(cx);
-                if self.cluster.clients.is_idle() {
-                    end_if_reservations_stall_a_flatten(cx);
-                }
-                if cx.has_ended_early() {
-                    break;
-                }
+            if self.way_out.advance(&mut self.operator, &mut self.cluster, cx) {
+                deadline_us = cx.now_us + HEAL_US;
+            }
+            if cx.now_us > deadline_us {
                 let reason = self.describe_divergence(cx);
                 return cx.fail(format!("no convergence after the faults ended: {reason}"));
             }
             self.step(cx);
         }
-        if cx.has_ended_early() {
-            return self.check_histories(cx);
+    }
+
+    fn converge_and_check(&mut self, cx: &mut Context) {
+        self.converge(cx);
+        // Requests and merges have finished on full disks. With more space, everything must.
+        if cx.may_lack_space {
+            set_extra_space(true, cx);
+            self.cluster.clients.repeat_final_reads();
+            self.converge(cx);
         }
         // With metadata services, each peer sends views to its own disks in order.
         if cx.is_running() && !cx.has_services() {
@@ -142,9 +165,7 @@ impl Simulation {
             self.cluster.checks.audits.erase_and_audit_chunk(cx);
             self.idle(cx);
         }
-        if cx.has_ended_early() {
-            self.check_histories(cx);
-        } else if cx.failure().is_none() {
+        if cx.is_running() {
             self.check_end(cx);
         }
     }
@@ -199,7 +220,12 @@ impl Simulation {
             Event::Service { peer, boot_id, event } => {
                 self.on_service_event(peer, boot_id, event, cx)
             }
+            Event::DiscardDisk { disk } => discard_disk(disk, &mut self.cluster, cx),
             event => self.cluster.handle(event, cx),
+        }
+        // Only the discarded disk of a restored peer makes the oracle continue from a stale replica.
+        if !cx.has_services() && cx.plan.peer_rollback_weight > 0 {
+            self.cluster.checks.observe_oracle(cx);
         }
     }
 
@@ -207,10 +233,15 @@ impl Simulation {
     fn heal(&mut self, cx: &mut Context) {
         cx.note(|| "healing".to_owned());
         cx.healing = true;
+        self.end_faults_of(&(0..cx.plan.peers).collect::<Vec<_>>(), cx);
+    }
+
+    /// Restores the network and the control plane, and restarts these peers and their failed stores.
+    fn end_faults_of(&mut self, peers: &[u64], cx: &mut Context) {
         cx.net.unblock_all();
         cx.net.meta_outage_until_us = 0;
         self.control.suspend_until(0);
-        for peer in 0..cx.plan.peers {
+        for peer in peers.iter().copied() {
             // Pauses are left to expire, so that the events deferred by them keep their order.
             self.restart(peer, cx);
             for id in cx.plan.disks_of(peer) {
@@ -224,6 +255,9 @@ impl Simulation {
     }
 
     fn run_operator(&mut self, cx: &mut Context) {
+        if cx.core.is_some() {
+            return self.operate_in_calm(cx);
+        }
         pursue_forced_takeover(&mut self.cluster, cx);
         if cx.healing {
             end_drains(cx).into_iter().for_each(|end| self.cluster.propose_anywhere(end, cx));
@@ -277,6 +311,7 @@ impl Simulation {
     fn reconcile(&mut self, cx: &mut Context) {
         cx.schedule(cx.plan.reconcile_interval_us, Event::Reconcile);
         self.cluster.report_damage(cx);
+        self.cluster.checks.atlas.note_unreadable_blocks(cx);
         if cx.has_services() {
             repeat_lost_splits(&mut self.cluster, cx);
             self.control.reconcile(&self.admissions, &mut self.cluster, cx);

@@ -186,6 +186,15 @@ impl SimStore {
         }
     }
 
+    /// Returns the blocks that are known to be unreadable. The production store has only those that
+    /// were stored as lost, because its damage is in sectors.
+    pub fn bad_blocks(&self) -> BTreeSet<BlockKey> {
+        match self {
+            Self::Model(model) => model.bad_blocks(),
+            Self::Production(disk) => disk.lost_blocks().clone(),
+        }
+    }
+
     /// Reverts all injected corruption and disarms all faults except write errors.
     pub fn undo_damage(&mut self) {
         match self {

@@ -21,6 +21,8 @@ struct Pending {
     op: StoreOp,
     reply: Result<StoreReply, StoreError>,
     changes: bool,
+    /// The capacity under which the operation was admitted.
+    capacity: usize,
 }
 
 /// Advance of the log position at each start. It exceeds the operations that can be in flight,
@@ -76,9 +78,10 @@ impl ModelStore {
     }
 
     pub fn submit(&mut self, token: u64, op: StoreOp) {
+        let capacity = self.capacity;
         if self.fenced {
             let reply = Err(StoreError::Fenced);
-            return self.pending.push_back(Pending { token, op, reply, changes: false });
+            return self.pending.push_back(Pending { token, op, reply, changes: false, capacity });
         }
         let was_lost = matches!(&op, StoreOp::Repair { pg, layer, block, .. }
             if self.newest.is_lost(&(*pg, *layer, *block)));
@@ -103,7 +106,7 @@ impl ModelStore {
             let newest = &self.newest;
             self.corrupt.retain(|key| !is_replaced_by(key, &op) && newest.holds_data(key));
         }
-        self.pending.push_back(Pending { token, op, reply, changes });
+        self.pending.push_back(Pending { token, op, reply, changes, capacity });
     }
 
     /// Applies corruption to a reply: `Describe` reports a corrupt block as lost, and a read that
@@ -286,12 +289,28 @@ impl ModelStore {
 
     pub fn undo_damage(&mut self) {
         self.corrupt.clear();
+        self.disarm();
+    }
+
+    /// Disarms all faults except write errors.
+    pub fn disarm(&mut self) {
         self.armed.retain(|f| *f == DiskFault::WriteError);
+    }
+
+    /// Returns the blocks that are corrupt or stored as lost.
+    pub fn bad_blocks(&self) -> BTreeSet<BlockKey> {
+        let stored = self.newest.blocks.keys().chain(self.durable.blocks.keys());
+        stored.filter(|key| self.is_block_lost(key)).chain(&self.corrupt).copied().collect()
+    }
+
+    /// Sets the capacity in data blocks. Blocks beyond it stay.
+    pub fn set_capacity(&mut self, capacity: usize) {
+        self.capacity = capacity;
     }
 
     fn persist(&mut self, pending: &Pending) {
         if pending.changes {
-            let replayed = self.durable.apply(&pending.op, self.capacity);
+            let replayed = self.durable.apply(&pending.op, pending.capacity);
             assert_eq!(replayed, pending.reply, "replaying an operation gives the same result");
             self.durable.position += 1;
         }

@@ -270,6 +270,10 @@ impl ProductionStore {
         !self.lost.is_empty() || !self.damaged.is_empty()
     }
 
+    pub fn lost_blocks(&self) -> &BTreeSet<BlockKey> {
+        &self.lost
+    }
+
     pub fn damaged_pgs(&self) -> &[PgId] {
         &self.damaged
     }

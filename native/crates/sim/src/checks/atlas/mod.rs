@@ -1,53 +1,63 @@
 //! The fault atlas, which keeps disk faults within what the system tolerates: every PG retains one
-//! healthy in-sync replica, or k shards. It vetoes faults that would break this, and reverts
-//! earlier faults when a view change does.
+//! healthy in-sync replica, or k shards. It vetoes faults that would break this.
+//!
+//! A view change may still leave a PG with damaged members only. The corrupt blocks of a model store
+//! then stay, and only they may fail with EIO. The damage of a production store cannot be attributed
+//! to blocks, and is undone.
 
 mod rollback;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::PgRecord;
+use shoal_types::erasure::row_at;
 use shoal_types::{DiskId, LayerId, PgId, VolumeId};
 
+use crate::Exemption;
 use crate::context::{Context, DiskState};
 use crate::history::value::SECTORS;
+use crate::store::SimStore;
 use crate::store::image::BlockKey;
 use rollback::PeerRollback;
 
-/// Time after corruption was reverted during which reads may still fail.
-pub const EIO_GRACE_US: u64 = 10_000_000;
+/// Time after the repair of a block during which a reply may still report it as corrupt.
+const EIO_GRACE_US: u64 = 10_000_000;
 
 #[derive(Default)]
 pub struct Atlas {
-    /// Until this time a read may fail with EIO, because corruption was recently reverted.
-    eio_allowed_until_us: u64,
+    /// The blocks that too few in-sync members could read, each with the end of its grace period.
+    unreadable: BTreeMap<(LayerId, u64), u64>,
+    /// The PGs of the production stores whose damage was undone, each with the end of its grace period.
+    undone: BTreeMap<PgId, u64>,
+    /// The PGs that have depended on a damaged member.
+    exposed: BTreeSet<PgId>,
     /// A block whose last good replica is on a disk that was taken down.
     last_replica_block: Option<BlockKey>,
-    /// The members of erasure-coded PGs whose corruption was reverted, because their shards were
-    /// needed.
-    reverted_shards: BTreeSet<(DiskId, PgId)>,
     rollback: PeerRollback,
 }
 
 impl Atlas {
     /// Names the block whose last good replica is down, or ends that fault.
     pub fn set_last_replica_block(&mut self, block: Option<BlockKey>, now_us: u64) {
-        if std::mem::replace(&mut self.last_replica_block, block).is_some() {
-            self.eio_allowed_until_us = now_us + EIO_GRACE_US;
+        if let Some((_, layer, block)) = std::mem::replace(&mut self.last_replica_block, block) {
+            self.unreadable.insert((layer, block), now_us + EIO_GRACE_US);
         }
     }
 
     /// Gives the half of a split what is known about its parent.
     pub fn inherit(&mut self, parent: PgId, half: PgId) {
         self.rollback.inherit(parent, half);
-        let reverted = self.reverted_shards.iter().filter(|(_, pg)| *pg == parent);
-        let reverted: Vec<_> = reverted.map(|(disk, _)| (*disk, half)).collect();
-        self.reverted_shards.extend(reverted);
+        if let Some(until_us) = self.undone.get(&parent).copied() {
+            self.undone.insert(half, until_us);
+        }
+        if self.exposed.contains(&parent) {
+            self.exposed.insert(half);
+        }
     }
 
     /// Returns whether the healthy in-sync members other than `disk` can serve the PG.
     pub fn is_safe_without(&self, record: &PgRecord, disk: DiskId, cx: &Context) -> bool {
-        record.count_in_sync(|other| other != disk && self.is_healthy(other, cx)) >= record.needed()
+        record.is_served_by(|other| other != disk && self.is_healthy(other, cx))
     }
 
     /// Returns whether the disk may corrupt data: each of its PGs has another healthy in-sync
@@ -57,13 +67,13 @@ impl Atlas {
         cx.committed.records.values().all(|r| r.member(disk).is_none() || other(r))
     }
 
-    fn is_healthy(&self, disk: DiskId, cx: &Context) -> bool {
+    pub fn is_healthy(&self, disk: DiskId, cx: &Context) -> bool {
         let state = &cx.disks[&disk];
         let is_lost = self.is_replaced(disk, cx) || state.unfit_proposed;
         !state.store.is_damaged() && !state.store.has_lost_blocks() && !is_lost
     }
 
-    /// Reverts injected corruption if the PG has no healthy in-sync member left.
+    /// Stops further damage if the PG has no healthy in-sync member left.
     pub fn keep_a_good_replica(&mut self, pg: PgId, cx: &mut Context) {
         if cx.is_checking_liveness {
             return;
@@ -78,58 +88,72 @@ impl Atlas {
         }
         // A disk only dies while another healthy replica is in sync. Evicting that replica in
         // favour of the dead one is a bug.
-        if record.count_in_sync(|disk| !cx.disks[&disk].is_dead) < needed {
+        let alive = record.count_in_sync(|disk| !cx.disks[&disk].is_dead);
+        if alive < needed.min(record.count_in_sync(|_| true)) {
             return cx.fail(format!("{pg} depends on dead in-sync members: {in_sync:?}"));
         }
         let exchanged = |d: &DiskState| d.is_content_replaced() || d.unfit_proposed;
-        let mut candidates: Vec<DiskId> =
-            in_sync.into_iter().filter(|d| !exchanged(&cx.disks[d])).collect();
-        if let Some(complete) = candidates.iter().position(|d| !cx.disks[d].store.has_lost_blocks())
-            && needed == 1
-        {
-            candidates = vec![candidates[complete]];
+        for disk in in_sync.into_iter().filter(|d| !exchanged(&cx.disks[d])).collect::<Vec<_>>() {
+            cx.note(|| format!("{pg} depends on {disk}, whatever its damage is"));
+            self.stop_damage(disk, cx);
         }
-        for disk in candidates {
-            cx.note(|| format!("reverting the faults of {disk}, which {pg} needs"));
-            self.eio_allowed_until_us = cx.now_us + EIO_GRACE_US;
-            if needed > 1 {
-                self.reverted_shards.insert((disk, pg));
-            }
-            cx.disk(disk).store.undo_damage();
+        self.expose(pg, cx);
+    }
+
+    fn stop_damage(&mut self, disk: DiskId, cx: &mut Context) {
+        let store = &mut cx.disk(disk).store;
+        if let SimStore::Model(model) = store {
+            return model.disarm();
+        }
+        let was_damaged = store.is_damaged();
+        store.undo_damage();
+        if was_damaged {
+            let own = cx.committed.records.values().filter(|record| record.member(disk).is_some());
+            self.undone.extend(own.map(|record| (record.pg, cx.now_us + EIO_GRACE_US)));
+            cx.exempt(Exemption::DamageUndone);
         }
     }
 
-    /// Ends the run if corruption was reverted after the member had loaded the corrupt shard as a
-    /// pending one. It has then committed the shard as lost, while only k members were in sync.
-    pub fn end_if_reverted_too_late(&self, cx: &mut Context) {
-        let has_lost = |disk: DiskId| cx.disks[&disk].store.has_lost_blocks();
-        let is_too_late = |(disk, pg): &(DiskId, PgId)| {
-            let record = &cx.committed.records[pg];
-            has_lost(*disk) && record.count_in_sync(|one| !has_lost(one)) < record.needed()
-        };
-        if self.reverted_shards.iter().any(is_too_late) {
-            cx.end_early(0);
+    /// Records that the PG may lose blocks, because it depends on damaged members or too few shards.
+    pub fn expose(&mut self, pg: PgId, cx: &Context) {
+        self.exposed.insert(pg);
+        self.note_unreadable_blocks(cx);
+    }
+
+    pub fn exposed(&self) -> &BTreeSet<PgId> {
+        &self.exposed
+    }
+
+    /// Renews the grace periods of the blocks that are still unreadable. It is called periodically.
+    pub fn note_unreadable_blocks(&mut self, cx: &Context) {
+        for key in self.exposed.iter().flat_map(|pg| unreadable_blocks(*pg, cx)) {
+            self.unreadable.insert(key, cx.now_us + EIO_GRACE_US);
         }
     }
 
-    /// Returns whether a client may receive EIO for this block. That is the case if corruption was
-    /// reverted so recently that a reply may still report it, or if only an out-of-sync member has
-    /// the data. Otherwise some in-sync member always has a good replica.
+    /// Returns whether a client may receive EIO for this block, because too few in-sync members can
+    /// read it, or could so recently that a reply may still report it.
     pub fn may_return_eio(&self, volume: VolumeId, block: u64, cx: &Context) -> bool {
+        let is_recent = |until_us: Option<&u64>| until_us.is_some_and(|until| *until > cx.now_us);
         let is_lost = |(volume, layer): (VolumeId, LayerId)| {
             let pg = cx.pg_of(volume, block);
             let (key, record) = ((pg, layer, cx.address_of(pg, block)), &cx.committed.records[&pg]);
             let holders = record.count_in_sync(|disk| !cx.disks[&disk].store.is_block_lost(&key));
-            self.last_replica_block == Some(key) || holders < record.needed()
+            self.last_replica_block == Some(key)
+                || holders < record.needed()
+                || is_recent(self.unreadable.get(&(layer, block)))
+                || is_recent(self.undone.get(&pg))
         };
-
-        self.eio_allowed_until_us > cx.now_us
-            || cx.is_in_lost_range(volume, block)
-            || match cx.plan.snapshots {
-                None => is_lost((volume, cx.plan.layer_of(volume))),
-                // A clone also reads the layers of other volumes.
-                Some(_) => cx.live_layers().into_iter().any(is_lost),
-            }
+        if cx.is_in_lost_range(volume, block) {
+            return true;
+        }
+        if cx.plan.snapshots.is_none() {
+            return is_lost((volume, cx.plan.layer_of(volume)));
+        }
+        // A clone also reads the layers of other volumes, and the layer may have been merged since.
+        let mut same_block = self.unreadable.iter().filter(|((_, other), _)| *other == block);
+        same_block.any(|(_, until_us)| is_recent(Some(until_us)))
+            || cx.live_layers().into_iter().any(is_lost)
     }
 
     /// Returns whether the sectors overlap the affected block, which clients must not write. A
@@ -154,15 +178,35 @@ impl Atlas {
     }
 }
 
-/// Ends the run if a PG depends on a replica that has lost an index page, because the other
-/// members left before it could be rebuilt. It cannot be the source of a resync (rule 42).
-pub fn end_if_damaged_replica_is_needed(cx: &mut Context) {
-    let is_needed = |record: &PgRecord| {
+/// Returns the blocks of the PG that too few in-sync members can read, each with its layer. In an
+/// erasure-coded PG, these are all blocks of such a row.
+pub fn unreadable_blocks(pg: PgId, cx: &Context) -> Vec<(LayerId, u64)> {
+    let record = &cx.committed.records[&pg];
+    let mut bad_members: BTreeMap<(LayerId, u64), BTreeSet<DiskId>> = BTreeMap::new();
+    for disk in &record.in_sync {
+        for (of, layer, address) in cx.disks[disk].store.bad_blocks() {
+            if of == pg {
+                let unit = record.layout.map_or(address, |_| row_at(address));
+                bad_members.entry((layer, unit)).or_default().insert(*disk);
+            }
+        }
+    }
+    let mut blocks = Vec::new();
+    for ((layer, unit), bad) in bad_members {
+        if !record.is_served_by(|disk| !bad.contains(&disk)) {
+            let range = record.layout.map_or(unit..unit + 1, |one| one.blocks_of(unit..unit + 1));
+            blocks.extend(range.map(|block| (layer, block)));
+        }
+    }
+    blocks
+}
+
+/// Returns whether a PG depends on a replica that has lost an index page, because the other members
+/// left before it could be rebuilt. It cannot be the source of a resync (rule 42).
+pub fn needs_damaged_replica(cx: &Context) -> bool {
+    cx.committed.records.values().any(|record| {
         let is_intact = |disk| !cx.disks[&disk].store.damaged_pgs().contains(&record.pg);
         !record.in_sync.iter().all(|disk| is_intact(*disk))
             && record.count_in_sync(is_intact) < record.needed()
-    };
-    if cx.committed.records.values().any(is_needed) {
-        cx.end_early(0);
-    }
+    })
 }

@@ -10,7 +10,7 @@ use shoal_types::erasure::Area;
 use shoal_types::{DiskId, PgEpoch, PgId, StoreOp, Version, VolumeId};
 
 use super::Atlas;
-use crate::context::Context;
+use crate::context::{Context, Event};
 use crate::store::Snapshot;
 use crate::store::image::Image;
 
@@ -145,7 +145,7 @@ impl Atlas {
     }
 
     /// Forgets the rolled-back replicas that the record no longer counts. If further faults have
-    /// removed the evidence against one of the others, the run ends before that replica can serve.
+    /// removed the evidence against one of the others, the operator wipes its disk before it can serve.
     pub fn review_rollback(&mut self, cx: &mut Context) {
         for ((disk, pg), epoch) in self.rollback.stale.clone() {
             let record = &cx.committed.records[&pg];
@@ -154,9 +154,16 @@ impl Atlas {
                 self.rollback.stale.remove(&(disk, pg));
             } else if !self.is_detectable(disk, record, cx.disks[&disk].store.durable(), cx) {
                 cx.note(|| format!("no replica of {pg} can reveal the rollback of {disk}"));
-                cx.end_early(0);
+                cx.schedule(0, Event::DiscardDisk { disk });
             }
         }
+    }
+
+    /// Forgets the rollback of a disk that is about to be wiped. Returns whether there was one.
+    pub fn forget_rollback_of(&mut self, disk: DiskId) -> bool {
+        let was_stale = self.rollback.is_stale(disk);
+        self.rollback.stale.retain(|(of, _), _| *of != disk);
+        was_stale
     }
 
     /// Checks that only a replica that was rolled back is reported to have lost writes. After a

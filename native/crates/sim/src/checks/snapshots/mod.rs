@@ -9,7 +9,7 @@ pub mod reads;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_meta::hex::ProposalId;
-use shoal_meta::state::{ClusterState, Conversion, MemberState, SnapshotState, SweepStall, Volume};
+use shoal_meta::state::{ClusterState, Conversion, MemberState, SnapshotState, Volume};
 use shoal_types::{SnapshotId, VolumeId};
 
 use super::Checks;
@@ -35,6 +35,8 @@ pub struct Snapshots {
     next_read: u64,
     /// Whether the committed state has no group, reader, merge or purge left.
     is_idle: bool,
+    /// The operator deletes all volumes, so no snapshot is read any more.
+    is_given_up: bool,
 }
 
 /// A sealed snapshot.
@@ -52,14 +54,24 @@ struct Taken {
     unread: BTreeSet<u64>,
     is_read_again: bool,
     exists: bool,
-    /// Cleared by a cluster recovery, which may bring back a snapshot that was deleted and merged.
+    /// Cleared by a cluster recovery or a promotion. The snapshot is then only read once more, after
+    /// the faults have ended, and the operator does not clone it.
     is_trusted: bool,
+    /// The value of each sampled sector in that read.
+    content_after_loss: BTreeMap<u64, u64>,
+    /// Its deletion was committed. A recovery that misses that brings it back.
+    was_deleted: bool,
 }
 
 impl Taken {
     /// Returns whether every block has been read.
     fn is_known(&self) -> bool {
         self.is_trusted && (self.unread.is_empty() || self.is_read_again)
+    }
+
+    /// Returns whether the snapshot is read now.
+    fn is_readable(&self) -> bool {
+        self.is_trusted || self.is_read_again
     }
 }
 
@@ -80,8 +92,12 @@ impl Checks {
                     continue;
                 }
                 (None, Some(parent)) if self.snapshots.clones.insert(volume.id) => {
-                    self.histories
-                        .start_from(volume.id, &self.snapshots.taken[&parent.snapshot].content);
+                    let taken = &self.snapshots.taken[&parent.snapshot];
+                    self.histories.start_from(
+                        volume.id,
+                        (taken.timeline, taken.span.1),
+                        &taken.content,
+                    );
                     cx.counts.add_fault("clone");
                 }
                 _ => {}
@@ -110,12 +126,15 @@ impl Checks {
                         is_read_again: false,
                         exists: true,
                         is_trusted: true,
+                        content_after_loss: BTreeMap::new(),
+                        was_deleted: false,
                     }
                 });
                 taken.exists = one.state == SnapshotState::Sealed;
             }
         }
-        self.snapshots.is_idle = is_idle(state, cx.plan.can_run_full());
+        self.snapshots.taken.values_mut().for_each(|taken| taken.was_deleted |= !taken.exists);
+        self.snapshots.is_idle = is_idle(state, cx.may_lack_space);
         self.observe_rollbacks(peer, cx);
     }
 
@@ -131,9 +150,46 @@ impl Checks {
             let Some(volume) = state.volumes().get(&taken.timeline.0) else { continue };
             self.guarantees.review.note_rollback(state.index(), volume.id);
             self.histories.roll_back(volume.id, volume.head.epoch);
-            self.histories.start_from(volume.id, &taken.content);
+            self.histories.start_from(volume.id, (taken.timeline, taken.span.1), &taken.content);
             cx.counts.add_fault("volume rollback");
         }
+    }
+
+    /// Checks that the snapshots from before a loss are unchanged, as far as that loss does not explain
+    /// it. A sector that was not read before the loss becomes part of the snapshot's content.
+    ///
+    /// Returns the first violation. That of a snapshot whose deletion a recovery has missed is a known
+    /// failure, so any other takes precedence.
+    pub fn find_changed_snapshot(&mut self, cx: &mut Context) -> Option<String> {
+        let mut violations = Vec::new();
+        for (id, taken) in &mut self.snapshots.taken {
+            let Taken { timeline, span, .. } = *taken;
+            for (sector, value) in std::mem::take(&mut taken.content_after_loss) {
+                let known = taken.content.get(&sector).copied();
+                if known == Some(value) {
+                    continue;
+                }
+                let losses = self.guarantees.losses_of(timeline.0, sector, cx);
+                match (
+                    self.histories.find_loss_of_snapshot((timeline, sector), span, value, &losses),
+                    known,
+                ) {
+                    (Some(loss), _) => cx.exempt(loss.cause),
+                    (None, None) => _ = taken.content.insert(sector, value),
+                    (None, Some(known)) => {
+                        let kind =
+                            if taken.was_deleted { "undeleted snapshot" } else { "snapshot" };
+                        let violation = format!(
+                            "{kind} {id:?} of volume {} holds {value} in sector {sector}, which was \
+                             {known} during {span:?}, after {losses:?}",
+                            timeline.0
+                        );
+                        violations.push((taken.was_deleted, violation));
+                    }
+                }
+            }
+        }
+        violations.into_iter().min().map(|(_, violation)| violation)
     }
 
     /// Adds each sector of each snapshot to the history of its volume, as a read.
@@ -166,9 +222,18 @@ impl Snapshots {
         self.taken.values().any(|taken| taken.timeline.0 == volume && taken.span.0 > time)
     }
 
-    /// Stops checking the snapshots that were taken before a cluster recovery.
-    pub fn distrust(&mut self) {
-        self.taken.values_mut().for_each(|taken| taken.is_trusted = false);
+    /// Records an event at which the existing snapshots may lose data. Each has to be read again.
+    pub fn note_loss(&mut self) {
+        for taken in self.taken.values_mut() {
+            taken.is_trusted = false;
+            taken.is_read_again = false;
+            taken.content_after_loss.clear();
+        }
+    }
+
+    /// Stops reading snapshots, because the operator deletes all volumes.
+    pub fn give_up(&mut self) {
+        self.is_given_up = true;
     }
 
     /// Returns whether every snapshot was read after the faults ended, and all background work is
@@ -178,7 +243,7 @@ impl Snapshots {
             return true;
         }
         let is_verified = |taken: &Taken| taken.is_read_again && taken.unread.is_empty();
-        let mut remaining = self.taken.values().filter(|taken| taken.exists && taken.is_trusted);
+        let mut remaining = self.taken.values().filter(|taken| taken.exists && !self.is_given_up);
         self.is_idle && self.reads.is_empty() && remaining.all(is_verified)
     }
 
@@ -191,7 +256,12 @@ impl Snapshots {
             let volumes = state.volumes().values().map(|volume| format!("\n  {volume:?}"));
             format!("{}\n  {:?}", volumes.collect::<String>(), state.snapshot_groups())
         };
-        format!("{}\n  {:?}", cx.newest(describe).unwrap_or_default(), self.reads)
+        let unread = self.readable(true);
+        format!(
+            "{}\n  {:?}, unread {unread:?}",
+            cx.newest(describe).unwrap_or_default(),
+            self.reads
+        )
     }
 
     fn snapshots_where(&self, is_wanted: impl Fn(&Taken) -> bool) -> Vec<SnapshotId> {
@@ -206,7 +276,9 @@ impl Snapshots {
 
     /// Makes every snapshot be read once more, now that the faults have ended.
     pub fn require_final_reads(&mut self) {
-        for taken in self.taken.values_mut().filter(|t| t.unread.is_empty() && !t.is_read_again) {
+        let is_due =
+            |one: &&mut Taken| !one.is_read_again && (one.unread.is_empty() || !one.is_trusted);
+        for taken in self.taken.values_mut().filter(is_due) {
             taken.unread = (0..taken.used).collect();
             taken.is_read_again = true;
         }
@@ -216,9 +288,11 @@ impl Snapshots {
         self.snapshots_where(|taken| taken.timeline.0 == volume)
     }
 
-    /// Returns the snapshots that are still checked: all, or only those with unread blocks.
-    pub fn trusted(&self, only_unread: bool) -> Vec<SnapshotId> {
-        self.snapshots_where(|taken| taken.is_trusted && !(only_unread && taken.unread.is_empty()))
+    /// Returns the snapshots that are read now: all, or only those with unread blocks.
+    pub fn readable(&self, only_unread: bool) -> Vec<SnapshotId> {
+        self.snapshots_where(|taken| {
+            !self.is_given_up && taken.is_readable() && !(only_unread && taken.unread.is_empty())
+        })
     }
 
     pub fn volume_of(&self, snapshot: SnapshotId) -> VolumeId {
@@ -240,20 +314,6 @@ impl Snapshots {
 
     pub fn note_proposed_rollback(&mut self, id: ProposalId, snapshot: SnapshotId) {
         self.rollbacks.push((id, snapshot));
-    }
-}
-
-/// Ends the run if only flattens are left, and they wait for space beside thick volumes. Their
-/// reservations can fill a production store in a plan that does not otherwise run full (rule S18).
-pub fn end_if_reservations_stall_a_flatten(cx: &mut Context) {
-    let is_stalled = |state: &ClusterState| {
-        let volumes = || state.volumes().values();
-        is_idle(state, true)
-            && volumes().any(|one| one.is_thick && one.is_active())
-            && volumes().any(|one| one.sweeps.copy.progress.stall == Some(SweepStall::NoSpace))
-    };
-    if cx.newest(is_stalled) == Some(true) {
-        cx.end_early(0);
     }
 }
 

@@ -8,7 +8,7 @@ use shoal_types::{BLOCK_BYTES, SnapshotId};
 
 use super::Snapshots;
 use crate::checks::Checks;
-use crate::checks::guarantees::Guarantees;
+use crate::checks::guarantees::recoveries_before;
 use crate::checks::histories::{is_sampled, sector_values};
 use crate::context::Context;
 use crate::history::value::{SECTOR_BYTES, SECTORS};
@@ -46,7 +46,7 @@ impl Snapshots {
     pub fn choose_queries(&self, snapshot: SnapshotId, cx: &mut Context) -> Vec<Query> {
         let all = &self.taken;
         let taken = &all[&snapshot];
-        if !taken.is_trusted {
+        if self.is_given_up || !taken.is_readable() {
             return Vec::new();
         }
         if !taken.unread.is_empty() || cx.healing {
@@ -100,20 +100,19 @@ impl Snapshots {
         snapshot: SnapshotId,
         at: u64,
         segments: &[Segment],
-        guarantees: &Guarantees,
         cx: &Context,
     ) -> Option<String> {
         let Some(values) = sector_values(segments).filter(|all| all.len() as u64 == SECTORS) else {
             return Some("returned wrong bytes".to_owned());
         };
         let first = at * cx.plan.stride * SECTORS;
-        let volume = self.volume_of(snapshot);
-        let may_be_stale = guarantees.may_be_stale(volume, first, cx);
         let taken = self.taken.get_mut(&snapshot).expect("it was sealed");
         taken.unread.remove(&at);
+        let content =
+            if taken.is_trusted { &mut taken.content } else { &mut taken.content_after_loss };
         for (sector, value) in (first..).zip(values).filter(|(sector, _)| is_sampled(*sector)) {
-            let known = *taken.content.entry(sector).or_insert(value);
-            if known != value && !may_be_stale {
+            let known = *content.entry(sector).or_insert(value);
+            if known != value {
                 return Some(format!("returned {value} for sector {sector}, which was {known}"));
             }
         }
@@ -125,8 +124,6 @@ impl Snapshots {
         since: SnapshotId,
         snapshot: SnapshotId,
         segments: &[Segment],
-        guarantees: &Guarantees,
-        cx: &Context,
     ) -> Option<String> {
         let all = &self.taken;
         let old = &all[&since];
@@ -140,10 +137,7 @@ impl Snapshots {
                     Segment::Zeros(_) => 0,
                     Segment::Allocated(_) | Segment::Data(_) => *value,
                 };
-                if implied != *value
-                    && old.is_trusted
-                    && !guarantees.may_be_stale(new.timeline.0, *sector, cx)
-                {
+                if implied != *value && old.is_trusted && new.is_trusted {
                     return Some(format!(
                         "reported sector {sector} as {segment:?}, but it holds {value}"
                     ));
@@ -161,15 +155,20 @@ impl Checks {
         let Some(read) = self.snapshots.reads.remove(&op_id) else { return };
         let taken = &self.snapshots.taken[&read.snapshot];
         let volume = taken.timeline.0;
-        let is_trusted = taken.is_trusted;
+        let head = cx.heads.get(&read.head).expect("the reads of a head end with it");
+        // The read after a loss must come from the recovered cluster.
+        let is_ignored = self.snapshots.is_given_up
+            || !taken.is_readable()
+            || (!taken.is_trusted && self.guarantees.is_old(head.volume, head.head_epoch))
+            || self.guarantees.is_in_old_cluster(recoveries_before(head.volume, head.head_epoch));
         let problem = match (read.query, result) {
-            _ if !is_trusted => None,
+            _ if is_ignored => None,
             (Query::Block(at), Ok(ClientReply::Read(segments))) => {
-                self.snapshots.compare_block(read.snapshot, at, &segments, &self.guarantees, cx)
+                self.snapshots.compare_block(read.snapshot, at, &segments, cx)
             }
-            (Query::Changes(since), Ok(ClientReply::Read(segments))) => self
-                .snapshots
-                .compare_changes(since, read.snapshot, &segments, &self.guarantees, cx),
+            (Query::Changes(since), Ok(ClientReply::Read(segments))) => {
+                self.snapshots.compare_changes(since, read.snapshot, &segments)
+            }
             (_, Err(ClientError::Fenced | ClientError::Closed)) => None,
             // The base may be on another branch, or the head may not know it yet.
             (Query::Changes(_), Err(ClientError::Deleted)) => None,

@@ -230,8 +230,8 @@ impl Recovery {
         cx.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
         check_epochs_are_new(&state, cx);
         checks.guarantees.review.check_ids_are_new(&state, cx);
-        checks.guarantees.assess_recovery(&known, incarnation - 1, cx);
-        checks.snapshots.distrust();
+        checks.guarantees.assess_recovery(&known, incarnation - 1, checks.histories.now(), cx);
+        checks.snapshots.note_loss();
         let mut log = DirLog::open(cx.nodes[peer].dir.clone(), CLUSTER, survivor.0);
         if let Err(error) = bootstrap_recovered(&mut log, &state, term) {
             return cx.fail(format!("failed to start the next incarnation: {error}"));

@@ -72,12 +72,15 @@ fn clear_vanished_volumes(operator: &mut Operator, cluster: &mut SimCluster, cx:
         let has_vanished = |volume: &&Volume| !state.losses().of(volume.lineage).is_empty();
         state.volumes().values().filter(has_vanished).map(|volume| volume.id).collect::<Vec<_>>()
     };
-    if !cx.plan.scenario.recovers || cx.is_checking_liveness {
+    // An abandoned PG has lost ranges too.
+    let has_abandoned = cx.counts.faults.contains_key("abandoned PG");
+    if !cx.plan.scenario.recovers || cx.is_checking_liveness || has_abandoned {
         return;
     }
     for volume in cx.newest(vanished).unwrap_or_default() {
         cluster.propose_anywhere(Command::ClearLoss { volume }, cx);
         if cluster.checks.guarantees.review.is_forfeited(volume, cx) {
+            cluster.checks.guarantees.losses.add_cleared(volume, cluster.checks.histories.now());
             operator.delete(volume);
         }
     }

@@ -10,9 +10,7 @@ use shoal_meta::local::chain_of;
 use shoal_meta::state::{ClusterState, Command};
 use shoal_types::{BLOCK_BYTES, DiskId, VolumeId};
 
-use super::{
-    CHECK_US, Liveness, STAGE_US, complete_restarted_pgs, eligible_disks, is_serving, is_whole,
-};
+use super::{CHECK_US, Liveness, STAGE_US, complete_restarted_pgs, eligible_disks, is_whole};
 use crate::checks::sector_values;
 use crate::context::Context;
 use crate::history::value::{SECTORS, fill};
@@ -46,25 +44,25 @@ impl Liveness {
             return;
         }
         // A full disk may never finish its resync.
-        let can_run_full = cx.plan.can_run_full();
+        let may_lack_space = cx.may_lack_space;
         self.advise_until("a healthy cluster", sim, cx, |_, cx| {
             let is_served = cx
                 .committed
                 .records
                 .values()
-                .all(|record| record.is_served_by(|disk| is_serving(disk, cx)));
-            is_whole(cx) || (can_run_full && is_served)
+                .all(|record| record.is_served_by(|disk| cx.is_serving(disk)));
+            is_whole(cx) || (may_lack_space && is_served)
         });
         let lost: BTreeSet<_> =
             before.keys().copied().filter(|at| cx.is_in_lost_range(at.0, at.1)).collect();
-        if !can_run_full && cx.rng.percent(50) {
+        if !may_lack_space && cx.rng.percent(50) {
             self.flatten_clones(sim, cx);
         }
         for (at, old) in &before {
             check_block_after_loss(*at, old, lost.contains(at), sim, cx);
         }
         for at in before.into_keys() {
-            if !can_run_full && read_block(at, sim, cx).is_none() {
+            if !may_lack_space && read_block(at, sim, cx).is_none() {
                 overwrite_lost_block(at, sim, cx);
             }
         }
@@ -189,7 +187,7 @@ fn call_head(
             // A write waits for `min_in_sync` replicas, and their disks may only now be reformatted.
             if cx.now_us >= placement_due_us {
                 placement_due_us = cx.now_us + CHECK_US;
-                complete_restarted_pgs(sim, cx);
+                complete_restarted_pgs(&mut sim.cluster, cx);
             }
             sim.pass(1_000, cx);
         }

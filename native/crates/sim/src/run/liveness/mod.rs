@@ -2,7 +2,7 @@
 //! operator's documented steps and the deletion of all volumes must end in a healthy, empty
 //! cluster.
 //!
-//! Half of the runs that stayed within the redundancy first exceed it (`disaster`). The operator
+//! Half of the runs first exceed the redundancy (`disaster`). The operator
 //! then does what `shoal status` advises: it gives up the PGs that have no replica left.
 
 mod disaster;
@@ -20,13 +20,14 @@ use super::convergence::is_quiescent;
 use crate::checks::check_nothing_leaks;
 use crate::cluster::SimCluster;
 use crate::context::Context;
+use crate::operator::Operator;
 
 /// The time within which each stage must be complete.
 const STAGE_US: u64 = 90_000_000;
 /// The interval at which the operator checks the cluster.
 const CHECK_US: u64 = 200_000;
 /// The time for which a PG must have been offline before the operator gives it up.
-const OFFLINE_US: u64 = 8_000_000;
+pub const OFFLINE_US: u64 = 8_000_000;
 
 #[derive(Default)]
 pub struct Liveness {
@@ -34,19 +35,18 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Runs the check. A run that has already exceeded the redundancy meets no further disaster.
+    /// Runs the check.
     pub fn check(&mut self, sim: &mut Simulation, cx: &mut Context) {
-        let has_converged = !cx.has_ended_early();
         cx.note(|| "liveness check".to_owned());
         cx.is_checking_liveness = true;
         sim.cluster.clients.stop();
         cx.idling = false;
         sim.heal(cx);
-        if has_converged && cx.rng.percent(50) {
+        if cx.rng.percent(50) {
             self.survive_disaster(sim, cx);
         }
         self.advise_until("an empty cluster", sim, cx, |sim, cx| {
-            delete_everything(sim, cx);
+            delete_everything(&mut sim.operator, &mut sim.cluster, cx);
             cx.newest(is_empty) == Some(true)
                 && is_whole(cx)
                 && is_quiescent(&sim.cluster.checks.snapshots, &sim.control, cx)
@@ -75,7 +75,7 @@ impl Liveness {
                 ));
             }
             self.abandon_offline_pgs(&mut sim.cluster, cx);
-            complete_restarted_pgs(sim, cx);
+            complete_restarted_pgs(&mut sim.cluster, cx);
             sim.pass(CHECK_US, cx);
         }
     }
@@ -83,12 +83,7 @@ impl Liveness {
     /// As `shoal policy recover`, but it also gives up stale replicas, so that a disk has leftovers
     /// to drop.
     fn abandon_offline_pgs(&mut self, cluster: &mut SimCluster, cx: &mut Context) {
-        let is_offline = |record: &&PgRecord| {
-            let is_usable = |disk: &DiskId| is_serving(*disk, cx) && record.has_valid_data(*disk);
-            let is_rebuilding = record.is_salvaged() && record.in_sync.iter().all(is_usable);
-            !record.is_served_by(|disk| is_serving(disk, cx)) && !is_rebuilding
-        };
-        let offline = cx.committed.records.values().filter(is_offline);
+        let offline = cx.committed.records.values().filter(|record| is_offline(record, cx));
         let offline: BTreeMap<_, _> = offline.map(|record| (record.pg, record.epoch)).collect();
         let serving = cx.newest(|state| eligible_disks(state, cx).map(|disk| disk.id).collect());
         let (serving, now_us): (Vec<DiskId>, _) = (serving.unwrap_or_default(), cx.now_us);
@@ -118,15 +113,17 @@ impl Liveness {
     }
 }
 
-fn is_serving(disk: DiskId, cx: &Context) -> bool {
-    let state = &cx.disks[&disk];
-    state.member.is_some() && !state.failed && !cx.is_disk_removed(disk)
+/// Returns whether too few in-sync members serve the PG, and it is not being rebuilt from those.
+pub fn is_offline(record: &PgRecord, cx: &Context) -> bool {
+    let is_usable = |disk: &DiskId| cx.is_serving(*disk) && record.has_valid_data(*disk);
+    let is_rebuilding = record.is_salvaged() && record.in_sync.iter().all(is_usable);
+    !record.is_served_by(|disk| cx.is_serving(disk)) && !is_rebuilding
 }
 
 /// Returns whether every PG has all of its members in sync.
 fn is_whole(cx: &Context) -> bool {
     cx.committed.records.values().all(|record| {
-        let is_valid = |disk: &DiskId| is_serving(*disk, cx) && record.has_valid_data(*disk);
+        let is_valid = |disk: &DiskId| cx.is_serving(*disk) && record.has_valid_data(*disk);
         record.in_sync.len() == record.members.len()
             && record.in_sync.iter().all(is_valid)
             && cx.newest(|state| missing_member(state, record, cx)).flatten().is_none()
@@ -136,7 +133,7 @@ fn is_whole(cx: &Context) -> bool {
 fn eligible_disks<'a>(state: &'a ClusterState, cx: &'a Context) -> impl Iterator<Item = &'a Disk> {
     state.disks().values().filter(|disk| {
         let states = [disk.state, state.peers()[&disk.peer].state];
-        states == [MemberState::In; 2] && is_serving(disk.id, cx)
+        states == [MemberState::In; 2] && cx.is_serving(disk.id)
     })
 }
 
@@ -152,7 +149,8 @@ fn missing_member(state: &ClusterState, record: &PgRecord, cx: &Context) -> Opti
     free.next().map(|disk| disk.id)
 }
 
-fn complete_restarted_pgs(sim: &mut Simulation, cx: &mut Context) {
+/// Adds a member to a PG that has restarted with only one.
+pub fn complete_restarted_pgs(cluster: &mut SimCluster, cx: &mut Context) {
     let next_table = |state: &ClusterState| {
         let records = state.tables().values().flat_map(|table| table.records());
         let mut records = records.filter(|record| record.has_valid_data(record.in_sync[0]));
@@ -170,21 +168,21 @@ fn complete_restarted_pgs(sim: &mut Simulation, cx: &mut Context) {
     if cx.plan.scenario.rebuild_after_us.is_none()
         && let Some(command) = cx.newest(next_table).flatten()
     {
-        sim.cluster.propose_at_leader(command, cx);
+        cluster.propose_at_leader(command, cx);
     }
 }
 
 /// Takes the next step towards the deletion of each volume.
-fn delete_everything(sim: &mut Simulation, cx: &mut Context) {
-    cx.committed.volumes.keys().for_each(|volume| sim.operator.delete(*volume));
-    sim.cluster.checks.snapshots.distrust();
+pub fn delete_everything(operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context) {
+    cx.committed.volumes.keys().for_each(|volume| operator.delete(*volume));
+    cluster.checks.snapshots.give_up();
     let is_unused = |id: &_| !cx.committed.volumes.contains_key(id);
     let unused = |state: &ClusterState| {
         let active = state.volumes().values().filter(|v| v.is_active() && v.reader.is_none());
         active.map(|volume| volume.id).filter(is_unused).collect::<Vec<_>>()
     };
     for volume in cx.newest(unused).unwrap_or_default() {
-        sim.cluster.propose_at_leader(Command::DeleteVolume { volume }, cx);
+        cluster.propose_at_leader(Command::DeleteVolume { volume }, cx);
     }
 }
 

@@ -8,6 +8,7 @@ use shoal_meta::state::{ClusterState, Command, HeldLayers, Rejection};
 use shoal_types::{DiskId, LayerId};
 
 use super::Stores;
+use crate::Exemption;
 use crate::checks::Checks;
 use crate::context::{Context, ServiceEvent, uuid_of};
 use crate::store::OpenError;
@@ -15,8 +16,6 @@ use crate::supervisor::{Answer, Continuation, Step};
 
 /// Delay before a store that could not be announced is reopened.
 const REOPEN_DELAY_US: u64 = 400_000;
-/// Time for which a run continues after more was lost than the system tolerates.
-const EARLY_END_DELAY_US: u64 = 5_000_000;
 
 impl Stores {
     /// Reports the store's replicas to a recovered cluster, which compares them before the store
@@ -75,7 +74,8 @@ impl Stores {
     /// at any time, whatever the reply was.
     fn mark_unfit(&mut self, disk: DiskId, checks: &Checks, cx: &mut Context) -> Option<Step> {
         let state = &cx.disks[&disk];
-        if !state.unfit_proposed && !state.is_dead && !checks.may_lose(disk, cx) {
+        let is_final = state.unfit_proposed || state.is_dead || state.is_discarded;
+        if !is_final && !checks.may_lose(disk, cx) {
             return self.revert_faults_and_open(disk, cx);
         }
         let peer = cx.plan.peer_of(disk);
@@ -110,13 +110,7 @@ impl Stores {
     /// Opens an unfit store unchanged. It serves no PG in which it lost writes. A store that cannot
     /// be opened is retried later.
     fn open_unfit(&mut self, disk: DiskId, cx: &mut Context) -> Option<Step> {
-        let is_alone = |record: &PgRecord| {
-            let others = record.count_in_sync(|one| one != disk && record.has_valid_data(one));
-            record.is_in_sync(disk) && others < record.needed()
-        };
-        if cx.committed.records.values().any(is_alone) {
-            end_run_early(disk, cx);
-        }
+        note_last_replicas_lost(disk, cx);
         // An older image was taken from a running store, so discard the operations that were in
         // flight.
         cx.disks.get_mut(&disk).expect("every peer has its disk").store.crash(&mut cx.rng);
@@ -254,18 +248,22 @@ fn are_sources_served(peer: u64, disk: DiskId, cx: &Context) -> bool {
     pgs.is_some_and(|pgs| pgs.iter().all(|sources| sources.suffice(|one| serves(&one))))
 }
 
-/// Ends the run early, because the other members left while the command was in flight and the
-/// last member of a PG has lost its data. Availability is not guaranteed then, but the run
-/// continues briefly to check that no stale data is read.
-fn end_run_early(disk: DiskId, cx: &mut Context) {
+/// Records the PGs that the disk's loss has blocked, because their other members left while the
+/// command was in flight.
+fn note_last_replicas_lost(disk: DiskId, cx: &mut Context) {
+    let is_alone =
+        |record: &&PgRecord| record.is_in_sync(disk) && !record.is_served_by(|one| one != disk);
+    let blocked: Vec<_> =
+        cx.committed.records.values().filter(is_alone).map(|one| one.pg).collect();
     if cx.is_checking_liveness {
         return;
     }
-    if cx.disks[&disk].is_dead {
-        return cx.fail(format!("{disk} is dead, but is a PG's last in-sync member"));
+    for pg in blocked {
+        if cx.disks[&disk].is_dead && !cx.beyond_redundancy.contains_key(&pg) {
+            return cx.fail(format!("{disk} is dead, but is the last in-sync member of {pg}"));
+        }
+        cx.beyond_redundancy.entry(pg).or_insert(Exemption::LastReplicaLost);
     }
-    cx.note(|| format!("{disk} was the last in-sync member of a PG"));
-    cx.end_early(EARLY_END_DELAY_US);
 }
 
 fn begin(disk: DiskId, boot_id: u64, cx: &mut Context) -> Option<Step> {
@@ -284,6 +282,7 @@ fn reformat(disk: DiskId, cx: &mut Context) -> Option<Step> {
     state.old_image = None;
     state.unfit_proposed = false;
     state.is_dead = false;
+    state.is_discarded = false;
     state.store.format(disk, session);
     Some(Step::Open(disk))
 }

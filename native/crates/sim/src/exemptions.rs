@@ -1,0 +1,73 @@
+//! The cases in which a run is held to less than the full guarantees. Each has a cause that the
+//! simulator has observed. A run records those that it uses, the report prints their rates, and the
+//! tests bound them (decision 0077).
+
+macro_rules! exemptions {
+    ($($(#[$doc:meta])* $variant:ident: $name:literal, $percent_max:literal;)*) => {
+        /// A case in which a check is relaxed, or in which the operator has to intervene.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Exemption {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl Exemption {
+            /// Every exemption, in the order of the report.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// Returns its name in the report.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+
+            /// Returns the highest share of the runs of any workload that may use it, in percent.
+            pub fn percent_max(self) -> u64 {
+                match self {
+                    $(Self::$variant => $percent_max,)*
+                }
+            }
+        }
+    };
+}
+
+exemptions! {
+    /// A sector fell back, because a recovery or the operator continued from a stale replica.
+    StaleReplica: "fell back to a stale replica", 25;
+    /// A sector fell back, because a recovery missed a change of its volume.
+    MissedChange: "fell back by a missed change", 15;
+    /// The lost voters had deleted a volume's data, and the operator cleared that loss.
+    VanishedVolume: "vanished volume", 10;
+    /// A write of a fenced head appeared, because a recovery counted an evicted replica as in sync.
+    FencedWriteAppeared: "fenced write appeared", 5;
+    /// A lost voter returned and found a quorum. The results of its heads were ignored.
+    OldClusterServed: "old cluster served", 20;
+    /// A recovery blocked an erasure-coded PG, and the operator gave up the shards in doubt.
+    ShardsInDoubt: "shards in doubt", 10;
+    /// A recovery blocked a PG whose last replica had not recorded the end of its resync.
+    LastReplicaPartial: "last replica partial", 5;
+    /// The other members left a PG while the loss of a disk was being committed.
+    LastReplicaLost: "last replica lost", 5;
+    /// No replica could reveal that a peer had been restored, so the operator wiped its disk.
+    RestoredDiskWiped: "restored disk wiped", 10;
+    /// A PG came to depend on corrupt blocks, which the operator then restored or deleted.
+    BlocksLost: "blocks lost", 10;
+    /// A PG came to depend on a replica that had lost an index page.
+    IndexPageLost: "index page lost", 5;
+    /// The damage of a production store was undone, because a PG came to depend on it.
+    DamageUndone: "damage undone", 25;
+    /// A disk's wipe, rollback or damage was undone when it was opened, because a PG needed it.
+    DiskReverted: "disk reverted at its start", 25;
+    /// A production store stayed full, so the operator deleted volumes.
+    StoreStayedFull: "store stayed full", 5;
+    /// Thick volumes left a flatten no space, so the operator made them thin.
+    FlattenBesideThick: "flatten beside thick volumes", 5;
+    /// The replicas of a deleted parent were not compared, because no head resolves its last writes.
+    UnsettledParent: "unsettled writes of a parent", 15;
+    /// A row was not compared, because a pending shard was corrupt on disk.
+    CorruptPendingShard: "corrupt pending shard", 5;
+    /// A calm period came to depend on an isolated peer, which was then reconnected.
+    IsolationEnded: "isolation ended early", 25;
+    /// The cluster needed the operator whenever a calm period was due.
+    NoCalmPeriod: "no calm period", 25;
+}

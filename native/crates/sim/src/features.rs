@@ -1,0 +1,172 @@
+//! Selects what a run simulates by name, as in `--with erasure,calm`. The features and the seed
+//! together determine a run.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// The family of plans from which a seed draws. Most are built on others, so that they also meet
+/// the features of those (`docs/internals/simulator.md`, "Features").
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    Plain,
+    Snapshots,
+    Erasure,
+    Reversals,
+    Shared,
+    Recovery,
+    Compression,
+    Splits,
+    Keys,
+    Thick,
+    Options,
+}
+
+/// Their number is prime, so each meets every scenario when they take turns.
+const WORKLOADS: [(&str, Workload); 11] = [
+    ("plain", Workload::Plain),
+    ("snapshots", Workload::Snapshots),
+    ("erasure", Workload::Erasure),
+    ("reversals", Workload::Reversals),
+    ("shared", Workload::Shared),
+    ("recovery", Workload::Recovery),
+    ("compression", Workload::Compression),
+    ("splits", Workload::Splits),
+    ("keys", Workload::Keys),
+    ("thick", Workload::Thick),
+    ("options", Workload::Options),
+];
+
+impl Workload {
+    /// Returns the seed of the run's random generators. The offsets keep the workloads from
+    /// repeating one another's draws, and recorded seeds depend on them.
+    pub fn generator_seed(self, seed: u64) -> u64 {
+        let millions: u64 = match self {
+            Self::Plain => 0,
+            Self::Snapshots => 1_000,
+            Self::Erasure => 2_000,
+            Self::Reversals => 2_900,
+            Self::Shared => 3_000,
+            Self::Recovery => 6_000,
+            Self::Compression => 7_000,
+            Self::Splits => 8_000,
+            Self::Keys => 9_000,
+            Self::Thick => 9_600,
+            Self::Options => 9_700,
+        };
+        seed.wrapping_add(millions * 1_000_000)
+    }
+}
+
+/// One workload and any number of additions. It parses from and prints as a list of names that
+/// are separated by commas. The default is `plain`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Features {
+    /// An index into [`WORKLOADS`].
+    workload: usize,
+    /// The workloads take turns, by the seed.
+    mixed: bool,
+    /// The faults are interrupted by periods in which a connected majority must serve.
+    pub(crate) calm: bool,
+    /// The liveness check follows the final checks.
+    pub(crate) liveness: bool,
+    /// Members compare chunks as a scrub does, and finally restore one that a replica has lost.
+    pub(crate) audits: bool,
+    /// Half of the reads are queries of the block status.
+    pub(crate) block_status: bool,
+    /// Members do not verify their replicas after a start (rule 34). This only serves to detect
+    /// mutants, because the resync of that rule repairs much of what they leave behind.
+    pub(crate) no_verification: bool,
+}
+
+/// A list of features is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum FeatureError {
+    /// No feature has this name.
+    #[error("{0}: unknown feature; see --help")]
+    Unknown(String),
+    /// The list names more than one workload.
+    #[error("{0}: only one workload may be named; `options` and `mixed` combine the others")]
+    SecondWorkload(String),
+}
+
+impl Features {
+    /// Returns the features of one seed, in which `mixed` is replaced by that seed's workload.
+    pub fn of_seed(self, seed: u64) -> Self {
+        if !self.mixed {
+            return self;
+        }
+        Self { workload: (seed % WORKLOADS.len() as u64) as usize, mixed: false, ..self }
+    }
+
+    pub(crate) fn workload(self) -> Workload {
+        WORKLOADS[self.workload].1
+    }
+
+    fn additions(&mut self) -> [(&'static str, &mut bool); 5] {
+        [
+            ("calm", &mut self.calm),
+            ("liveness", &mut self.liveness),
+            ("audits", &mut self.audits),
+            ("block-status", &mut self.block_status),
+            ("no-verification", &mut self.no_verification),
+        ]
+    }
+}
+
+impl FromStr for Features {
+    type Err = FeatureError;
+
+    fn from_str(list: &str) -> Result<Self, FeatureError> {
+        let mut features = Self::default();
+        let mut has_workload = false;
+        for name in list.split(',') {
+            if let Some((_, is_on)) = features.additions().into_iter().find(|one| one.0 == name) {
+                *is_on = true;
+                continue;
+            }
+            match (name, WORKLOADS.iter().position(|(known, _)| *known == name)) {
+                (_, Some(workload)) => features.workload = workload,
+                ("mixed", _) => features.mixed = true,
+                ("all", _) => {
+                    features = Self { mixed: true, calm: true, liveness: true, ..features }
+                }
+                _ => return Err(FeatureError::Unknown(name.to_owned())),
+            }
+            if std::mem::replace(&mut has_workload, true) {
+                return Err(FeatureError::SecondWorkload(name.to_owned()));
+            }
+        }
+        Ok(features)
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.mixed { "mixed" } else { WORKLOADS[self.workload].0 })?;
+        let mut copy = *self;
+        let mut added = copy.additions().into_iter().filter(|(_, is_on)| **is_on);
+        added.try_for_each(|(name, _)| write!(f, ",{name}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_of_all_features_is_replayed_by_the_printed_names() {
+        let all: Features = "all".parse().expect("valid");
+        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness");
+        for seed in 0..11 {
+            let features = all.of_seed(seed);
+            assert_eq!(features.to_string().parse::<Features>().expect("valid"), features);
+        }
+    }
+
+    #[test]
+    fn rejects_unknown_names_and_a_second_workload() {
+        for list in ["", "erasure,", "fast", "erasure,shared", "all,keys"] {
+            assert!(list.parse::<Features>().is_err(), "{list}");
+        }
+    }
+}
